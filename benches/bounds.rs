@@ -6,11 +6,13 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::command::{
-    Contiguity, DeletePool, EgressItem, Grant, Kubelet, Labels, Observe, Observed, Owner, OwnerRef, PodOwner,
-    PutEgress, PutNode, PutPool, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention,
-    Selector, StatefulSetId, Subnet, Tenants,
+    Contiguity, DeletePool, EgressItem, Grant, Kubelet, Labels, Observe, Observed, Owner, OwnerRef,
+    PodOwner, PutEgress, PutNode, PutPool, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve,
+    ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Tenants,
 };
-use holdfast_statemachine::{Action, Applied, Command, Entry, Ledger, Name, PoolId, PoolKind, Source};
+use holdfast_statemachine::{
+    Action, Applied, Command, Entry, Ledger, Name, PoolId, PoolKind, Source,
+};
 
 /// A ledger, and the position of its log.
 struct Bench {
@@ -21,14 +23,27 @@ struct Bench {
 
 impl Bench {
     fn new() -> Bench {
-        Bench { ledger: Ledger::new(), index: 0, time: 1_000_000 }
+        Bench {
+            ledger: Ledger::new(),
+            index: 0,
+            time: 1_000_000,
+        }
     }
 
     fn apply(&mut self, actions: Vec<Action>) -> (Duration, Applied) {
-        let command = |action| Command { source: Source::Api, only_in_term: None, action };
+        let command = |action| Command {
+            source: Source::Api,
+            only_in_term: None,
+            action,
+        };
         self.index += 1;
         let commands = actions.into_iter().map(command).collect();
-        let entry = Entry { index: self.index, term: 1, proposed_at: self.time, commands };
+        let entry = Entry {
+            index: self.index,
+            term: 1,
+            proposed_at: self.time,
+            commands,
+        };
         let start = Instant::now();
         let applied = self.ledger.apply(&entry);
         (start.elapsed(), applied)
@@ -39,14 +54,21 @@ impl Bench {
         let (took, _) = self.apply(actions);
         say(&format!("{what}: that entry"), took);
         let (entries, longest, _) = self.drain();
-        say(&format!("  and {entries} entries behind it: the longest"), longest);
+        say(
+            &format!("  and {entries} entries behind it: the longest"),
+            longest,
+        );
     }
 
     /// Applies empty entries until nothing is left to do at this time. Returns how many, the longest time, and their
     /// sum.
     fn drain(&mut self) -> (usize, Duration, Duration) {
         let (mut entries, mut longest, mut all) = (0, Duration::ZERO, Duration::ZERO);
-        while self.ledger.next_deadline().is_some_and(|due| due <= self.time) {
+        while self
+            .ledger
+            .next_deadline()
+            .is_some_and(|due| due <= self.time)
+        {
             let (took, _) = self.apply(Vec::new());
             (entries, longest, all) = (entries + 1, longest.max(took), all + took);
         }
@@ -54,11 +76,33 @@ impl Bench {
     }
 }
 
-fn pool(name: &str, gateway: &str, prefix_length: u32, ranges: Vec<RangeSpec>, cool_down: u64) -> Action {
-    let subnet = Some(Subnet { gateway: gateway.into(), prefix_length, vlan: None });
-    let pool = PoolId { kind: PoolKind::IpPool, name: name.into() };
+fn pool(
+    name: &str,
+    gateway: &str,
+    prefix_length: u32,
+    ranges: Vec<RangeSpec>,
+    cool_down: u64,
+) -> Action {
+    let subnet = Some(Subnet {
+        gateway: gateway.into(),
+        prefix_length,
+        vlan: None,
+    });
+    let pool = PoolId {
+        kind: PoolKind::IpPool,
+        name: name.into(),
+    };
     let (node_selector, tenants) = (Selector::default(), Tenants::default());
-    Action::PutPool(PutPool { pool, uid: "u".into(), ranges, subnet, node_selector, cool_down, strict: false, tenants })
+    Action::PutPool(PutPool {
+        pool,
+        uid: "u".into(),
+        ranges,
+        subnet,
+        node_selector,
+        cool_down,
+        strict: false,
+        tenants,
+    })
 }
 
 fn span(first: u32, count: u32) -> RangeSpec {
@@ -69,14 +113,29 @@ fn span(first: u32, count: u32) -> RangeSpec {
 const BASE: u32 = 0x0a00_0000;
 
 fn v4_pool(name: &str, first: u32, count: u32, cool_down: u64) -> Action {
-    pool(name, "10.255.255.254", 8, vec![span(BASE + first, count)], cool_down)
+    pool(
+        name,
+        "10.255.255.254",
+        8,
+        vec![span(BASE + first, count)],
+        cool_down,
+    )
 }
 
 fn set(name: &str) -> StatefulSetId {
-    StatefulSetId { namespace: "n".into(), name: name.into() }
+    StatefulSetId {
+        namespace: "n".into(),
+        name: name.into(),
+    }
 }
 
-fn reserve(name: &str, replicas: u32, pools: &[&str], headroom: u32, when_scaled: Retention) -> Action {
+fn reserve(
+    name: &str,
+    replicas: u32,
+    pools: &[&str],
+    headroom: u32,
+    when_scaled: Retention,
+) -> Action {
     let spec = ReserveSpec {
         start: 0,
         replicas,
@@ -89,16 +148,32 @@ fn reserve(name: &str, replicas: u32, pools: &[&str], headroom: u32, when_scaled
         when_deleted: Retention::Release,
         rolled_out: true,
     };
-    Action::Reserve(Reserve { id: set(name), uid: "u".into(), spec })
+    Action::Reserve(Reserve {
+        id: set(name),
+        uid: "u".into(),
+        spec,
+    })
 }
 
 fn grant(owner: &str, pool: &str) -> Action {
-    let owner = Owner::Named { name: owner.into(), uid: "".into() };
-    Action::Grant(Grant { owner, kind: PoolKind::IpPool, pools: vec![pool.into()], addresses: Vec::new() })
+    let owner = Owner::Named {
+        name: owner.into(),
+        uid: "".into(),
+    };
+    Action::Grant(Grant {
+        owner,
+        kind: PoolKind::IpPool,
+        pools: vec![pool.into()],
+        addresses: Vec::new(),
+    })
 }
 
 fn release(owner: &str) -> Action {
-    Action::ReleaseGrant(ReleaseGrant { owner: OwnerRef::Named(owner.into()), uid: "".into(), revision: None })
+    Action::ReleaseGrant(ReleaseGrant {
+        owner: OwnerRef::Named(owner.into()),
+        uid: "".into(),
+        revision: None,
+    })
 }
 
 fn pod(name: &str, ordinal: u32, pool: &str) -> Action {
@@ -110,7 +185,12 @@ fn pod(name: &str, ordinal: u32, pool: &str) -> Action {
         ordinal: Some((set(name), ordinal)),
         ..PodOwner::default()
     });
-    Action::Grant(Grant { owner, kind: PoolKind::IpPool, pools: vec![pool.into()], addresses: Vec::new() })
+    Action::Grant(Grant {
+        owner,
+        kind: PoolKind::IpPool,
+        pools: vec![pool.into()],
+        addresses: Vec::new(),
+    })
 }
 
 fn say(what: &str, took: Duration) {
@@ -122,26 +202,57 @@ fn releases_beside_a_shrink() {
     let mut bench = Bench::new();
     bench.apply(vec![v4_pool("a", 0, 65_000, 0)]);
     for part in 0..60 {
-        bench.apply((0..1_000).map(|n| grant(&format!("vm-{}", part * 1_000 + n), "a")).collect());
+        bench.apply(
+            (0..1_000)
+                .map(|n| grant(&format!("vm-{}", part * 1_000 + n), "a"))
+                .collect(),
+        );
     }
     bench.apply(vec![v4_pool("a", 60_000, 5_000, 0)]);
-    let (took, _) = bench.apply((0..100).map(|n| release(&format!("vm-{}", n * 500))).collect());
-    say("100 releases while a pool waits to give up ranges with 60,000 held", took);
+    let (took, _) = bench.apply(
+        (0..100)
+            .map(|n| release(&format!("vm-{}", n * 500)))
+            .collect(),
+    );
+    say(
+        "100 releases while a pool waits to give up ranges with 60,000 held",
+        took,
+    );
 }
 
 /// Waiters that need both families are not tried when an address of one is freed.
 fn dual_stack_waiters() {
     let mut bench = Bench::new();
-    let v6 = pool("b", "fd00::1", 64, vec![RangeSpec::StartEnd("fd00::10".into(), "fd00::10".into())], 0);
+    let v6 = pool(
+        "b",
+        "fd00::1",
+        64,
+        vec![RangeSpec::StartEnd("fd00::10".into(), "fd00::10".into())],
+        0,
+    );
     bench.apply(vec![v4_pool("a", 0, 2, 0), v6]);
-    bench.apply(vec![grant("vm-1", "a"), grant("vm-2", "a"), grant("vm-3", "b")]);
+    bench.apply(vec![
+        grant("vm-1", "a"),
+        grant("vm-2", "a"),
+        grant("vm-3", "b"),
+    ]);
     for part in 0..4 {
-        let sets =
-            (0..1_000).map(|n| reserve(&format!("s-{}", part * 1_000 + n), 1, &["a", "b"], 0, Retention::Retain));
+        let sets = (0..1_000).map(|n| {
+            reserve(
+                &format!("s-{}", part * 1_000 + n),
+                1,
+                &["a", "b"],
+                0,
+                Retention::Retain,
+            )
+        });
         bench.apply(sets.collect());
     }
     let (first, _) = bench.apply(vec![release("vm-1")]);
-    say("one IPv4 release beside 4,000 that wait for IPv4 and IPv6, the first time", first);
+    say(
+        "one IPv4 release beside 4,000 that wait for IPv4 and IPv6, the first time",
+        first,
+    );
     bench.apply(vec![grant("vm-1", "a")]);
     let (took, _) = bench.apply(vec![release("vm-2")]);
     say("the same, again", took);
@@ -150,15 +261,35 @@ fn dual_stack_waiters() {
 /// Every list, scrape and status write asks for `usage`.
 fn usages() {
     let mut bench = Bench::new();
-    bench.apply((0..200).map(|n| v4_pool(&format!("p-{n}"), n * 1_024, 1_024, 100_000_000)).collect());
+    bench.apply(
+        (0..200)
+            .map(|n| v4_pool(&format!("p-{n}"), n * 1_024, 1_024, 100_000_000))
+            .collect(),
+    );
     for n in 0..200 {
         let pool = format!("p-{n}");
-        bench.apply((0..500).map(|vm| grant(&format!("vm-{n}-{vm}"), &pool)).collect());
-        bench.apply((0..500).map(|vm| release(&format!("vm-{n}-{vm}"))).collect());
+        bench.apply(
+            (0..500)
+                .map(|vm| grant(&format!("vm-{n}-{vm}"), &pool))
+                .collect(),
+        );
+        bench.apply(
+            (0..500)
+                .map(|vm| release(&format!("vm-{n}-{vm}")))
+                .collect(),
+        );
     }
-    let ids = (0..200).map(|n| PoolId { kind: PoolKind::IpPool, name: format!("p-{n}").into() }).collect::<Vec<_>>();
+    let ids = (0..200)
+        .map(|n| PoolId {
+            kind: PoolKind::IpPool,
+            name: format!("p-{n}").into(),
+        })
+        .collect::<Vec<_>>();
     let start = Instant::now();
-    let cooling: u128 = ids.iter().map(|id| bench.ledger.usage(id).map_or(0, |usage| usage.cooling)).sum();
+    let cooling: u128 = ids
+        .iter()
+        .map(|id| bench.ledger.usage(id).map_or(0, |usage| usage.cooling))
+        .sum();
     let took = start.elapsed();
     assert_eq!(cooling, 100_000);
     say("usage of 200 pools with 100,000 cooling addresses", took);
@@ -167,7 +298,11 @@ fn usages() {
 /// The ranges of the pool lie between those of another pool that has as many.
 fn pool_of_many_ranges() {
     let mut bench = Bench::new();
-    let ranges = |first: u32| (0..10_000).map(|n| span(BASE + first + n * 4, 2)).collect::<Vec<_>>();
+    let ranges = |first: u32| {
+        (0..10_000)
+            .map(|n| span(BASE + first + n * 4, 2))
+            .collect::<Vec<_>>()
+    };
     let (first, _) = bench.apply(vec![pool("a", "10.255.255.254", 8, ranges(0), 0)]);
     let (second, _) = bench.apply(vec![pool("b", "10.255.255.254", 8, ranges(2), 0)]);
     say("a pool of 10,000 ranges", first);
@@ -176,19 +311,48 @@ fn pool_of_many_ranges() {
 
 fn growth_beside_headroom() {
     let mut bench = Bench::new();
-    bench.apply(vec![v4_pool("a", 0, 1_000_000, 0), v4_pool("big", 2_000_000, 100_000, 0)]);
+    bench.apply(vec![
+        v4_pool("a", 0, 1_000_000, 0),
+        v4_pool("big", 2_000_000, 100_000, 0),
+    ]);
     for part in 0..5 {
-        let sets = (0..1_000).map(|n| reserve(&format!("s-{}", part * 1_000 + n), 2, &["a"], 4, Retention::Retain));
+        let sets = (0..1_000).map(|n| {
+            reserve(
+                &format!("s-{}", part * 1_000 + n),
+                2,
+                &["a"],
+                4,
+                Retention::Retain,
+            )
+        });
         bench.apply(sets.collect());
         bench.drain();
     }
-    bench.apply(vec![reserve("large", 1_000, &["big"], 2_000, Retention::Retain)]);
+    bench.apply(vec![reserve(
+        "large",
+        1_000,
+        &["big"],
+        2_000,
+        Retention::Retain,
+    )]);
     bench.drain();
-    let (took, _) = bench.apply(vec![reserve("large", 2_000, &["big"], 2_000, Retention::Retain)]);
+    let (took, _) = bench.apply(vec![reserve(
+        "large",
+        2_000,
+        &["big"],
+        2_000,
+        Retention::Retain,
+    )]);
     let (entries, longest, all) = bench.drain();
     assert_eq!(bench.ledger.holdings(&set("large")).len(), 2_000);
-    say("growth by 1,000 beside 5,000 reservations with headroom: that entry", took);
-    say(&format!("  and {entries} entries behind it: the longest"), longest);
+    say(
+        "growth by 1,000 beside 5,000 reservations with headroom: that entry",
+        took,
+    );
+    say(
+        &format!("  and {entries} entries behind it: the longest"),
+        longest,
+    );
     say("  all of them", took + all);
 }
 
@@ -196,17 +360,31 @@ fn growth_beside_headroom() {
 fn large_sets() {
     let mut bench = Bench::new();
     bench.apply(vec![v4_pool("a", 0, 1_000_000, 0)]);
-    let (took, _) =
-        bench.apply((0..10).map(|n| reserve(&format!("s-{n}"), 10_000, &["a"], 0, Retention::Retain)).collect());
+    let (took, _) = bench.apply(
+        (0..10)
+            .map(|n| reserve(&format!("s-{n}"), 10_000, &["a"], 0, Retention::Retain))
+            .collect(),
+    );
     let (entries, longest, all) = bench.drain();
     say("10 StatefulSets of 10,000 in one entry: that entry", took);
-    say(&format!("  and {entries} entries behind it: the longest"), longest);
+    say(
+        &format!("  and {entries} entries behind it: the longest"),
+        longest,
+    );
     say("  all of them", took + all);
-    let gone = |n: u32| Action::ReleaseReservation(ReleaseReservation { id: set(&format!("s-{n}")), uid: "u".into() });
+    let gone = |n: u32| {
+        Action::ReleaseReservation(ReleaseReservation {
+            id: set(&format!("s-{n}")),
+            uid: "u".into(),
+        })
+    };
     let (took, _) = bench.apply((0..10).map(gone).collect());
     let (entries, longest, all) = bench.drain();
     say("all of them gone in one entry: that entry", took);
-    say(&format!("  and {entries} entries behind it: the longest"), longest);
+    say(
+        &format!("  and {entries} entries behind it: the longest"),
+        longest,
+    );
     say("  all of them", took + all);
 }
 
@@ -216,29 +394,55 @@ fn many_deadlines() {
     bench.apply(vec![v4_pool("a", 0, 1_000_000, 0)]);
     for n in 0..10 {
         let name = format!("s-{n}");
-        bench.apply(vec![reserve(&name, 10_000, &["a"], 0, Retention::After(60_000))]);
+        bench.apply(vec![reserve(
+            &name,
+            10_000,
+            &["a"],
+            0,
+            Retention::After(60_000),
+        )]);
         bench.drain();
         for part in 0..10 {
-            bench.apply((0..1_000).map(|at| pod(&name, part * 1_000 + at, "a")).collect());
+            bench.apply(
+                (0..1_000)
+                    .map(|at| pod(&name, part * 1_000 + at, "a"))
+                    .collect(),
+            );
         }
     }
     let gone = |n: u32, at: u32| {
         let name: Name = format!("s-{n}-{at}").into();
         let owner = OwnerRef::Pod("n".into(), name.clone());
-        Action::ReleaseGrant(ReleaseGrant { owner, uid: name, revision: None })
+        Action::ReleaseGrant(ReleaseGrant {
+            owner,
+            uid: name,
+            revision: None,
+        })
     };
     for n in 0..10 {
         for part in 0..10 {
             bench.apply((0..1_000).map(|at| gone(n, part * 1_000 + at)).collect());
         }
-        bench.apply(vec![reserve(&format!("s-{n}"), 0, &["a"], 0, Retention::After(60_000))]);
+        bench.apply(vec![reserve(
+            &format!("s-{n}"),
+            0,
+            &["a"],
+            0,
+            Retention::After(60_000),
+        )]);
         bench.drain();
     }
     bench.time += 120_000;
     let (took, _) = bench.apply(vec![grant("vm", "a")]);
     let (entries, longest, all) = bench.drain();
-    say("100,000 retentions end at one time, and a grant: the entry of the grant", took);
-    say(&format!("  and {entries} entries behind it: the longest"), longest);
+    say(
+        "100,000 retentions end at one time, and a grant: the entry of the grant",
+        took,
+    );
+    say(
+        &format!("  and {entries} entries behind it: the longest"),
+        longest,
+    );
     say("  all of them", took + all);
 }
 
@@ -246,12 +450,18 @@ fn many_deadlines() {
 fn many_of_one_pool() {
     let mut bench = Bench::new();
     let external = PutPool {
-        pool: PoolId { kind: PoolKind::ExternalIpPool, name: "x".into() },
+        pool: PoolId {
+            kind: PoolKind::ExternalIpPool,
+            name: "x".into(),
+        },
         uid: "u".into(),
         tenants: Tenants::default(),
         ranges: vec![span(BASE, 65_536)],
         subnet: None,
-        node_selector: Selector { match_labels: [("zone".into(), "a".into())].into(), ..Selector::default() },
+        node_selector: Selector {
+            match_labels: [("zone".into(), "a".into())].into(),
+            ..Selector::default()
+        },
         cool_down: 0,
         strict: false,
     };
@@ -270,31 +480,65 @@ fn many_of_one_pool() {
         uid: "u".into(),
         created: None,
         plural: false,
-        items: vec![EgressItem { pool: Some("x".into()), address: None }],
+        items: vec![EgressItem {
+            pool: Some("x".into()),
+            address: None,
+        }],
         rest: "".into(),
     };
     bench.apply((0..1_000).map(|n| Action::PutEgress(egress(n))).collect());
     bench.drain();
-    let gone =
-        |kind, name: &str| Action::DeletePool(DeletePool { pool: PoolId { kind, name: name.into() }, uid: "u".into() });
+    let gone = |kind, name: &str| {
+        Action::DeletePool(DeletePool {
+            pool: PoolId {
+                kind,
+                name: name.into(),
+            },
+            uid: "u".into(),
+        })
+    };
     let mut other = external.clone();
-    other.node_selector.match_labels.insert("zone".into(), "b".into());
-    bench.behind("the selector of an ExternalIPPool moves 1,000 addresses", vec![Action::PutPool(other)]);
+    other
+        .node_selector
+        .match_labels
+        .insert("zone".into(), "b".into());
+    bench.behind(
+        "the selector of an ExternalIPPool moves 1,000 addresses",
+        vec![Action::PutPool(other)],
+    );
     bench.behind(
         "an ExternalIPPool goes that 1,000 Egresses have addresses of",
         vec![gone(PoolKind::ExternalIpPool, "x")],
     );
     bench.apply(vec![v4_pool("a", 1_000_000, 1_000_000, 0)]);
     for part in 0..5 {
-        let sets = (0..1_000).map(|n| reserve(&format!("s-{}", part * 1_000 + n), 2, &["a"], 0, Retention::Retain));
+        let sets = (0..1_000).map(|n| {
+            reserve(
+                &format!("s-{}", part * 1_000 + n),
+                2,
+                &["a"],
+                0,
+                Retention::Retain,
+            )
+        });
         bench.apply(sets.collect());
         bench.drain();
     }
-    bench.behind("an IPPool goes that 5,000 reservations name", vec![gone(PoolKind::IpPool, "a")]);
+    bench.behind(
+        "an IPPool goes that 5,000 reservations name",
+        vec![gone(PoolKind::IpPool, "a")],
+    );
     bench.apply(vec![v4_pool("b", 3_000_000, 60_000, 0)]);
-    let seen =
-        |n: u32| Observed { address: Ipv4Addr::from(BASE + 3_000_000 + n).into(), owner: "x".into(), ordinal: None };
-    let observe = Action::Observe(Observe { pool: "b".into(), entries: (0..10_000).map(seen).collect(), gone: vec![] });
+    let seen = |n: u32| Observed {
+        address: Ipv4Addr::from(BASE + 3_000_000 + n).into(),
+        owner: "x".into(),
+        ordinal: None,
+    };
+    let observe = Action::Observe(Observe {
+        pool: "b".into(),
+        entries: (0..10_000).map(seen).collect(),
+        gone: vec![],
+    });
     let (mut entries, mut longest) = (0, Duration::ZERO);
     loop {
         let (took, applied) = bench.apply(vec![observe.clone()]);
@@ -303,7 +547,10 @@ fn many_of_one_pool() {
             break;
         }
     }
-    say(&format!("10,000 addresses of others are observed, {entries} entries: the longest"), longest);
+    say(
+        &format!("10,000 addresses of others are observed, {entries} entries: the longest"),
+        longest,
+    );
 }
 
 fn main() {

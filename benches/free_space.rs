@@ -47,7 +47,9 @@ fn space(held: &[bool]) -> FreeSpace {
 }
 
 fn find(space: &FreeSpace) -> Run {
-    let found = space.search(Pass::Clear, BLOCK, 0, Contiguity::Required, Own::default()).expect("there is one");
+    let found = space
+        .search(Pass::Clear, BLOCK, 0, Contiguity::Required, Own::default())
+        .expect("there is one");
     found[0]
 }
 
@@ -66,7 +68,10 @@ fn find_in_bitmap(held: &[bool]) -> Option<usize> {
 fn benches(c: &mut Criterion) {
     let held = held();
     let mut space = space(&held);
-    let expected = Run { first: address(GAP), count: BLOCK };
+    let expected = Run {
+        first: address(GAP),
+        count: BLOCK,
+    };
     assert_eq!(find(&space), expected);
     assert_eq!(find_in_bitmap(&held), Some(GAP as usize));
     let mut group = c.benchmark_group("block of 64 in a /12 half taken at random");

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use holdfast_statemachine::command::{
-    Contiguity, DeleteEgress, EgressItem, Grant, Kubelet, Labels, Owner, PutEgress, PutNode, PutPool, RangeSpec,
-    ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Tenants,
+    Contiguity, DeleteEgress, EgressItem, Grant, Kubelet, Labels, Owner, PutEgress, PutNode,
+    PutPool, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention,
+    Selector, StatefulSetId, Subnet, Tenants,
 };
 use holdfast_statemachine::row::{PoolId, PoolKind};
 use holdfast_statemachine::{Action, Applied, Command, Entry, Ledger, Source};
@@ -18,8 +19,17 @@ const NODES: usize = 10_000;
 const EGRESSES: usize = 100_000;
 
 fn entry(index: u64, actions: Vec<Action>) -> Entry {
-    let command = |action| Command { source: Source::Api, only_in_term: None, action };
-    Entry { index, term: 1, proposed_at: index, commands: actions.into_iter().map(command).collect() }
+    let command = |action| Command {
+        source: Source::Api,
+        only_in_term: None,
+        action,
+    };
+    Entry {
+        index,
+        term: 1,
+        proposed_at: index,
+        commands: actions.into_iter().map(command).collect(),
+    }
 }
 
 /// A ledger and the index of its next entry.
@@ -30,7 +40,10 @@ struct Bench {
 
 impl Bench {
     fn new() -> Bench {
-        Bench { ledger: Ledger::new(), index: 0 }
+        Bench {
+            ledger: Ledger::new(),
+            index: 0,
+        }
     }
 
     fn apply(&mut self, actions: Vec<Action>) -> Applied {
@@ -50,7 +63,10 @@ impl Bench {
 
 fn pool(kind: PoolKind, name: &str, cidr: &str, subnet: Option<Subnet>) -> Action {
     Action::PutPool(PutPool {
-        pool: PoolId { kind, name: name.into() },
+        pool: PoolId {
+            kind,
+            name: name.into(),
+        },
         uid: "u".into(),
         tenants: Tenants::default(),
         ranges: vec![RangeSpec::Cidr(cidr.into())],
@@ -78,7 +94,10 @@ fn egress(name: &str) -> Action {
         uid: "u".into(),
         created: Some(0),
         plural: false,
-        items: vec![EgressItem { pool: Some("external".into()), address: None }],
+        items: vec![EgressItem {
+            pool: Some("external".into()),
+            address: None,
+        }],
         rest: "".into(),
     })
 }
@@ -86,16 +105,34 @@ fn egress(name: &str) -> Action {
 /// 100,000 Egresses on 10,000 Nodes; the first four Nodes host 250 each.
 fn large() -> Bench {
     let mut bench = Bench::new();
-    bench.apply(vec![pool(PoolKind::ExternalIpPool, "external", "10.0.0.0/12", None)]);
+    bench.apply(vec![pool(
+        PoolKind::ExternalIpPool,
+        "external",
+        "10.0.0.0/12",
+        None,
+    )]);
     for first in (0..EGRESSES).step_by(1_000) {
         // At first there are only four Nodes, which take the first thousand. Then the others join.
-        let joining = if first == 0 { 0..4 } else { (first - 1_000) / 10 + 4..(first / 10 + 4).min(NODES) };
+        let joining = if first == 0 {
+            0..4
+        } else {
+            (first - 1_000) / 10 + 4..(first / 10 + 4).min(NODES)
+        };
         bench.apply(joining.map(|n| node(&format!("node-{n}"), true)).collect());
-        bench.apply((first..first + 1_000).map(|n| egress(&format!("egress-{n}"))).collect());
+        bench.apply(
+            (first..first + 1_000)
+                .map(|n| egress(&format!("egress-{n}")))
+                .collect(),
+        );
     }
     let left = (EGRESSES - 1_000) / 10 + 4..NODES;
     bench.apply(left.map(|n| node(&format!("node-{n}"), true)).collect());
-    let load = |n: usize| bench.ledger.load(&format!("node-{n}").into()).map_or(0, |(carried, _)| carried);
+    let load = |n: usize| {
+        bench
+            .ledger
+            .load(&format!("node-{n}").into())
+            .map_or(0, |(carried, _)| carried)
+    };
     assert_eq!((0..4).map(load).collect::<Vec<_>>(), [250; 4]);
     assert_eq!(bench.ledger.tables().placements().len(), EGRESSES);
     bench
@@ -109,7 +146,10 @@ fn egress_added(c: &mut Criterion, bench: &mut Bench) {
                 let (took, applied) = bench.timed(vec![egress("added")]);
                 assert_eq!(applied.outcomes.len(), 1);
                 spent += took;
-                let delete = DeleteEgress { name: "added".into(), uid: "u".into() };
+                let delete = DeleteEgress {
+                    name: "added".into(),
+                    uid: "u".into(),
+                };
                 bench.apply(vec![Action::DeleteEgress(delete)]);
             }
             spent
@@ -126,8 +166,12 @@ fn nodes_lost(c: &mut Criterion, bench: &Bench) {
         b.iter_custom(|times| {
             let mut spent = Duration::ZERO;
             for _ in 0..times {
-                let mut lost = Bench { ledger: bench.ledger.clone(), index: bench.index };
-                let (took, applied) = lost.timed((0..4).map(|n| node(&format!("node-{n}"), false)).collect());
+                let mut lost = Bench {
+                    ledger: bench.ledger.clone(),
+                    index: bench.index,
+                };
+                let (took, applied) =
+                    lost.timed((0..4).map(|n| node(&format!("node-{n}"), false)).collect());
                 let moved = applied.changes.len() - 4;
                 assert_eq!(moved, 1_000);
                 spent += took / 1_000;
@@ -140,8 +184,17 @@ fn nodes_lost(c: &mut Criterion, bench: &Bench) {
 
 fn grants(c: &mut Criterion) {
     let mut bench = Bench::new();
-    let subnet = Subnet { gateway: "10.0.0.1".into(), prefix_length: 8, vlan: None };
-    bench.apply(vec![pool(PoolKind::IpPool, "pods", "10.0.0.0/8", Some(subnet))]);
+    let subnet = Subnet {
+        gateway: "10.0.0.1".into(),
+        prefix_length: 8,
+        vlan: None,
+    };
+    bench.apply(vec![pool(
+        PoolKind::IpPool,
+        "pods",
+        "10.0.0.0/8",
+        Some(subnet),
+    )]);
     let mut n = 0u64;
     c.bench_function("64 grants in one entry", |b| {
         b.iter_custom(|times| {
@@ -151,7 +204,10 @@ fn grants(c: &mut Criterion) {
                 n += 64;
                 let grant = |name: &String| {
                     Action::Grant(Grant {
-                        owner: Owner::Named { name: name.as_str().into(), uid: "".into() },
+                        owner: Owner::Named {
+                            name: name.as_str().into(),
+                            uid: "".into(),
+                        },
                         kind: PoolKind::IpPool,
                         pools: vec!["pods".into()],
                         addresses: Vec::new(),
@@ -159,8 +215,13 @@ fn grants(c: &mut Criterion) {
                 };
                 spent += bench.timed(names.iter().map(grant).collect()).0;
                 let release = |name: &String| {
-                    let owner = holdfast_statemachine::command::OwnerRef::Named(name.as_str().into());
-                    Action::ReleaseGrant(ReleaseGrant { owner, uid: "".into(), revision: None })
+                    let owner =
+                        holdfast_statemachine::command::OwnerRef::Named(name.as_str().into());
+                    Action::ReleaseGrant(ReleaseGrant {
+                        owner,
+                        uid: "".into(),
+                        revision: None,
+                    })
                 };
                 if n.is_multiple_of(2) {
                     bench.apply(names.iter().map(release).collect());
@@ -174,15 +235,26 @@ fn grants(c: &mut Criterion) {
 /// Reserves a block of 64 in a /12, of which half is held at random. The only free run of 64 is near its end.
 fn block(c: &mut Criterion) {
     let mut bench = Bench::new();
-    let subnet = Subnet { gateway: "10.0.0.1".into(), prefix_length: 12, vlan: None };
-    bench.apply(vec![pool(PoolKind::IpPool, "pods", "10.0.0.0/12", Some(subnet))]);
+    let subnet = Subnet {
+        gateway: "10.0.0.1".into(),
+        prefix_length: 12,
+        vlan: None,
+    };
+    bench.apply(vec![pool(
+        PoolKind::IpPool,
+        "pods",
+        "10.0.0.0/12",
+        Some(subnet),
+    )]);
     let mut random = 0x9e37_79b9_7f4a_7c15_u64;
     let first = u32::from_be_bytes([10, 0, 0, 2]);
     let hole = u32::from_be_bytes([10, 15, 250, 0]);
     let mut asked = Vec::new();
     let mut run = 0;
     for address in first..u32::from_be_bytes([10, 15, 255, 254]) {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        random = random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
         let free = (hole..hole + 64).contains(&address);
         run = if random >> 63 == 0 { run + 1 } else { 0 };
         if !free && (run == 0 || run > 60) {
@@ -193,7 +265,10 @@ fn block(c: &mut Criterion) {
     for some in asked.chunks(1_000) {
         let grant = |address: &u32| {
             Action::Grant(Grant {
-                owner: Owner::Named { name: format!("vm-{address}").into(), uid: "".into() },
+                owner: Owner::Named {
+                    name: format!("vm-{address}").into(),
+                    uid: "".into(),
+                },
                 kind: PoolKind::IpPool,
                 pools: vec!["pods".into()],
                 addresses: vec![std::net::Ipv4Addr::from(*address).into()],
@@ -201,7 +276,10 @@ fn block(c: &mut Criterion) {
         };
         bench.apply(some.iter().map(grant).collect());
     }
-    let id = StatefulSetId { namespace: "default".into(), name: "web".into() };
+    let id = StatefulSetId {
+        namespace: "default".into(),
+        name: "web".into(),
+    };
     let spec = ReserveSpec {
         start: 0,
         replicas: 64,
@@ -218,12 +296,19 @@ fn block(c: &mut Criterion) {
         b.iter_custom(|times| {
             let mut spent = Duration::ZERO;
             for _ in 0..times {
-                let reserve = Reserve { id: id.clone(), uid: "u".into(), spec: spec.clone() };
+                let reserve = Reserve {
+                    id: id.clone(),
+                    uid: "u".into(),
+                    spec: spec.clone(),
+                };
                 let (took, applied) = bench.timed(vec![Action::Reserve(reserve)]);
                 spent += took;
                 let outcome = applied.outcomes[0].as_ref().expect("reserved");
                 assert_eq!(outcome.granted[0].count, 64);
-                let release = ReleaseReservation { id: id.clone(), uid: "u".into() };
+                let release = ReleaseReservation {
+                    id: id.clone(),
+                    uid: "u".into(),
+                };
                 bench.apply(vec![Action::ReleaseReservation(release)]);
             }
             spent

@@ -18,7 +18,13 @@ const LOST_LOAD: u32 = 250;
 
 fn node(ready: bool, capacity: u32) -> NodeInput {
     let life = if ready { Life::Live } else { Life::NotReady };
-    NodeInput { labels: [].into(), life, drained: false, excluded: [].into(), capacity: Some(capacity) }
+    NodeInput {
+        labels: [].into(),
+        life,
+        drained: false,
+        excluded: [].into(),
+        capacity: Some(capacity),
+    }
 }
 
 fn ip(i: u32) -> IpAddr {
@@ -27,8 +33,17 @@ fn ip(i: u32) -> IpAddr {
 
 fn address(i: u32, at: Option<&str>) -> AddressInput {
     let egress: Name = format!("egress-{i}").into();
-    let created = CreationKey { seconds: i64::from(i / 10), revision: 0, name: egress.clone() };
-    AddressInput { egress, order: (created, 0), pool: "pool".into(), at: at.map(|node| (node.into(), false)) }
+    let created = CreationKey {
+        seconds: i64::from(i / 10),
+        revision: 0,
+        name: egress.clone(),
+    };
+    AddressInput {
+        egress,
+        order: (created, 0),
+        pool: "pool".into(),
+        at: at.map(|node| (node.into(), false)),
+    }
 }
 
 fn cluster(policy: Policy, nodes: usize, capacity: u32) -> Scheduler {
@@ -49,7 +64,9 @@ fn large(policy: Policy) -> Scheduler {
     }
     for i in 0..LARGE_EGRESSES {
         // The rest goes where the policy says.
-        let at = LOST.get((i / LOST_LOAD) as usize).filter(|_| i < 4 * LOST_LOAD);
+        let at = LOST
+            .get((i / LOST_LOAD) as usize)
+            .filter(|_| i < 4 * LOST_LOAD);
         scheduler.put_address(ip(i), address(i, at.copied()));
     }
     scheduler.place(usize::MAX);
@@ -69,14 +86,17 @@ fn full_schedule(c: &mut Criterion) {
         }
         assert_eq!(scheduler.recompute(usize::MAX).len(), 1_000);
         let mut capacity = 255;
-        c.bench_function(&format!("full schedule, 1,000 Egresses, {nodes} Nodes, consistent-hash"), |b| {
-            b.iter(|| {
-                // Nothing is recomputed unless something changed. So change the default capacity, which no Node has.
-                capacity = 265 - capacity;
-                scheduler.set_default_capacity(capacity);
-                black_box(scheduler.recompute(usize::MAX))
-            });
-        });
+        c.bench_function(
+            &format!("full schedule, 1,000 Egresses, {nodes} Nodes, consistent-hash"),
+            |b| {
+                b.iter(|| {
+                    // Nothing is recomputed unless something changed. So change the default capacity, which no Node has.
+                    capacity = 265 - capacity;
+                    scheduler.set_default_capacity(capacity);
+                    black_box(scheduler.recompute(usize::MAX))
+                });
+            },
+        );
     }
 }
 
@@ -84,21 +104,24 @@ fn one_added(c: &mut Criterion) {
     for policy in [Policy::Sticky, Policy::Spread] {
         let mut scheduler = large(policy);
         let mut next = LARGE_EGRESSES;
-        c.bench_function(&format!("one Egress added to 100,000 on 10,000 Nodes, {policy:?}"), |b| {
-            b.iter_custom(|iterations| {
-                let mut taken = Duration::ZERO;
-                for _ in 0..iterations {
-                    next += 1;
-                    let input = address(next, None);
-                    let start = Instant::now();
-                    scheduler.put_address(ip(next), input);
-                    black_box(scheduler.place(usize::MAX));
-                    taken += start.elapsed();
-                    scheduler.remove_address(ip(next));
-                }
-                taken
-            });
-        });
+        c.bench_function(
+            &format!("one Egress added to 100,000 on 10,000 Nodes, {policy:?}"),
+            |b| {
+                b.iter_custom(|iterations| {
+                    let mut taken = Duration::ZERO;
+                    for _ in 0..iterations {
+                        next += 1;
+                        let input = address(next, None);
+                        let start = Instant::now();
+                        scheduler.put_address(ip(next), input);
+                        black_box(scheduler.place(usize::MAX));
+                        taken += start.elapsed();
+                        scheduler.remove_address(ip(next));
+                    }
+                    taken
+                });
+            },
+        );
     }
 }
 

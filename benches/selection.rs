@@ -33,7 +33,9 @@ fn name(prefix: &str, n: u32) -> Name {
 }
 
 fn put_pod(selection: &mut Selection, shape: Shape, n: u32, app: u32) {
-    let mut labels: Labels = ["app", "component", "pod-template-hash"].map(|key| (key.into(), name(key, app))).into();
+    let mut labels: Labels = ["app", "component", "pod-template-hash"]
+        .map(|key| (key.into(), name(key, app)))
+        .into();
     if shape != Shape::SharedLabels {
         labels.insert("statefulset.kubernetes.io/pod-name".into(), name("pod", n));
     }
@@ -54,20 +56,37 @@ fn put_egress(selection: &mut Selection, shape: Shape, n: u32, app: u32) {
     let selector = |key: &str, value: u32| {
         let (key, value, mut selector) = (Name::from(key), name(key, value), Selector::default());
         if shape == Shape::OwnLabelsAndExpressions {
-            selector.match_expressions.push(Requirement { key, operator: Operator::In, values: vec![value] });
+            selector.match_expressions.push(Requirement {
+                key,
+                operator: Operator::In,
+                values: vec![value],
+            });
         } else {
             selector.match_labels.insert(key, value);
         }
         selector
     };
-    let created = CreationKey { seconds: n.into(), revision: 0, name: name("egress", n) };
+    let created = CreationKey {
+        seconds: n.into(),
+        revision: 0,
+        name: name("egress", n),
+    };
     let (namespaces, pods) = (selector("stage", 0), selector("app", app));
-    let rule = Rule { created, is_accepted: true, namespaces, pods, steering: Arc::default() };
+    let rule = Rule {
+        created,
+        is_accepted: true,
+        namespaces,
+        pods,
+        steering: Arc::default(),
+    };
     selection.put_egress(&name("egress", n), vec![rule]);
 }
 
 fn put_namespace(selection: &mut Selection, n: u32, stage: u32) {
-    selection.put_namespace(name("namespace", n), Labels::from([("stage".into(), name("stage", stage))]));
+    selection.put_namespace(
+        name("namespace", n),
+        Labels::from([("stage".into(), name("stage", stage))]),
+    );
 }
 
 /// The median time of 21 changes, each of which gives some Pods another Egress.
@@ -86,14 +105,22 @@ fn median(selection: &mut Selection, change: impl Fn(&mut Selection, u32)) -> Du
 
 fn resident_mib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("this is Linux");
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
-    kib.and_then(|kib| kib.trim().parse::<u64>().ok()).expect("as proc(5) says") / 1024
+    let kib = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
+    kib.and_then(|kib| kib.trim().parse::<u64>().ok())
+        .expect("as proc(5) says")
+        / 1024
 }
 
 fn main() {
     // Nothing is freed, because a later shape would use that memory unseen.
     let mut kept = Vec::new();
-    for shape in [Shape::SharedLabels, Shape::OwnLabels, Shape::OwnLabelsAndExpressions] {
+    for shape in [
+        Shape::SharedLabels,
+        Shape::OwnLabels,
+        Shape::OwnLabelsAndExpressions,
+    ] {
         let (before, start) = (resident_mib(), Instant::now());
         let mut selection = Selection::default();
         (0..EGRESSES).for_each(|n| put_egress(&mut selection, shape, n, n));
@@ -101,10 +128,22 @@ fn main() {
         (0..PODS).for_each(|n| put_pod(&mut selection, shape, n, n % EGRESSES));
         let update = selection.take_changes();
         let (whole, mib) = (start.elapsed(), resident_mib().saturating_sub(before));
-        assert_eq!(update.iter().filter_map(|(_, pod)| pod.as_ref()?.egress.as_ref()).count(), PODS as usize);
-        let pod = median(&mut selection, |selection, n| put_pod(selection, shape, n, n + 1));
-        let egress = median(&mut selection, |selection, n| put_egress(selection, shape, n, n + EGRESSES / 2));
-        let namespace = median(&mut selection, |selection, n| put_namespace(selection, n, 1));
+        assert_eq!(
+            update
+                .iter()
+                .filter_map(|(_, pod)| pod.as_ref()?.egress.as_ref())
+                .count(),
+            PODS as usize
+        );
+        let pod = median(&mut selection, |selection, n| {
+            put_pod(selection, shape, n, n + 1)
+        });
+        let egress = median(&mut selection, |selection, n| {
+            put_egress(selection, shape, n, n + EGRESSES / 2)
+        });
+        let namespace = median(&mut selection, |selection, n| {
+            put_namespace(selection, n, 1)
+        });
         println!(
             "{shape:?}: {mib} MiB; whole {whole:.1?}, one Pod {pod:.1?}, one Egress {egress:.1?}, one Namespace \
              {namespace:.1?}"

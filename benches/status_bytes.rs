@@ -61,13 +61,30 @@ impl Sample {
     fn take(harness: &Harness) -> Sample {
         let status = harness.group.holdfast(&["status", "-o", "json"]).out;
         let status: Value = serde_json::from_str(&status).unwrap_or_default();
-        let leader = status["items"].as_array().into_iter().flatten().find(|replica| replica["role"] == "Leader");
-        let metrics = harness.control_plane().kubectl(&["get", "--raw", "/metrics", "--request-timeout=60s"]).out;
-        let resident = metrics.lines().find_map(|line| line.strip_prefix("process_resident_memory_bytes "));
-        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a number of bytes")]
+        let leader = status["items"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(|replica| replica["role"] == "Leader");
+        let metrics = harness
+            .control_plane()
+            .kubectl(&["get", "--raw", "/metrics", "--request-timeout=60s"])
+            .out;
+        let resident = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("process_resident_memory_bytes "));
+        #[allow(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "it is a number of bytes"
+        )]
         let api_server = resident.map(|bytes| bytes.parse::<f64>().expect("a number") as u64);
         let written = leader.and_then(|leader| leader["kubernetes"]["statusBytes"].as_u64());
-        Sample { written, etcd: harness.control_plane().etcd_in_use(), api_server }
+        Sample {
+            written,
+            etcd: harness.control_plane().etcd_in_use(),
+            api_server,
+        }
     }
 }
 
@@ -83,7 +100,12 @@ async fn main() {
     fill(&harness, &namespace, options.addresses).await;
     println!(
         "{:<10} {:>14} {:>28} {:>10} {:>28} {:>22}",
-        "rate", "bridge writes", "etcd in use", "peak", "API server's memory", "reservation p50, max"
+        "rate",
+        "bridge writes",
+        "etcd in use",
+        "peak",
+        "API server's memory",
+        "reservation p50, max"
     );
     for rate in &options.rates {
         configure(&config, *rate);
@@ -96,26 +118,49 @@ async fn main() {
         let sessions = harness.leader_sessions();
         let before = Sample::take(&harness);
         let api = harness.api.clone();
-        let reserving = tokio::spawn(reserve(api, namespace.clone(), Duration::from_secs(options.seconds)));
-        let Changed { peak, deleted, missing } = change_pods(&harness, &namespace, &options).await;
+        let reserving = tokio::spawn(reserve(
+            api,
+            namespace.clone(),
+            Duration::from_secs(options.seconds),
+        ));
+        let Changed {
+            peak,
+            deleted,
+            missing,
+        } = change_pods(&harness, &namespace, &options).await;
         let after = Sample::take(&harness);
         let mut waits = reserving.await.expect("it ends");
         waits.sort_unstable();
-        let size = |bytes: Option<u64>| bytes.map_or_else(|| "unknown".to_owned(), |bytes| ByteSize(bytes).to_string());
+        let size = |bytes: Option<u64>| {
+            bytes.map_or_else(|| "unknown".to_owned(), |bytes| ByteSize(bytes).to_string())
+        };
         let change = |before, after| format!("{} -> {}", size(before), size(after));
         println!(
             "{:<10} {:>14} {:>28} {:>10} {:>28} {:>22}",
             rate.to_string(),
-            size(after.written.zip(before.written).map(|(after, before)| after.saturating_sub(before))),
+            size(
+                after
+                    .written
+                    .zip(before.written)
+                    .map(|(after, before)| after.saturating_sub(before))
+            ),
             change(Some(before.etcd), Some(after.etcd)),
             ByteSize(peak.max(after.etcd)).to_string(),
             change(before.api_server, after.api_server),
-            format!("{} ms, {} ms", waits[waits.len() / 2].as_millis(), waits[waits.len() - 1].as_millis()),
+            format!(
+                "{} ms, {} ms",
+                waits[waits.len() / 2].as_millis(),
+                waits[waits.len() - 1].as_millis()
+            ),
         );
         let asked = options.seconds * u64::from(options.changes) / 2;
-        println!("({deleted} of {asked} Pods were deleted in time, and {missing} were not recreated by the end.)");
+        println!(
+            "({deleted} of {asked} Pods were deleted in time, and {missing} were not recreated by the end.)"
+        );
         if harness.leader_sessions() != sessions {
-            println!("(Another leader session began meanwhile, which counts the bridge's bytes from 0.)");
+            println!(
+                "(Another leader session began meanwhile, which counts the bridge's bytes from 0.)"
+            );
         }
     }
 }
@@ -129,18 +174,44 @@ fn configure(file: &Path, rate: ByteSize) {
 async fn fill(harness: &Harness, namespace: &str, addresses: u32) {
     for number in 0..POOLS {
         let name = format!("pool-{number}");
-        let ranges = [range(&format!("10.{}.0.10", 64 + number), &format!("10.{}.15.250", 64 + number))];
+        let ranges = [range(
+            &format!("10.{}.0.10", 64 + number),
+            &format!("10.{}.15.250", 64 + number),
+        )];
         let gateway = format!("10.{}.0.1", 64 + number);
-        harness.api.create(Kind::IpPool, &pool(&name, &ranges, &gateway, 20)).await;
-        harness.api.create(Kind::StatefulSet, &set(namespace, &format!("set-{number}"), addresses, &name)).await;
+        harness
+            .api
+            .create(Kind::IpPool, &pool(&name, &ranges, &gateway, 20))
+            .await;
+        harness
+            .api
+            .create(
+                Kind::StatefulSet,
+                &set(namespace, &format!("set-{number}"), addresses, &name),
+            )
+            .await;
     }
     let all_run = |pool: Option<&Value>| {
-        let entries = pool.and_then(|pool| pool["status"]["ipAddresses"].as_array()).into_iter().flatten();
-        entries.filter(|entry| entry["phase"] == "Allocated").count() == addresses as usize
+        let entries = pool
+            .and_then(|pool| pool["status"]["ipAddresses"].as_array())
+            .into_iter()
+            .flatten();
+        entries
+            .filter(|entry| entry["phase"] == "Allocated")
+            .count()
+            == addresses as usize
     };
     for number in 0..POOLS {
         let name = format!("pool-{number}");
-        harness.api.until_within(PATIENCE, (Kind::IpPool, "", &name), "all addresses in use", all_run).await;
+        harness
+            .api
+            .until_within(
+                PATIENCE,
+                (Kind::IpPool, "", &name),
+                "all addresses in use",
+                all_run,
+            )
+            .await;
     }
 }
 
@@ -167,18 +238,43 @@ async fn change_pods(harness: &Harness, namespace: &str, options: &Options) -> C
         if Instant::now() >= end {
             break;
         }
-        let (pods, pod) = (pods.clone(), format!("set-{}-{}", number % POOLS, number / POOLS % options.addresses));
-        deletions
-            .spawn(async move { pods.delete(&pod, &DeleteParams::default()).await.is_ok() && Instant::now() < end });
+        let (pods, pod) = (
+            pods.clone(),
+            format!(
+                "set-{}-{}",
+                number % POOLS,
+                number / POOLS % options.addresses
+            ),
+        );
+        deletions.spawn(async move {
+            pods.delete(&pod, &DeleteParams::default()).await.is_ok() && Instant::now() < end
+        });
         if sampled.elapsed() > Duration::from_secs(1) {
             sampled = Instant::now();
             peak = peak.max(harness.control_plane().etcd_in_use());
         }
     }
-    let deleted = deletions.join_all().await.into_iter().filter(|in_time| *in_time).count();
-    let listed = pods.list_metadata(&ListParams::default()).await.expect("the API server answers");
-    let there = listed.iter().filter(|pod| pod.metadata.name.as_ref().is_some_and(|name| name.starts_with("set-")));
-    Changed { peak, deleted, missing: (POOLS * options.addresses) as usize - there.count() }
+    let deleted = deletions
+        .join_all()
+        .await
+        .into_iter()
+        .filter(|in_time| *in_time)
+        .count();
+    let listed = pods
+        .list_metadata(&ListParams::default())
+        .await
+        .expect("the API server answers");
+    let there = listed.iter().filter(|pod| {
+        pod.metadata
+            .name
+            .as_ref()
+            .is_some_and(|name| name.starts_with("set-"))
+    });
+    Changed {
+        peak,
+        deleted,
+        missing: (POOLS * options.addresses) as usize - there.count(),
+    }
 }
 
 /// Creates a StatefulSet now and then. Returns how long each took until its pool showed its address. One that
@@ -192,18 +288,35 @@ async fn reserve(api: Api, namespace: String, span: Duration) -> Vec<Duration> {
         let name = format!("late-{}", waits.len());
         let begin = Instant::now();
         let is_shown = |pool: Option<&DynamicObject>| {
-            let mut entries = pool.and_then(|pool| pool.data["status"]["ipAddresses"].as_array()).into_iter().flatten();
+            let mut entries = pool
+                .and_then(|pool| pool.data["status"]["ipAddresses"].as_array())
+                .into_iter()
+                .flatten();
             entries.any(|entry| entry["owner"]["statefulSet"]["name"] == *name)
         };
         let shown = async {
             // The API server ends a watch that falls behind.
-            while await_condition(api.of(Kind::IpPool, ""), "pool-0", is_shown).await.is_err() {
+            while await_condition(api.of(Kind::IpPool, ""), "pool-0", is_shown)
+                .await
+                .is_err()
+            {
                 tokio::time::sleep(PAUSE).await;
             }
         };
-        let is_created = api.try_create(Kind::StatefulSet, &set(&namespace, &name, 1, "pool-0")).await.is_ok();
-        waits.push(if is_created && timeout(LIMIT, shown).await.is_ok() { begin.elapsed() } else { LIMIT });
-        if let Err(error) = api.of(Kind::StatefulSet, &namespace).delete(&name, &DeleteParams::background()).await {
+        let is_created = api
+            .try_create(Kind::StatefulSet, &set(&namespace, &name, 1, "pool-0"))
+            .await
+            .is_ok();
+        waits.push(if is_created && timeout(LIMIT, shown).await.is_ok() {
+            begin.elapsed()
+        } else {
+            LIMIT
+        });
+        if let Err(error) = api
+            .of(Kind::StatefulSet, &namespace)
+            .delete(&name, &DeleteParams::background())
+            .await
+        {
             eprintln!("StatefulSet {name} is not deleted: {error}");
         }
     }

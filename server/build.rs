@@ -5,8 +5,14 @@ use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-env-changed=HOLDFAST_COMMIT");
-    let commit = std::env::var("HOLDFAST_COMMIT").ok().filter(|it| !it.is_empty()).or_else(read_head);
-    println!("cargo::rustc-env=BUILD_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
+    let commit = std::env::var("HOLDFAST_COMMIT")
+        .ok()
+        .filter(|it| !it.is_empty())
+        .or_else(read_head);
+    println!(
+        "cargo::rustc-env=BUILD_COMMIT={}",
+        commit.as_deref().unwrap_or("unknown")
+    );
 }
 
 fn read_head() -> Option<String> {
@@ -23,6 +29,13 @@ fn read_head() -> Option<String> {
 
 /// Passes `--git-dir`, because a source archive may have been unpacked inside another repository.
 fn run_git(args: &[&str]) -> Option<String> {
-    let output = Command::new("git").arg("--git-dir=../.git").args(args).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    let output = Command::new("git")
+        .arg("--git-dir=../.git")
+        .args(args)
+        .output()
+        .ok()?;
+    output
+        .status
+        .success()
+        .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -49,7 +49,10 @@ impl Hosts {
     /// The socket address of `host:port`, if the host has an entry.
     fn resolve(&self, address: &str) -> Option<SocketAddr> {
         let (name, port) = address.rsplit_once(':')?;
-        Some(SocketAddr::new(*self.0.get(&name.to_ascii_lowercase())?, port.parse().ok()?))
+        Some(SocketAddr::new(
+            *self.0.get(&name.to_ascii_lowercase())?,
+            port.parse().ok()?,
+        ))
     }
 }
 
@@ -58,10 +61,19 @@ impl FromStr for Hosts {
 
     fn from_str(text: &str) -> Result<Hosts, String> {
         let mut hosts = BTreeMap::new();
-        for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-            let refused = || format!("{item:?} is not allowed: NAME=IP without ports, comma-separated, each name once");
+        for item in text
+            .split(',')
+            .map(str::trim)
+            .filter(|item| !item.is_empty())
+        {
+            let refused = || {
+                format!(
+                    "{item:?} is not allowed: NAME=IP without ports, comma-separated, each name once"
+                )
+            };
             let (name, ip) = item.split_once('=').ok_or_else(refused)?;
-            let (Ok(Host::Name(name)), Ok(Host::Ip(ip))) = (name.trim().parse(), ip.trim().parse()) else {
+            let (Ok(Host::Name(name)), Ok(Host::Ip(ip))) = (name.trim().parse(), ip.trim().parse())
+            else {
                 return Err(refused());
             };
             if ip.is_unspecified() || ip.is_multicast() || hosts.insert(name, ip).is_some() {
@@ -92,7 +104,10 @@ impl Default for Connect {
 impl Connect {
     /// Opens connections by `dial`, which is given a `host:port`.
     pub fn new(
-        dial: impl Fn(String) -> BoxFuture<'static, io::Result<Box<dyn Connection>>> + Send + Sync + 'static,
+        dial: impl Fn(String) -> BoxFuture<'static, io::Result<Box<dyn Connection>>>
+        + Send
+        + Sync
+        + 'static,
     ) -> Connect {
         Connect(Arc::new(dial))
     }
@@ -100,7 +115,9 @@ impl Connect {
     /// Opens TCP connections, and asks DNS only for other hosts than these. TLS above it still checks the host's name.
     pub fn resolving(hosts: Hosts) -> Connect {
         Connect::new(move |address| {
-            let address = hosts.resolve(&address).map_or(address, |resolved| resolved.to_string());
+            let address = hosts
+                .resolve(&address)
+                .map_or(address, |resolved| resolved.to_string());
             Box::pin(async move {
                 let stream = open(&address).await?;
                 Ok(Box::new(stream) as Box<dyn Connection>)
@@ -136,22 +153,41 @@ mod tests {
 
     #[test]
     fn hosts_are_read_from_a_list_and_a_wrong_item_is_named() {
-        let hosts: Hosts = " a.svc=10.0.0.1,\n B = fd00::2, ".parse().expect("is right");
+        let hosts: Hosts = " a.svc=10.0.0.1,\n B = fd00::2, "
+            .parse()
+            .expect("is right");
         assert_eq!(hosts.resolve("A.svc:1"), "10.0.0.1:1".parse().ok());
         assert_eq!(hosts.resolve("b:2"), "[fd00::2]:2".parse().ok());
         assert_eq!(hosts.resolve("c:3"), None);
-        for item in ["b", "=10.0.0.2", "b=$(HOST)", "b=10.0.0.2:1", "b:1=10.0.0.2", "a=10.0.0.2"] {
-            let why = format!("a=10.0.0.1,{item}").parse::<Hosts>().expect_err(item);
-            assert!(why.starts_with(&format!("{item:?} is not allowed: NAME=IP")), "{why}");
+        for item in [
+            "b",
+            "=10.0.0.2",
+            "b=$(HOST)",
+            "b=10.0.0.2:1",
+            "b:1=10.0.0.2",
+            "a=10.0.0.2",
+        ] {
+            let why = format!("a=10.0.0.1,{item}")
+                .parse::<Hosts>()
+                .expect_err(item);
+            assert!(
+                why.starts_with(&format!("{item:?} is not allowed: NAME=IP")),
+                "{why}"
+            );
         }
     }
 
     #[tokio::test]
     async fn a_connection_to_a_listed_host_goes_to_its_address() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("a free port");
         let port = listener.local_addr().expect("it is bound").port();
         let connect = Connect::resolving("replica.invalid=127.0.0.1".parse().expect("is right"));
-        let _stream = connect.open(format!("replica.invalid:{port}")).await.expect("it listens");
+        let _stream = connect
+            .open(format!("replica.invalid:{port}"))
+            .await
+            .expect("it listens");
         listener.accept().await.expect("a connection");
     }
 }

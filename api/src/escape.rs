@@ -49,6 +49,9 @@ fn only_control_characters_are_escaped() {
     assert_eq!(line(text), "ä\\\\u001b[1m\\u000d\\n\\u0009\\u009b\\u202e");
     assert_eq!(lines(text), "ä\\\\u001b[1m\\u000d\n\t\\u009b\\u202e");
     assert_eq!(lines(line(text)), line(text));
-    assert_eq!([line(" a~"), line("a\u{1f}"), line("a\u{7f}")], [" a~", "a\\u001f", "a\\u007f"]);
+    assert_eq!(
+        [line(" a~"), line("a\u{1f}"), line("a\u{7f}")],
+        [" a~", "a\\u001f", "a\\u007f"]
+    );
     assert_eq!(exposition("m{l=\"\u{1b}\"} 1\n"), "m{l=\"\\\\u001b\"} 1\n");
 }

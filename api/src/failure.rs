@@ -14,21 +14,37 @@ pub const FAILURE_TYPE_URL: &str = "type.googleapis.com/holdfast.v1.Failure";
 pub fn status(reason: Reason, message: impl Into<String>) -> Status {
     let code = grpc_code(&reason);
     let message = message.into();
-    let failure = Failure { reason: Some(reason) };
-    let detail = prost_types::Any { type_url: FAILURE_TYPE_URL.to_owned(), value: failure.encode_to_vec() };
-    let details = pb::Status { code: code.into(), message: message.clone(), details: vec![detail] };
+    let failure = Failure {
+        reason: Some(reason),
+    };
+    let detail = prost_types::Any {
+        type_url: FAILURE_TYPE_URL.to_owned(),
+        value: failure.encode_to_vec(),
+    };
+    let details = pb::Status {
+        code: code.into(),
+        message: message.clone(),
+        details: vec![detail],
+    };
     Status::with_details(code, message, details.encode_to_vec().into())
 }
 
 /// The status of a call that the controller's state does not allow. Nothing was done.
 pub fn refused(why: &str) -> Status {
-    status(Reason::Refused(crate::v1::failure::Refused { why: why.to_owned() }), why)
+    status(
+        Reason::Refused(crate::v1::failure::Refused {
+            why: why.to_owned(),
+        }),
+        why,
+    )
 }
 
 /// The reason in a status. `None` if there is none, or none that this release knows.
 pub fn failure(status: &Status) -> Option<Reason> {
     let details = pb::Status::decode(status.details()).ok()?.details;
-    let detail = details.into_iter().find(|detail| detail.type_url == FAILURE_TYPE_URL)?;
+    let detail = details
+        .into_iter()
+        .find(|detail| detail.type_url == FAILURE_TYPE_URL)?;
     Failure::decode(detail.value.as_slice()).ok()?.reason
 }
 
@@ -52,15 +68,26 @@ mod tests {
 
     #[test]
     fn a_status_carries_its_reason() {
-        let reason = Reason::TooOld(TooOld { asked: 3, oldest: 9 });
+        let reason = Reason::TooOld(TooOld {
+            asked: 3,
+            oldest: 9,
+        });
         let status = status(reason.clone(), "too old");
-        assert_eq!((status.code(), status.message()), (Code::OutOfRange, "too old"));
+        assert_eq!(
+            (status.code(), status.message()),
+            (Code::OutOfRange, "too old")
+        );
         assert_eq!(failure(&status), Some(reason));
     }
 
     #[test]
     fn an_unknown_outcome_needs_both_the_code_and_the_detail() {
-        let unknown = status(Reason::FateUnknown(FateUnknown { why: "leadership lost".into() }), "");
+        let unknown = status(
+            Reason::FateUnknown(FateUnknown {
+                why: "leadership lost".into(),
+            }),
+            "",
+        );
         assert_eq!(unknown.code(), Code::Unknown);
         assert_eq!(failure(&Status::unknown("a proxy said so")), None);
     }

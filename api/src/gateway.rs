@@ -39,18 +39,31 @@ pub fn is_in_block(port: u16, block: u32) -> bool {
 ///
 /// Each hand-over must have its live connections first.
 pub fn limit_hand_overs(hand_overs: &mut [v1::HandOver], limit: usize) -> Vec<usize> {
-    let live: Vec<usize> = hand_overs.iter().map(|it| it.connections.partition_point(is_live)).collect();
-    let closed: Vec<usize> = hand_overs.iter().zip(&live).map(|(it, live)| it.connections.len() - live).collect();
+    let live: Vec<usize> = hand_overs
+        .iter()
+        .map(|it| it.connections.partition_point(is_live))
+        .collect();
+    let closed: Vec<usize> = hand_overs
+        .iter()
+        .zip(&live)
+        .map(|(it, live)| it.connections.len() - live)
+        .collect();
 
     let mut room = limit;
     let kept_live = share_room(&live, &mut room);
     let kept_closed = share_room(&closed, &mut room);
 
     let is_needed = |it: &v1::TrackedConnection| {
-        is_live(it) && it.source_port.try_into().is_ok_and(|port| is_in_block(port, SHARED_BLOCK))
+        is_live(it)
+            && it
+                .source_port
+                .try_into()
+                .is_ok_and(|port| is_in_block(port, SHARED_BLOCK))
     };
     let cut = |(index, hand_over): (usize, &mut v1::HandOver)| {
-        let lost = hand_over.connections.split_off(kept_live[index] + kept_closed[index]);
+        let lost = hand_over
+            .connections
+            .split_off(kept_live[index] + kept_closed[index]);
         if lost.iter().any(is_needed) {
             hand_over.shared_block = Some(0);
         }
@@ -89,23 +102,33 @@ pub struct SourcePorts {
 impl SourcePorts {
     /// The ports of a `PodRoute.port_block`. `None` if the Pod keeps its own ports.
     pub fn of(block: u32) -> Option<SourcePorts> {
-        let depth = block.checked_ilog2().filter(|depth| *depth <= PORT_DEPTH_MAX)?;
+        let depth = block
+            .checked_ilog2()
+            .filter(|depth| *depth <= PORT_DEPTH_MAX)?;
         let part = |first: u32, count: u32| {
-            let [start, end] = [0, 1].map(|next| (first + (((block - (1 << depth) + next) * count) >> depth)).max(1));
+            let [start, end] = [0, 1]
+                .map(|next| (first + (((block - (1 << depth) + next) * count) >> depth)).max(1));
             Some(u16::try_from(start).ok()?..=u16::try_from(end - 1).ok()?)
         };
-        Some(SourcePorts { privileged: part(0, 1024)?, unprivileged: part(1024, 64_512)? })
+        Some(SourcePorts {
+            privileged: part(0, 1024)?,
+            unprivileged: part(1024, 64_512)?,
+        })
     }
 
     /// The range that has this port.
     pub fn range_with(&self, port: u16) -> Option<&RangeInclusive<u16>> {
-        [&self.privileged, &self.unprivileged].into_iter().find(|range| range.contains(&port))
+        [&self.privileged, &self.unprivileged]
+            .into_iter()
+            .find(|range| range.contains(&port))
     }
 }
 
 /// A key for one Node. A witness's key is derived from that of its set, and the key of a pair from the witness's.
 pub fn derive_key(parent: &[u8], node: &str) -> Vec<u8> {
-    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, parent), node.as_bytes()).as_ref().to_vec()
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, parent), node.as_bytes())
+        .as_ref()
+        .to_vec()
 }
 
 /// The password is left out, so that an order can be logged.
@@ -124,7 +147,13 @@ impl fmt::Debug for v1::bgp_config::Peer {
 fn the_blocks_of_one_depth_divide_the_ports() {
     for depth in 0..=PORT_DEPTH_MAX {
         let blocks = (1 << depth..2 << depth).filter_map(SourcePorts::of);
-        assert!(blocks.clone().flat_map(|it| it.unprivileged).eq(1024..=u16::MAX), "{depth}");
+        assert!(
+            blocks
+                .clone()
+                .flat_map(|it| it.unprivileged)
+                .eq(1024..=u16::MAX),
+            "{depth}"
+        );
         assert!(blocks.flat_map(|it| it.privileged).eq(1..1024), "{depth}");
     }
     assert_eq!([0, 2 << PORT_DEPTH_MAX].map(SourcePorts::of), [None, None]);
@@ -132,8 +161,12 @@ fn the_blocks_of_one_depth_divide_the_ports() {
 
 #[test]
 fn a_busy_ip_does_not_crowd_out_the_connections_of_another() {
-    let connection =
-        |tcp_state| v1::TrackedConnection { protocol: 6, source_port: 40_000, tcp_state, ..Default::default() };
+    let connection = |tcp_state| v1::TrackedConnection {
+        protocol: 6,
+        source_port: 40_000,
+        tcp_state,
+        ..Default::default()
+    };
     let of_size = |(live, closed)| v1::HandOver {
         connections: [vec![connection(3); live], vec![connection(7); closed]].concat(),
         shared_block: Some(6),
@@ -144,7 +177,10 @@ fn a_busy_ip_does_not_crowd_out_the_connections_of_another() {
     assert_eq!(limit_hand_overs(&mut hand_overs, 600), [0, 870, 0]);
     assert!(hand_overs.iter().all(|it| it.shared_block() == 6));
     assert_eq!(limit_hand_overs(&mut hand_overs, 150), [420, 30, 0]);
-    assert_eq!(hand_overs.map(|it| (it.connections.len(), it.shared_block())), [(80, 0), (10, 6), (60, 6)]);
+    assert_eq!(
+        hand_overs.map(|it| (it.connections.len(), it.shared_block())),
+        [(80, 0), (10, 6), (60, 6)]
+    );
 }
 
 #[test]
@@ -159,6 +195,13 @@ fn the_largest_hand_over_fits_into_a_report() {
         tcp_state: 9,
     };
 
-    let size = v1::HandOver { connections: vec![connection], ..Default::default() }.encoded_len();
-    assert!(size * HAND_OVER_MAX as usize + (4 << 20) <= REPORT_BYTES_MAX, "{size}");
+    let size = v1::HandOver {
+        connections: vec![connection],
+        ..Default::default()
+    }
+    .encoded_len();
+    assert!(
+        size * HAND_OVER_MAX as usize + (4 << 20) <= REPORT_BYTES_MAX,
+        "{size}"
+    );
 }

@@ -24,7 +24,9 @@ pub enum BadHost {
     #[error("HOST:PORT with an IPv6 address in brackets, such as [fd00::1]:7601")]
     Brackets,
     /// It is not an address that another machine can connect to.
-    #[error("an address that others can connect to: no wildcard, multicast or zoneless link-local IP, and no port 0")]
+    #[error(
+        "an address that others can connect to: no wildcard, multicast or zoneless link-local IP, and no port 0"
+    )]
     Undialable,
 }
 
@@ -50,14 +52,19 @@ impl FromStr for Host {
             (1..=LABEL_MAX).contains(&label.len())
                 && !label.starts_with('-')
                 && !label.ends_with('-')
-                && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+                && label
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
         };
         // The resolver would read 10.1, 010.0.0.1 and 0x7f.1 as other IPv4 addresses than they look like.
         let is_number = |label: &str| match label.strip_prefix("0x") {
             Some(digits) => digits.chars().all(|c| c.is_ascii_hexdigit()),
             None => label.chars().all(|c| c.is_ascii_digit()),
         };
-        if name.len() > NAME_MAX || !labels().all(is_label) || labels().next_back().is_some_and(is_number) {
+        if name.len() > NAME_MAX
+            || !labels().all(is_label)
+            || labels().next_back().is_some_and(is_number)
+        {
             return Err(BadHost::Host);
         }
         Ok(Host::Name(name))
@@ -82,25 +89,39 @@ impl FromStr for HostPort {
         }
         let (host, port) = text.rsplit_once(':').ok_or(BadHost::Form)?;
         let is_digits = port.bytes().all(|byte| byte.is_ascii_digit());
-        let port = port.parse().ok().filter(|_| is_digits).ok_or(BadHost::Form)?;
+        let port = port
+            .parse()
+            .ok()
+            .filter(|_| is_digits)
+            .ok_or(BadHost::Form)?;
         let host = match host {
             "" => return Err(BadHost::Form),
             // As netstat prints the IPv6 wildcard. It cannot be an address without a port.
             "::" => Host::Ip(Ipv6Addr::UNSPECIFIED.into()),
-            _ if host.starts_with('[') => {
-                Host::Ip((*text.parse::<SocketAddrV6>().map_err(|_| BadHost::Brackets)?.ip()).into())
-            }
+            _ if host.starts_with('[') => Host::Ip(
+                (*text
+                    .parse::<SocketAddrV6>()
+                    .map_err(|_| BadHost::Brackets)?
+                    .ip())
+                .into(),
+            ),
             _ if host.contains(':') => return Err(BadHost::Brackets),
             _ => host.parse()?,
         };
-        Ok(HostPort { text: text.to_owned(), host, port })
+        Ok(HostPort {
+            text: text.to_owned(),
+            host,
+            port,
+        })
     }
 }
 
 impl HostPort {
     /// Reads an address that other machines are to connect to.
     pub fn dialable(text: &str) -> Result<HostPort, BadHost> {
-        Some(text.parse()?).filter(HostPort::is_dialable).ok_or(BadHost::Undialable)
+        Some(text.parse()?)
+            .filter(HostPort::is_dialable)
+            .ok_or(BadHost::Undialable)
     }
 
     /// Whether it names one listener, also from another machine.
@@ -115,7 +136,8 @@ impl HostPort {
 
     /// Whether only this machine reaches it.
     pub fn is_loopback(&self) -> bool {
-        matches!(&self.host, Host::Name(name) if name == "localhost") || self.ip().is_some_and(|ip| ip.is_loopback())
+        matches!(&self.host, Host::Name(name) if name == "localhost")
+            || self.ip().is_some_and(|ip| ip.is_loopback())
     }
 
     /// The address as it was written.
@@ -161,7 +183,11 @@ impl FromStr for EndpointUrl {
         if address.port == 0 {
             return Err(BadHost::Undialable);
         }
-        Ok(EndpointUrl { text: text.to_owned(), address, needs_tls })
+        Ok(EndpointUrl {
+            text: text.to_owned(),
+            address,
+            needs_tls,
+        })
     }
 }
 

@@ -27,7 +27,12 @@ pub struct Pace {
 impl Pace {
     /// Starts timing a stream whose `Welcome` has this lease duration.
     pub fn new(lease: Duration, now: Instant) -> Pace {
-        Pace { lease, last_order_at: now, has_grant: false, idle_until: None }
+        Pace {
+            lease,
+            last_order_at: now,
+            has_grant: false,
+            idle_until: None,
+        }
     }
 
     /// The time between two heartbeats of an agent that is not idle.
@@ -51,7 +56,8 @@ impl Pace {
         self.last_order_at = now;
         if order.lease != 0 {
             self.has_grant = true;
-            self.idle_until = (order.idle_ms != 0).then(|| now + apply_jitter(order.idle_ms, jitter));
+            self.idle_until =
+                (order.idle_ms != 0).then(|| now + apply_jitter(order.idle_ms, jitter));
         }
     }
 
@@ -76,7 +82,11 @@ impl Pace {
 ///
 /// Idle agents add jitter, so that thousands of TLS handshakes do not delay the Nodes that host IPs.
 pub fn reconnect_pause(is_idle: bool) -> Duration {
-    if is_idle { RECONNECT_DELAY + IDLE_RECONNECT_JITTER.mul_f64(rand::random()) } else { RECONNECT_DELAY }
+    if is_idle {
+        RECONNECT_DELAY + IDLE_RECONNECT_JITTER.mul_f64(rand::random())
+    } else {
+        RECONNECT_DELAY
+    }
 }
 
 /// The pause after a call of `Agent.Heartbeat` that was answered with this `pause_ms`, or with 0 if none was.
@@ -92,7 +102,11 @@ fn apply_jitter(millis: u32, jitter: f64) -> Duration {
 #[test]
 fn only_a_grant_begins_and_ends_idleness() {
     let (now, second) = (Instant::now(), Duration::from_secs(1));
-    let order = |lease, idle_ms| v1::NodeOrder { lease, idle_ms, ..Default::default() };
+    let order = |lease, idle_ms| v1::NodeOrder {
+        lease,
+        idle_ms,
+        ..Default::default()
+    };
     let mut pace = Pace::new(second * 2, now);
     assert_eq!(pace.deadline(), now + FIRST_RESPONSE_TIMEOUT);
     pace.handle_order(&order(1, 10_000), now);
@@ -101,5 +115,8 @@ fn only_a_grant_begins_and_ends_idleness() {
     assert!((now + second * 7..=now + second * 10).contains(&until));
     assert_eq!(pace.deadline(), until + FIRST_RESPONSE_TIMEOUT);
     pace.handle_order(&order(2, 0), now + second);
-    assert_eq!((pace.idle_until(), pace.deadline()), (None, now + second * 2));
+    assert_eq!(
+        (pace.idle_until(), pace.deadline()),
+        (None, now + second * 2)
+    );
 }

@@ -10,7 +10,11 @@ pub const PARTS: usize = 64;
 
 /// A hash that is the same in every process. Names that differ in one character get unrelated ones.
 pub fn spread(text: &str) -> u64 {
-    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+    let mix = |hash: u64, byte: u8| {
+        (hash ^ u64::from(byte))
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            .rotate_left(29)
+    };
     text.bytes().fold(0, mix)
 }
 
@@ -18,7 +22,11 @@ pub fn spread(text: &str) -> u64 {
 pub fn split(whole: &v1::Topology) -> Vec<v1::TopologyPart> {
     let index = |text: &str| usize::from(spread(text).to_le_bytes()[0]) % PARTS;
     let mut parts = vec![v1::Topology::default(); PARTS];
-    parts[0] = v1::Topology { nodes: Vec::new(), networks: Vec::new(), ..whole.clone() };
+    parts[0] = v1::Topology {
+        nodes: Vec::new(),
+        networks: Vec::new(),
+        ..whole.clone()
+    };
     for node in &whole.nodes {
         parts[index(&node.name)].nodes.push(node.clone());
     }
@@ -27,8 +35,16 @@ pub fn split(whole: &v1::Topology) -> Vec<v1::TopologyPart> {
     }
     let part = |(index, topology): (u32, v1::Topology)| {
         let bytes = topology.encode_to_vec();
-        let hash = digest(&SHA256, &bytes).as_ref().first_chunk().copied().map_or(0, u64::from_le_bytes);
-        v1::TopologyPart { index, digest: if bytes.is_empty() { 0 } else { hash }, topology: Some(topology) }
+        let hash = digest(&SHA256, &bytes)
+            .as_ref()
+            .first_chunk()
+            .copied()
+            .map_or(0, u64::from_le_bytes);
+        v1::TopologyPart {
+            index,
+            digest: if bytes.is_empty() { 0 } else { hash },
+            topology: Some(topology),
+        }
     };
     (0..).zip(parts).map(part).collect()
 }
@@ -56,11 +72,22 @@ impl Parts {
         for part in std::mem::take(&mut order.topology_parts) {
             self.parts.resize_with(PARTS, Default::default);
             if let Some(slot) = self.parts.get_mut(part.index as usize) {
-                (*slot, self.are_joined) = ((part.digest, part.topology.unwrap_or_default().encode_to_vec()), false);
+                (*slot, self.are_joined) = (
+                    (
+                        part.digest,
+                        part.topology.unwrap_or_default().encode_to_vec(),
+                    ),
+                    false,
+                );
             }
         }
-        if std::mem::take(&mut order.topology_complete) && !std::mem::replace(&mut self.are_joined, true) {
-            let mut parts = self.parts.iter().map(|(_, bytes)| v1::Topology::decode(&**bytes).unwrap_or_default());
+        if std::mem::take(&mut order.topology_complete)
+            && !std::mem::replace(&mut self.are_joined, true)
+        {
+            let mut parts = self
+                .parts
+                .iter()
+                .map(|(_, bytes)| v1::Topology::decode(&**bytes).unwrap_or_default());
             let mut whole = parts.next().unwrap_or_default();
             for mut part in parts {
                 whole.nodes.append(&mut part.nodes);

@@ -21,15 +21,24 @@ impl ExponentialBackoff {
 
     /// Limits a delay to the schedule's range, and then applies the jitter.
     pub fn clamp_and_jitter(self, delay: Duration) -> Duration {
-        delay.clamp(self.min, self.max).mul_f64(1.0 - self.jitter * rand::random::<f64>())
+        delay
+            .clamp(self.min, self.max)
+            .mul_f64(1.0 - self.jitter * rand::random::<f64>())
     }
 }
 
 #[test]
 fn delays_double_up_to_the_maximum() {
-    let backoff = ExponentialBackoff { min: Duration::from_secs(1), max: Duration::from_secs(6), jitter: 0.5 };
+    let backoff = ExponentialBackoff {
+        min: Duration::from_secs(1),
+        max: Duration::from_secs(6),
+        jitter: 0.5,
+    };
     for (failures, most) in [(0, 1), (1, 2), (2, 4), (3, 6), (u32::MAX, 6)] {
         let (delay, most) = (backoff.delay_after(failures), Duration::from_secs(most));
-        assert!(delay <= most && delay >= most / 2, "after {failures}: {delay:?}");
+        assert!(
+            delay <= most && delay >= most / 2,
+            "after {failures}: {delay:?}"
+        );
     }
 }

@@ -18,7 +18,9 @@ use clap::{Parser, ValueEnum};
 use futures::StreamExt;
 use holdfast_api::Client;
 use holdfast_api::v1::{StatusRequest, WatchRequest};
-use holdfast_e2e::harness::{Api, Harness, Kind, egress, external_pool, name_of, node, pool, range, ready, set};
+use holdfast_e2e::harness::{
+    Api, Harness, Kind, egress, external_pool, name_of, node, pool, range, ready, set,
+};
 use kube::core::DynamicObject;
 use kube::runtime::watcher::{self, Event, watcher};
 use serde_json::{Value, json};
@@ -37,7 +39,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 const REPLICAS: u32 = 5;
 
 #[derive(Parser)]
-#[command(about = "How long until a watch shows what the ledger decided, over a real Kubernetes API server")]
+#[command(
+    about = "How long until a watch shows what the ledger decided, over a real Kubernetes API server"
+)]
 struct Options {
     /// Runs of each measure; medians are printed.
     #[arg(long, default_value_t = 1)]
@@ -87,13 +91,19 @@ async fn main() {
         Some(Only::Mass) => return mass::measure().await,
         None => {}
     }
-    println!("{:<52} {:>10} {:>16} {:>10}", "", "whole, ms", "after last, ms", "p50, ms");
+    println!(
+        "{:<52} {:>10} {:>16} {:>10}",
+        "", "whole, ms", "after last, ms", "p50, ms"
+    );
     for &count in &options.sets {
         let mut runs = Vec::new();
         for _ in 0..options.runs {
             runs.push(reservations(count, options.steps).await);
         }
-        print(&format!("{count} StatefulSets of {REPLICAS}, to IPPool.status"), &runs);
+        print(
+            &format!("{count} StatefulSets of {REPLICAS}, to IPPool.status"),
+            &runs,
+        );
     }
     for &count in &options.egresses {
         let mut runs = Vec::new();
@@ -126,7 +136,10 @@ fn print(what: &str, runs: &[Run]) {
 async fn harness() -> Harness {
     let harness = Harness::start().await;
     // The adoption at the first start is not measured.
-    assert!(within(PATIENCE, async || is_working(&harness).await).await, "the bridge does not begin to work");
+    assert!(
+        within(PATIENCE, async || is_working(&harness).await).await,
+        "the bridge does not begin to work"
+    );
     harness
 }
 
@@ -142,9 +155,22 @@ async fn within(limit: Duration, holds: impl AsyncFn() -> bool) -> bool {
 
 /// Whether the bridge of a running replica has compared all objects with the ledger.
 async fn is_working(harness: &Harness) -> bool {
-    for (endpoint, _) in harness.group.endpoints.iter().zip(&harness.group.replicas).filter(|(_, it)| it.is_some()) {
-        let status = Client::new([endpoint]).expect("an endpoint").status(StatusRequest {}).await;
-        if status.is_ok_and(|status| status.kubernetes.is_some_and(|bridge| bridge.phase == "working")) {
+    for (endpoint, _) in harness
+        .group
+        .endpoints
+        .iter()
+        .zip(&harness.group.replicas)
+        .filter(|(_, it)| it.is_some())
+    {
+        let status = Client::new([endpoint])
+            .expect("an endpoint")
+            .status(StatusRequest {})
+            .await;
+        if status.is_ok_and(|status| {
+            status
+                .kubernetes
+                .is_some_and(|bridge| bridge.phase == "working")
+        }) {
             return true;
         }
     }
@@ -153,24 +179,57 @@ async fn is_working(harness: &Harness) -> bool {
 
 /// Waits until the bridge has bound a new Pod, and so has seen all earlier ones. A slow bridge does not end the run.
 async fn catch_up(harness: &Harness) {
-    harness.api.create(Kind::IpPool, &pool("last", &[range("10.65.0.10", "10.65.0.10")], "10.65.0.1", 24)).await;
-    harness.api.create(Kind::StatefulSet, &set("default", "last", 1, "last")).await;
+    harness
+        .api
+        .create(
+            Kind::IpPool,
+            &pool(
+                "last",
+                &[range("10.65.0.10", "10.65.0.10")],
+                "10.65.0.1",
+                24,
+            ),
+        )
+        .await;
+    harness
+        .api
+        .create(Kind::StatefulSet, &set("default", "last", 1, "last"))
+        .await;
     let pools = harness.api.of(Kind::IpPool, "");
-    let is_bound =
-        async || pools.get("last").await.is_ok_and(|it| it.data["status"]["ipAddresses"][0]["phase"] == "Allocated");
+    let is_bound = async || {
+        pools
+            .get("last")
+            .await
+            .is_ok_and(|it| it.data["status"]["ipAddresses"][0]["phase"] == "Allocated")
+    };
     if !within(PATIENCE, is_bound).await {
-        println!("(The bridge had not seen all Pods after {PATIENCE:?}. The measurement begins anyway.)");
+        println!(
+            "(The bridge had not seen all Pods after {PATIENCE:?}. The measurement begins anyway.)"
+        );
     }
 }
 
 /// Waits until so many Egresses show a Node. Returns the Node of each by its name.
 async fn placements(harness: &Harness, count: usize) -> BTreeMap<String, String> {
     let placement = |egress: &Value| {
-        let node = egress["status"]["egressNode"].as_str().filter(|node| !node.is_empty())?;
+        let node = egress["status"]["egressNode"]
+            .as_str()
+            .filter(|node| !node.is_empty())?;
         Some((name_of(egress).to_owned(), node.to_owned()))
     };
-    let shown = async || harness.api.list(Kind::Egress).await.iter().filter_map(placement).collect::<BTreeMap<_, _>>();
-    assert!(within(PATIENCE, async || shown().await.len() == count).await, "not all Egresses are placed");
+    let shown = async || {
+        harness
+            .api
+            .list(Kind::Egress)
+            .await
+            .iter()
+            .filter_map(placement)
+            .collect::<BTreeMap<_, _>>()
+    };
+    assert!(
+        within(PATIENCE, async || shown().await.len() == count).await,
+        "not all Egresses are placed"
+    );
     shown().await
 }
 
@@ -203,8 +262,9 @@ async fn all(
     let mut first = BTreeMap::new();
     while first.len() < count {
         let next = tokio::time::timeout(PATIENCE, told.recv()).await;
-        let (at, object) =
-            next.unwrap_or_else(|_| panic!("{} of {count} were seen", first.len())).expect("the watch goes on");
+        let (at, object) = next
+            .unwrap_or_else(|_| panic!("{} of {count} were seen", first.len()))
+            .expect("the watch goes on");
         for name in done(&object) {
             first.entry(name).or_insert(at);
         }
@@ -212,12 +272,18 @@ async fn all(
     first
 }
 
-fn run(created: &BTreeMap<String, Instant>, last_created: Instant, seen: &BTreeMap<String, Instant>) -> Run {
+fn run(
+    created: &BTreeMap<String, Instant>,
+    last_created: Instant,
+    seen: &BTreeMap<String, Instant>,
+) -> Run {
     let millis = |duration: Duration| duration.as_secs_f64() * 1e3;
     let first = *created.values().min().expect("something was created");
     let last = *seen.values().max().expect("something was seen");
-    let mut waits: Vec<f64> =
-        created.iter().map(|(name, at)| millis(seen[name].saturating_duration_since(*at))).collect();
+    let mut waits: Vec<f64> = created
+        .iter()
+        .map(|(name, at)| millis(seen[name].saturating_duration_since(*at)))
+        .collect();
     waits.sort_by(f64::total_cmp);
     Run {
         whole: millis(last - first),
@@ -228,7 +294,10 @@ fn run(created: &BTreeMap<String, Instant>, last_created: Instant, seen: &BTreeM
 
 /// When a watch of the ledger first showed an address of each of `count` StatefulSets.
 async fn reserved(client: Client, count: usize) -> BTreeMap<String, Instant> {
-    let mut watch = client.watch(WatchRequest { after_revision: Some(0), ..WatchRequest::default() });
+    let mut watch = client.watch(WatchRequest {
+        after_revision: Some(0),
+        ..WatchRequest::default()
+    });
     let mut first = BTreeMap::new();
     while first.len() < count {
         let changes = watch.next().await.expect("the group is whole").changes;
@@ -240,41 +309,87 @@ async fn reserved(client: Client, count: usize) -> BTreeMap<String, Instant> {
 }
 
 /// Prints the times of the StatefulSet whose wait is the median.
-fn print_steps(created: &BTreeMap<String, Instant>, steps: [(&str, &BTreeMap<String, Instant>); 3]) {
+fn print_steps(
+    created: &BTreeMap<String, Instant>,
+    steps: [(&str, &BTreeMap<String, Instant>); 3],
+) {
     let mut names: Vec<&String> = created.keys().collect();
     names.sort_by_key(|name| steps[2].1[*name] - created[*name]);
     let name = names[names.len() / 2];
-    let steps = steps.map(|(what, times)| format!("{what} after {} ms", (times[name] - created[name]).as_millis()));
+    let steps = steps.map(|(what, times)| {
+        format!(
+            "{what} after {} ms",
+            (times[name] - created[name]).as_millis()
+        )
+    });
     println!("  {name}: {}", steps.join(", "));
 }
 
 /// Prints how long the API server took over the writes of a pool's status, by its own record of requests.
 fn print_writes(requests: &[Value]) {
-    let time = |request: &Value, field: &str| request[field].as_str()?.parse::<jiff::Timestamp>().ok();
-    let took = |it: &Value| Some(time(it, "stageTimestamp")?.duration_since(time(it, "requestReceivedTimestamp")?));
-    let writes = requests.iter().filter(|it| it["verb"] == "update" && it["objectRef"]["resource"] == "ippools");
-    let millis: Vec<i128> = writes.filter_map(took).map(|took| took.as_millis()).collect();
-    println!("  the API server took {} ms over the writes of the status: {millis:?}", millis.iter().sum::<i128>());
+    let time =
+        |request: &Value, field: &str| request[field].as_str()?.parse::<jiff::Timestamp>().ok();
+    let took = |it: &Value| {
+        Some(time(it, "stageTimestamp")?.duration_since(time(it, "requestReceivedTimestamp")?))
+    };
+    let writes = requests
+        .iter()
+        .filter(|it| it["verb"] == "update" && it["objectRef"]["resource"] == "ippools");
+    let millis: Vec<i128> = writes
+        .filter_map(took)
+        .map(|took| took.as_millis())
+        .collect();
+    println!(
+        "  the API server took {} ms over the writes of the status: {millis:?}",
+        millis.iter().sum::<i128>()
+    );
 }
 
 async fn reservations(count: usize, steps: bool) -> Run {
     let harness = harness().await;
     let namespace = harness.namespace("bench").await;
     let (mut told, watching) = seen(&harness.api, Kind::IpPool);
-    harness.api.create(Kind::IpPool, &pool("bench", &[range("10.64.0.10", "10.64.31.250")], "10.64.0.1", 19)).await;
-    let in_force = |it: Option<&Value>| it.is_some_and(|it| it["status"]["usage"]["total"].as_u64() > Some(0));
-    harness.api.until(Kind::IpPool, "", "bench", "its addresses", in_force).await;
+    harness
+        .api
+        .create(
+            Kind::IpPool,
+            &pool(
+                "bench",
+                &[range("10.64.0.10", "10.64.31.250")],
+                "10.64.0.1",
+                19,
+            ),
+        )
+        .await;
+    let in_force =
+        |it: Option<&Value>| it.is_some_and(|it| it["status"]["usage"]["total"].as_u64() > Some(0));
+    harness
+        .api
+        .until(Kind::IpPool, "", "bench", "its addresses", in_force)
+        .await;
     // The API server takes longer for its first StatefulSet, so this one is not measured.
-    harness.api.create(Kind::StatefulSet, &set(&namespace, "warm-up", 1, "")).await;
+    harness
+        .api
+        .create(Kind::StatefulSet, &set(&namespace, "warm-up", 1, ""))
+        .await;
     // The bridge leaves time between two writes of a pool's status. After this pause, the next write goes at once.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let whole = |pool: &Value| {
         let mut held = BTreeMap::<String, u32>::new();
-        for entry in pool["status"]["ipAddresses"].as_array().into_iter().flatten() {
-            let name = entry["owner"]["statefulSet"]["name"].as_str().unwrap_or_default();
+        for entry in pool["status"]["ipAddresses"]
+            .as_array()
+            .into_iter()
+            .flatten()
+        {
+            let name = entry["owner"]["statefulSet"]["name"]
+                .as_str()
+                .unwrap_or_default();
             *held.entry(name.to_owned()).or_default() += 1;
         }
-        held.into_iter().filter(|(_, held)| *held == REPLICAS).map(|(name, _)| name).collect()
+        held.into_iter()
+            .filter(|(_, held)| *held == REPLICAS)
+            .map(|(name, _)| name)
+            .collect()
     };
     let watching_all = tokio::spawn(async move { all(&mut told, count, whole).await });
     let ledger = Client::new(&harness.group.endpoints).expect("there are endpoints");
@@ -283,14 +398,30 @@ async fn reservations(count: usize, steps: bool) -> Run {
     for at in 0..count {
         let name = format!("set-{at:04}");
         created.insert(name.clone(), Instant::now());
-        harness.api.create(Kind::StatefulSet, &set(&namespace, &name, REPLICAS, "bench")).await;
+        harness
+            .api
+            .create(
+                Kind::StatefulSet,
+                &set(&namespace, &name, REPLICAS, "bench"),
+            )
+            .await;
         answered.insert(name, Instant::now());
     }
     let last_created = Instant::now();
     let seen = watching_all.await.expect("all are seen");
     if let Some(reserving) = reserving {
-        let reserved = tokio::time::timeout(PATIENCE, reserving).await.expect("all are reserved").expect("it ends");
-        print_steps(&created, [("created", &answered), ("in the ledger", &reserved), ("in the status", &seen)]);
+        let reserved = tokio::time::timeout(PATIENCE, reserving)
+            .await
+            .expect("all are reserved")
+            .expect("it ends");
+        print_steps(
+            &created,
+            [
+                ("created", &answered),
+                ("in the ledger", &reserved),
+                ("in the status", &seen),
+            ],
+        );
         print_writes(&harness.asked());
     }
     watching.abort();
@@ -302,18 +433,34 @@ async fn create_egresses(harness: &Harness, count: usize) -> (BTreeMap<String, I
     for at in 0..count {
         let name = format!("egress-{at:04}");
         created.insert(name.clone(), Instant::now());
-        harness.api.create(Kind::Egress, &egress(&name, &json!({"externalIPPool": "bench"}))).await;
+        harness
+            .api
+            .create(
+                Kind::Egress,
+                &egress(&name, &json!({"externalIPPool": "bench"})),
+            )
+            .await;
     }
     (created, Instant::now())
 }
 
 async fn addresses(count: usize) -> Run {
     let harness = harness().await;
-    harness.api.create(Kind::ExternalIpPool, &external_pool("bench", &[range("10.96.0.1", "10.96.15.250")])).await;
+    harness
+        .api
+        .create(
+            Kind::ExternalIpPool,
+            &external_pool("bench", &[range("10.96.0.1", "10.96.15.250")]),
+        )
+        .await;
     let (mut told, watching) = seen(&harness.api, Kind::Egress);
     let has_address = |egress: &Value| {
         let name = egress["name"].as_str().unwrap_or_default().to_owned();
-        egress["spec"]["egressIP"].as_str().map(|_| name).into_iter().collect()
+        egress["spec"]["egressIP"]
+            .as_str()
+            .map(|_| name)
+            .into_iter()
+            .collect()
     };
     let watching_all = tokio::spawn(async move { all(&mut told, count, has_address).await });
     let (created, last_created) = create_egresses(&harness, count).await;
@@ -325,7 +472,13 @@ async fn addresses(count: usize) -> Run {
 async fn failover() -> Run {
     const EGRESSES: usize = 1_000;
     let harness = harness().await;
-    harness.api.create(Kind::ExternalIpPool, &external_pool("bench", &[range("10.96.0.1", "10.96.15.250")])).await;
+    harness
+        .api
+        .create(
+            Kind::ExternalIpPool,
+            &external_pool("bench", &[range("10.96.0.1", "10.96.15.250")]),
+        )
+        .await;
     for at in 0..10 {
         let mut node = node(&format!("node-{at}"));
         node["metadata"]["annotations"] = json!({"node.antrea.io/max-egress-ips": "120"});
@@ -333,10 +486,19 @@ async fn failover() -> Run {
     }
     let (mut told, watching) = seen(&harness.api, Kind::Egress);
     create_egresses(&harness, EGRESSES).await;
-    let node_of = |egress: &Value| egress["status"]["egressNode"].as_str().unwrap_or_default().to_owned();
+    let node_of = |egress: &Value| {
+        egress["status"]["egressNode"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned()
+    };
     let placed = |egress: &Value| {
         let name = egress["name"].as_str().unwrap_or_default().to_owned();
-        if node_of(egress).is_empty() { vec![] } else { vec![name] }
+        if node_of(egress).is_empty() {
+            vec![]
+        } else {
+            vec![name]
+        }
     };
     all(&mut told, EGRESSES, placed).await;
     let carried: Vec<String> = harness
@@ -345,16 +507,28 @@ async fn failover() -> Run {
         .await
         .iter()
         .filter(|egress| egress["status"]["egressNode"] == "node-3")
-        .map(|egress| egress["metadata"]["name"].as_str().unwrap_or_default().to_owned())
+        .map(|egress| {
+            egress["metadata"]["name"]
+                .as_str()
+                .unwrap_or_default()
+                .to_owned()
+        })
         .collect();
     while told.try_recv().is_ok() {}
     let lost = Instant::now();
     let status = json!({"status": {"conditions": [ready("False")]}});
-    harness.api.patch_status(Kind::Node, "", "node-3", "bench", &status).await;
+    harness
+        .api
+        .patch_status(Kind::Node, "", "node-3", "bench", &status)
+        .await;
     let elsewhere = |egress: &Value| {
         let name = egress["name"].as_str().unwrap_or_default().to_owned();
         let node = node_of(egress);
-        if node.is_empty() || node == "node-3" || !carried.contains(&name) { vec![] } else { vec![name] }
+        if node.is_empty() || node == "node-3" || !carried.contains(&name) {
+            vec![]
+        } else {
+            vec![name]
+        }
     };
     let seen = all(&mut told, carried.len(), elsewhere).await;
     watching.abort();

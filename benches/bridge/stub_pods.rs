@@ -15,8 +15,7 @@ pub fn put(plane: &ControlPlane, pods: &[Value]) {
     while let Some(part) = parts.pop() {
         let keys: Vec<String> = part.iter().map(key).collect();
         let is_new = |key: &String| json!({"key": key, "target": "CREATE", "create_revision": "0"});
-        let put =
-            |(key, pod): (&String, &Value)| json!({"request_put": {"key": key, "value": base64(&pod.to_string())}});
+        let put = |(key, pod): (&String, &Value)| json!({"request_put": {"key": key, "value": base64(&pod.to_string())}});
         let transaction = json!({
             "compare": keys.iter().map(is_new).collect::<Vec<_>>(),
             "success": keys.iter().zip(part).map(put).collect::<Vec<_>>(),
@@ -31,8 +30,14 @@ pub fn put(plane: &ControlPlane, pods: &[Value]) {
 
 /// Removes all Pods of a Namespace.
 pub fn remove(plane: &ControlPlane, namespace: &str) {
-    let (first, end) = (format!("/registry/pods/{namespace}/"), format!("/registry/pods/{namespace}0"));
-    plane.ask_etcd("kv/deleterange", &json!({"key": base64(&first), "range_end": base64(&end)}));
+    let (first, end) = (
+        format!("/registry/pods/{namespace}/"),
+        format!("/registry/pods/{namespace}0"),
+    );
+    plane.ask_etcd(
+        "kv/deleterange",
+        &json!({"key": base64(&first), "range_end": base64(&end)}),
+    );
 }
 
 /// A Pod that no Node has. `more` is merged into its metadata.
@@ -63,17 +68,28 @@ pub fn pod(namespace: &str, name: &str, number: usize, more: &Value) -> Value {
 
 fn key(pod: &Value) -> String {
     let text = |field: &str| pod["metadata"][field].as_str().expect("text").to_owned();
-    base64(&format!("/registry/pods/{}/{}", text("namespace"), text("name")))
+    base64(&format!(
+        "/registry/pods/{}/{}",
+        text("namespace"),
+        text("name")
+    ))
 }
 
 fn base64(text: &str) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut encoded = String::with_capacity(text.len() / 3 * 4 + 4);
     for three in text.as_bytes().chunks(3) {
-        let bits = three.iter().fold(0_usize, |bits, byte| bits << 8 | usize::from(*byte)) << (8 * (3 - three.len()));
+        let bits = three
+            .iter()
+            .fold(0_usize, |bits, byte| bits << 8 | usize::from(*byte))
+            << (8 * (3 - three.len()));
         for digit in 0..4 {
             let shown = digit <= three.len();
-            encoded.push(if shown { DIGITS[bits >> (18 - 6 * digit) & 63].into() } else { '=' });
+            encoded.push(if shown {
+                DIGITS[bits >> (18 - 6 * digit) & 63].into()
+            } else {
+                '='
+            });
         }
     }
     encoded

@@ -24,7 +24,14 @@ pub async fn measure() {
     let carrier = before.values().next().expect("there are some");
     let namespace = harness.namespace("takeover").await;
     let pods: Vec<Value> = (0..PODS)
-        .map(|at| stub_pods::pod(&namespace, &format!("pod-{at:06}"), at, &json!({"labels": {"app": "stub"}})))
+        .map(|at| {
+            stub_pods::pod(
+                &namespace,
+                &format!("pod-{at:06}"),
+                at,
+                &json!({"labels": {"app": "stub"}}),
+            )
+        })
         .collect();
     stub_pods::put(harness.control_plane(), &pods);
     catch_up(&harness).await;
@@ -35,13 +42,17 @@ pub async fn measure() {
     harness.group.kill(former);
     let killed = Instant::now();
     let lost = json!({"status": {"conditions": [ready("False")]}});
-    harness.api.patch_status(Kind::Node, "", carrier, "bench", &lost).await;
+    harness
+        .api
+        .patch_status(Kind::Node, "", carrier, "bench", &lost)
+        .await;
     let leader = harness.leader_but(Some(former)).await;
     let elected = Instant::now();
     let moved = async {
         loop {
             let (at, egress) = told.recv().await.expect("the watch goes on");
-            let was_carried = egress["name"].as_str().and_then(|name| before.get(name)) == Some(carrier);
+            let was_carried =
+                egress["name"].as_str().and_then(|name| before.get(name)) == Some(carrier);
             let node = egress["status"]["egressNode"].as_str().unwrap_or_default();
             if was_carried && !node.is_empty() && node != carrier.as_str() {
                 break at;
@@ -50,31 +61,66 @@ pub async fn measure() {
     };
     let first = tokio::time::timeout(LIMIT, moved).await.ok();
     let millis = |duration: Duration| duration.as_secs_f64() * 1e3;
-    println!("{PODS} Pods (stubs in etcd), {EGRESSES} Egresses on {NODES} Nodes; the leader and a Node are lost:");
-    println!("  until another leader is elected: {:.0} ms", millis(elected - killed));
+    println!(
+        "{PODS} Pods (stubs in etcd), {EGRESSES} Egresses on {NODES} Nodes; the leader and a Node are lost:"
+    );
+    println!(
+        "  until another leader is elected: {:.0} ms",
+        millis(elected - killed)
+    );
     let until = |end: Option<Instant>| match end {
         Some(end) => format!("{:.0} ms", millis(end.saturating_duration_since(elected))),
         None => format!("more than {:.0} ms", millis(elected.elapsed())),
     };
-    println!("  from then until the first Egress shows another Node: {} (goal: {} ms)", until(first), millis(GOAL));
-    let compared = within(LIMIT, async || is_working(&harness).await).await.then(Instant::now);
-    println!("  from then until all Pods are listed and compared: {}", until(compared));
-    let process = harness.group.replicas[leader].as_ref().expect("it runs").id();
-    println!("  VmHWM of the new leader: {} MiB", most_memory_of(process) >> 20);
+    println!(
+        "  from then until the first Egress shows another Node: {} (goal: {} ms)",
+        until(first),
+        millis(GOAL)
+    );
+    let compared = within(LIMIT, async || is_working(&harness).await)
+        .await
+        .then(Instant::now);
+    println!(
+        "  from then until all Pods are listed and compared: {}",
+        until(compared)
+    );
+    let process = harness.group.replicas[leader]
+        .as_ref()
+        .expect("it runs")
+        .id();
+    println!(
+        "  VmHWM of the new leader: {} MiB",
+        most_memory_of(process) >> 20
+    );
     watching.abort();
     stub_pods::remove(harness.control_plane(), &namespace);
 }
 
 /// Creates the Nodes and the Egresses.
 async fn create(harness: &Harness) {
-    harness.api.create(Kind::ExternalIpPool, &external_pool("bench", &[range("10.96.0.1", "10.96.0.250")])).await;
+    harness
+        .api
+        .create(
+            Kind::ExternalIpPool,
+            &external_pool("bench", &[range("10.96.0.1", "10.96.0.250")]),
+        )
+        .await;
     for at in 0..NODES {
-        harness.api.create(Kind::Node, &node(&format!("node-{at}"))).await;
+        harness
+            .api
+            .create(Kind::Node, &node(&format!("node-{at}")))
+            .await;
     }
     for at in 0..EGRESSES {
         harness
             .api
-            .create(Kind::Egress, &egress(&format!("egress-{at:04}"), &json!({"externalIPPool": "bench"})))
+            .create(
+                Kind::Egress,
+                &egress(
+                    &format!("egress-{at:04}"),
+                    &json!({"externalIPPool": "bench"}),
+                ),
+            )
             .await;
     }
 }

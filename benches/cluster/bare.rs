@@ -13,7 +13,9 @@ pub struct BareClient(Grpc<Channel>);
 impl BareClient {
     /// A client of `host:port`.
     pub fn new(address: &str, access: &Access) -> BareClient {
-        BareClient(Grpc::new(access.channel(&Endpoint::from_shared(format!("http://{address}")).expect("a URL"))))
+        BareClient(Grpc::new(access.channel(
+            &Endpoint::from_shared(format!("http://{address}")).expect("a URL"),
+        )))
     }
 
     /// Makes one call. `None` if it fails.
@@ -23,7 +25,14 @@ impl BareClient {
         request: impl Message + 'static,
     ) -> Option<A> {
         self.0.ready().await.ok()?;
-        let answer = self.0.unary(Request::new(request), path.parse().expect("a path"), ProstCodec::default()).await;
+        let answer = self
+            .0
+            .unary(
+                Request::new(request),
+                path.parse().expect("a path"),
+                ProstCodec::default(),
+            )
+            .await;
         Some(answer.ok()?.into_inner())
     }
 }

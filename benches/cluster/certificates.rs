@@ -10,10 +10,14 @@ impl Certificates {
     /// Makes one certificate for members at all of these addresses, which are `host:port`.
     pub fn new<'a>(addresses: impl Iterator<Item = &'a String>) -> Certificates {
         let directory = tempfile::tempdir().expect("a directory");
-        let hosts: Vec<_> = addresses.map(|address| address.split(':').next().expect("host:port")).collect();
+        let hosts: Vec<_> = addresses
+            .map(|address| address.split(':').next().expect("host:port"))
+            .collect();
         let hosts = format!("replicas={}", hosts.join(","));
         holdfast_test_support::run(
-            holdfast_test_support::command().args(["certs", "--replica", &hosts, "--dir"]).arg(directory.path()),
+            holdfast_test_support::command()
+                .args(["certs", "--replica", &hosts, "--dir"])
+                .arg(directory.path()),
         )
         .expect(0);
         Certificates(directory)
@@ -21,14 +25,26 @@ impl Certificates {
 
     /// The options of a member. etcd has the same ones, and each again with the prefix `peer-`.
     pub fn options(&self, prefix: &str) -> [String; 3] {
-        [("cert-file", "tls.crt"), ("key-file", "tls.key"), ("trusted-ca-file", "ca.crt")]
-            .map(|(option, file)| format!("--{prefix}{option}={}", self.0.path().join("replicas").join(file).display()))
+        [
+            ("cert-file", "tls.crt"),
+            ("key-file", "tls.key"),
+            ("trusted-ca-file", "ca.crt"),
+        ]
+        .map(|(option, file)| {
+            format!(
+                "--{prefix}{option}={}",
+                self.0.path().join("replicas").join(file).display()
+            )
+        })
     }
 
     /// How a client connects.
     pub fn access(&self) -> Access {
         Access {
-            credentials: Some(holdfast_test_support::credentials(&self.0.path().join("admin"), true)),
+            credentials: Some(holdfast_test_support::credentials(
+                &self.0.path().join("admin"),
+                true,
+            )),
             ..Access::default()
         }
     }

@@ -36,7 +36,16 @@ struct Putting(BareClient);
 
 impl Writer for Putting {
     async fn write(&mut self, key: String) -> bool {
-        self.0.call("/etcdserverpb.KV/Put", PutRequest { key, value: "10.100.100.100".to_owned() }).await == Some(())
+        self.0
+            .call(
+                "/etcdserverpb.KV/Put",
+                PutRequest {
+                    key,
+                    value: "10.100.100.100".to_owned(),
+                },
+            )
+            .await
+            == Some(())
     }
 }
 
@@ -45,28 +54,54 @@ pub async fn measure(load: Load, tls: bool) -> Measured {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let addresses = free_addresses(6);
     let certificates = tls.then(|| Certificates::new(addresses.iter()));
-    let access = certificates.as_ref().map_or_else(Access::default, Certificates::access);
+    let access = certificates
+        .as_ref()
+        .map_or_else(Access::default, Certificates::access);
     let scheme = if tls { "https" } else { "http" };
-    let urls: Vec<_> = addresses.iter().map(|address| format!("{scheme}://{address}")).collect();
+    let urls: Vec<_> = addresses
+        .iter()
+        .map(|address| format!("{scheme}://{address}"))
+        .collect();
     let (clients, peers) = urls.split_at(3);
-    let all = [0, 1, 2].map(|number| format!("m{number}={}", peers[number])).join(",");
+    let all = [0, 1, 2]
+        .map(|number| format!("m{number}={}", peers[number]))
+        .join(",");
     let members = [0, 1, 2].map(|number| {
         let mut etcd = std::process::Command::new(tool("etcd"));
-        etcd.args(["--name", &format!("m{number}"), "--initial-cluster", &all, "--log-level=error"]);
-        etcd.args(["--listen-client-urls", &clients[number], "--advertise-client-urls", &clients[number]]);
-        etcd.args(["--listen-peer-urls", &peers[number], "--initial-advertise-peer-urls", &peers[number]]);
+        etcd.args([
+            "--name",
+            &format!("m{number}"),
+            "--initial-cluster",
+            &all,
+            "--log-level=error",
+        ]);
+        etcd.args([
+            "--listen-client-urls",
+            &clients[number],
+            "--advertise-client-urls",
+            &clients[number],
+        ]);
+        etcd.args([
+            "--listen-peer-urls",
+            &peers[number],
+            "--initial-advertise-peer-urls",
+            &peers[number],
+        ]);
         if let Some(certificates) = &certificates {
             // With one TLS port for both, etcd passes gRPC through Go's slower HTTP server.
             let http = format!("https://{}", free_addresses(1)[0]);
             etcd.args(["--listen-client-http-urls", &http]);
-            etcd.args(certificates.options("")).args(certificates.options("peer-"));
+            etcd.args(certificates.options(""))
+                .args(certificates.options("peer-"));
         }
         Process::start(etcd.current_dir(&directory))
     });
     let connect = |number: usize| BareClient::new(&addresses[number], &access);
     let leader = eventually("etcd has a leader", async || {
         for number in 0..3 {
-            let status: StatusResponse = connect(number).call("/etcdserverpb.Maintenance/Status", ()).await?;
+            let status: StatusResponse = connect(number)
+                .call("/etcdserverpb.Maintenance/Status", ())
+                .await?;
             if status.header?.member_id == status.leader {
                 return Some(number);
             }
@@ -74,5 +109,10 @@ pub async fn measure(load: Load, tls: bool) -> Measured {
         None
     })
     .await;
-    load.run(|| Putting(connect(leader)), members.each_ref().map(Process::id), leader).await
+    load.run(
+        || Putting(connect(leader)),
+        members.each_ref().map(Process::id),
+        leader,
+    )
+    .await
 }

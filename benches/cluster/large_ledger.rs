@@ -12,7 +12,9 @@
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1::command::Action;
-use holdfast_api::v1::{GetSettingsRequest, Grant, Owner, Reference, Reserve, ReserveSpec, SnapshotRequest};
+use holdfast_api::v1::{
+    GetSettingsRequest, Grant, Owner, Reference, Reserve, ReserveSpec, SnapshotRequest,
+};
 use holdfast_e2e::fault_cluster::FaultCluster;
 use holdfast_test_support::requests::{named, propose};
 use holdfast_test_support::{binary, eventually_within};
@@ -46,10 +48,16 @@ pub async fn measure(rows: &Rows, thousands: u32, rounds: u32) {
         let (longest, lasted) = longest_grant(group, round, ROUND).await;
         of_large.push(longest.as_secs_f64() * 1e3);
         let empty = Replicas::start(&binary(), &[], false).await;
-        of_empty.push(longest_grant(&empty.group, round, lasted).await.0.as_secs_f64() * 1e3);
+        of_empty.push(
+            longest_grant(&empty.group, round, lasted)
+                .await
+                .0
+                .as_secs_f64()
+                * 1e3,
+        );
     }
-    let [[median, most], [empty_median, empty_most]] =
-        [of_large, of_empty].map(|longest| [50, 100].map(|percent| percentile(longest.clone(), percent)));
+    let [[median, most], [empty_median, empty_most]] = [of_large, of_empty]
+        .map(|longest| [50, 100].map(|percent| percentile(longest.clone(), percent)));
     rows.add(
         &format!("The longest grant at {pods} ÷ that in an empty ledger, snapshots included"),
         &format!(
@@ -60,7 +68,10 @@ pub async fn measure(rows: &Rows, thousands: u32, rounds: u32) {
 
     let leader = group.leader().await;
     let [resident, peak] = ["VmRSS:", "VmHWM:"].map(|field| mebibytes(group.pid(leader), field));
-    rows.add(&format!("Resident memory of a replica with {pods}"), &format!("{resident} MiB; {peak} MiB at its peak"));
+    rows.add(
+        &format!("Resident memory of a replica with {pods}"),
+        &format!("{resident} MiB; {peak} MiB at its peak"),
+    );
 
     let mut restarts = Vec::new();
     for _ in 0..rounds {
@@ -75,16 +86,24 @@ pub async fn measure(rows: &Rows, thousands: u32, rounds: u32) {
 async fn fill(group: &FaultCluster, sets: u32) {
     let client = group.client_of(group.leader().await).with_timeout(PATIENCE);
     for number in 0..sets {
-        let answer = client.propose_repeatedly(propose(stateful_set(number))).await.expect("a healthy cluster");
-        assert_eq!(answer.results.into_iter().find_map(|result| result.refusal), None);
+        let answer = client
+            .propose_repeatedly(propose(stateful_set(number)))
+            .await
+            .expect("a healthy cluster");
+        assert_eq!(
+            answer.results.into_iter().find_map(|result| result.refusal),
+            None
+        );
     }
     group.quiescent().await;
 }
 
 /// The commands that reserve the addresses of one StatefulSet and bind its Pods.
 fn stateful_set(number: u32) -> impl Iterator<Item = Action> {
-    let id =
-        Reference { namespace: format!("tenant-{}", number % 100), ..named("StatefulSet", &format!("db-{number}")) };
+    let id = Reference {
+        namespace: format!("tenant-{}", number % 100),
+        ..named("StatefulSet", &format!("db-{number}"))
+    };
     let spec = ReserveSpec {
         replicas: REPLICAS,
         pools: vec![POOL.to_owned()],
@@ -93,16 +112,27 @@ fn stateful_set(number: u32) -> impl Iterator<Item = Action> {
         when_deleted: "release".to_owned(),
         ..ReserveSpec::default()
     };
-    let reserve = Action::Reserve(Reserve { id: Some(id.clone()), uid: uid(), spec: Some(spec) });
+    let reserve = Action::Reserve(Reserve {
+        id: Some(id.clone()),
+        uid: uid(),
+        spec: Some(spec),
+    });
     let pods = (0..REPLICAS).map(move |ordinal| {
         let owner = Owner {
             namespace: id.namespace.clone(),
             name: format!("{}-{ordinal}", id.name),
             uid: uid(),
-            stateful_set: Some(Reference { ordinal: Some(ordinal), ..id.clone() }),
+            stateful_set: Some(Reference {
+                ordinal: Some(ordinal),
+                ..id.clone()
+            }),
             ..Owner::default()
         };
-        Action::Grant(Grant { owner: Some(owner), pools: vec![POOL.to_owned()], ..Grant::default() })
+        Action::Grant(Grant {
+            owner: Some(owner),
+            pools: vec![POOL.to_owned()],
+            ..Grant::default()
+        })
     });
     std::iter::once(reserve).chain(pods)
 }
@@ -119,10 +149,16 @@ async fn longest_grant(group: &FaultCluster, round: u32, length: Duration) -> (D
     tokio::time::sleep(WARM_UP).await;
     warming.stop().await;
 
-    let (asking, began) = (Asking::start(vec![client], 2 * round + 1, PAUSE), Instant::now());
+    let (asking, began) = (
+        Asking::start(vec![client], 2 * round + 1, PAUSE),
+        Instant::now(),
+    );
     for replica in 0..group.replicas.len() {
         let client = group.client_of(replica).with_timeout(PATIENCE);
-        client.snapshot(SnapshotRequest {}).await.expect("the disk has room");
+        client
+            .snapshot(SnapshotRequest {})
+            .await
+            .expect("the disk has room");
     }
     tokio::time::sleep_until((began + length).into()).await;
     let lasted = began.elapsed();
@@ -137,7 +173,12 @@ async fn restart_follower(group: &mut FaultCluster) -> Duration {
     let began = Instant::now();
     group.start(follower);
     let client = group.client_of(follower).with_timeout(PATIENCE);
-    let answers = async || client.get_settings(GetSettingsRequest::default()).await.ok();
+    let answers = async || {
+        client
+            .get_settings(GetSettingsRequest::default())
+            .await
+            .ok()
+    };
     eventually_within(PATIENCE, LOOK, "it serves", answers).await;
     began.elapsed()
 }
@@ -145,6 +186,12 @@ async fn restart_follower(group: &mut FaultCluster) -> Duration {
 /// A field of `/proc/PID/status`.
 fn mebibytes(process: u32, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
-    let kib = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next()?.parse::<u64>().ok());
+    let kib = status.lines().find_map(|line| {
+        line.strip_prefix(field)?
+            .split_whitespace()
+            .next()?
+            .parse::<u64>()
+            .ok()
+    });
     kib.expect("Linux reports it") / 1_024
 }

@@ -50,11 +50,16 @@ pub struct Measured {
 
 impl Load {
     /// Measures a cluster whose processes have these ids.
-    pub async fn run<W: Writer>(self, connect: impl Fn() -> W, processes: [u32; 3], leader: usize) -> Measured {
+    pub async fn run<W: Writer>(
+        self,
+        connect: impl Fn() -> W,
+        processes: [u32; 3],
+        leader: usize,
+    ) -> Measured {
         let begin = Instant::now() + WARM_UP;
         let end = begin + self.time;
-        let clients =
-            (0..self.clients).map(|number| tokio::spawn(write_until(connect(), number, begin..end, self.pause)));
+        let clients = (0..self.clients)
+            .map(|number| tokio::spawn(write_until(connect(), number, begin..end, self.pause)));
         let clients: Vec<_> = clients.collect();
         tokio::time::sleep_until(begin.into()).await;
         let (before, servers_before) = (cpu_nanos(processes, leader), cpu_seconds(processes));
@@ -66,13 +71,25 @@ impl Load {
         }
         let writes = latencies.len() as f64;
         let servers_cpu_us = (cpu_seconds(processes) - servers_before) * 1e6 / writes;
-        let cpu_us = cpu_nanos(processes, leader).into_iter().map(|(threads, nanos)| {
-            let used = nanos.saturating_sub(before.get(&threads).copied().unwrap_or_default());
-            (threads, used as f64 / 1e3 / writes)
-        });
-        let [p50_ms, p99_ms] = [0.5, 0.99].map(|quantile| latencies.value_at_quantile(quantile) as f64 / 1e3);
+        let cpu_us = cpu_nanos(processes, leader)
+            .into_iter()
+            .map(|(threads, nanos)| {
+                let used = nanos.saturating_sub(before.get(&threads).copied().unwrap_or_default());
+                (threads, used as f64 / 1e3 / writes)
+            });
+        let [p50_ms, p99_ms] =
+            [0.5, 0.99].map(|quantile| latencies.value_at_quantile(quantile) as f64 / 1e3);
         let (per_second, cpu_us) = (writes / self.time.as_secs_f64(), cpu_us.collect());
-        Measured { per_second, p50_ms, p99_ms, failed, servers_cpu_us, cpu_us, steps_us: Vec::new(), elections: None }
+        Measured {
+            per_second,
+            p50_ms,
+            p99_ms,
+            failed,
+            servers_cpu_us,
+            cpu_us,
+            steps_us: Vec::new(),
+            elections: None,
+        }
     }
 }
 
@@ -89,7 +106,9 @@ async fn write_until(
         if !writer.write(format!("vm-{number}-{call}")).await {
             failed += 1;
         } else if time.contains(&Instant::now()) {
-            latencies.saturating_record(u64::try_from(asked.elapsed().as_micros()).expect("less than an hour"));
+            latencies.saturating_record(
+                u64::try_from(asked.elapsed().as_micros()).expect("less than an hour"),
+            );
         }
         rest(pause).await;
     }
@@ -119,7 +138,9 @@ impl Asking {
                 let mut longest = Duration::ZERO;
                 for call in (0..u64::MAX).take_while(|_| !stop.load(Ordering::Relaxed)) {
                     let (asked, owner) = (Instant::now(), format!("vm-{round}-{number}-{call}"));
-                    let answer = client.propose_repeatedly(propose([grant(&owner, POOL, None)])).await;
+                    let answer = client
+                        .propose_repeatedly(propose([grant(&owner, POOL, None)]))
+                        .await;
                     only(answer.expect("no call fails")).expect("there are enough addresses");
                     longest = longest.max(asked.elapsed());
                     rest(pause).await;
@@ -134,7 +155,9 @@ impl Asking {
     /// Returns how long the longest call took.
     pub async fn stop(self) -> Duration {
         self.stop.store(true, Ordering::Relaxed);
-        let longest = futures::future::try_join_all(self.clients).await.expect("no call fails");
+        let longest = futures::future::try_join_all(self.clients)
+            .await
+            .expect("no call fails");
         longest.into_iter().max().unwrap_or_default()
     }
 }
@@ -156,20 +179,45 @@ fn cpu_seconds(processes: [u32; 3]) -> f64 {
         let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("it runs");
         // `utime` and `stime` are the 12th and 13th fields after the name, which may have spaces.
         let (_, fields) = stat.rsplit_once(')').expect("a name in parentheses");
-        fields.split_whitespace().skip(11).take(2).map(|ticks| ticks.parse::<u64>().expect("a number")).sum::<u64>()
+        fields
+            .split_whitespace()
+            .skip(11)
+            .take(2)
+            .map(|ticks| ticks.parse::<u64>().expect("a number"))
+            .sum::<u64>()
     });
     ticks.iter().sum::<u64>() as f64 / rustix::param::clock_ticks_per_second() as f64
 }
 
 /// The CPU time of the threads that run now. Threads whose names differ only in a number count together.
 fn cpu_nanos(processes: [u32; 3], leader: usize) -> BTreeMap<String, u64> {
-    let roles = [0, 1, 2].map(|number| (if number == leader { "leader" } else { "followers" }, processes[number]));
+    let roles = [0, 1, 2].map(|number| {
+        (
+            if number == leader {
+                "leader"
+            } else {
+                "followers"
+            },
+            processes[number],
+        )
+    });
     let mut all = BTreeMap::new();
     for (role, process) in roles.into_iter().chain([("clients", std::process::id())]) {
-        for thread in std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten() {
+        for thread in std::fs::read_dir(format!("/proc/{process}/task"))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
             let read = |file| std::fs::read_to_string(thread.path().join(file)).unwrap_or_default();
-            let nanos = read("schedstat").split(' ').next().and_then(|nanos| nanos.parse().ok()).unwrap_or(0);
-            let name = format!("{role}, {}", read("comm").trim_end_matches(|c: char| !c.is_alphabetic()));
+            let nanos = read("schedstat")
+                .split(' ')
+                .next()
+                .and_then(|nanos| nanos.parse().ok())
+                .unwrap_or(0);
+            let name = format!(
+                "{role}, {}",
+                read("comm").trim_end_matches(|c: char| !c.is_alphabetic())
+            );
             *all.entry(name).or_default() += nanos;
         }
     }

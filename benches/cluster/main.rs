@@ -64,7 +64,12 @@ struct Options {
     #[arg(long, requires = "clients", value_parser = clap::value_parser!(u32).range(1..))]
     failovers: Option<u32>,
     /// Options for `holdfast serve`, separated by spaces.
-    #[arg(long, requires = "clients", default_value = "", allow_hyphen_values = true)]
+    #[arg(
+        long,
+        requires = "clients",
+        default_value = "",
+        allow_hyphen_values = true
+    )]
     serve: String,
     /// Passed by `cargo bench`; ignored.
     #[arg(long, hide = true)]
@@ -78,7 +83,10 @@ impl Options {
     }
 
     async fn replicas(&self, name: &str) -> Replicas {
-        assert!(!name.starts_with("etcd"), "only writes are compared with etcd");
+        assert!(
+            !name.starts_with("etcd"),
+            "only writes are compared with etcd"
+        );
         let program = if matches!(name, "holdfast" | "tls" | "nothing") {
             holdfast_test_support::binary()
         } else {
@@ -104,9 +112,13 @@ async fn main() {
 }
 
 async fn writes(options: &Options, clients: usize) {
-    let load =
-        Load { clients, time: Duration::from_secs(options.seconds), pause: Duration::from_millis(options.pause_ms) };
-    let mut groups: Vec<(&str, Vec<Measured>)> = options.groups().map(|name| (name, Vec::new())).collect();
+    let load = Load {
+        clients,
+        time: Duration::from_secs(options.seconds),
+        pause: Duration::from_millis(options.pause_ms),
+    };
+    let mut groups: Vec<(&str, Vec<Measured>)> =
+        options.groups().map(|name| (name, Vec::new())).collect();
     for _ in 0..options.runs {
         for (name, runs) in &mut groups {
             runs.push(match *name {
@@ -116,19 +128,28 @@ async fn writes(options: &Options, clients: usize) {
             });
         }
     }
-    println!("{clients} clients, medians of {} runs; a ratio is the first line divided by its own", options.runs);
+    println!(
+        "{clients} clients, medians of {} runs; a ratio is the first line divided by its own",
+        options.runs
+    );
     println!("writes/s  ratio   p50 ms  ratio   p99 ms  failed  elections  group");
     let medians = |runs: &[Measured]| {
-        let figures: [fn(&Measured) -> f64; 3] = [|run| run.per_second, |run| run.p50_ms, |run| run.p99_ms];
+        let figures: [fn(&Measured) -> f64; 3] =
+            [|run| run.per_second, |run| run.p50_ms, |run| run.p99_ms];
         figures.map(|figure| percentile(runs.iter().map(figure).collect(), 50))
     };
     let ours = medians(&groups[0].1);
     for (name, runs) in &groups {
-        let ([rate, p50, p99], failed) = (medians(runs), runs.iter().map(|run| run.failed).sum::<u64>());
+        let ([rate, p50, p99], failed) = (
+            medians(runs),
+            runs.iter().map(|run| run.failed).sum::<u64>(),
+        );
         let elections = runs.iter().map(|run| run.elections).sum::<Option<u64>>();
         let elections = elections.map_or_else(|| "-".to_owned(), |elections| elections.to_string());
         let (by_rate, by_p50) = (ours[0] / rate, ours[1] / p50);
-        println!("{rate:8.0} {by_rate:6.2} {p50:8.2} {by_p50:6.2} {p99:8.2} {failed:7} {elections:>10}  {name}");
+        println!(
+            "{rate:8.0} {by_rate:6.2} {p50:8.2} {by_p50:6.2} {p99:8.2} {failed:7} {elections:>10}  {name}"
+        );
         if options.threads {
             for (threads, micros) in runs[0].cpu_us.iter().filter(|(_, micros)| **micros >= 0.5) {
                 println!("{micros:16.0} µs of CPU a write: {threads}");
@@ -143,9 +164,15 @@ async fn writes(options: &Options, clients: usize) {
 async fn failovers(options: &Options, clients: usize, times: u32) {
     for (signal, called) in [(Signal::KILL, "SIGKILL"), (Signal::TERM, "SIGTERM")] {
         for name in options.groups() {
-            let waits = options.replicas(name).await.failovers(clients, signal, times).await;
+            let waits = options
+                .replicas(name)
+                .await
+                .failovers(clients, signal, times)
+                .await;
             let [p50, p99] = [50, 99].map(|percent| percentile(waits.clone(), percent));
-            println!("{name}, {times} × {called}: longest call of {clients} clients: p50 {p50:.0} ms, p99 {p99:.0} ms");
+            println!(
+                "{name}, {times} × {called}: longest call of {clients} clients: p50 {p50:.0} ms, p99 {p99:.0} ms"
+            );
         }
     }
 }

@@ -32,26 +32,49 @@ impl Agents {
             let log = directory.join(format!("agents-{number}.log"));
             let mut command = Command::new(std::env::current_exe()?);
             // Ctrl-C does not reach it. It removes its files and exits when its input ends.
-            command.env(SHARE, serde_json::to_string(&share)?).process_group(0);
-            let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&log)?).spawn()?;
-            let (output, (lines, answers)) = (child.stdout.take().context("it is piped")?, channel());
+            command
+                .env(SHARE, serde_json::to_string(&share)?)
+                .process_group(0);
+            let mut child = command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .stderr(File::create(&log)?)
+                .spawn()?;
+            let (output, (lines, answers)) =
+                (child.stdout.take().context("it is piped")?, channel());
             std::thread::spawn(move || {
-                BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| lines.send(line))
+                BufReader::new(output)
+                    .lines()
+                    .map_while(Result::ok)
+                    .try_for_each(|line| lines.send(line))
             });
-            processes.push(Process { child, answers, log });
+            processes.push(Process {
+                child,
+                answers,
+                log,
+            });
         }
         Ok(Agents(processes))
     }
 
     pub fn pids(&self) -> String {
-        format!("PIDs {:?}", self.0.iter().map(|process| process.child.id()).collect::<Vec<_>>())
+        format!(
+            "PIDs {:?}",
+            self.0
+                .iter()
+                .map(|process| process.child.id())
+                .collect::<Vec<_>>()
+        )
     }
 
     pub fn summary(&mut self, since: SystemTime) -> Result<Summary> {
         self.send(&Request::Summary { since })?;
         let mut all = Summary::default();
         for process in &self.0 {
-            let answer = process.answers.recv_timeout(ANSWER).with_context(|| process.failure())?;
+            let answer = process
+                .answers
+                .recv_timeout(ANSWER)
+                .with_context(|| process.failure())?;
             all.merge(serde_json::from_str(&answer)?);
         }
         Ok(all)
@@ -64,7 +87,12 @@ impl Agents {
     fn send(&mut self, request: &Request) -> Result<()> {
         let line = serde_json::to_string(request)? + "\n";
         for process in &mut self.0 {
-            let sent = process.child.stdin.as_mut().context("it is piped")?.write_all(line.as_bytes());
+            let sent = process
+                .child
+                .stdin
+                .as_mut()
+                .context("it is piped")?
+                .write_all(line.as_bytes());
             sent.with_context(|| process.failure())?;
         }
         Ok(())
@@ -73,7 +101,10 @@ impl Agents {
 
 impl Process {
     fn failure(&self) -> String {
-        format!("a process of agents does not answer: see {}", self.log.display())
+        format!(
+            "a process of agents does not answer: see {}",
+            self.log.display()
+        )
     }
 }
 

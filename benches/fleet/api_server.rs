@@ -30,14 +30,26 @@ impl ApiServer {
             shape.nodes * PODS_PER_NODE,
             Box::new(move |number, version| pod_at(shape, number, version)),
         );
-        store.put_document("/.well-known/openid-configuration", json!({"issuer": ISSUER}));
+        store.put_document(
+            "/.well-known/openid-configuration",
+            json!({"issuer": ISSUER}),
+        );
         store.put_document("/openid/v1/jwks", key_set);
-        shape.objects().for_each(|(plural, object)| store.put(plural, object));
-        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+        shape
+            .objects()
+            .for_each(|(plural, object)| store.put(plural, object));
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()?;
         let kubeconfig = runtime.block_on(store.serve("127.0.0.1:0", directory))?;
         runtime.spawn(report_nodes(store.clone(), shape));
         runtime.spawn(replace_pods(store.clone(), shape));
-        Ok(ApiServer { store, kubeconfig, _runtime: runtime })
+        Ok(ApiServer {
+            store,
+            kubeconfig,
+            _runtime: runtime,
+        })
     }
 }
 
@@ -53,10 +65,18 @@ async fn replace_pods(store: Arc<Store>, shape: Shape) {
     let mut ticks = tokio::time::interval(POD_LIFETIME / shape.nodes);
     for replaced in 0.. {
         ticks.tick().await;
-        let (number, generation) = (first_replaced_pod(shape) + replaced % shape.nodes, replaced / shape.nodes);
+        let (number, generation) = (
+            first_replaced_pod(shape) + replaced % shape.nodes,
+            replaced / shape.nodes,
+        );
         store.with("pods", |it| {
             for (kind, generation) in [("DELETED", generation), ("ADDED", generation + 1)] {
-                it.send_event(kind, &shape.pod(number, generation, it.version() + 1).replace('\n', ""));
+                it.send_event(
+                    kind,
+                    &shape
+                        .pod(number, generation, it.version() + 1)
+                        .replace('\n', ""),
+                );
             }
         });
     }
@@ -70,5 +90,11 @@ fn first_replaced_pod(shape: Shape) -> u32 {
 fn pod_at(shape: Shape, number: u32, version: usize) -> String {
     let replaced = u32::try_from(version / 2).expect("a run is minutes long");
     let turn = number.checked_sub(first_replaced_pod(shape));
-    shape.pod(number, turn.map_or(0, |turn| replaced.saturating_sub(turn).div_ceil(shape.nodes)), 1)
+    shape.pod(
+        number,
+        turn.map_or(0, |turn| {
+            replaced.saturating_sub(turn).div_ceil(shape.nodes)
+        }),
+        1,
+    )
 }

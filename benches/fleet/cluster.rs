@@ -61,13 +61,21 @@ pub struct Harm {
 
 impl Harm {
     fn since(self, then: Harm) -> Harm {
-        Harm { losses: self.losses - then.losses, lapses: self.lapses - then.lapses, moves: self.moves - then.moves }
+        Harm {
+            losses: self.losses - then.losses,
+            lapses: self.lapses - then.lapses,
+            moves: self.moves - then.moves,
+        }
     }
 }
 
 impl fmt::Display for Harm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} Nodes lost, {} leases expired, {} IPs moved", self.losses, self.lapses, self.moves)
+        write!(
+            f,
+            "{} Nodes lost, {} leases expired, {} IPs moved",
+            self.losses, self.lapses, self.moves
+        )
     }
 }
 
@@ -84,12 +92,18 @@ impl Cluster {
     /// Starts everything, and waits until each Pod has its route and the cluster is at rest.
     pub fn start(plan: Plan) -> Result<Cluster> {
         let (began, shape) = (Instant::now(), plan.shape);
-        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("fleet/{}", shape.nodes));
+        let directory =
+            Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("fleet/{}", shape.nodes));
         if directory.exists() {
             std::fs::remove_dir_all(&directory)?;
         }
         std::fs::create_dir_all(&directory)?;
-        println!("{} Nodes, of which {} are gateways; logs in {}", shape.nodes, shape.gateways, directory.display());
+        println!(
+            "{} Nodes, of which {} are gateways; logs in {}",
+            shape.nodes,
+            shape.gateways,
+            directory.display()
+        );
 
         let mut endpoints = free_addresses(3 + plan.processes as usize);
         let (tunnels, issuer) = (endpoints.split_off(3), Issuer::new()?);
@@ -99,15 +113,44 @@ impl Cluster {
         replicas.wait_until("the import ends", plan.patience, Replicas::has_imported)?;
         let certificates = replicas.certificates.clone();
         let Shape { nodes, gateways } = shape;
-        let first = Share { number: 0, nodes, gateways, endpoints, tunnels, certificates, key: issuer.pkcs8 };
+        let first = Share {
+            number: 0,
+            nodes,
+            gateways,
+            endpoints,
+            tunnels,
+            certificates,
+            key: issuer.pkcs8,
+        };
         let agents = Agents::start(&directory, first)?;
-        let mut cluster = Cluster { agents, replicas, api, plan, began };
-        cluster.say(&format!("replicas: {}; agents: {}", cluster.replicas.pids(), cluster.agents.pids()));
+        let mut cluster = Cluster {
+            agents,
+            replicas,
+            api,
+            plan,
+            began,
+        };
+        cluster.say(&format!(
+            "replicas: {}; agents: {}",
+            cluster.replicas.pids(),
+            cluster.agents.pids()
+        ));
 
-        cluster.until("all agents know their Pods", SystemTime::UNIX_EPOCH, |all| all.listed == all.running)?;
-        cluster.until("all CNI ADDs are recorded", SystemTime::UNIX_EPOCH, |all| all.attached == all.running)?;
+        cluster.until(
+            "all agents know their Pods",
+            SystemTime::UNIX_EPOCH,
+            |all| all.listed == all.running,
+        )?;
+        cluster.until("all CNI ADDs are recorded", SystemTime::UNIX_EPOCH, |all| {
+            all.attached == all.running
+        })?;
         // Earlier Egresses would stay on the gateways whose agents came first.
-        (0..shape.nodes).for_each(|number| cluster.api.store.put(objects::EGRESSES, objects::egress(number)));
+        (0..shape.nodes).for_each(|number| {
+            cluster
+                .api
+                .store
+                .put(objects::EGRESSES, objects::egress(number))
+        });
         cluster.settle()?;
         Ok(cluster)
     }
@@ -115,18 +158,35 @@ impl Cluster {
     /// Watches the cluster while Pods are replaced and the kubelets report.
     pub fn rest(&mut self, length: Duration) -> Result<Rest> {
         let leader = self.replicas.leader()?;
-        self.say(&format!("at rest for {length:?}; the leader has PID {}", self.replicas.pid(leader)));
+        self.say(&format!(
+            "at rest for {length:?}; the leader has PID {}",
+            self.replicas.pid(leader)
+        ));
         let (before, cpu, began) = (self.harm()?, self.replicas.cpu_times()?, Instant::now());
         let mut resident_mib = 0.0_f64;
         loop {
             sleep(PROGRESS.min(length.saturating_sub(began.elapsed())));
-            let (harm, used, elapsed) = (self.harm()?.since(before), self.replicas.cpu_times()?, began.elapsed());
-            let cores = [0, 1, 2].map(|at| used[at].saturating_sub(cpu[at]).div_duration_f64(elapsed));
+            let (harm, used, elapsed) = (
+                self.harm()?.since(before),
+                self.replicas.cpu_times()?,
+                began.elapsed(),
+            );
+            let cores =
+                [0, 1, 2].map(|at| used[at].saturating_sub(cpu[at]).div_duration_f64(elapsed));
             resident_mib = resident_mib.max(self.replicas.resident_mib(leader)?);
-            self.say(&format!("cores {cores:.3?}; the leader {resident_mib:.0} MiB; {harm}"));
+            self.say(&format!(
+                "cores {cores:.3?}; the leader {resident_mib:.0} MiB; {harm}"
+            ));
             if elapsed >= length {
-                ensure!(self.replicas.leader()? == leader, "the leader has changed at rest");
-                return Ok(Rest { cores: cores[leader], resident_mib, harm });
+                ensure!(
+                    self.replicas.leader()? == leader,
+                    "the leader has changed at rest"
+                );
+                return Ok(Rest {
+                    cores: cores[leader],
+                    resident_mib,
+                    harm,
+                });
             }
         }
     }
@@ -141,15 +201,23 @@ impl Cluster {
             sleep(Duration::from_millis(500) * round / times);
             let cut = SystemTime::now();
             self.agents.set_power(node, false)?;
-            let all = self.until("all Pods avoid the lost Node", cut, |all| all.routed == all.running)?;
-            let rerouted = all.last_rerouted.context("no route has changed")?.duration_since(cut)?;
+            let all = self.until("all Pods avoid the lost Node", cut, |all| {
+                all.routed == all.running
+            })?;
+            let rerouted = all
+                .last_rerouted
+                .context("no route has changed")?
+                .duration_since(cut)?;
             let harm = self.harm()?.since(before);
             self.say(&format!(
                 "{} with {hosted} IPs was avoided after {rerouted:.3?}: {harm}",
                 objects::node_name(node)
             ));
             // Otherwise the zeros of the other measurements would mean nothing.
-            ensure!(harm.losses > 0 && harm.moves >= u64::from(hosted), "a real loss was not counted: {harm}");
+            ensure!(
+                harm.losses > 0 && harm.moves >= u64::from(hosted),
+                "a real loss was not counted: {harm}"
+            );
             took.push(rerouted);
             self.agents.set_power(node, true)?;
             self.settle()?;
@@ -165,31 +233,63 @@ impl Cluster {
         let killed = SystemTime::now();
         self.replicas.kill(leader)?;
         self.say("killed the leader");
-        self.until("all agents are back", killed, |all| all.joined == all.running)?;
-        self.until("the next leader has sent all routes", killed, |all| all.listed == all.running)?;
+        self.until("all agents are back", killed, |all| {
+            all.joined == all.running
+        })?;
+        self.until("the next leader has sent all routes", killed, |all| {
+            all.listed == all.running
+        })?;
         self.settle()?;
         // An agent that has lost its session again meanwhile was not back before.
         let all = self.summary()?;
-        let back = all.last_joined.context("no agent has a session")?.duration_since(killed)?;
-        let routed = all.last_listed.context("no agent has routes")?.duration_since(killed)?;
+        let back = all
+            .last_joined
+            .context("no agent has a session")?
+            .duration_since(killed)?;
+        let routed = all
+            .last_listed
+            .context("no agent has routes")?
+            .duration_since(killed)?;
 
         self.replicas.restart_killed()?;
-        let is_connected = |it: &Replicas| Ok(it.count_open_files(leader)? >= self.plan.shape.nodes as usize);
-        self.replicas.wait_until("the agents connect to the restarted replica", self.plan.patience, is_connected)?;
+        let is_connected =
+            |it: &Replicas| Ok(it.count_open_files(leader)? >= self.plan.shape.nodes as usize);
+        self.replicas.wait_until(
+            "the agents connect to the restarted replica",
+            self.plan.patience,
+            is_connected,
+        )?;
         self.settle()?;
-        Ok(Failover { back, routed, harm: self.harm()?.since(before) })
+        Ok(Failover {
+            back,
+            routed,
+            harm: self.harm()?.since(before),
+        })
     }
 
     fn settle(&mut self) -> Result<()> {
-        let (nodes, quiet, since) = (self.plan.shape.nodes, self.plan.quiet, SystemTime::UNIX_EPOCH);
-        self.until("all Pods have their routes", since, |all| all.routed == nodes && all.hosted == nodes)?;
+        let (nodes, quiet, since) = (
+            self.plan.shape.nodes,
+            self.plan.quiet,
+            SystemTime::UNIX_EPOCH,
+        );
+        self.until("all Pods have their routes", since, |all| {
+            all.routed == nodes && all.hosted == nodes
+        })?;
         let (store, routed) = (self.api.store.clone(), Instant::now());
-        self.until("at rest", since, |_| store.written(objects::EGRESSES).max(routed).elapsed() >= quiet).map(drop)
+        self.until("at rest", since, |_| {
+            store.written(objects::EGRESSES).max(routed).elapsed() >= quiet
+        })
+        .map(drop)
     }
 
     fn harm(&mut self) -> Result<Harm> {
         let Summary { lapses, taken, .. } = self.summary()?;
-        Ok(Harm { losses: self.replicas.losses()?, lapses, moves: taken })
+        Ok(Harm {
+            losses: self.replicas.losses()?,
+            lapses,
+            moves: taken,
+        })
     }
 
     fn summary(&mut self) -> Result<Summary> {
@@ -198,7 +298,12 @@ impl Cluster {
     }
 
     /// Waits for a state of the agents. `since` is the time from which their sessions and listings count.
-    fn until(&mut self, what: &str, since: SystemTime, is_met: impl Fn(&Summary) -> bool) -> Result<Summary> {
+    fn until(
+        &mut self,
+        what: &str,
+        since: SystemTime,
+        is_met: impl Fn(&Summary) -> bool,
+    ) -> Result<Summary> {
         let (began, mut said) = (Instant::now(), Instant::now());
         loop {
             self.replicas.check()?;
@@ -207,7 +312,11 @@ impl Cluster {
                 self.say(&format!("{what}, after {:.1?}", began.elapsed()));
                 return Ok(all);
             }
-            ensure!(began.elapsed() < self.plan.patience, "not within {:?}: {what}: {all}", self.plan.patience);
+            ensure!(
+                began.elapsed() < self.plan.patience,
+                "not within {:?}: {what}: {all}",
+                self.plan.patience
+            );
             if said.elapsed() >= PROGRESS {
                 self.say(&format!("waiting until {what}: {all}"));
                 said = Instant::now();

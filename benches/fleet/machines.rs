@@ -59,7 +59,11 @@ impl Share {
     /// The gateway Nodes have the first processes to themselves, because a real agent has a thread for its lease.
     fn process_of(&self, node: u32) -> usize {
         let (first, number) = (self.gateways.min(GATEWAY_PROCESSES) as usize, node as usize);
-        if node < self.gateways { number % first } else { first + number % (self.tunnels.len() - first) }
+        if node < self.gateways {
+            number % first
+        } else {
+            first + number % (self.tunnels.len() - first)
+        }
     }
 }
 
@@ -100,7 +104,8 @@ impl Summary {
             running: 1,
             joined: (seen.joined >= Some(since)).into(),
             listed: (seen.listed >= Some(since)).into(),
-            routed: (seen.routed == ADDRESSES_PER_NODE && seen.egress_nodes.is_disjoint(off)).into(),
+            routed: (seen.routed == ADDRESSES_PER_NODE && seen.egress_nodes.is_disjoint(off))
+                .into(),
             hosted,
             attached: (seen.attached == ATTACHMENTS_PER_NODE as usize).into(),
             busiest: (hosted, node),
@@ -134,10 +139,24 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Summary { running, joined, listed, attached, routed, hosted, sessions, .. } = self;
-        write!(f, "of {running} agents, {joined} joined, {listed} listed, {attached} attached, {routed} routed; ")?;
+        let Summary {
+            running,
+            joined,
+            listed,
+            attached,
+            routed,
+            hosted,
+            sessions,
+            ..
+        } = self;
+        write!(
+            f,
+            "of {running} agents, {joined} joined, {listed} listed, {attached} attached, {routed} routed; "
+        )?;
         write!(f, "{hosted} IPs hosted; {sessions} sessions so far")?;
-        self.refusal.iter().try_for_each(|why| write!(f, "; one says: {why}"))
+        self.refusal
+            .iter()
+            .try_for_each(|why| write!(f, "; one says: {why}"))
     }
 }
 
@@ -152,16 +171,30 @@ struct Tunnel {
 
 impl Tunnel {
     /// A message to a Node with power travels to its agent, but most probes are answered on the spot.
-    fn send(&self, own_inbox: &mpsc::UnboundedSender<PeerMessage>, to: &str, message: &PeerMessage) {
-        let Some(node) = node_number(to).filter(|_| !self.off.lock().contains(to)) else { return };
+    fn send(
+        &self,
+        own_inbox: &mpsc::UnboundedSender<PeerMessage>,
+        to: &str,
+        message: &PeerMessage,
+    ) {
+        let Some(node) = node_number(to).filter(|_| !self.off.lock().contains(to)) else {
+            return;
+        };
         let is_probe = message.kind() == Kind::Probe;
         if is_probe && node >= PROBED_GATEWAYS {
-            let echo = PeerMessage { kind: Kind::Echo.into(), node: to.to_owned(), ..PeerMessage::default() };
+            let echo = PeerMessage {
+                kind: Kind::Echo.into(),
+                node: to.to_owned(),
+                ..PeerMessage::default()
+            };
             return drop(own_inbox.send(echo));
         }
         let datagram = [node.to_be_bytes().to_vec(), message.encode_to_vec()].concat();
         for _ in 0..if is_probe { PROBE_COPIES } else { 1 } {
-            drop(self.socket.send_to(&datagram, self.processes[self.share.process_of(node)]));
+            drop(
+                self.socket
+                    .send_to(&datagram, self.processes[self.share.process_of(node)]),
+            );
         }
     }
 }
@@ -174,11 +207,19 @@ struct Handle {
 
 /// Runs until standard input ends, or an agent fails.
 pub fn run(share: &Share) -> Result<()> {
-    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false).with_writer(io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_max_level(tracing::Level::WARN)
+        .with_ansi(false)
+        .with_writer(io::stderr)
+        .init();
     holdfast_listener::raise_open_files();
     // An agent's run directory is on a tmpfs. On a disk, one agent's fsync would stall all of them.
-    let directory = tempfile::Builder::new().prefix("holdfast-fleet").tempdir_in("/dev/shm")?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let directory = tempfile::Builder::new()
+        .prefix("holdfast-fleet")
+        .tempdir_in("/dev/shm")?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     let result = LocalSet::new().block_on(&runtime, serve(share, directory.path()));
     // A thread may still wait for input.
     runtime.shutdown_background();
@@ -186,13 +227,22 @@ pub fn run(share: &Share) -> Result<()> {
 }
 
 async fn serve(share: &Share, directory: &Path) -> Result<()> {
-    let processes = share.tunnels.iter().map(|address| address.parse()).collect::<Result<Vec<SocketAddr>, _>>()?;
+    let processes = share
+        .tunnels
+        .iter()
+        .map(|address| address.parse())
+        .collect::<Result<Vec<SocketAddr>, _>>()?;
     let socket = UdpSocket::bind(processes[share.number])?;
     // One socket stands for those of many Nodes.
     rustix::net::sockopt::set_socket_recv_buffer_size(&socket, 4 << 20)?;
     socket.set_nonblocking(true)?;
     let incoming = tokio::net::UdpSocket::from_std(socket.try_clone()?)?;
-    let tunnel = Arc::new(Tunnel { socket, share: share.clone(), processes, off: Mutex::default() });
+    let tunnel = Arc::new(Tunnel {
+        socket,
+        share: share.clone(),
+        processes,
+        off: Mutex::default(),
+    });
     let issuer = Issuer::of(share.key.clone())?;
     let (mut handles, mut agents) = (BTreeMap::new(), JoinSet::new());
     for node in (0..share.nodes).filter(|node| share.process_of(*node) == share.number) {
@@ -200,19 +250,46 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
         std::fs::create_dir(&run_dir)?;
         std::fs::write(run_dir.join("token"), issuer.token(node)?)?;
         // With shared credentials, the agents would resume each other's TLS sessions.
-        let credentials = Some(holdfast_test_support::credentials(&share.certificates, false));
-        let access = Access { credentials, connect: connect_from(node), ..Access::default() };
+        let credentials = Some(holdfast_test_support::credentials(
+            &share.certificates,
+            false,
+        ));
+        let access = Access {
+            credentials,
+            connect: connect_from(node),
+            ..Access::default()
+        };
         let (inbox, received) = mpsc::unbounded_channel();
-        let (handle, tunnel) =
-            (Handle { inbox, power: watch::Sender::new(true), observed: Rc::default() }, tunnel.clone());
+        let (handle, tunnel) = (
+            Handle {
+                inbox,
+                power: watch::Sender::new(true),
+                observed: Rc::default(),
+            },
+            tunnel.clone(),
+        );
         let own_inbox = handle.inbox.clone();
         let machine = Machine {
-            agent: AgentId { node: node_name(node), machine: format!("{node:032x}"), boot: format!("b{node:031x}") },
-            replicas: Replicas { endpoints: share.endpoints.clone(), access, token_file: Some(run_dir.join("token")) },
+            agent: AgentId {
+                node: node_name(node),
+                machine: format!("{node:032x}"),
+                boot: format!("b{node:031x}"),
+            },
+            replicas: Replicas {
+                endpoints: share.endpoints.clone(),
+                access,
+                token_file: Some(run_dir.join("token")),
+            },
             run_dir,
-            send: Box::new(move |to: &str, message: &PeerMessage| tunnel.send(&own_inbox, to, message)),
+            send: Box::new(move |to: &str, message: &PeerMessage| {
+                tunnel.send(&own_inbox, to, message)
+            }),
             received,
-            adds: Shape { nodes: share.nodes, gateways: share.gateways }.cni_adds(node),
+            adds: Shape {
+                nodes: share.nodes,
+                gateways: share.gateways,
+            }
+            .cni_adds(node),
             observed: handle.observed.clone(),
         };
         agents.spawn_local(run_while_powered(node, machine, handle.power.subscribe()));
@@ -236,10 +313,18 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
     }
 }
 
-fn answer(request: &Request, handles: &BTreeMap<u32, Handle>, off: &mut BTreeSet<String>) -> Result<()> {
+fn answer(
+    request: &Request,
+    handles: &BTreeMap<u32, Handle>,
+    off: &mut BTreeSet<String>,
+) -> Result<()> {
     match *request {
         Request::Power { node, is_on } => {
-            _ = if is_on { off.remove(&node_name(node)) } else { off.insert(node_name(node)) };
+            _ = if is_on {
+                off.remove(&node_name(node))
+            } else {
+                off.insert(node_name(node))
+            };
             if let Some(handle) = handles.get(&node) {
                 handle.power.send_replace(is_on);
             }
@@ -248,9 +333,17 @@ fn answer(request: &Request, handles: &BTreeMap<u32, Handle>, off: &mut BTreeSet
             let mut all = Summary::default();
             for (node, handle) in handles {
                 let one = Summary::of(*node, &handle.observed.borrow(), since, off);
-                let counters =
-                    Summary { sessions: one.sessions, lapses: one.lapses, taken: one.taken, ..Summary::default() };
-                all.merge(if *handle.power.borrow() { one } else { counters });
+                let counters = Summary {
+                    sessions: one.sessions,
+                    lapses: one.lapses,
+                    taken: one.taken,
+                    ..Summary::default()
+                };
+                all.merge(if *handle.power.borrow() {
+                    one
+                } else {
+                    counters
+                });
             }
             println!("{}", serde_json::to_string(&all)?);
         }
@@ -259,7 +352,11 @@ fn answer(request: &Request, handles: &BTreeMap<u32, Handle>, off: &mut BTreeSet
 }
 
 /// Without power the agent is not polled. It falls silent, and its connections stay open.
-async fn run_while_powered(node: u32, machine: Machine, mut power: watch::Receiver<bool>) -> Result<()> {
+async fn run_while_powered(
+    node: u32,
+    machine: Machine,
+    mut power: watch::Receiver<bool>,
+) -> Result<()> {
     tokio::time::sleep(ROLLOUT * node).await;
     let mut agent = simulated::run_simulated_agent(machine);
     loop {
@@ -274,10 +371,16 @@ async fn run_while_powered(node: u32, machine: Machine, mut power: watch::Receiv
 
 /// Each Node has a loopback address of its own, and so its own ports and its own share of the connection limits.
 fn connect_from(node: u32) -> Connect {
-    let source = SocketAddr::from((Ipv4Addr::from_bits(Ipv4Addr::new(127, 251, 0, 1).to_bits() + node), 0));
+    let source = SocketAddr::from((
+        Ipv4Addr::from_bits(Ipv4Addr::new(127, 251, 0, 1).to_bits() + node),
+        0,
+    ));
     Connect::new(move |address| {
         Box::pin(async move {
-            let (socket, address) = (TcpSocket::new_v4()?, address.parse::<SocketAddr>().map_err(io::Error::other)?);
+            let (socket, address) = (
+                TcpSocket::new_v4()?,
+                address.parse::<SocketAddr>().map_err(io::Error::other)?,
+            );
             socket.bind(source)?;
             let stream = socket.connect(address).await?;
             stream.set_nodelay(true)?;

@@ -83,10 +83,14 @@ impl Options {
     fn plan(&self, nodes: u32, gateways: Option<u32>) -> Result<Plan> {
         let gateways = gateways.unwrap_or((nodes / 50).max(2));
         let fewest = nodes.div_ceil(CAPACITY) + 1;
-        ensure!((fewest..=nodes).contains(&gateways), "--gateways: expected {fewest} to {nodes}, not {gateways}");
+        ensure!(
+            (fewest..=nodes).contains(&gateways),
+            "--gateways: expected {fewest} to {nodes}, not {gateways}"
+        );
         Ok(Plan {
             shape: Shape { nodes, gateways },
-            processes: gateways.min(machines::GATEWAY_PROCESSES) + nodes.div_ceil(self.agents_per_process),
+            processes: gateways.min(machines::GATEWAY_PROCESSES)
+                + nodes.div_ceil(self.agents_per_process),
             options: self.serve.clone(),
             patience: Duration::from_secs(self.patience),
             // `status.selectedPods` lags by up to 5 s.
@@ -97,9 +101,12 @@ impl Options {
     fn row(&self, case: &str, result: &str) -> Result<()> {
         let row = format!("| {case} | {result} |");
         println!("{row}");
-        let Some(path) = &self.rows else { return Ok(()) };
+        let Some(path) = &self.rows else {
+            return Ok(());
+        };
         let file = File::options().create(true).append(true).open(path);
-        file.and_then(|mut file| writeln!(file, "{row}")).with_context(|| format!("--rows: {}", path.display()))
+        file.and_then(|mut file| writeln!(file, "{row}"))
+            .with_context(|| format!("--rows: {}", path.display()))
     }
 }
 
@@ -109,27 +116,48 @@ fn main() -> Result<()> {
     }
     let options = Options::parse();
     let (nodes, watch) = (options.nodes, Duration::from_secs(options.seconds));
-    let (plan, tenth) = (options.plan(nodes, options.gateways)?, (nodes / 10).max(SMALLEST));
+    let (plan, tenth) = (
+        options.plan(nodes, options.gateways)?,
+        (nodes / 10).max(SMALLEST),
+    );
     let (mut smallest_loss, mut tenth_rest) = (None, None);
     if !options.alone {
-        smallest_loss = Cluster::start(options.plan(SMALLEST, None)?)?.lose_nodes(options.losses)?;
-        let gateways = options.gateways.map(|all| all.div_ceil(10).clamp(tenth.div_ceil(CAPACITY) + 1, tenth));
-        tenth_rest = Some(Cluster::start(options.plan(tenth, gateways)?)?.rest(watch.min(REFERENCE_WATCH))?);
+        smallest_loss =
+            Cluster::start(options.plan(SMALLEST, None)?)?.lose_nodes(options.losses)?;
+        let gateways = options
+            .gateways
+            .map(|all| all.div_ceil(10).clamp(tenth.div_ceil(CAPACITY) + 1, tenth));
+        tenth_rest =
+            Some(Cluster::start(options.plan(tenth, gateways)?)?.rest(watch.min(REFERENCE_WATCH))?);
     }
 
     let (mut cluster, size) = (Cluster::start(plan)?, grouped(nodes));
     let rest = cluster.rest(watch)?;
     let pods = grouped(nodes * PODS_PER_NODE);
     options.row(
-        &format!("{size} agents, {pods} Pods and {size} Egresses at rest: the leader's CPU and memory"),
+        &format!(
+            "{size} agents, {pods} Pods and {size} Egresses at rest: the leader's CPU and memory"
+        ),
         &format!("{:.3} of a core, {:.0} MiB", rest.cores, rest.resident_mib),
     )?;
-    options.row(&format!("False Node losses in {} s at that size", options.seconds), &rest.harm.to_string())?;
+    options.row(
+        &format!("False Node losses in {} s at that size", options.seconds),
+        &rest.harm.to_string(),
+    )?;
     if let Some(small) = tenth_rest {
-        let (cpu, memory) = (rest.cores / small.cores, rest.resident_mib / small.resident_mib);
+        let (cpu, memory) = (
+            rest.cores / small.cores,
+            rest.resident_mib / small.resident_mib,
+        );
         options.row(
-            &format!("The leader's CPU and memory with {size} agents ÷ with {}", grouped(tenth)),
-            &format!("{cpu:.1} and {memory:.1} (from {:.3} of a core, {:.0} MiB)", small.cores, small.resident_mib),
+            &format!(
+                "The leader's CPU and memory with {size} agents ÷ with {}",
+                grouped(tenth)
+            ),
+            &format!(
+                "{cpu:.1} and {memory:.1} (from {:.3} of a core, {:.0} MiB)",
+                small.cores, small.resident_mib
+            ),
         )?;
     }
     if let Some(loss) = cluster.lose_nodes(options.losses)? {
@@ -142,17 +170,25 @@ fn main() -> Result<()> {
         });
         options.row(
             &format!("One of {size} Nodes is lost: until the last agent has the new route"),
-            &format!("{:.2} s{}", loss.as_secs_f64(), compared.unwrap_or_default()),
+            &format!(
+                "{:.2} s{}",
+                loss.as_secs_f64(),
+                compared.unwrap_or_default()
+            ),
         )?;
     }
-    for (busy_loops, case) in
-        [(0, format!("The leader of {size} agents is killed")), (2, "The same beside two busy loops".to_owned())]
-    {
+    for (busy_loops, case) in [
+        (0, format!("The leader of {size} agents is killed")),
+        (2, "The same beside two busy loops".to_owned()),
+    ] {
         let failover = cluster.kill_leader(busy_loops)?;
         let [back, routed] = [failover.back, failover.routed].map(|time| time.as_secs_f64());
         options.row(
             &case,
-            &format!("all are back in {back:.1} s, and have their routes in {routed:.1} s; {}", failover.harm),
+            &format!(
+                "all are back in {back:.1} s, and have their routes in {routed:.1} s; {}",
+                failover.harm
+            ),
         )?;
     }
     Ok(())
@@ -160,5 +196,9 @@ fn main() -> Result<()> {
 
 /// A number below a million, with a thousands separator.
 fn grouped(number: u32) -> String {
-    if number < 1_000 { number.to_string() } else { format!("{},{:03}", number / 1_000, number % 1_000) }
+    if number < 1_000 {
+        number.to_string()
+    } else {
+        format!("{},{:03}", number / 1_000, number % 1_000)
+    }
 }

@@ -38,11 +38,19 @@ impl Shape {
         let namespaces = (0..self.nodes.div_ceil(EGRESSES_PER_NAMESPACE)).map(|number| {
             let name = format!("team-{number}");
             let metadata = json!({"name": name, "labels": {"kubernetes.io/metadata.name": name}});
-            ("namespaces", json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}))
+            (
+                "namespaces",
+                json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}),
+            )
         });
         let nodes = (0..self.nodes).map(move |number| ("nodes", self.node(number)));
-        let racks = (0..self.nodes.div_ceil(NODES_PER_POOL)).map(|rack| ("ippools", rack_pool(rack)));
-        [("externalippools", pool), ("servicecidrs", services)].into_iter().chain(namespaces).chain(nodes).chain(racks)
+        let racks =
+            (0..self.nodes.div_ceil(NODES_PER_POOL)).map(|rack| ("ippools", rack_pool(rack)));
+        [("externalippools", pool), ("servicecidrs", services)]
+            .into_iter()
+            .chain(namespaces)
+            .chain(nodes)
+            .chain(racks)
     }
 
     pub fn cni_adds(self, node: u32) -> Vec<Add> {
@@ -54,7 +62,9 @@ impl Shape {
             pools: vec![format!("rack-{}", node / NODES_PER_POOL)],
             requested: Vec::new(),
         };
-        (0..ATTACHMENTS_PER_NODE).map(|slot| add(slot * self.nodes + node)).collect()
+        (0..ATTACHMENTS_PER_NODE)
+            .map(|slot| add(slot * self.nodes + node))
+            .collect()
     }
 
     /// A Ready Node in one of three zones.
@@ -69,10 +79,13 @@ impl Shape {
             "topology.kubernetes.io/zone": format!("zone-{}", number % 3),
             "egress": if number < self.gateways { "gateway" } else { "none" },
         });
-        let pressures = ["MemoryPressure", "DiskPressure", "PIDPressure"].map(|kind| condition(kind, "False"));
-        let conditions: Vec<Value> = pressures.into_iter().chain([condition("Ready", "True")]).collect();
-        let addresses =
-            json!([{"type": "InternalIP", "address": node_address(number)}, {"type": "Hostname", "address": name}]);
+        let pressures =
+            ["MemoryPressure", "DiskPressure", "PIDPressure"].map(|kind| condition(kind, "False"));
+        let conditions: Vec<Value> = pressures
+            .into_iter()
+            .chain([condition("Ready", "True")])
+            .collect();
+        let addresses = json!([{"type": "InternalIP", "address": node_address(number)}, {"type": "Hostname", "address": name}]);
         json!({
             "apiVersion": "v1", "kind": "Node",
             "metadata": {"name": name, "uid": node_uid(number), "labels": labels},
@@ -85,8 +98,15 @@ impl Shape {
     /// controller takes to read it. Each `generation` replaces the one before.
     pub fn pod(self, number: u32, generation: u32, version: usize) -> String {
         let (app, node) = (number / PODS_PER_NODE, number % self.nodes);
-        let Pod { namespace, name, uid } = pod_identity(number, generation);
-        let address = pod_address(node, 2 + number / self.nodes + generation % 2 * PODS_PER_NODE);
+        let Pod {
+            namespace,
+            name,
+            uid,
+        } = pod_identity(number, generation);
+        let address = pod_address(
+            node,
+            2 + number / self.nodes + generation % 2 * PODS_PER_NODE,
+        );
         let (host, node, [spec, status]) = (node_address(node), node_name(node), &*COMMON_FIELDS);
         format!(
             r#"{{"metadata":{{"name":"{name}","namespace":"{namespace}",
@@ -138,14 +158,18 @@ static COMMON_FIELDS: LazyLock<[String; 2]> = LazyLock::new(|| {
         "name": "main", "image": "app:1.0.0", "ready": true, "restartCount": 0,
         "containerID": format!("containerd://{}", "c".repeat(64)), "state": {"running": {"startedAt": CREATED}},
     });
-    let status =
-        json!({"phase": "Running", "startTime": CREATED, "conditions": conditions, "containerStatuses": [running]});
-    [spec, status].map(|fields| fields.to_string()).map(|text| text[1..text.len() - 1].to_owned())
+    let status = json!({"phase": "Running", "startTime": CREATED, "conditions": conditions, "containerStatuses": [running]});
+    [spec, status]
+        .map(|fields| fields.to_string())
+        .map(|text| text[1..text.len() - 1].to_owned())
 });
 
 /// An Egress that selects the Pods of one Deployment.
 pub fn egress(number: u32) -> Value {
-    let (app, team) = (format!("app-{number}"), format!("team-{}", number / EGRESSES_PER_NAMESPACE));
+    let (app, team) = (
+        format!("app-{number}"),
+        format!("team-{}", number / EGRESSES_PER_NAMESPACE),
+    );
     let applied_to = json!({
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": team}},
         "podSelector": {"matchLabels": {"app": app}},

@@ -29,13 +29,29 @@ pub struct Replicas {
 
 impl Replicas {
     /// Call this on the main thread: the kernel kills them when the calling thread ends.
-    pub fn start(directory: &Path, endpoints: &[String], kubeconfig: &Path, options: &[String]) -> Result<Replicas> {
-        let (host, _) = endpoints[0].split_once(':').context("an endpoint is host:port")?;
+    pub fn start(
+        directory: &Path,
+        endpoints: &[String],
+        kubeconfig: &Path,
+        options: &[String],
+    ) -> Result<Replicas> {
+        let (host, _) = endpoints[0]
+            .split_once(':')
+            .context("an endpoint is host:port")?;
         let (certificates, roles) = (directory.join("certificates"), directory.join("roles.yaml"));
-        let made = run(command().args(["certs", "--replica", &format!("replicas={host}"), "--dir"]).arg(&certificates));
+        let made = run(command()
+            .args(["certs", "--replica", &format!("replicas={host}"), "--dir"])
+            .arg(&certificates));
         ensure!(made.code == 0, "holdfast certs: {}", made.err);
-        fs::write(&roles, format!("node: {{users: [\"{USER}\"]}}\nadmin: {{groups: [\"holdfast:admins\"]}}\n"))?;
-        let members: Vec<_> = NAMES.iter().zip(endpoints).map(|(name, at)| format!("{name}={at}")).collect();
+        fs::write(
+            &roles,
+            format!("node: {{users: [\"{USER}\"]}}\nadmin: {{groups: [\"holdfast:admins\"]}}\n"),
+        )?;
+        let members: Vec<_> = NAMES
+            .iter()
+            .zip(endpoints)
+            .map(|(name, at)| format!("{name}={at}"))
+            .collect();
         let mut replicas = Replicas {
             certificates: certificates.join("admin"),
             commands: Vec::new(),
@@ -46,13 +62,32 @@ impl Replicas {
         };
         for (name, endpoint) in NAMES.into_iter().zip(endpoints) {
             let mut serve = command_of(Path::new("setpriv"));
-            serve.args(["--pdeathsig", "KILL"]).arg(binary()).args(["serve", "--name", name, "--listen", endpoint]);
-            serve.args(["--cluster-token", "fleet", "--initial-members", &members.join(",")]);
-            serve.args(["--kubernetes=standalone", "--egress-gateway=on"]).env("KUBECONFIG", kubeconfig);
-            serve.arg("--data-dir").arg(directory.join(name)).arg("--roles-file").arg(&roles);
-            for (flag, file) in [("--cert-file", "tls.crt"), ("--key-file", "tls.key"), ("--trusted-ca-file", "ca.crt")]
-            {
-                serve.arg(flag).arg(certificates.join("replicas").join(file));
+            serve
+                .args(["--pdeathsig", "KILL"])
+                .arg(binary())
+                .args(["serve", "--name", name, "--listen", endpoint]);
+            serve.args([
+                "--cluster-token",
+                "fleet",
+                "--initial-members",
+                &members.join(","),
+            ]);
+            serve
+                .args(["--kubernetes=standalone", "--egress-gateway=on"])
+                .env("KUBECONFIG", kubeconfig);
+            serve
+                .arg("--data-dir")
+                .arg(directory.join(name))
+                .arg("--roles-file")
+                .arg(&roles);
+            for (flag, file) in [
+                ("--cert-file", "tls.crt"),
+                ("--key-file", "tls.key"),
+                ("--trusted-ca-file", "ca.crt"),
+            ] {
+                serve
+                    .arg(flag)
+                    .arg(certificates.join("replicas").join(file));
             }
             // A debug build runs in CI, and keeps the tests' election timeouts.
             if !cfg!(debug_assertions) {
@@ -61,8 +96,16 @@ impl Replicas {
                 }
             }
             let log = File::create(log_file(directory, name))?;
-            serve.args(options).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-            replicas.processes.push(serve.spawn().context("cannot run setpriv: install util-linux")?);
+            serve
+                .args(options)
+                .stdin(Stdio::null())
+                .stdout(log.try_clone()?)
+                .stderr(log);
+            replicas.processes.push(
+                serve
+                    .spawn()
+                    .context("cannot run setpriv: install util-linux")?,
+            );
             replicas.commands.push(serve);
         }
         Ok(replicas)
@@ -73,10 +116,17 @@ impl Replicas {
     }
 
     pub fn pids(&self) -> String {
-        [0, 1, 2].map(|at| format!("{} has PID {}", NAMES[at], self.pid(at))).join(", ")
+        [0, 1, 2]
+            .map(|at| format!("{} has PID {}", NAMES[at], self.pid(at)))
+            .join(", ")
     }
 
-    pub fn wait_until(&mut self, what: &str, timeout: Duration, is_met: impl Fn(&Self) -> Result<bool>) -> Result<()> {
+    pub fn wait_until(
+        &mut self,
+        what: &str,
+        timeout: Duration,
+        is_met: impl Fn(&Self) -> Result<bool>,
+    ) -> Result<()> {
         let began = Instant::now();
         while !is_met(self)? {
             self.check()?;
@@ -91,7 +141,11 @@ impl Replicas {
         for (at, process) in self.processes.iter_mut().enumerate() {
             if let Some(status) = process.try_wait()?.filter(|_| self.killed != Some(at)) {
                 let log = fs::read_to_string(log_file(&self.directory, NAMES[at]))?;
-                bail!("replica {} has ended with {status}: {}", NAMES[at], log.lines().next_back().unwrap_or_default());
+                bail!(
+                    "replica {} has ended with {status}: {}",
+                    NAMES[at],
+                    log.lines().next_back().unwrap_or_default()
+                );
             }
         }
         Ok(())
@@ -107,20 +161,31 @@ impl Replicas {
     }
 
     fn count_in_logs(&self, text: &str) -> Result<usize> {
-        let count = |name| fs::read_to_string(log_file(&self.directory, name)).map(|log| log.matches(text).count());
+        let count = |name| {
+            fs::read_to_string(log_file(&self.directory, name)).map(|log| log.matches(text).count())
+        };
         Ok(NAMES.into_iter().map(count).sum::<io::Result<usize>>()?)
     }
 
     pub fn leader(&self) -> Result<usize> {
         let shown = run(self.client().args(["leader", "show"]));
-        NAMES.iter().position(|name| *name == shown.out.trim()).with_context(|| format!("no leader: {}", shown.err))
+        NAMES
+            .iter()
+            .position(|name| *name == shown.out.trim())
+            .with_context(|| format!("no leader: {}", shown.err))
     }
 
     fn client(&self) -> Command {
         let mut client = command();
         client.env("HOLDFAST_ENDPOINTS", &self.endpoints);
-        client.env("HOLDFAST_CERTIFICATE_AUTHORITY", self.certificates.join("ca.crt"));
-        client.env("HOLDFAST_CLIENT_CERTIFICATE", self.certificates.join("tls.crt"));
+        client.env(
+            "HOLDFAST_CERTIFICATE_AUTHORITY",
+            self.certificates.join("ca.crt"),
+        );
+        client.env(
+            "HOLDFAST_CLIENT_CERTIFICATE",
+            self.certificates.join("tls.crt"),
+        );
         client.env("HOLDFAST_CLIENT_KEY", self.certificates.join("tls.key"));
         client
     }
@@ -143,7 +208,10 @@ impl Replicas {
     }
 
     pub fn cpu_times(&self) -> Result<Vec<Duration>> {
-        self.processes.iter().map(|process| read_cpu_time(process.id())).collect()
+        self.processes
+            .iter()
+            .map(|process| read_cpu_time(process.id()))
+            .collect()
     }
 
     pub fn resident_mib(&self, at: usize) -> Result<f64> {

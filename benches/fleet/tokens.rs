@@ -22,13 +22,26 @@ pub struct Issuer {
 
 impl Issuer {
     pub fn new() -> Result<Issuer> {
-        let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new());
-        Issuer::of(pkcs8.map_err(|_| anyhow!("cannot generate a key"))?.as_ref().to_vec())
+        let pkcs8 =
+            EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new());
+        Issuer::of(
+            pkcs8
+                .map_err(|_| anyhow!("cannot generate a key"))?
+                .as_ref()
+                .to_vec(),
+        )
     }
 
     pub fn of(pkcs8: Vec<u8>) -> Result<Issuer> {
-        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &pkcs8, &SystemRandom::new());
-        Ok(Issuer { key: key.map_err(|why| anyhow!("cannot read the key: {why}"))?, pkcs8 })
+        let key = EcdsaKeyPair::from_pkcs8(
+            &ECDSA_P256_SHA256_FIXED_SIGNING,
+            &pkcs8,
+            &SystemRandom::new(),
+        );
+        Ok(Issuer {
+            key: key.map_err(|why| anyhow!("cannot read the key: {why}"))?,
+            pkcs8,
+        })
     }
 
     /// The JWKS.
@@ -53,8 +66,16 @@ impl Issuer {
             },
         });
         let parts = [json!({"alg": "ES256", "kid": KEY_ID}), claims];
-        let signed = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-        let signature = self.key.sign(&SystemRandom::new(), signed.as_bytes()).map_err(|_| anyhow!("cannot sign"))?;
-        Ok(format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)))
+        let signed = parts
+            .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()))
+            .join(".");
+        let signature = self
+            .key
+            .sign(&SystemRandom::new(), signed.as_bytes())
+            .map_err(|_| anyhow!("cannot sign"))?;
+        Ok(format!(
+            "{signed}.{}",
+            BASE64_URL_SAFE_NO_PAD.encode(signature)
+        ))
     }
 }

@@ -24,14 +24,17 @@ const BUSY_LOOPS: usize = 2;
 pub fn run(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
     let (cuts, drains) = if is_quick { (3, 2) } else { (60, 20) };
     lab.main_egress_on(1);
-    let [default_median, default_high] = measure_gaps(lab, drains, |lab, node| cut_power(lab, node).1);
+    let [default_median, default_high] =
+        measure_gaps(lab, drains, |lab, node| cut_power(lab, node).1);
     shorten_lease(lab);
-    let [median, high] =
-        measure_gaps(lab, cuts, |lab, node| cut_power(lab, node).1).map(|it| it.div_duration_f64(LEASE));
+    let [median, high] = measure_gaps(lab, cuts, |lab, node| cut_power(lab, node).1)
+        .map(|it| it.div_duration_f64(LEASE));
     let [drain_median, drain_high] = measure_gaps(lab, drains, drain);
     vec![
         (
-            format!("A Node's power cut with the default lease, until packets leave by the next Node ({drains} cuts)"),
+            format!(
+                "A Node's power cut with the default lease, until packets leave by the next Node ({drains} cuts)"
+            ),
             format!("p50 {default_median:.2?}, p99 {default_high:.2?}"),
         ),
         (
@@ -61,9 +64,17 @@ pub fn run_with_connections(lab: &mut Lab, is_quick: bool) -> Vec<(String, Strin
 
     assert_eq!(broken, 0, "flows broke");
     gaps.sort_unstable();
-    let case =
-        format!("A drain with {connections} UDP flows: the gap until packets leave by the next Node ({drains} drains)");
-    vec![(case, format!("p50 {:.2?}, at worst {:.2?}; no flow broke", gaps[drains / 2], gaps[drains - 1]))]
+    let case = format!(
+        "A drain with {connections} UDP flows: the gap until packets leave by the next Node ({drains} drains)"
+    );
+    vec![(
+        case,
+        format!(
+            "p50 {:.2?}, at worst {:.2?}; no flow broke",
+            gaps[drains / 2],
+            gaps[drains - 1]
+        ),
+    )]
 }
 
 /// The same for false failovers.
@@ -73,32 +84,55 @@ pub fn run_under_load(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
     shorten_lease(lab);
     let (failovers, lapses) = watch(lab, Duration::from_secs(seconds));
     let case = format!("A lease of 1 s for {seconds} s, beside {BUSY_LOOPS} busy loops");
-    vec![(case, format!("{failovers} false failovers, {lapses} expired leases"))]
+    vec![(
+        case,
+        format!("{failovers} false failovers, {lapses} expired leases"),
+    )]
 }
 
 /// The same for a Cilium policy. Its IP is on the Node of the Egress, so each cut measures both.
 pub fn run_with_cilium(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
-    let (cuts, cilium, address) = (if is_quick { 3 } else { 11 }, Cilium::start(lab), SECOND[V4]);
-    let annotations = json!({"holdfast.dev/external-ip-pool": "four", "holdfast.dev/egress-ip": address});
+    let (cuts, cilium, address) = (
+        if is_quick { 3 } else { 11 },
+        Cilium::start(lab),
+        SECOND[V4],
+    );
+    let annotations =
+        json!({"holdfast.dev/external-ip-pool": "four", "holdfast.dev/egress-ip": address});
     let gateway = json!({"nodeSelector": {"matchLabels": {"no": "node"}}});
-    let spec = json!({"selectors": [], "destinationCIDRs": ["0.0.0.0/0"], "egressGateway": gateway});
+    let spec =
+        json!({"selectors": [], "destinationCIDRs": ["0.0.0.0/0"], "egressGateway": gateway});
     // A new leader looks for the CRD at once.
     lab.replicas.holdfast("leader transfer");
-    lab.objects
-        .create(Kind::CiliumPolicy, &json!({"metadata": {"name": "shop", "annotations": annotations}, "spec": spec}));
+    lab.objects.create(
+        Kind::CiliumPolicy,
+        &json!({"metadata": {"name": "shop", "annotations": annotations}, "spec": spec}),
+    );
     lab.main_egress_on(1);
     cilium.expect_gateway("shop", address, 0);
     let measure = |node| {
         lab.replicas.move_to("cilium:shop", &[address], node);
         cilium.expect("shop", |it| it == Verdict::Snat(node, address));
         let (cut_at, own) = cut_power(lab, node);
-        let (_, moved_at) = cilium.expect("shop", |it| matches!(it, Verdict::Snat(other, _) if other != node));
+        let (_, moved_at) = cilium.expect(
+            "shop",
+            |it| matches!(it, Verdict::Snat(other, _) if other != node),
+        );
         (moved_at - cut_at).div_duration_f64(own)
     };
     let mut ratios: Vec<f64> = NODES.into_iter().cycle().take(cuts).map(measure).collect();
     ratios.sort_by(f64::total_cmp);
-    let case = format!("A power cut: until a Cilium policy names the next Node ÷ an Egress's failover ({cuts} cuts)");
-    vec![(case, format!("p50 {:.2}, at worst {:.2}", ratios[cuts / 2], ratios[cuts - 1]))]
+    let case = format!(
+        "A power cut: until a Cilium policy names the next Node ÷ an Egress's failover ({cuts} cuts)"
+    );
+    vec![(
+        case,
+        format!(
+            "p50 {:.2}, at worst {:.2}",
+            ratios[cuts / 2],
+            ratios[cuts - 1]
+        ),
+    )]
 }
 
 fn shorten_lease(lab: &mut Lab) {
@@ -110,7 +144,12 @@ fn shorten_lease(lab: &mut Lab) {
 
 /// Returns the p50 and the p99.
 fn measure_gaps(lab: &mut Lab, count: usize, fault: fn(&mut Lab, u8) -> Duration) -> [Duration; 2] {
-    let mut times: Vec<_> = NODES.into_iter().cycle().take(count).map(|node| fault(lab, node)).collect();
+    let mut times: Vec<_> = NODES
+        .into_iter()
+        .cycle()
+        .take(count)
+        .map(|node| fault(lab, node))
+        .collect();
     times.sort_unstable();
     [50, 99].map(|percent: usize| times[(times.len() * percent).div_ceil(100) - 1])
 }
@@ -123,7 +162,8 @@ fn begin_on(lab: &mut Lab, node: u8) -> (Flows, SystemTime) {
     lab.judge();
     let began = SystemTime::now();
     // This chooses the moment between two heartbeats.
-    lab.observer.watch(2 + rand::random_range(0..HEARTBEAT_ROUNDS));
+    lab.observer
+        .watch(2 + rand::random_range(0..HEARTBEAT_ROUNDS));
     (flows, began)
 }
 
@@ -149,13 +189,19 @@ fn drain(lab: &mut Lab, node: u8) -> Duration {
 
 /// Returns how often the placements changed, and how many leases expired, while nothing failed.
 fn watch(lab: &mut Lab, length: Duration) -> (u32, u64) {
-    let lapses = |lab: &mut Lab| NODES.into_iter().map(|it| lab.agent(it).count("lease_lapses", "")).sum::<u64>();
+    let lapses = |lab: &mut Lab| {
+        NODES
+            .into_iter()
+            .map(|it| lab.agent(it).count("lease_lapses", ""))
+            .sum::<u64>()
+    };
     lab.expect_witnesses(&NODES);
     for (address, node) in MAIN.into_iter().zip([2, 3]) {
         lab.replicas.move_to("main", &[address], node);
     }
     let flows = Flows::to_partner(&SELECTED);
-    let (began, before, mut placed, mut failovers) = (Instant::now(), lapses(lab), lab.replicas.placements(), 0);
+    let (began, before, mut placed, mut failovers) =
+        (Instant::now(), lapses(lab), lab.replicas.placements(), 0);
     let busy = [(); BUSY_LOOPS].map(|()| BusyLoop::start());
     while began.elapsed() < length {
         lab.observer.watch_for(LEASE);

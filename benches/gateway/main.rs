@@ -39,7 +39,9 @@ fn main() -> ExitCode {
     let options = Options::parse();
     lan::run(async |directory| {
         // The lab blocks on a runtime of its own.
-        tokio::task::spawn_blocking(move || measure(&options, directory)).await.expect("every part succeeds");
+        tokio::task::spawn_blocking(move || measure(&options, directory))
+            .await
+            .expect("every part succeeds");
     })
 }
 
@@ -53,12 +55,19 @@ fn measure(options: &Options, directory: PathBuf) {
         ("load", failover::run_under_load),
         ("throughput", throughput::run),
     ];
-    for (_, part) in parts.into_iter().filter(|(name, _)| options.only.as_deref().is_none_or(|only| only == *name)) {
+    for (_, part) in parts
+        .into_iter()
+        .filter(|(name, _)| options.only.as_deref().is_none_or(|only| only == *name))
+    {
         lab.heal();
         for (case, result) in part(&mut lab, options.quick) {
             println!("| {case} | {result} |");
             if let Some(path) = &options.rows {
-                let mut file = File::options().append(true).create(true).open(path).expect("--rows can be written");
+                let mut file = File::options()
+                    .append(true)
+                    .create(true)
+                    .open(path)
+                    .expect("--rows can be written");
                 writeln!(file, "| {case} | {result} |").expect("--rows can be written");
             }
         }

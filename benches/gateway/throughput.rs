@@ -37,51 +37,89 @@ pub fn run(lab: &mut Lab, quick: bool) -> Vec<(String, String)> {
     Host::Router.shell(&format!("'{ROOT}/benches/gateway/bare'"));
     for node in [1, 2, 6, 7] {
         // Closed connections must not fill the conntrack table.
-        lab.set_sysctl(Host::Node(node), "netfilter/nf_conntrack_tcp_timeout_close", 1);
+        lab.set_sysctl(
+            Host::Node(node),
+            "netfilter/nf_conntrack_tcp_timeout_close",
+            1,
+        );
     }
     lab.main_egress_on(1);
-    let unselected = [(Host::Pod(2, 'b'), ip("10.88.2.1")), (Host::Pod(6, 'b'), ip("10.88.6.1"))];
-    let mut rows = compare("of a Pod that no Egress selects ÷ the same without an agent", unselected, turns);
+    let unselected = [
+        (Host::Pod(2, 'b'), ip("10.88.2.1")),
+        (Host::Pod(6, 'b'), ip("10.88.6.1")),
+    ];
+    let mut rows = compare(
+        "of a Pod that no Egress selects ÷ the same without an agent",
+        unselected,
+        turns,
+    );
     rows.extend(compare_tunnels("1 Egress", turns));
     add_egresses(lab, egresses - 1);
     rows.extend(compare_tunnels(&format!("{egresses} Egresses"), turns));
     add_destinations(lab);
-    rows.extend(compare_tunnels(&format!("{egresses} Egresses, and 100 destinations for the Pod"), turns));
+    rows.extend(compare_tunnels(
+        &format!("{egresses} Egresses, and 100 destinations for the Pod"),
+        turns,
+    ));
     rows
 }
 
 /// Each has a Pod of its own on the measured Pod's Node.
 fn add_egresses(lab: &Lab, count: u32) {
     lab.objects.set_capacities(Some(255));
-    lab.objects.create_pool("many", "10.88.204.1", "10.88.223.254", None);
+    lab.objects
+        .create_pool("many", "10.88.204.1", "10.88.223.254", None);
     for number in 1..=count {
         let name = format!("many-{number}");
         lab.objects.create_pod(&name, MANY, &[of_many(number)]);
-        lab.objects.create_egress_with(&name, &[&name], json!({"externalIPPool": "many"}));
+        lab.objects
+            .create_egress_with(&name, &[&name], json!({"externalIPPool": "many"}));
         if number.is_multiple_of(250) || number == count {
-            expect_in_kernel(&format!("nft list set inet holdfast selected4 | grep -Fw {}", of_many(number)));
+            expect_in_kernel(&format!(
+                "nft list set inet holdfast selected4 | grep -Fw {}",
+                of_many(number)
+            ));
             let hosted = usize::try_from(number.min(HOSTED_MAX)).expect("it is small");
-            until("the Nodes host their IPs", || lab.replicas.carriers().len(), |found| *found >= hosted);
+            until(
+                "the Nodes host their IPs",
+                || lab.replicas.carriers().len(),
+                |found| *found >= hosted,
+            );
         }
     }
 }
 
 fn add_destinations(lab: &Lab) {
     let others = (1..100).map(|third| IpAddr::V4(Ipv4Addr::new(198, 18, third, 1)));
-    let cidrs: Vec<_> = others.chain([SERVER.addresses()[V4]]).map(|it| format!("{it}/32")).collect();
+    let cidrs: Vec<_> = others
+        .chain([SERVER.addresses()[V4]])
+        .map(|it| format!("{it}/32"))
+        .collect();
     let annotations = json!({"holdfast.dev/destinations": cidrs.join(",")});
-    lab.objects.patch(Kind::Egress, "main", &json!({"metadata": {"annotations": annotations}}));
+    lab.objects.patch(
+        Kind::Egress,
+        "main",
+        &json!({"metadata": {"annotations": annotations}}),
+    );
     expect_in_kernel("nft list map inet holdfast pods4 | grep 'goto pods-'");
 }
 
 /// Waits until a search in the rules of the measured Pod's Node prints something.
 fn expect_in_kernel(search: &str) {
-    until(search, || Host::Node(2).shell(&format!("{search} || true")), |found| !found.is_empty());
+    until(
+        search,
+        || Host::Node(2).shell(&format!("{search} || true")),
+        |found| !found.is_empty(),
+    );
 }
 
 fn compare_tunnels(case: &str, turns: usize) -> Vec<(String, String)> {
     let clients = [(POD, MAIN[V4]), (BARE_POD, ip("10.88.7.2"))];
-    compare(&format!("through the tunnel ÷ a bare VXLAN link with one SNAT rule, {case}"), clients, turns)
+    compare(
+        &format!("through the tunnel ÷ a bare VXLAN link with one SNAT rule, {case}"),
+        clients,
+        turns,
+    )
 }
 
 fn compare(case: &str, clients: [Client; 2], turns: usize) -> Vec<(String, String)> {
@@ -90,13 +128,20 @@ fn compare(case: &str, clients: [Client; 2], turns: usize) -> Vec<(String, Strin
     }
     let listen = |_| TcpListener::bind((SERVER.addresses()[V4], 0)).expect("a free port");
     let listeners: Vec<_> = SERVER.enter(|| (0..LISTENERS).map(listen).collect());
-    let measures: [(&str, &str, usize, Turn); 2] =
-        [("TCP throughput", "Gbit/s", 1, gigabits), ("New connections a second", "a second", 0, connections)];
+    let measures: [(&str, &str, usize, Turn); 2] = [
+        ("TCP throughput", "Gbit/s", 1, gigabits),
+        ("New connections a second", "a second", 0, connections),
+    ];
     let rows = measures.map(|(what, unit, digits, turn)| {
-        let rates: Vec<_> = (0..turns).map(|_| clients.map(|client| turn(client, &listeners))).collect();
+        let rates: Vec<_> = (0..turns)
+            .map(|_| clients.map(|client| turn(client, &listeners)))
+            .collect();
         let [ours, bare] = [0, 1].map(|at| median(rates.iter().map(|it| it[at])));
         let ratio = median(rates.iter().map(|it| it[0] / it[1]));
-        (format!("{what} {case}"), format!("{ratio:.2} ({ours:.digits$} and {bare:.digits$} {unit})"))
+        (
+            format!("{what} {case}"),
+            format!("{ratio:.2} ({ours:.digits$} and {bare:.digits$} {unit})"),
+        )
     });
     rows.into()
 }
@@ -140,7 +185,11 @@ fn gigabits((pod, source): Client, listeners: &[TcpListener]) -> f64 {
 fn connections((pod, source): Client, listeners: &[TcpListener]) -> f64 {
     pod.enter(|| {
         let (began, mut count) = (Instant::now(), 0u32);
-        for listener in listeners.iter().cycle().take_while(|_| began.elapsed() < TURN) {
+        for listener in listeners
+            .iter()
+            .cycle()
+            .take_while(|_| began.elapsed() < TURN)
+        {
             let (client, _server) = connect(listener, source);
             set_socket_linger(&client, Some(Duration::ZERO)).expect("Linux has it");
             drop(client);

@@ -61,15 +61,28 @@ async fn measure(options: Options, directory: PathBuf) {
     let replicas = Replicas::deploy(Cluster::without_nodes(directory).with_nodes()).await;
     let cluster = &replicas.cluster;
     cluster.kube("delete statefulset/db --cascade=foreground");
-    cluster.kubectl(&["apply", "-f", &whereabouts.join("crds").display().to_string()]).expect(0);
+    cluster
+        .kubectl(&[
+            "apply",
+            "-f",
+            &whereabouts.join("crds").display().to_string(),
+        ])
+        .expect(0);
     let mut copy = Command::new("cp");
-    copy.arg(whereabouts.join("whereabouts")).arg(format!("{ROOT}/benches/pods/timed"));
-    holdfast_test_support::run(copy.arg(cluster.directory.join("node1/disk/opt/cni/bin"))).expect(0);
+    copy.arg(whereabouts.join("whereabouts"))
+        .arg(format!("{ROOT}/benches/pods/timed"));
+    holdfast_test_support::run(copy.arg(cluster.directory.join("node1/disk/opt/cni/bin")))
+        .expect(0);
     cluster
         .on(1, "mkdir /etc/cni/net.d/whereabouts.d; echo {} > /etc/cni/net.d/whereabouts.d/whereabouts.conf")
         .expect(0);
     // whereabouts accepts no other type than its own name, so all three are called by that.
-    cluster.on(1, "cd /opt/cni/bin; mkdir real; mv whereabouts real; ln timed whereabouts").expect(0);
+    cluster
+        .on(
+            1,
+            "cd /opt/cni/bin; mkdir real; mv whereabouts real; ln timed whereabouts",
+        )
+        .expect(0);
     time_calls(cluster).await;
     time_claims(cluster).await;
     time_returning_pods(cluster).await;
@@ -85,17 +98,25 @@ fn percentile(times: &mut [Duration], percent: usize) -> Duration {
 }
 
 fn spread(mut times: Vec<Duration>) -> String {
-    format!("p50 {:.1?}, p99 {:.1?}", percentile(&mut times, 50), percentile(&mut times, 99))
+    format!(
+        "p50 {:.1?}, p99 {:.1?}",
+        percentile(&mut times, 50),
+        percentile(&mut times, 99)
+    )
 }
 
 fn read_times(cluster: &Cluster, file: &str) -> Vec<Duration> {
     let noted = cluster.on(1, &format!("cat {file}")).expect(0).out;
-    noted.lines().map(|micros| Duration::from_micros(micros.parse().expect("a number"))).collect()
+    noted
+        .lines()
+        .map(|micros| Duration::from_micros(micros.parse().expect("a number")))
+        .collect()
 }
 
 /// The times that `timed` has noted of a command since it was last asked, and those of a program that does nothing.
 fn timed(cluster: &Cluster, command: &str) -> String {
-    let [plugin, nothing] = [command, "true"].map(|what| spread(read_times(cluster, &format!("/run/times.{what}"))));
+    let [plugin, nothing] =
+        [command, "true"].map(|what| spread(read_times(cluster, &format!("/run/times.{what}"))));
     cluster.on(1, "rm /run/times.*").expect(0);
     format!("{plugin} (/bin/true: {nothing})")
 }
@@ -105,7 +126,10 @@ async fn time_calls(cluster: &Cluster) {
     cluster.apply(&[pod("quiet", "lan", "node1")]);
     cluster.running("quiet").await;
     let uid = cluster.kube("get pod/quiet --output=jsonpath={.metadata.uid}");
-    for (plugin, ipam) in [("host-local", json!({"subnet": "10.91.0.0/16"})), ("holdfast-ipam", json!({}))] {
+    for (plugin, ipam) in [
+        ("host-local", json!({"subnet": "10.91.0.0/16"})),
+        ("holdfast-ipam", json!({})),
+    ] {
         let config = json!({"cniVersion": "1.1.0", "name": "quiet", "ipam": ipam});
         for command in ["STATUS", "ADD", "DEL"] {
             let calls = format!(
@@ -115,7 +139,10 @@ async fn time_calls(cluster: &Cluster) {
                 for id in {{1..200}}; do CNI_CONTAINERID=$id /opt/cni/bin/timed <<< '{config}'; done"
             );
             cluster.on(1, &calls).expect(0);
-            println!("start and {command} of {plugin}: {}", timed(cluster, command));
+            println!(
+                "start and {command} of {plugin}: {}",
+                timed(cluster, command)
+            );
         }
     }
     cluster.kube("delete pod/quiet");
@@ -128,14 +155,31 @@ async fn time_claims(cluster: &Cluster) {
     cluster.install_multus();
     let config = json!({"cniVersion": "1.1.0", "name": "vms", "allowPersistentIPs": true, "ipam": {"type": "holdfast-ipam", "pools": ["vms"]}});
     let object = |version: &str, kind: &str, name: &str, spec: Value| json!({"apiVersion": format!("k8s.cni.cncf.io/{version}"), "kind": kind, "metadata": {"name": name}, "spec": spec});
-    let network = object("v1", "NetworkAttachmentDefinition", "vms", json!({"config": config.to_string()}));
-    cluster.apply(&[pool("vms", "10.94.0.2", "10.94.255.254", "10.94.0.1/16"), network]);
+    let network = object(
+        "v1",
+        "NetworkAttachmentDefinition",
+        "vms",
+        json!({"config": config.to_string()}),
+    );
+    cluster.apply(&[
+        pool("vms", "10.94.0.2", "10.94.255.254", "10.94.0.1/16"),
+        network,
+    ]);
     for round in 0..ROUNDS {
-        let claims = (1..=CALLS).map(|call| format!("vm-{round}-{call}")).collect::<Vec<_>>();
+        let claims = (1..=CALLS)
+            .map(|call| format!("vm-{round}-{call}"))
+            .collect::<Vec<_>>();
         cluster.apply(
             &claims
                 .iter()
-                .map(|it| object("v1alpha1", "IPAMClaim", it, json!({"network": "vms", "interface": ""})))
+                .map(|it| {
+                    object(
+                        "v1alpha1",
+                        "IPAMClaim",
+                        it,
+                        json!({"network": "vms", "interface": ""}),
+                    )
+                })
                 .collect::<Vec<_>>(),
         );
         cluster.kube("wait --for=jsonpath={.status.ips[0]} --timeout=120s ipamclaims --all");
@@ -146,13 +190,19 @@ async fn time_claims(cluster: &Cluster) {
                 |(call, claim): (usize, &String)| json!({"name": "vms", "interface": format!("net{call}"), "ipam-claim-reference": (kind == "claim").then_some(claim)}),
             );
             let mut launcher = pod(&name, "lan", "node1");
-            launcher["metadata"]["annotations"]["k8s.v1.cni.cncf.io/networks"] =
-                (1..).zip(&claims).map(select).collect::<Value>().to_string().into();
+            launcher["metadata"]["annotations"]["k8s.v1.cni.cncf.io/networks"] = (1..)
+                .zip(&claims)
+                .map(select)
+                .collect::<Value>()
+                .to_string()
+                .into();
             cluster.apply(&[launcher]);
             cluster.running(&name).await;
             uids.push(format!(
                 "{kind}:{}",
-                cluster.kube(&format!("get pod/{name} --output=jsonpath={{.metadata.uid}}"))
+                cluster.kube(&format!(
+                    "get pod/{name} --output=jsonpath={{.metadata.uid}}"
+                ))
             ));
         }
         let calls = format!(
@@ -167,8 +217,8 @@ async fn time_claims(cluster: &Cluster) {
         );
         cluster.on(1, &calls).expect(0);
     }
-    let [plain, claim] =
-        ["plain", "claim"].map(|kind| percentile(&mut read_times(cluster, &format!("/run/claims.{kind}")), 50));
+    let [plain, claim] = ["plain", "claim"]
+        .map(|kind| percentile(&mut read_times(cluster, &format!("/run/claims.{kind}")), 50));
     println!(
         "first ADD with an IPAMClaim: p50 {claim:.1?}, {:.2} × the {plain:.1?} without one",
         claim.div_duration_f64(plain)
@@ -191,7 +241,12 @@ async fn time_returning_pods(cluster: &Cluster) {
 
         cluster.apply(&[object]);
         cluster.running(&name).await;
-        format!("{kind}:{}", cluster.kube(&format!("get pod/{name} --output=jsonpath={{.metadata.uid}}")))
+        format!(
+            "{kind}:{}",
+            cluster.kube(&format!(
+                "get pod/{name} --output=jsonpath={{.metadata.uid}}"
+            ))
+        )
     };
     // Returns the results of the returning Pod.
     let call = |command: &str, round: usize, pods: &str, times: &str| {
@@ -214,12 +269,20 @@ async fn time_returning_pods(cluster: &Cluster) {
         call("DEL", round, &predecessor, "untimed");
         cluster.kube(&format!("delete pod/returning-{round}"));
 
-        let pods = [start("ordinary", round).await, start("returning", round).await].join(" ");
-        assert_eq!(call("ADD", round, &pods, "first"), had, "the successor gets the same IPs");
+        let pods = [
+            start("ordinary", round).await,
+            start("returning", round).await,
+        ]
+        .join(" ");
+        assert_eq!(
+            call("ADD", round, &pods, "first"),
+            had,
+            "the successor gets the same IPs"
+        );
     }
 
-    let [ordinary, returning] =
-        ["ordinary", "returning"].map(|kind| percentile(&mut read_times(cluster, &format!("/run/first.{kind}")), 50));
+    let [ordinary, returning] = ["ordinary", "returning"]
+        .map(|kind| percentile(&mut read_times(cluster, &format!("/run/first.{kind}")), 50));
     let ratio = returning.div_duration_f64(ordinary);
     println!(
         "first ADD that gets its IP back: p50 {returning:.1?}, {ratio:.2} × the {ordinary:.1?} of an ordinary one"
@@ -245,23 +308,44 @@ async fn compare(cluster: &Cluster, options: &Options) {
     }
     let medians = totals.map(|mut totals| percentile(&mut totals, 50));
     for ((plugin, _), median) in plugins.iter().zip(medians) {
-        println!("median of {plugin}: {median:.1?}, {:.2} × host-local", median.div_duration_f64(medians[0]));
+        println!(
+            "median of {plugin}: {median:.1?}, {:.2} × host-local",
+            median.div_duration_f64(medians[0])
+        );
     }
     println!("one Pod after the other:");
     for (plugin, ipam) in plugins {
-        start_pods(cluster, plugin, ipam, options.pods.div_ceil(3), "OrderedReady").await;
+        start_pods(
+            cluster,
+            plugin,
+            ipam,
+            options.pods.div_ceil(3),
+            "OrderedReady",
+        )
+        .await;
     }
 }
 
 /// Returns how long it took until all were running.
-async fn start_pods(cluster: &Cluster, plugin: &str, mut ipam: Value, pods: usize, policy: &str) -> Duration {
+async fn start_pods(
+    cluster: &Cluster,
+    plugin: &str,
+    mut ipam: Value,
+    pods: usize,
+    policy: &str,
+) -> Duration {
     ipam["type"] = "whereabouts".into();
     let bridge = json!({"type": "bridge", "bridge": "pods", "ipam": ipam});
     let announce = (plugin == "holdfast-ipam").then(|| json!({"type": "holdfast-announce"}));
     let plugins: Value = [bridge].into_iter().chain(announce).collect();
     let network = json!({"cniVersion": "1.0.0", "name": plugin, "plugins": plugins});
     cluster
-        .on(1, &format!("echo {plugin} > /run/timed; echo '{network}' > /run/networks/spare/pods.conflist"))
+        .on(
+            1,
+            &format!(
+                "echo {plugin} > /run/timed; echo '{network}' > /run/networks/spare/pods.conflist"
+            ),
+        )
         .expect(0);
     let mut template = cluster.in_networks("spare", pod("web", "lan", "node1"));
     if plugin != "holdfast-ipam" {
@@ -272,20 +356,33 @@ async fn start_pods(cluster: &Cluster, plugin: &str, mut ipam: Value, pods: usiz
     set["spec"]["podManagementPolicy"] = policy.into();
     let began = Instant::now();
     cluster.apply(&[set]);
-    cluster.kube(&format!("wait --for=jsonpath={{.status.readyReplicas}}={pods} --timeout=600s statefulset/web"));
+    cluster.kube(&format!(
+        "wait --for=jsonpath={{.status.readyReplicas}}={pods} --timeout=600s statefulset/web"
+    ));
     let took = began.elapsed();
     let mut addresses = Vec::new();
     for ordinal in 0..pods {
-        addresses
-            .push(cluster.running(&format!("web-{ordinal}")).await[0].parse::<Ipv4Addr>().expect("IPv4").to_bits());
+        addresses.push(
+            cluster.running(&format!("web-{ordinal}")).await[0]
+                .parse::<Ipv4Addr>()
+                .expect("IPv4")
+                .to_bits(),
+        );
     }
-    let in_order = (addresses[0]..).zip(&addresses).filter(|(expected, address)| expected == *address).count();
+    let in_order = (addresses[0]..)
+        .zip(&addresses)
+        .filter(|(expected, address)| expected == *address)
+        .count();
     let adds = timed(cluster, "ADD");
-    println!("{plugin:13} all Running after {took:.1?}; ADD {adds}; {in_order} of {pods} at base + ordinal");
+    println!(
+        "{plugin:13} all Running after {took:.1?}; ADD {adds}; {in_order} of {pods} at base + ordinal"
+    );
     cluster.kube("delete statefulset/web --cascade=foreground");
     // The kubelet removes sandboxes once a minute, with another DEL. That must not fall into the next plugin's time.
     let left = r#"ctr --namespace k8s.io containers list --quiet 'labels."io.kubernetes.pod.namespace"==default'"#;
-    cluster.on(1, &format!("while [ -n \"$({left})\" ]; do sleep 1; done")).expect(0);
+    cluster
+        .on(1, &format!("while [ -n \"$({left})\" ]; do sleep 1; done"))
+        .expect(0);
     took
 }
 
@@ -293,26 +390,61 @@ async fn start_pods(cluster: &Cluster, plugin: &str, mut ipam: Value, pods: usiz
 async fn simulate(replicas: &Replicas, nodes: usize) {
     const LASTS: Duration = Duration::from_secs(10);
     let (cluster, client) = (&replicas.cluster, replicas.client(0..3));
-    let names: Vec<String> = (0..nodes).map(|number| format!("simulated-{number:05}")).collect();
-    let mut objects = vec![pool("simulated", "10.93.0.2", "10.93.255.254", "10.93.0.1/16")];
-    objects.extend(names.iter().flat_map(|name| [node(name), pod(name, "simulated", name)]));
+    let names: Vec<String> = (0..nodes)
+        .map(|number| format!("simulated-{number:05}"))
+        .collect();
+    let mut objects = vec![pool(
+        "simulated",
+        "10.93.0.2",
+        "10.93.255.254",
+        "10.93.0.1/16",
+    )];
+    objects.extend(
+        names
+            .iter()
+            .flat_map(|name| [node(name), pod(name, "simulated", name)]),
+    );
     cluster.apply(&objects);
     let uids = cluster.kube("get pods --output=jsonpath={.items[*].metadata.uid}");
     let pods: Vec<(&String, &str)> = names.iter().zip(uids.split(' ')).collect();
     for pods in [&pods[..1], &pods] {
         let until = Instant::now() + LASTS;
-        let times = join_all(pods.iter().map(|(name, uid)| attach_until(until, &client, name, uid))).await.concat();
+        let times = join_all(
+            pods.iter()
+                .map(|(name, uid)| attach_until(until, &client, name, uid)),
+        )
+        .await
+        .concat();
         let rate = times.len() as u64 / LASTS.as_secs();
-        println!("{} simulated Nodes: {rate} attachments/s, each with its end; Attach {}", pods.len(), spread(times));
+        println!(
+            "{} simulated Nodes: {rate} attachments/s, each with its end; Attach {}",
+            pods.len(),
+            spread(times)
+        );
     }
 }
 
 async fn attach_until(until: Instant, client: &Client, name: &str, uid: &str) -> Vec<Duration> {
-    let agent = || Some(v1::AgentId { node: name.into(), machine: "machine".into(), boot: "boot".into() });
-    client.heartbeat(v1::HeartbeatRequest { agent: agent(), ..Default::default() }).await.expect("it is accepted");
+    let agent = || {
+        Some(v1::AgentId {
+            node: name.into(),
+            machine: "machine".into(),
+            boot: "boot".into(),
+        })
+    };
+    client
+        .heartbeat(v1::HeartbeatRequest {
+            agent: agent(),
+            ..Default::default()
+        })
+        .await
+        .expect("it is accepted");
     let mut times = Vec::new();
     while Instant::now() < until {
-        let id = v1::SandboxId { container: rand::random::<u64>().to_string(), interface: "eth0".into() };
+        let id = v1::SandboxId {
+            container: rand::random::<u64>().to_string(),
+            interface: "eth0".into(),
+        };
         let sandbox = Some(v1::Sandbox {
             id: Some(id.clone()),
             network: "pods".into(),
@@ -321,11 +453,25 @@ async fn attach_until(until: Instant, client: &Client, name: &str, uid: &str) ->
             pod_uid: uid.into(),
             netns: String::new(),
         });
-        let (request, began) = (v1::AttachRequest { agent: agent(), sandbox, ..Default::default() }, Instant::now());
-        assert_eq!(client.attach(request).await.expect("it answers").waits_for, "");
+        let (request, began) = (
+            v1::AttachRequest {
+                agent: agent(),
+                sandbox,
+                ..Default::default()
+            },
+            Instant::now(),
+        );
+        assert_eq!(
+            client.attach(request).await.expect("it answers").waits_for,
+            ""
+        );
         times.push(began.elapsed());
         client
-            .detach(v1::DetachRequest { agent: agent(), ids: vec![id], ..v1::DetachRequest::default() })
+            .detach(v1::DetachRequest {
+                agent: agent(),
+                ids: vec![id],
+                ..v1::DetachRequest::default()
+            })
             .await
             .expect("it answers");
     }

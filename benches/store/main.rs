@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use holdfast_statemachine::command::{
-    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Grant, Kubelet, Labels, Observe, Observed,
-    Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode, PutPool, PutSettings, RangeSpec, Rebalance, ReleaseGrant,
-    ReleaseReservation, Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Sweep, Tenants, Undrain,
-    Unpin,
+    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Grant, Kubelet, Labels,
+    Observe, Observed, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode, PutPool, PutSettings,
+    RangeSpec, Rebalance, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention,
+    Selector, StatefulSetId, Subnet, Sweep, Tenants, Undrain, Unpin,
 };
 use holdfast_statemachine::store::Options;
 use holdfast_statemachine::{Action, Command, Entry, PoolId, PoolKind, Source, Store};
@@ -23,12 +23,24 @@ use holdfast_statemachine::{Action, Command, Entry, PoolId, PoolKind, Source, St
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn entry(index: u64, actions: impl IntoIterator<Item = Action>) -> Entry {
-    let commands = actions.into_iter().map(|action| Command { source: Source::Api, only_in_term: None, action });
-    Entry { index, term: 1, proposed_at: 1_700_000_000_000 + index, commands: commands.collect() }
+    let commands = actions.into_iter().map(|action| Command {
+        source: Source::Api,
+        only_in_term: None,
+        action,
+    });
+    Entry {
+        index,
+        term: 1,
+        proposed_at: 1_700_000_000_000 + index,
+        commands: commands.collect(),
+    }
 }
 
 fn pool_id(kind: PoolKind, name: &str) -> PoolId {
-    PoolId { kind, name: name.into() }
+    PoolId {
+        kind,
+        name: name.into(),
+    }
 }
 
 /// A pool of one range and this cool-down.
@@ -41,7 +53,11 @@ fn put_pool(name: &str, cidr: &str, cool_down: u64) -> Action {
         uid: "u".into(),
         tenants: Tenants::default(),
         ranges: vec![RangeSpec::Cidr(cidr.into())],
-        subnet: Some(Subnet { gateway: gateway.into(), prefix_length, vlan: None }),
+        subnet: Some(Subnet {
+            gateway: gateway.into(),
+            prefix_length,
+            vlan: None,
+        }),
         node_selector: Selector::default(),
         cool_down,
         strict: false,
@@ -59,7 +75,10 @@ fn grant(n: u64) -> Action {
 
 fn grant_of(owner: &str, pool: &str) -> Action {
     Action::Grant(Grant {
-        owner: Owner::Named { name: owner.into(), uid: "".into() },
+        owner: Owner::Named {
+            name: owner.into(),
+            uid: "".into(),
+        },
         kind: PoolKind::IpPool,
         pools: vec![pool.into()],
         addresses: Vec::new(),
@@ -67,7 +86,11 @@ fn grant_of(owner: &str, pool: &str) -> Action {
 }
 
 fn release(owner: &str) -> Action {
-    Action::ReleaseGrant(ReleaseGrant { owner: OwnerRef::Named(owner.into()), uid: "".into(), revision: None })
+    Action::ReleaseGrant(ReleaseGrant {
+        owner: OwnerRef::Named(owner.into()),
+        uid: "".into(),
+        revision: None,
+    })
 }
 
 /// A store that grants addresses, and counts them.
@@ -80,7 +103,11 @@ struct Granting {
 impl Granting {
     fn new(dir: &Path) -> Granting {
         let store = Arc::new(Store::open(dir, Options::default()).unwrap().store);
-        let mut granting = Granting { store, index: 0, granted: 0 };
+        let mut granting = Granting {
+            store,
+            index: 0,
+            granted: 0,
+        };
         granting.apply([put_pool("pool", "10.0.0.0/8", 0)]);
         granting
     }
@@ -131,18 +158,21 @@ fn scattered(criterion: &mut Criterion) {
     const OWNERS: u64 = 200_000;
     let dir = tempfile::tempdir().unwrap();
     let (mut made, mut next) = (None, 0);
-    criterion.bench_function("store/apply/32 scattered releases and grants an entry", |bencher| {
-        let granting = made.get_or_insert_with(|| {
-            let mut granting = Granting::new(dir.path());
-            granting.entries(OWNERS / 64, 64);
-            granting
-        });
-        bencher.iter(|| {
-            next += 32;
-            let owners = (next - 32..next).map(|nth| nth * 7_919 % OWNERS);
-            granting.apply(owners.flat_map(|n| [release(&owner(n)), grant(n)]));
-        });
-    });
+    criterion.bench_function(
+        "store/apply/32 scattered releases and grants an entry",
+        |bencher| {
+            let granting = made.get_or_insert_with(|| {
+                let mut granting = Granting::new(dir.path());
+                granting.entries(OWNERS / 64, 64);
+                granting
+            });
+            bencher.iter(|| {
+                next += 32;
+                let owners = (next - 32..next).map(|nth| nth * 7_919 % OWNERS);
+                granting.apply(owners.flat_map(|n| [release(&owner(n)), grant(n)]));
+            });
+        },
+    );
 }
 
 fn whole(criterion: &mut Criterion) {
@@ -156,8 +186,12 @@ fn whole(criterion: &mut Criterion) {
     group.bench_function("snapshot", |bencher| {
         bencher.iter(|| granting.store.begin_snapshot().write_to(&file).unwrap());
     });
-    group.bench_function("install", |bencher| bencher.iter(|| granting.store.install(&file).unwrap()));
-    group.bench_function("check", |bencher| bencher.iter(|| granting.store.check().unwrap()));
+    group.bench_function("install", |bencher| {
+        bencher.iter(|| granting.store.install(&file).unwrap())
+    });
+    group.bench_function("check", |bencher| {
+        bencher.iter(|| granting.store.check().unwrap())
+    });
     granting.store.flush().unwrap();
     drop(granting);
     group.bench_function("open", |bencher| {
@@ -168,16 +202,28 @@ fn whole(criterion: &mut Criterion) {
 
 /// Whether the command line asks for a measurement that criterion does not make.
 fn is_asked_for(name: &str) -> bool {
-    std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).all(|filter| name.contains(&filter))
+    std::env::args()
+        .skip(1)
+        .filter(|argument| !argument.starts_with('-'))
+        .all(|filter| name.contains(&filter))
 }
 
 /// How long this thread was on a CPU so far, and how many bytes the process handed to the system, as Linux counts them.
 fn spent() -> (Duration, u64) {
     let stat = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    let nanoseconds = stat.split_whitespace().next().and_then(|text| text.parse().ok()).unwrap_or_default();
+    let nanoseconds = stat
+        .split_whitespace()
+        .next()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or_default();
     let io = fs::read_to_string("/proc/self/io").unwrap_or_default();
-    let written = io.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok());
-    (Duration::from_nanos(nanoseconds), written.unwrap_or_default())
+    let written = io
+        .lines()
+        .find_map(|line| line.strip_prefix("wchar: ")?.parse().ok());
+    (
+        Duration::from_nanos(nanoseconds),
+        written.unwrap_or_default(),
+    )
 }
 
 /// Prints how long questions took, by their times in ascending order.
@@ -201,7 +247,10 @@ const HELD: u64 = 20_000;
 fn history_of(changes: u64) {
     let dir = tempfile::tempdir().unwrap();
     let mut granting = Granting::new(dir.path());
-    let rows = PutSettings { history_rows: Some(changes), ..PutSettings::default() };
+    let rows = PutSettings {
+        history_rows: Some(changes),
+        ..PutSettings::default()
+    };
     granting.apply([Action::PutSettings(rows)]);
     granting.entries(HELD / 40, 40);
     let (cpu, written) = spent();
@@ -227,22 +276,31 @@ fn history_of(changes: u64) {
     );
     let mut next = 1u64;
     let mut random = |below: u64| {
-        next = next.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        next = next
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
         (next >> 33) % below
     };
     let store = &granting.store;
     let mut took = Vec::new();
     for _ in 0..2_000 {
-        let address = IpAddr::from((0x0a00_0002 + u32::try_from(random(HELD)).unwrap()).to_be_bytes());
+        let address =
+            IpAddr::from((0x0a00_0002 + u32::try_from(random(HELD)).unwrap()).to_be_bytes());
         let begin = Instant::now();
         let found = store.history_of_address(address, None, 100).unwrap();
         took.push(begin.elapsed());
         assert!(!found.is_empty());
     }
-    say(&format!("history of {changes} changes: of an address"), took);
+    say(
+        &format!("history of {changes} changes: of an address"),
+        took,
+    );
     let mut took = Vec::new();
     for _ in 0..200 {
-        let owner = format!("named/{}", owner(granting.granted - 1 - random(changes / 4)));
+        let owner = format!(
+            "named/{}",
+            owner(granting.granted - 1 - random(changes / 4))
+        );
         let begin = Instant::now();
         let found = store.history_of_owner(&owner, None, 100).unwrap();
         took.push(begin.elapsed());
@@ -253,7 +311,15 @@ fn history_of(changes: u64) {
 
 fn bytes_below(dir: &Path) -> u64 {
     let items = fs::read_dir(dir).unwrap().map(|item| item.unwrap().path());
-    items.map(|path| if path.is_dir() { bytes_below(&path) } else { path.metadata().unwrap().len() }).sum()
+    items
+        .map(|path| {
+            if path.is_dir() {
+                bytes_below(&path)
+            } else {
+                path.metadata().unwrap().len()
+            }
+        })
+        .sum()
 }
 
 fn history(_: &mut Criterion) {
@@ -273,7 +339,10 @@ fn pool_name(n: u64) -> String {
 }
 
 fn set(n: u64) -> StatefulSetId {
-    StatefulSetId { namespace: "default".into(), name: format!("set-{n}").into() }
+    StatefulSetId {
+        namespace: "default".into(),
+        name: format!("set-{n}").into(),
+    }
 }
 
 fn reserve(n: u64, replicas: u32) -> Action {
@@ -327,7 +396,10 @@ fn put_egress(n: u64) -> Action {
         uid: "u".into(),
         created: None,
         plural: false,
-        items: vec![EgressItem { pool: Some("external".into()), address: None }],
+        items: vec![EgressItem {
+            pool: Some("external".into()),
+            address: None,
+        }],
         rest: "".into(),
     })
 }
@@ -335,7 +407,13 @@ fn put_egress(n: u64) -> Action {
 /// A ledger of 200 pools, 100,000 cooling addresses, 10,000 reservations, and some Nodes and Egresses.
 fn large(dir: &Path) -> Granting {
     let mut granting = Granting::new(dir);
-    let put = |n: u64| put_pool(&pool_name(n), &format!("172.{}.{}.0/20", 16 + n / 16, n % 16 * 16), 3_600_000);
+    let put = |n: u64| {
+        put_pool(
+            &pool_name(n),
+            &format!("172.{}.{}.0/20", 16 + n / 16, n % 16 * 16),
+            3_600_000,
+        )
+    };
     granting.apply((0..POOLS).map(put));
     let external = PutPool {
         pool: pool_id(PoolKind::ExternalIpPool, "external"),
@@ -350,7 +428,10 @@ fn large(dir: &Path) -> Granting {
     granting.apply([Action::PutPool(external)]);
     let all: Vec<u64> = (0..COOLING).collect();
     for some in all.chunks(500) {
-        granting.apply(some.iter().map(|n| grant_of(&owner(*n), &pool_name(n % POOLS))));
+        granting.apply(
+            some.iter()
+                .map(|n| grant_of(&owner(*n), &pool_name(n % POOLS))),
+        );
         granting.apply(some.iter().map(|n| release(&owner(*n))));
     }
     for some in all[..usize::try_from(RESERVATIONS).unwrap()].chunks(100) {
@@ -361,10 +442,18 @@ fn large(dir: &Path) -> Granting {
         granting.apply(some.iter().map(|n| put_egress(*n)));
     }
     // Finish the work that the entries left.
-    while granting.store.read(|ledger| ledger.next_deadline() == Some(0)) {
+    while granting
+        .store
+        .read(|ledger| ledger.next_deadline() == Some(0))
+    {
         granting.apply([]);
     }
-    assert_eq!(granting.store.read(|ledger| ledger.tables().cooling().len() as u64), COOLING);
+    assert_eq!(
+        granting
+            .store
+            .read(|ledger| ledger.tables().cooling().len() as u64),
+        COOLING
+    );
     granting
 }
 
@@ -377,33 +466,102 @@ fn kinds(round: u64) -> Vec<(&'static str, Vec<Action>)> {
         owner: "other".into(),
         ordinal: None,
     });
-    let observe = |entries, gone| Action::Observe(Observe { pool: "fresh".into(), entries, gone });
+    let observe = |entries, gone| {
+        Action::Observe(Observe {
+            pool: "fresh".into(),
+            entries,
+            gone,
+        })
+    };
     let set_ready = |ready| put_node(7 + round, ready);
     vec![
         ("PutPool", vec![put_pool("fresh", "10.200.0.0/16", 0)]),
-        ("Observe", vec![observe((1..200).map(seen).collect(), Vec::new())]),
-        ("Observe, gone", vec![observe(Vec::new(), (1..200).map(|n| seen(n).address).collect())]),
-        ("DeletePool", vec![Action::DeletePool(DeletePool { pool: pool_id(kind, "fresh"), uid: "u".into() })]),
-        ("Grant", (0..64).map(|n| grant_of(&format!("some-{n}"), &pool_name(n))).collect()),
-        ("ReleaseGrant", (0..64).map(|n| release(&format!("some-{n}"))).collect()),
+        (
+            "Observe",
+            vec![observe((1..200).map(seen).collect(), Vec::new())],
+        ),
+        (
+            "Observe, gone",
+            vec![observe(
+                Vec::new(),
+                (1..200).map(|n| seen(n).address).collect(),
+            )],
+        ),
+        (
+            "DeletePool",
+            vec![Action::DeletePool(DeletePool {
+                pool: pool_id(kind, "fresh"),
+                uid: "u".into(),
+            })],
+        ),
+        (
+            "Grant",
+            (0..64)
+                .map(|n| grant_of(&format!("some-{n}"), &pool_name(n)))
+                .collect(),
+        ),
+        (
+            "ReleaseGrant",
+            (0..64).map(|n| release(&format!("some-{n}"))).collect(),
+        ),
         ("Reserve", vec![reserve(RESERVATIONS, 1_000)]),
         ("Reserve, smaller", vec![reserve(RESERVATIONS, 1)]),
         ("Grant to a Pod", vec![bind(RESERVATIONS)]),
         (
             "ReleaseReservation",
-            vec![Action::ReleaseReservation(ReleaseReservation { id: set(RESERVATIONS), uid: "u".into() })],
+            vec![Action::ReleaseReservation(ReleaseReservation {
+                id: set(RESERVATIONS),
+                uid: "u".into(),
+            })],
         ),
         ("PutEgress", vec![put_egress(1_000)]),
-        ("Pin", vec![Action::Pin(Pin { egress: egress(1_000), address: None, node: node(3) })]),
-        ("Unpin", vec![Action::Unpin(Unpin { egress: egress(1_000), address: None })]),
-        ("DeleteEgress", vec![Action::DeleteEgress(DeleteEgress { name: egress(1_000), uid: "u".into() })]),
-        ("Drain", vec![Action::Drain(Drain { node: node(5), force: true })]),
+        (
+            "Pin",
+            vec![Action::Pin(Pin {
+                egress: egress(1_000),
+                address: None,
+                node: node(3),
+            })],
+        ),
+        (
+            "Unpin",
+            vec![Action::Unpin(Unpin {
+                egress: egress(1_000),
+                address: None,
+            })],
+        ),
+        (
+            "DeleteEgress",
+            vec![Action::DeleteEgress(DeleteEgress {
+                name: egress(1_000),
+                uid: "u".into(),
+            })],
+        ),
+        (
+            "Drain",
+            vec![Action::Drain(Drain {
+                node: node(5),
+                force: true,
+            })],
+        ),
         ("Undrain", vec![Action::Undrain(Undrain { node: node(5) })]),
         ("PutNode, not ready", vec![set_ready(false)]),
         ("PutNode, ready", vec![set_ready(true)]),
-        ("DeleteNode", vec![Action::DeleteNode(DeleteNode { name: node(7 + round), uid: "u".into() })]),
+        (
+            "DeleteNode",
+            vec![Action::DeleteNode(DeleteNode {
+                name: node(7 + round),
+                uid: "u".into(),
+            })],
+        ),
         ("PutNode, new", vec![set_ready(true)]),
-        ("Rebalance", vec![Action::Rebalance(Rebalance { max_moves: 100, at: None })]),
+        (
+            "Rebalance",
+            vec![Action::Rebalance(Rebalance {
+                max_moves: 100,
+                at: None,
+            })],
+        ),
         (
             "PutSettings",
             vec![Action::PutSettings(PutSettings {
@@ -419,7 +577,9 @@ fn kinds(round: u64) -> Vec<(&'static str, Vec<Action>)> {
 /// Asks for the usage of all pools, some at a time, until `end` is set. Returns the longest time that it had the ledger
 /// locked.
 fn read_usages(store: &Store, end: &AtomicBool) -> Duration {
-    let pools: Vec<PoolId> = (0..POOLS).map(|n| pool_id(PoolKind::IpPool, &pool_name(n))).collect();
+    let pools: Vec<PoolId> = (0..POOLS)
+        .map(|n| pool_id(PoolKind::IpPool, &pool_name(n)))
+        .collect();
     let mut longest = Duration::ZERO;
     while !end.load(Ordering::Relaxed) {
         for some in pools.chunks(8) {
@@ -462,12 +622,18 @@ fn longest_hold(_: &mut Criterion) {
         end.store(true, Ordering::Relaxed);
         reader.join().unwrap()
     });
-    println!("longest hold of the lock: {POOLS} pools, {COOLING} cooling addresses, {RESERVATIONS} reservations");
+    println!(
+        "longest hold of the lock: {POOLS} pools, {COOLING} cooling addresses, {RESERVATIONS} reservations"
+    );
     let mut longest = Duration::ZERO;
     for (kind, held) in &mut holds {
         held.sort_unstable();
         longest = longest.max(held[held.len() - 1]);
-        println!("  {kind}: half of them at most {:?}, longest {:?}", held[held.len() / 2], held[held.len() - 1]);
+        println!(
+            "  {kind}: half of them at most {:?}, longest {:?}",
+            held[held.len() / 2],
+            held[held.len() - 1]
+        );
     }
     println!("longest hold of the lock: by writers {longest:?}, by readers {by_readers:?}");
 }

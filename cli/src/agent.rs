@@ -35,11 +35,21 @@ const CHECKS: [(&str, Check); 5] = [
 #[command(after_help = "Example:\n  holdfast agent --node-name node1 --endpoints 127.0.0.1:7601")]
 pub struct AgentArgs {
     /// The name of this Node
-    #[arg(long, env = "HOLDFAST_NODE_NAME", value_name = "NAME", required_unless_present = "cleanup")]
+    #[arg(
+        long,
+        env = "HOLDFAST_NODE_NAME",
+        value_name = "NAME",
+        required_unless_present = "cleanup"
+    )]
     #[arg(value_parser = parse_object_name)]
     node_name: Option<String>,
     /// The controller replicas. List all of them, because only the leader serves agents
-    #[arg(long, env = "HOLDFAST_ENDPOINTS", value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[arg(
+        long,
+        env = "HOLDFAST_ENDPOINTS",
+        value_name = "HOST:PORT,...",
+        value_delimiter = ','
+    )]
     #[arg(required_unless_present = "cleanup")]
     endpoints: Vec<EndpointUrl>,
     /// Resolve these replica host names to these IPs instead of using DNS; TLS still verifies the names
@@ -49,20 +59,35 @@ pub struct AgentArgs {
     #[arg(long, env = "HOLDFAST_CERTIFICATE_AUTHORITY", value_name = "FILE")]
     certificate_authority: Option<PathBuf>,
     /// ServiceAccount token of a Pod on this Node, with the audience `holdfast`
-    #[arg(long, env = "HOLDFAST_TOKEN_FILE", value_name = "FILE", requires = "certificate_authority")]
+    #[arg(
+        long,
+        env = "HOLDFAST_TOKEN_FILE",
+        value_name = "FILE",
+        requires = "certificate_authority"
+    )]
     token_file: Option<PathBuf>,
     /// Client certificate of the user system:node:NAME, instead of a token
     #[arg(long, env = "HOLDFAST_CLIENT_CERTIFICATE", value_name = "FILE")]
     #[arg(requires_all = ["certificate_authority", "client_key"])]
     client_certificate: Option<PathBuf>,
     /// Private key of the client certificate
-    #[arg(long, env = "HOLDFAST_CLIENT_KEY", value_name = "FILE", requires = "client_certificate")]
+    #[arg(
+        long,
+        env = "HOLDFAST_CLIENT_KEY",
+        value_name = "FILE",
+        requires = "client_certificate"
+    )]
     client_key: Option<PathBuf>,
     /// Directory of the agent's journal, spool and sockets. If you change it, set ipam.agentDir in each network
     #[arg(long, env = "HOLDFAST_AGENT_DIR", value_name = "DIR", default_value = Options::DATA_DIR)]
     agent_dir: PathBuf,
     /// Directory for runtime state. It must be emptied when the Node reboots, and only then
-    #[arg(long, env = "HOLDFAST_RUN_DIR", value_name = "DIR", default_value = "/run/holdfast")]
+    #[arg(
+        long,
+        env = "HOLDFAST_RUN_DIR",
+        value_name = "DIR",
+        default_value = "/run/holdfast"
+    )]
     run_dir: PathBuf,
     /// How long a CNI ADD waits for the controller or for a pending reservation, 5s to 3m
     #[arg(long, env = "HOLDFAST_ADD_WAIT", value_name = "DURATION", default_value = "30s", value_parser = parse_add_wait)]
@@ -79,17 +104,32 @@ pub struct AgentArgs {
     daemonset: Option<DaemonSetName>,
     /// Policy for the outbound traffic of selected Pods after --daemonset has removed the gateway. pass: it leaves as that of any
     /// other Pod; drop: the rules stay and drop it, until --cleanup or a reboot
-    #[arg(long, env = "HOLDFAST_EGRESS_AFTER_REMOVAL", value_name = "POLICY", default_value = "pass")]
+    #[arg(
+        long,
+        env = "HOLDFAST_EGRESS_AFTER_REMOVAL",
+        value_name = "POLICY",
+        default_value = "pass"
+    )]
     #[arg(value_parser = ["pass", "drop"])]
     egress_after_removal: String,
     /// Directory of *.conflist files to install and keep in sync
     #[arg(long, env = "HOLDFAST_NETWORKS", value_name = "DIR")]
     networks: Option<PathBuf>,
     /// The container runtime's CNI plugin directory, for --install and --uninstall
-    #[arg(long, env = "HOLDFAST_CNI_BIN_DIR", value_name = "DIR", default_value = "/opt/cni/bin")]
+    #[arg(
+        long,
+        env = "HOLDFAST_CNI_BIN_DIR",
+        value_name = "DIR",
+        default_value = "/opt/cni/bin"
+    )]
     cni_bin_dir: PathBuf,
     /// The container runtime's CNI configuration directory, for --install and --uninstall
-    #[arg(long, env = "HOLDFAST_CNI_CONF_DIR", value_name = "DIR", default_value = "/etc/cni/net.d")]
+    #[arg(
+        long,
+        env = "HOLDFAST_CNI_CONF_DIR",
+        value_name = "DIR",
+        default_value = "/etc/cni/net.d"
+    )]
     cni_conf_dir: PathBuf,
     /// Skip these Node checks, which run with --install
     #[arg(long, env = "HOLDFAST_IGNORE_CHECKS", value_name = "CHECK,...", value_delimiter = ',', value_parser = check_name_parser())]
@@ -101,7 +141,12 @@ pub struct AgentArgs {
     #[arg(long, env = "HOLDFAST_LOG_FORMAT", value_enum, default_value_t)]
     log_format: Format,
     /// Log level: error, warn, info, debug or trace
-    #[arg(long, env = "HOLDFAST_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
+    #[arg(
+        long,
+        env = "HOLDFAST_LOG_LEVEL",
+        value_name = "LEVEL",
+        default_value = "info"
+    )]
     log_level: String,
     #[command(flatten)]
     gateway: GatewayArgs,
@@ -120,57 +165,117 @@ struct GatewayArgs {
     #[arg(long)]
     cleanup: bool,
     /// The interface for egress IPs that are not in any interface's subnet, and the trunk for the VLANs of pools
-    #[arg(long, env = "HOLDFAST_EGRESS_INTERFACE", value_name = "NAME", requires = "egress_gateway")]
+    #[arg(
+        long,
+        env = "HOLDFAST_EGRESS_INTERFACE",
+        value_name = "NAME",
+        requires = "egress_gateway"
+    )]
     #[arg(value_parser = parse_interface_name)]
     egress_interface: Option<String>,
     /// The interface from which the Node's own BGP daemon advertises routed egress IPs (those outside the Node's
     /// subnets). The agent creates it if it is missing
-    #[arg(long, env = "HOLDFAST_EGRESS_ROUTE_LINK", value_name = "NAME", requires = "egress_gateway")]
+    #[arg(
+        long,
+        env = "HOLDFAST_EGRESS_ROUTE_LINK",
+        value_name = "NAME",
+        requires = "egress_gateway"
+    )]
     #[arg(value_parser = parse_route_link)]
     egress_route_link: Option<String>,
     /// Exempt these destinations from SNAT, in addition to Pods, Services and Nodes
-    #[arg(long, env = "HOLDFAST_EGRESS_EXCEPT", value_name = "CIDR,...", value_delimiter = ',')]
+    #[arg(
+        long,
+        env = "HOLDFAST_EGRESS_EXCEPT",
+        value_name = "CIDR,...",
+        value_delimiter = ','
+    )]
     #[arg(value_parser = parse_cidr, requires = "egress_gateway")]
     egress_except: Vec<IpNet>,
     /// Policy for outbound traffic from a Pod IP that the controller has not sent yet. pass: forward it, unless a
     /// selected Pod is starting on this Node; drop: always drop it
-    #[arg(long, env = "HOLDFAST_UNKNOWN_PODS", value_name = "POLICY", default_value = "pass")]
+    #[arg(
+        long,
+        env = "HOLDFAST_UNKNOWN_PODS",
+        value_name = "POLICY",
+        default_value = "pass"
+    )]
     #[arg(value_parser = ["pass", "drop"], requires = "egress_gateway")]
     unknown_pods: String,
     /// Policy for this Node's egress IPs while there is no leader. witnesses: keep them as long as the witnesses vouch
     /// for the lease; drop: release them; keep: keep them without fencing
-    #[arg(long, env = "HOLDFAST_LEASE_WITHOUT_QUORUM", value_name = "POLICY", default_value = "witnesses")]
+    #[arg(
+        long,
+        env = "HOLDFAST_LEASE_WITHOUT_QUORUM",
+        value_name = "POLICY",
+        default_value = "witnesses"
+    )]
     #[arg(value_parser = ["witnesses", "drop", "keep"], requires = "egress_gateway")]
     lease_without_quorum: String,
     /// block: SNAT each Pod to its own range of source ports, and to shared ones when that is full; keep: preserve
     /// source ports, at the risk of collisions after a failover
-    #[arg(long, env = "HOLDFAST_SOURCE_PORTS", value_name = "MODE", default_value = "block")]
+    #[arg(
+        long,
+        env = "HOLDFAST_SOURCE_PORTS",
+        value_name = "MODE",
+        default_value = "block"
+    )]
     #[arg(value_parser = ["block", "keep"], requires = "egress_gateway")]
     source_ports: String,
     /// How long the Node keeps its egress IPs while the agent restarts, up to 10m and capped by the controller's
     /// --egress-restart-lease. With 0s, a stopping agent releases them
-    #[arg(long, env = "HOLDFAST_RESTART_LEASE", value_name = "DURATION", default_value = "60s")]
+    #[arg(
+        long,
+        env = "HOLDFAST_RESTART_LEASE",
+        value_name = "DURATION",
+        default_value = "60s"
+    )]
     #[arg(value_parser = parse_restart_lease, requires = "egress_gateway")]
     restart_lease: Duration,
     /// The UDP port of the VXLAN tunnel; it must be the same on all Nodes
-    #[arg(long, env = "HOLDFAST_TUNNEL_PORT", value_name = "PORT", default_value_t = 8479)]
+    #[arg(
+        long,
+        env = "HOLDFAST_TUNNEL_PORT",
+        value_name = "PORT",
+        default_value_t = 8479
+    )]
     #[arg(value_parser = value_parser!(u16).range(1..), requires = "egress_gateway")]
     tunnel_port: u16,
     /// The VNI of the VXLAN tunnel; it must be the same on all Nodes
-    #[arg(long, env = "HOLDFAST_TUNNEL_VNI", value_name = "VNI", default_value_t = 7600)]
+    #[arg(
+        long,
+        env = "HOLDFAST_TUNNEL_VNI",
+        value_name = "VNI",
+        default_value_t = 7600
+    )]
     #[arg(value_parser = value_parser!(u32).range(1..1 << 24), requires = "egress_gateway")]
     tunnel_vni: u32,
     /// The fwmark bits that the agent may use: 3 to 8 contiguous bits. Three marks are reserved, plus one for each pool
     /// gateway
-    #[arg(long, env = "HOLDFAST_MARK_MASK", value_name = "HEX", default_value = "0x7f")]
+    #[arg(
+        long,
+        env = "HOLDFAST_MARK_MASK",
+        value_name = "HEX",
+        default_value = "0x7f"
+    )]
     #[arg(value_parser = parse_mark_mask, requires = "egress_gateway")]
     mark_mask: u32,
     /// The ID of the agent's first routing table; it uses at most one table per mark
-    #[arg(long, env = "HOLDFAST_ROUTE_TABLE", value_name = "NUMBER", default_value_t = 7600)]
+    #[arg(
+        long,
+        env = "HOLDFAST_ROUTE_TABLE",
+        value_name = "NUMBER",
+        default_value_t = 7600
+    )]
     #[arg(value_parser = value_parser!(u32).range(256..1 << 31), requires = "egress_gateway")]
     route_table: u32,
     /// The priority of the agent's ip rules; it also uses NUMBER - 1
-    #[arg(long, env = "HOLDFAST_RULE_PRIORITY", value_name = "NUMBER", default_value_t = 76)]
+    #[arg(
+        long,
+        env = "HOLDFAST_RULE_PRIORITY",
+        value_name = "NUMBER",
+        default_value_t = 76
+    )]
     #[arg(value_parser = value_parser!(u32).range(1..32_766), requires = "egress_gateway")]
     rule_priority: u32,
     /// The priority of the agent's nftables prerouting chain; it must be after DNAT (-100)
@@ -202,12 +307,20 @@ impl GatewayArgs {
 }
 
 fn check_name_parser() -> impl TypedValueParser<Value = Check> {
-    let named = |name: String| CHECKS.into_iter().find(|(known, _)| *known == name).expect("it is a possible value").1;
+    let named = |name: String| {
+        CHECKS
+            .into_iter()
+            .find(|(known, _)| *known == name)
+            .expect("it is a possible value")
+            .1
+    };
     PossibleValuesParser::new(CHECKS.map(|(name, _)| name)).map(named)
 }
 
 fn parse_restart_lease(text: &str) -> Result<Duration, &'static str> {
-    let allowed = duration::parse(text).map(Duration::from_millis).filter(|it| *it <= holdfast_server::grpc::LEASE_MAX);
+    let allowed = duration::parse(text)
+        .map(Duration::from_millis)
+        .filter(|it| *it <= holdfast_server::grpc::LEASE_MAX);
     allowed.ok_or("expected a duration from 0s to 10m")
 }
 
@@ -221,38 +334,56 @@ enum BadNetwork {
 
 /// Reads a CIDR or a single IP. As in manifests, a CIDR with host bits stands for its network.
 fn parse_cidr(text: &str) -> Result<IpNet, BadNetwork> {
-    let (ip, length) = text.trim().split_once('/').map_or((text.trim(), None), |(ip, length)| (ip, Some(length)));
+    let (ip, length) = text
+        .trim()
+        .split_once('/')
+        .map_or((text.trim(), None), |(ip, length)| (ip, Some(length)));
     let ip = address::parse(ip)?;
-    let network = length.map_or(Some(ip.into()), |length| IpNet::new(ip, length.parse().ok()?).ok());
+    let network = length.map_or(Some(ip.into()), |length| {
+        IpNet::new(ip, length.parse().ok()?).ok()
+    });
     network.map(|it| it.trunc()).ok_or(BadNetwork::PrefixLength)
 }
 
 /// Reads a name that Linux allows for an interface (`dev_valid_name`).
 fn parse_interface_name(text: &str) -> Result<String, &'static str> {
-    let is_name = (1..=15).contains(&text.len()) && !text.contains(|c: char| c.is_whitespace() || "/:,*".contains(c));
-    is_name.then(|| text.to_owned()).ok_or("expected the name of one interface, such as eth0")
+    let is_name = (1..=15).contains(&text.len())
+        && !text.contains(|c: char| c.is_whitespace() || "/:,*".contains(c));
+    is_name
+        .then(|| text.to_owned())
+        .ok_or("expected the name of one interface, such as eth0")
 }
 
 /// Linux would take a `%` for a pattern, and give the new link another name.
 fn parse_route_link(text: &str) -> Result<String, &'static str> {
     if GatewayOptions::RESERVED_LINKS.contains(&text) {
-        return Err("the agent uses this interface for another purpose; expected another name, such as egress0");
+        return Err(
+            "the agent uses this interface for another purpose; expected another name, such as egress0",
+        );
     }
-    let name =
-        parse_interface_name(text).ok().filter(|name| !name.contains('%') && !matches!(name.as_str(), "." | ".."));
+    let name = parse_interface_name(text)
+        .ok()
+        .filter(|name| !name.contains('%') && !matches!(name.as_str(), "." | ".."));
     name.ok_or("expected the name of one interface, of at most 15 bytes, such as egress0")
 }
 
 fn parse_mark_mask(text: &str) -> Result<u32, &'static str> {
-    let mask = text.strip_prefix("0x").and_then(|digits| u32::from_str_radix(digits, 16).ok());
-    let is_run = |mask: &u32| mask.leading_zeros() + mask.count_ones() + mask.trailing_zeros() == u32::BITS;
-    let allowed = mask.filter(is_run).filter(|mask| (3..=8).contains(&mask.count_ones()));
+    let mask = text
+        .strip_prefix("0x")
+        .and_then(|digits| u32::from_str_radix(digits, 16).ok());
+    let is_run =
+        |mask: &u32| mask.leading_zeros() + mask.count_ones() + mask.trailing_zeros() == u32::BITS;
+    let allowed = mask
+        .filter(is_run)
+        .filter(|mask| (3..=8).contains(&mask.count_ones()));
     allowed.ok_or("expected 3 to 8 contiguous bits, such as 0x7f or 0x3c00")
 }
 
 fn parse_add_wait(text: &str) -> Result<Duration, &'static str> {
     let allowed = duration::parse(text).filter(|millis| (5_000..=180_000).contains(millis));
-    allowed.map(Duration::from_millis).ok_or("expected a duration from 5s to 3m")
+    allowed
+        .map(Duration::from_millis)
+        .ok_or("expected a duration from 5s to 3m")
 }
 
 /// Runs the agent until a signal or a fatal error stops it.
@@ -263,12 +394,28 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
     }
     let node = args.node_name.expect("it is required without --cleanup");
     let mut signals = Signals::listen()?;
-    let own = args.client_certificate.zip(args.client_key).map(|(certificate, key)| KeyPairFiles { certificate, key });
-    let read = args.certificate_authority.map(|authorities| Credentials::read(CredentialFiles { authorities, own }));
-    let credentials = read.transpose().map_err(|error| Failure::Usage(error.to_string()))?.map(Arc::new);
+    let own = args
+        .client_certificate
+        .zip(args.client_key)
+        .map(|(certificate, key)| KeyPairFiles { certificate, key });
+    let read = args
+        .certificate_authority
+        .map(|authorities| Credentials::read(CredentialFiles { authorities, own }));
+    let credentials = read
+        .transpose()
+        .map_err(|error| Failure::Usage(error.to_string()))?
+        .map(Arc::new);
     let connect = Connect::resolving(args.resolve.unwrap_or_default());
-    let access = Access { credentials, connect, ..Access::default() };
-    let endpoints: Vec<String> = args.endpoints.iter().map(|url| url.as_ref().to_owned()).collect();
+    let access = Access {
+        credentials,
+        connect,
+        ..Access::default()
+    };
+    let endpoints: Vec<String> = args
+        .endpoints
+        .iter()
+        .map(|url| url.as_ref().to_owned())
+        .collect();
     // This connects to nothing. It refuses endpoints that do not fit the credentials, before anything is changed.
     Client::with_access(&endpoints, &access)?;
     let installation = Installation {
@@ -286,16 +433,26 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         conf_dir: args.cni_conf_dir,
         ignored_checks: args.ignore_checks,
     };
-    info!(node, version = env!("CARGO_PKG_VERSION"), commit = holdfast_server::version::COMMIT, "started");
+    info!(
+        node,
+        version = env!("CARGO_PKG_VERSION"),
+        commit = holdfast_server::version::COMMIT,
+        "started"
+    );
     let may_remove_gateway = args.gateway.egress_gateway && args.egress_after_removal == "pass";
     let removal = args.daemonset.map(|daemon_set| Removal {
         daemon_set,
-        networks: (installation.task != Task::Leave).then(|| (installation.clone(), args.agent_dir.clone())),
+        networks: (installation.task != Task::Leave)
+            .then(|| (installation.clone(), args.agent_dir.clone())),
         gateway: may_remove_gateway.then(|| args.run_dir.clone()),
     });
     let options = Options {
         node,
-        replicas: Replicas { endpoints, access, token_file: args.token_file },
+        replicas: Replicas {
+            endpoints,
+            access,
+            token_file: args.token_file,
+        },
         data_dir: args.agent_dir,
         run_dir: args.run_dir,
         add_wait: args.add_wait,

@@ -36,7 +36,10 @@ impl FromStr for DaemonSetName {
     fn from_str(text: &str) -> Result<DaemonSetName, &'static str> {
         match text.split_once('/') {
             Some((namespace, name)) if is_object_name(namespace) && is_object_name(name) => {
-                Ok(DaemonSetName { namespace: namespace.to_owned(), name: name.to_owned() })
+                Ok(DaemonSetName {
+                    namespace: namespace.to_owned(),
+                    name: name.to_owned(),
+                })
             }
             _ => Err("expected NAMESPACE/NAME, such as holdfast/holdfast-agent"),
         }
@@ -60,33 +63,57 @@ impl Removal {
         }
 
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, read_daemon_set(&self.daemon_set)).await;
-        let successor = match answer.unwrap_or_else(|_| Err("the API server does not respond".to_owned())) {
-            Ok(daemon_set) => Successor::of(daemon_set.as_ref()),
-            Err(why) => {
-                warn!(why, "cannot read the DaemonSet; leaving this Node's networks and rules in place");
-                return Ok(());
-            }
-        };
+        let successor =
+            match answer.unwrap_or_else(|_| Err("the API server does not respond".to_owned())) {
+                Ok(daemon_set) => Successor::of(daemon_set.as_ref()),
+                Err(why) => {
+                    warn!(
+                        why,
+                        "cannot read the DaemonSet; leaving this Node's networks and rules in place"
+                    );
+                    return Ok(());
+                }
+            };
 
         // A failure of one part must not keep the other from being removed.
-        let networks = self.networks.filter(|_| !successor.can_install_networks).map(|(installation, agent_dir)| {
-            info!("no agent will serve IPAM here; removing the networks");
-            holdfast_node::remove_networks(&installation, &agent_dir)
-        });
-        let gateway = self.gateway.filter(|_| !successor.can_run_gateway).map(|run_dir| {
-            info!("no agent will run the Egress gateway here; removing its IPs, rules and routes");
-            holdfast_node::cleanup(&run_dir)
-        });
-        Ok(networks.into_iter().chain(gateway).collect::<std::io::Result<()>>()?)
+        let networks = self
+            .networks
+            .filter(|_| !successor.can_install_networks)
+            .map(|(installation, agent_dir)| {
+                info!("no agent will serve IPAM here; removing the networks");
+                holdfast_node::remove_networks(&installation, &agent_dir)
+            });
+        let gateway = self
+            .gateway
+            .filter(|_| !successor.can_run_gateway)
+            .map(|run_dir| {
+                info!(
+                    "no agent will run the Egress gateway here; removing its IPs, rules and routes"
+                );
+                holdfast_node::cleanup(&run_dir)
+            });
+        Ok(networks
+            .into_iter()
+            .chain(gateway)
+            .collect::<std::io::Result<()>>()?)
     }
 }
 
 /// Returns `None` only if the API server states that exactly this DaemonSet does not exist.
-async fn read_daemon_set(DaemonSetName { namespace, name }: &DaemonSetName) -> Result<Option<DaemonSet>, String> {
-    let client = Kubeconfig::default().retrying_client().await.map_err(|error| error.to_string())?;
-    let answer = Api::<DaemonSet>::namespaced(client, namespace).get(name).await;
+async fn read_daemon_set(
+    DaemonSetName { namespace, name }: &DaemonSetName,
+) -> Result<Option<DaemonSet>, String> {
+    let client = Kubeconfig::default()
+        .retrying_client()
+        .await
+        .map_err(|error| error.to_string())?;
+    let answer = Api::<DaemonSet>::namespaced(client, namespace)
+        .get(name)
+        .await;
 
-    or_absent::<DaemonSet, _>(answer, &(), name).map(Result::ok).map_err(|error| cause(&error))
+    or_absent::<DaemonSet, _>(answer, &(), name)
+        .map(Result::ok)
+        .map_err(|error| cause(&error))
 }
 
 /// The abilities of the next agent. Its options may come from anywhere, so only its privileges prove what it cannot do.
@@ -100,23 +127,33 @@ impl Successor {
     fn of(daemon_set: Option<&DaemonSet>) -> Successor {
         let remaining = daemon_set.filter(|it| it.metadata.deletion_timestamp.is_none());
         let Some(pod) = remaining.and_then(|it| it.spec.template.spec.as_ref()) else {
-            return Successor { can_install_networks: false, can_run_gateway: false };
+            return Successor {
+                can_install_networks: false,
+                can_run_gateway: false,
+            };
         };
 
         let mut volumes = pod.volumes.iter().flatten();
         Successor {
-            can_install_networks: !volumes.any(|volume| volume.name == CNI_CONF_VOLUME && volume.empty_dir.is_some()),
+            can_install_networks: !volumes
+                .any(|volume| volume.name == CNI_CONF_VOLUME && volume.empty_dir.is_some()),
             can_run_gateway: pod.containers.iter().any(has_net_admin),
         }
     }
 }
 
 fn has_net_admin(container: &Container) -> bool {
-    let Some(context) = &container.security_context else { return false };
-    let added = context.capabilities.iter().flat_map(|it| it.add.iter().flatten());
+    let Some(context) = &container.security_context else {
+        return false;
+    };
+    let added = context
+        .capabilities
+        .iter()
+        .flat_map(|it| it.add.iter().flatten());
     let mut names = added.map(|name| name.to_uppercase());
 
-    context.privileged == Some(true) || names.any(|name| name == "ALL" || name.ends_with("NET_ADMIN"))
+    context.privileged == Some(true)
+        || names.any(|name| name == "ALL" || name.ends_with("NET_ADMIN"))
 }
 
 #[cfg(test)]
@@ -127,7 +164,8 @@ mod tests {
 
     fn abilities(metadata: &Value, volume: &Value, context: &Value) -> (bool, bool) {
         let pod = json!({"containers": [{"name": "agent", "securityContext": context}], "volumes": [volume]});
-        let object = json!({"metadata": metadata, "spec": {"selector": {}, "template": {"spec": pod}}});
+        let object =
+            json!({"metadata": metadata, "spec": {"selector": {}, "template": {"spec": pod}}});
         let successor = Successor::of(Some(&serde_json::from_value(object).unwrap()));
         (successor.can_install_networks, successor.can_run_gateway)
     }
@@ -142,10 +180,26 @@ mod tests {
         let gateway = json!({"capabilities": {"add": ["NET_ADMIN"]}});
 
         assert_eq!(abilities(&live, &mounted, &gateway), (true, true));
-        assert_eq!(abilities(&live, &renamed, &json!({"privileged": true})), (true, true));
+        assert_eq!(
+            abilities(&live, &renamed, &json!({"privileged": true})),
+            (true, true)
+        );
         assert_eq!(abilities(&live, &unmounted, &gateway), (false, true));
-        assert_eq!(abilities(&live, &mounted, &json!({"capabilities": {"add": ["DAC_OVERRIDE"]}})), (true, false));
+        assert_eq!(
+            abilities(
+                &live,
+                &mounted,
+                &json!({"capabilities": {"add": ["DAC_OVERRIDE"]}})
+            ),
+            (true, false)
+        );
         assert_eq!(abilities(&deleted, &mounted, &gateway), (false, false));
-        assert_eq!(Successor::of(None), Successor { can_install_networks: false, can_run_gateway: false });
+        assert_eq!(
+            Successor::of(None),
+            Successor {
+                can_install_networks: false,
+                can_run_gateway: false
+            }
+        );
     }
 }

@@ -97,11 +97,18 @@ impl From<ArchiveError> for Failure {
 
 /// One line for each item.
 pub fn join_escaped_lines(problems: &[impl Display]) -> String {
-    problems.iter().map(escape::line).collect::<Vec<_>>().join("\n")
+    problems
+        .iter()
+        .map(escape::line)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 #[test]
 fn each_refusal_stays_on_one_line() {
     assert_eq!(Failure::Refused("a\nb".to_owned()).to_string(), "a\\nb");
-    assert_eq!(Failure::Refusals(vec!["a\nb".to_owned(), "c".to_owned()]).to_string(), "a\\nb\nc");
+    assert_eq!(
+        Failure::Refusals(vec!["a\nb".to_owned(), "c".to_owned()]).to_string(),
+        "a\\nb\nc"
+    );
 }

@@ -6,16 +6,48 @@ use clap::Command;
 
 /// The headings of the list, each with its subcommands.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Inspect and troubleshoot", &["status", "explain", "history", "watch", "node"]),
-    ("Manage IP addresses", &["pool", "reservation", "set-aside", "grant", "release", "import"]),
-    ("Manage egress IPs", &["egress", "drain", "undrain", "pin", "unpin", "rebalance"]),
-    ("Install", &["preflight", "crds", "certs", "init-volume", "completion", "version"]),
-    ("Operate the controller", &["member", "leader", "settings", "check", "snapshot", "recover", "migrate"]),
+    (
+        "Inspect and troubleshoot",
+        &["status", "explain", "history", "watch", "node"],
+    ),
+    (
+        "Manage IP addresses",
+        &[
+            "pool",
+            "reservation",
+            "set-aside",
+            "grant",
+            "release",
+            "import",
+        ],
+    ),
+    (
+        "Manage egress IPs",
+        &["egress", "drain", "undrain", "pin", "unpin", "rebalance"],
+    ),
+    (
+        "Install",
+        &[
+            "preflight",
+            "crds",
+            "certs",
+            "init-volume",
+            "completion",
+            "version",
+        ],
+    ),
+    (
+        "Operate the controller",
+        &[
+            "member", "leader", "settings", "check", "snapshot", "recover", "migrate",
+        ],
+    ),
     ("Work with manifests", &["apply", "export"]),
     ("Run a component", &["serve", "agent", "dev"]),
 ];
 
-pub const ABOUT: &str = "Static IPs for StatefulSet Pods and highly available egress IPs on Kubernetes";
+pub const ABOUT: &str =
+    "Static IPs for StatefulSet Pods and highly available egress IPs on Kubernetes";
 
 pub const LONG_ABOUT: &str = "\
 Holdfast gives StatefulSet Pods static IPs and gives workloads highly available egress IPs. Its controller records \
@@ -51,18 +83,38 @@ Exit codes:
 ///
 /// Clap has no headings for subcommands, so the list is part of the help template.
 pub fn with_grouped_help(command: Command, examples: &'static str) -> Command {
-    let (header, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
-    let width = command.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or_default();
+    let (header, literal) = (
+        *command.get_styles().get_header(),
+        *command.get_styles().get_literal(),
+    );
+    let width = command
+        .get_subcommands()
+        .map(|it| it.get_name().len())
+        .max()
+        .unwrap_or_default();
     let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
     for (heading, names) in GROUPS {
         _ = writeln!(template, "\n{header}{heading}:{header:#}");
-        for subcommand in names.iter().filter_map(|name| command.find_subcommand(name)).filter(|it| !it.is_hide_set()) {
-            let (name, about) = (subcommand.get_name(), subcommand.get_about().cloned().unwrap_or_default());
+        for subcommand in names
+            .iter()
+            .filter_map(|name| command.find_subcommand(name))
+            .filter(|it| !it.is_hide_set())
+        {
+            let (name, about) = (
+                subcommand.get_name(),
+                subcommand.get_about().cloned().unwrap_or_default(),
+            );
             _ = writeln!(template, "  {literal}{name:width$}{literal:#}  {about}");
         }
     }
-    _ = write!(template, "\n{header}Options:{header:#}\n{{options}}{{after-help}}");
-    command.help_template(template).after_help(examples).after_long_help(format!("{examples}\n\n{CONVENTIONS}"))
+    _ = write!(
+        template,
+        "\n{header}Options:{header:#}\n{{options}}{{after-help}}"
+    );
+    command
+        .help_template(template)
+        .after_help(examples)
+        .after_long_help(format!("{examples}\n\n{CONVENTIONS}"))
 }
 
 #[cfg(test)]
@@ -73,7 +125,10 @@ mod tests {
     fn every_subcommand_is_in_exactly_one_group() {
         let command = crate::command();
         let mut defined: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
-        let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+        let mut listed: Vec<&str> = GROUPS
+            .iter()
+            .flat_map(|(_, names)| names.iter().copied())
+            .collect();
         defined.sort_unstable();
         listed.sort_unstable();
         assert_eq!(listed, defined);
@@ -83,8 +138,16 @@ mod tests {
     #[test]
     fn every_summary_fits_a_terminal_of_80_columns() {
         let help = crate::command().render_help().to_string();
-        let list: Vec<&str> = help.lines().skip(1).take_while(|line| *line != "Options:").collect();
-        assert!(list.iter().any(|line| line.starts_with("  status       Show ")), "{help}");
+        let list: Vec<&str> = help
+            .lines()
+            .skip(1)
+            .take_while(|line| *line != "Options:")
+            .collect();
+        assert!(
+            list.iter()
+                .any(|line| line.starts_with("  status       Show ")),
+            "{help}"
+        );
         assert_eq!(list.iter().find(|line| line.chars().count() > 80), None);
     }
 }

@@ -78,7 +78,10 @@ enum Verb {
 pub fn command() -> clap::Command {
     let command = command_line::checked(Holdfast::command());
     if plugin::is_plugin() {
-        help::with_grouped_help(plugin::adapt_help_for_kubectl(command, commands::EXPLAIN_USAGE), plugin::EXAMPLES)
+        help::with_grouped_help(
+            plugin::adapt_help_for_kubectl(command, commands::EXPLAIN_USAGE),
+            plugin::EXAMPLES,
+        )
     } else {
         help::with_grouped_help(command, help::EXAMPLES)
     }
@@ -92,7 +95,9 @@ async fn run(verb: Option<Verb>) -> Result<(), Failure> {
         Some(Verb::Agent(args)) => agent::run(*args).await,
         Some(Verb::Dev(args)) => dev::run(args).await,
         Some(Verb::Certs(args)) => commands::certs::run(*args).await,
-        Some(Verb::Version) => commands::print_lines(Holdfast::command().render_version().trim_end()),
+        Some(Verb::Version) => {
+            commands::print_lines(Holdfast::command().render_version().trim_end())
+        }
         Some(Verb::Ask(verb)) => Box::pin(verb.run()).await,
         Some(Verb::Completion { shell }) => {
             let mut script = Vec::new();
@@ -105,8 +110,13 @@ async fn run(verb: Option<Verb>) -> Result<(), Failure> {
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     let read = Holdfast::from_arg_matches(&command_line::parse_args(command()));
-    let verb = read.unwrap_or_else(|error| command_line::exit_with_error(&error.format(&mut command()))).verb;
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let verb = read
+        .unwrap_or_else(|error| command_line::exit_with_error(&error.format(&mut command())))
+        .verb;
+    let runtime = match tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+    {
         Ok(runtime) => runtime,
         Err(error) => return report_exit(Err(Failure::from(error))),
     };

@@ -24,12 +24,20 @@ The plugin queries the controller in your kubeconfig's cluster, unless --endpoin
 /// Whether this process was started as the plugin.
 pub fn is_plugin() -> bool {
     let started = std::env::args_os().next();
-    started.is_some_and(|path| Path::new(&path).file_stem().is_some_and(|name| name == PLUGIN_FILE))
+    started.is_some_and(|path| {
+        Path::new(&path)
+            .file_stem()
+            .is_some_and(|name| name == PLUGIN_FILE)
+    })
 }
 
 /// The command name for messages: `holdfast` or `kubectl holdfast`.
 pub fn command_name() -> &'static str {
-    if is_plugin() { PLUGIN_COMMAND } else { "holdfast" }
+    if is_plugin() {
+        PLUGIN_COMMAND
+    } else {
+        "holdfast"
+    }
 }
 
 /// Adapts the help to the plugin. `explain` is the usage of that subcommand, which cannot be read back from clap.
@@ -37,8 +45,12 @@ pub fn adapt_help_for_kubectl(command: Command, explain: &str) -> Command {
     let hidden = |verb: Command| verb.hide(true);
     let command = rename_in_help(command).bin_name(PLUGIN_COMMAND);
     // The first two run replicas on this machine. The scripts complete another name.
-    let command = ["serve", "dev", "completion"].iter().fold(command, |it, verb| it.mut_subcommand(verb, hidden));
-    command.mut_subcommand("explain", |verb| verb.override_usage(format!("{PLUGIN_COMMAND} {explain}")))
+    let command = ["serve", "dev", "completion"]
+        .iter()
+        .fold(command, |it, verb| it.mut_subcommand(verb, hidden));
+    command.mut_subcommand("explain", |verb| {
+        verb.override_usage(format!("{PLUGIN_COMMAND} {explain}"))
+    })
 }
 
 /// Replaces the binary's name in the help of a command and of all its subcommands.
@@ -68,13 +80,18 @@ fn rename_in_help(mut command: Command) -> Command {
 fn replace_command_name(text: &StyledStr) -> String {
     let starts = [' ', '\n', '`', '('];
     starts.iter().fold(text.to_string(), |text, start| {
-        text.replace(&format!("{start}holdfast "), &format!("{start}{PLUGIN_COMMAND} "))
+        text.replace(
+            &format!("{start}holdfast "),
+            &format!("{start}{PLUGIN_COMMAND} "),
+        )
     })
 }
 
 #[test]
 fn commands_are_renamed_and_paths_are_not() {
-    let text = StyledStr::from("  holdfast recover --data-dir /var/lib/holdfast --name a, then `holdfast status`");
+    let text = StyledStr::from(
+        "  holdfast recover --data-dir /var/lib/holdfast --name a, then `holdfast status`",
+    );
     let expected = "  kubectl holdfast recover --data-dir /var/lib/holdfast --name a, then `kubectl holdfast status`";
     assert_eq!(replace_command_name(&text), expected);
 }

@@ -67,8 +67,21 @@ impl Balancer {
     }
 
     /// `None` if no address of the Pod's family is available.
-    pub fn choose_exit(&self, Demand { egress, pod, node, source, may_move }: Demand) -> Option<&Exit> {
-        let exits = || self.exits(egress).iter().filter(move |it| it.address.is_ipv4() == pod.is_ipv4());
+    pub fn choose_exit(
+        &self,
+        Demand {
+            egress,
+            pod,
+            node,
+            source,
+            may_move,
+        }: Demand,
+    ) -> Option<&Exit> {
+        let exits = || {
+            self.exits(egress)
+                .iter()
+                .filter(move |it| it.address.is_ipv4() == pod.is_ipv4())
+        };
         let zone = match self.balance_mode(egress) {
             Balance::First => return exits().next(),
             Balance::Spread => None,
@@ -78,7 +91,9 @@ impl Balancer {
         let load = |exit: &Exit| self.users.get(&exit.address).map_or(0, |it| it.count);
         // An address that no Node hosts yet has few Pods, and would otherwise get all new ones.
         let best = exits().min_by_key(|it| (!is_near(it), !it.is_hosted, load(it)))?;
-        let Some(own) = exits().find(|it| Some(it.address) == source) else { return Some(best) };
+        let Some(own) = exits().find(|it| Some(it.address) == source) else {
+            return Some(best);
+        };
         // A Pod does not return to its zone before traffic passes there.
         let returns = !is_near(own) && is_near(best) && best.is_hosted;
         let evens = may_move && is_near(own) == is_near(best) && load(own) > load(best) + 1;
@@ -90,11 +105,17 @@ impl Balancer {
     pub fn add_pod(&mut self, source: IpAddr, pod: IpAddr, previous_block: u32) -> Option<IpAddr> {
         let Users { count, blocks } = self.users.entry(source).or_default();
         *count += 1;
-        if blocks.claim_block(pod, previous_block) { None } else { blocks.allocate_block(pod) }
+        if blocks.claim_block(pod, previous_block) {
+            None
+        } else {
+            blocks.allocate_block(pod)
+        }
     }
 
     pub fn remove_pod(&mut self, source: IpAddr, pod: IpAddr) {
-        let Entry::Occupied(mut users) = self.users.entry(source) else { return };
+        let Entry::Occupied(mut users) = self.users.entry(source) else {
+            return;
+        };
         users.get_mut().count -= 1;
         users.get_mut().blocks.release_block(pod);
         if users.get().count == 0 {
@@ -104,6 +125,9 @@ impl Balancer {
 
     /// Returns 0 if the Pod has no block.
     pub fn port_block(&self, source: IpAddr, pod: IpAddr) -> u32 {
-        self.users.get(&source).and_then(|it| it.blocks.block_of(pod)).unwrap_or(0)
+        self.users
+            .get(&source)
+            .and_then(|it| it.blocks.block_of(pod))
+            .unwrap_or(0)
     }
 }

@@ -31,7 +31,14 @@ pub struct Bgp {
 impl Bgp {
     pub fn new(metrics: Metrics) -> Bgp {
         let (speakers, sent, peers, routed, routed_counts) = Default::default();
-        Bgp { metrics, speakers, sent, peers, routed, routed_counts }
+        Bgp {
+            metrics,
+            speakers,
+            sent,
+            peers,
+            routed,
+            routed_counts,
+        }
     }
 
     pub fn set_speaker(&mut self, node: &Name, config: Option<SpeakerConfig>) {
@@ -42,7 +49,11 @@ impl Bgp {
 
     /// A Node's configuration, if it is known and has not been sent on its stream yet.
     pub fn unsent_config(&self, node: &Name) -> Option<v1::BgpConfig> {
-        if self.sent.contains(node) { None } else { self.speakers.get(node).cloned().map(to_bgp_config) }
+        if self.sent.contains(node) {
+            None
+        } else {
+            self.speakers.get(node).cloned().map(to_bgp_config)
+        }
     }
 
     pub fn mark_sent(&mut self, node: &Name) {
@@ -59,10 +70,15 @@ impl Bgp {
         if health.bgp_peers.is_empty() {
             self.peers.remove(node);
         } else {
-            self.peers.insert(node.clone(), std::mem::take(&mut health.bgp_peers));
+            self.peers
+                .insert(node.clone(), std::mem::take(&mut health.bgp_peers));
         }
-        let has_changed =
-            self.routed.get(node).map_or(!health.routed_pools.is_empty(), |it| *it != health.routed_pools);
+        let has_changed = self
+            .routed
+            .get(node)
+            .map_or(!health.routed_pools.is_empty(), |it| {
+                *it != health.routed_pools
+            });
         if has_changed {
             self.set_routed_pools(node, health.routed_pools.clone());
         }
@@ -71,7 +87,9 @@ impl Bgp {
 
     fn set_routed_pools(&mut self, node: &Name, pools: Vec<String>) {
         for pool in self.routed.remove(node).into_iter().flatten() {
-            self.routed_counts.entry(pool.into()).and_modify(|count| *count -= 1);
+            self.routed_counts
+                .entry(pool.into())
+                .and_modify(|count| *count -= 1);
         }
         for pool in &pools {
             *self.routed_counts.entry(pool.as_str().into()).or_default() += 1;
@@ -89,13 +107,23 @@ impl Bgp {
     }
 
     /// Forgets the sessions of lost agents, and updates the metrics. Returns whether the routed pools may have changed.
-    pub fn prune_lost_nodes(&mut self, placements: &Placements, is_reporting: impl Fn(&Name) -> bool) -> bool {
+    pub fn prune_lost_nodes(
+        &mut self,
+        placements: &Placements,
+        is_reporting: impl Fn(&Name) -> bool,
+    ) -> bool {
         self.peers.retain(|node, _| is_reporting(node));
-        let count =
-            |is_up: bool| self.peers.values().flatten().map(|it| i64::from(is_established(it) == is_up)).sum::<i64>();
+        let count = |is_up: bool| {
+            self.peers
+                .values()
+                .flatten()
+                .map(|it| i64::from(is_established(it) == is_up))
+                .sum::<i64>()
+        };
         self.metrics.set_bgp_peer_gauges(count(true), count(false));
         // The report of a deleted Node counts until an existing Node reports.
-        let is_deleted = |node: &&Name| !is_reporting(node) && !placements.nodes.contains_key(*node);
+        let is_deleted =
+            |node: &&Name| !is_reporting(node) && !placements.nodes.contains_key(*node);
         let deleted: Vec<Name> = self.routed.keys().filter(is_deleted).cloned().collect();
         if deleted.is_empty() || !placements.nodes.keys().any(is_reporting) {
             return false;
@@ -109,9 +137,16 @@ impl Bgp {
     /// The Nodes whose speaker yields a router to another BGP daemon, by BGPPolicy.
     pub fn find_conflicts(&self) -> BTreeMap<Name, BTreeSet<Name>> {
         let mut conflicts = BTreeMap::<_, BTreeSet<_>>::new();
-        for (node, _) in self.peers.iter().filter(|(_, peers)| peers.iter().any(|it| it.has_other_daemon)) {
+        for (node, _) in self
+            .peers
+            .iter()
+            .filter(|(_, peers)| peers.iter().any(|it| it.has_other_daemon))
+        {
             if let Some(SpeakerConfig::On { policy, .. }) = self.speakers.get(node) {
-                conflicts.entry(policy.clone()).or_default().insert(node.clone());
+                conflicts
+                    .entry(policy.clone())
+                    .or_default()
+                    .insert(node.clone());
             }
         }
         conflicts
@@ -120,11 +155,18 @@ impl Bgp {
     /// Adds each Node's policy and sessions, and their warnings.
     pub fn annotate_sessions(&self, sessions: &mut [v1::NodeSession]) {
         for session in sessions {
-            if let Some(SpeakerConfig::On { policy, .. }) = self.speakers.get(session.node.as_str()) {
+            if let Some(SpeakerConfig::On { policy, .. }) = self.speakers.get(session.node.as_str())
+            {
                 session.bgp_policy = policy.to_string();
             }
-            session.bgp_peers = self.peers.get(session.node.as_str()).cloned().unwrap_or_default();
-            session.warnings.extend(session.bgp_peers.iter().filter_map(describe_fault));
+            session.bgp_peers = self
+                .peers
+                .get(session.node.as_str())
+                .cloned()
+                .unwrap_or_default();
+            session
+                .warnings
+                .extend(session.bgp_peers.iter().filter_map(describe_fault));
         }
     }
 
@@ -132,7 +174,11 @@ impl Bgp {
     pub fn annotate_paths(&self, mut pod: v1::PodEgress, placements: &Placements) -> v1::PodEgress {
         for path in &mut pod.paths {
             let node = path.egress_node.as_str();
-            let Some(item) = placements.addresses.iter().find(|it| it.assignment.address == path.source) else {
+            let Some(item) = placements
+                .addresses
+                .iter()
+                .find(|it| it.assignment.address == path.source)
+            else {
                 continue;
             };
             let mut routed = self.routed.get(node).into_iter().flatten();
@@ -140,12 +186,29 @@ impl Bgp {
                 continue;
             }
             let Some(peers) = self.peers.get(node) else {
-                path.verdict.push_str(" The IP is routed: the Node's own routing daemon must advertise it.");
+                path.verdict.push_str(
+                    " The IP is routed: the Node's own routing daemon must advertise it.",
+                );
                 continue;
             };
-            let has_family = |it: &v1::BgpPeerStatus| if item.address.is_ipv4() { it.ipv4 } else { it.ipv6 };
-            let (up, all) = (peers.iter().filter(|it| is_established(it) && has_family(it)).count(), peers.len());
-            _ = write!(path.verdict, " The IP is routed: {up} of the Node's {all} BGP sessions can advertise it.");
+            let has_family = |it: &v1::BgpPeerStatus| {
+                if item.address.is_ipv4() {
+                    it.ipv4
+                } else {
+                    it.ipv6
+                }
+            };
+            let (up, all) = (
+                peers
+                    .iter()
+                    .filter(|it| is_established(it) && has_family(it))
+                    .count(),
+                peers.len(),
+            );
+            _ = write!(
+                path.verdict,
+                " The IP is routed: {up} of the Node's {all} BGP sessions can advertise it."
+            );
         }
         pod
     }
@@ -163,10 +226,17 @@ fn is_established(peer: &v1::BgpPeerStatus) -> bool {
 }
 
 fn describe_fault(peer: &v1::BgpPeerStatus) -> Option<String> {
-    let v1::BgpPeerStatus { address, asn, state, error, .. } = peer;
+    let v1::BgpPeerStatus {
+        address,
+        asn,
+        state,
+        error,
+        ..
+    } = peer;
     let colon = if error.is_empty() { "" } else { ": " };
     let fault = if peer.has_no_restart_helper {
-        "is no graceful restart helper, so egress IPs move away whenever the agent restarts".to_owned()
+        "is no graceful restart helper, so egress IPs move away whenever the agent restarts"
+            .to_owned()
     } else if peer.is_router_restarting {
         "is restarting gracefully, and keeps its routes".to_owned()
     } else if is_established(peer) {
@@ -178,15 +248,31 @@ fn describe_fault(peer: &v1::BgpPeerStatus) -> Option<String> {
 }
 
 fn to_bgp_config(config: SpeakerConfig) -> v1::BgpConfig {
-    let SpeakerConfig::On { policy, local_asn, router_id, peers } = config else { return v1::BgpConfig::default() };
+    let SpeakerConfig::On {
+        policy,
+        local_asn,
+        router_id,
+        peers,
+    } = config
+    else {
+        return v1::BgpConfig::default();
+    };
     let peer = |it: BgpPeer| v1::bgp_config::Peer {
         address: it.address.to_string(),
         port: it.port,
         asn: it.asn,
-        password: it.password.map(|password| password.expose().to_vec()).unwrap_or_default(),
+        password: it
+            .password
+            .map(|password| password.expose().to_vec())
+            .unwrap_or_default(),
         ttl: it.ttl,
         hold_seconds: it.hold_seconds,
     };
     let peers = peers.into_iter().map(peer).collect();
-    v1::BgpConfig { policy: policy.to_string(), local_asn, router_id: router_id.to_string(), peers }
+    v1::BgpConfig {
+        policy: policy.to_string(),
+        local_asn,
+        router_id: router_id.to_string(),
+        peers,
+    }
 }

@@ -24,7 +24,11 @@ pub fn compute_changes(
     unready_networks: &BTreeSet<Name>,
     now: Instant,
 ) -> Vec<(Name, BTreeSet<Name>)> {
-    let mut wanted: BTreeMap<_, _> = placements.exclusions.keys().map(|node| (node.clone(), BTreeSet::new())).collect();
+    let mut wanted: BTreeMap<_, _> = placements
+        .exclusions
+        .keys()
+        .map(|node| (node.clone(), BTreeSet::new()))
+        .collect();
     let mut loads = BTreeMap::<&Name, usize>::new();
     for item in &placements.addresses {
         if let Place::On(node) = &item.place {
@@ -32,12 +36,17 @@ pub fn compute_changes(
         }
     }
     for pool in &placements.pools {
-        let unsupported =
-            needs.find_unsupported_nodes(pool, placements, agents, |node| health.latest_report(node).is_some());
-        let unwanted = Unwanted { unsupported: &unsupported, unready_networks };
-        for node in select_excluded_nodes(pool, placements, agents, health, &unwanted, &mut loads, now)
-            .into_iter()
-            .chain(unsupported)
+        let unsupported = needs.find_unsupported_nodes(pool, placements, agents, |node| {
+            health.latest_report(node).is_some()
+        });
+        let unwanted = Unwanted {
+            unsupported: &unsupported,
+            unready_networks,
+        };
+        for node in
+            select_excluded_nodes(pool, placements, agents, health, &unwanted, &mut loads, now)
+                .into_iter()
+                .chain(unsupported)
         {
             let pools = wanted.entry(node.clone()).or_default();
             pools.extend((pools.len() < PutExclusions::POOLS_MAX).then(|| pool.name.clone()));
@@ -63,12 +72,23 @@ fn select_excluded_nodes<'a>(
     now: Instant,
 ) -> Vec<&'a Name> {
     let (mut faulty, mut cordoned, mut others) = (Vec::new(), Vec::new(), Vec::new());
-    for (node, host) in placements.nodes.iter().filter(|(_, it)| !it.is_drained && pool.selector.matches(&it.labels)) {
-        let Some(agent) = agents.get(node).filter(|agent| agent.may_host_ips() && !unwanted.unsupported.contains(node))
+    for (node, host) in placements
+        .nodes
+        .iter()
+        .filter(|(_, it)| !it.is_drained && pool.selector.matches(&it.labels))
+    {
+        let Some(agent) = agents
+            .get(node)
+            .filter(|agent| agent.may_host_ips() && !unwanted.unsupported.contains(node))
         else {
             continue;
         };
-        let was_excluded = || placements.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
+        let was_excluded = || {
+            placements
+                .exclusions
+                .get(node)
+                .is_some_and(|it| it.contains(&pool.name))
+        };
         let is_gateway_unreachable = health.is_gateway_unreachable(node, &pool.name);
         let is_faulty = match health.latest_report(node) {
             // A new leader has not seen a lost gateway for long enough.
@@ -78,27 +98,43 @@ fn select_excluded_nodes<'a>(
             None => !host.is_cordoned && !agent.is_of_earlier_release() && was_excluded(),
         };
         // A CNI's agent restarts without disturbing traffic, so the Node's present IPs stay.
-        let hosts_pool =
-            || placements.list_placed().any(|(it, host)| host == node && it.pool.as_ref() == Some(&pool.name));
-        let takes_no_ips = host.is_cordoned || (unwanted.unready_networks.contains(node) && !hosts_pool());
+        let hosts_pool = || {
+            placements
+                .list_placed()
+                .any(|(it, host)| host == node && it.pool.as_ref() == Some(&pool.name))
+        };
+        let takes_no_ips =
+            host.is_cordoned || (unwanted.unready_networks.contains(node) && !hosts_pool());
 
         match (is_faulty, takes_no_ips) {
             (true, _) => faulty.push(node),
             (false, true) => cordoned.push(node),
-            (false, false) if agent.accepts_new_ips() && !is_gateway_unreachable => others.push((node, host.capacity)),
+            (false, false) if agent.accepts_new_ips() && !is_gateway_unreachable => {
+                others.push((node, host.capacity))
+            }
             (false, false) => {}
         }
     }
     if others.is_empty() {
-        return if cordoned.is_empty() { Vec::new() } else { faulty };
+        return if cordoned.is_empty() {
+            Vec::new()
+        } else {
+            faulty
+        };
     }
     let needs_room = |place: &Place| match place {
         Place::On(node) => cordoned.contains(&node) || faulty.contains(&node),
         place => matches!(place, Place::Nowhere),
     };
-    let needed = placements.addresses.iter().filter(|it| it.pool.as_ref() == Some(&pool.name) && needs_room(&it.place));
+    let needed = placements
+        .addresses
+        .iter()
+        .filter(|it| it.pool.as_ref() == Some(&pool.name) && needs_room(&it.place));
     let room = |(node, capacity): &(&'a Name, usize)| {
-        repeat_n(*node, capacity.saturating_sub(loads.get(node).copied().unwrap_or(0)))
+        repeat_n(
+            *node,
+            capacity.saturating_sub(loads.get(node).copied().unwrap_or(0)),
+        )
     };
     let (needed, slots) = (needed.count(), others.iter().flat_map(room));
     let slots: Vec<_> = slots.take(needed).collect();

@@ -34,18 +34,32 @@ pub struct Explainer<'a> {
 
 impl Explainer<'_> {
     pub fn explain_pod(&self, pod: &PodSelection, destination: Option<IpAddr>) -> v1::PodEgress {
-        let addresses = pod.addresses.iter().filter(|it| destination.is_none_or(|to| to.is_ipv4() == it.is_ipv4()));
-        let paths: Vec<v1::EgressPath> =
-            addresses.flat_map(|address| self.explain_paths(pod, *address, destination)).collect();
+        let addresses = pod
+            .addresses
+            .iter()
+            .filter(|it| destination.is_none_or(|to| to.is_ipv4() == it.is_ipv4()));
+        let paths: Vec<v1::EgressPath> = addresses
+            .flat_map(|address| self.explain_paths(pod, *address, destination))
+            .collect();
         let egress = match paths.first().filter(|_| destination.is_some()) {
             Some(path) => path.egress.clone(),
             None => pod.egress.as_deref().unwrap_or_default().to_owned(),
         };
-        v1::PodEgress { node: pod.node.to_string(), egress, selection: pod.why.clone(), paths }
+        v1::PodEgress {
+            node: pod.node.to_string(),
+            egress,
+            selection: pod.why.clone(),
+            paths,
+        }
     }
 
     /// The path to a destination, or else the default path and then those for particular destinations.
-    fn explain_paths(&self, pod: &PodSelection, address: IpAddr, destination: Option<IpAddr>) -> Vec<v1::EgressPath> {
+    fn explain_paths(
+        &self,
+        pod: &PodSelection,
+        address: IpAddr,
+        destination: Option<IpAddr>,
+    ) -> Vec<v1::EgressPath> {
         // The bridge may know a Pod a moment before the routes do.
         let egress = pod.egress.as_deref().unwrap_or_default().to_owned();
         let v1::PodRoute {
@@ -58,7 +72,13 @@ impl Explainer<'_> {
             shared_block,
             by_destination,
             ..
-        } = self.routes.build_route(address).unwrap_or_else(|| v1::PodRoute { egress, ..v1::PodRoute::default() });
+        } = self
+            .routes
+            .build_route(address)
+            .unwrap_or_else(|| v1::PodRoute {
+                egress,
+                ..v1::PodRoute::default()
+            });
         let default = v1::DestinationRoute {
             destinations: Vec::new(),
             egress,
@@ -74,7 +94,10 @@ impl Explainer<'_> {
         };
         // An old agent drops a selected Pod's traffic even to destinations that have no Egress.
         let is_dropped = selected && self.routes.has_old_agent(&pod.node);
-        routes.into_iter().map(|route| self.explain_path(pod, address, route, is_dropped, destination)).collect()
+        routes
+            .into_iter()
+            .map(|route| self.explain_path(pod, address, route, is_dropped, destination))
+            .collect()
     }
 
     fn explain_path(
@@ -96,37 +119,53 @@ impl Explainer<'_> {
         let tunnel = match self.health.latest_report(node) {
             _ if exempt.is_some() || egress_node.is_empty() || egress_node == &**node => "unused",
             Some(health) if health.reached.iter().any(|it| it == egress_node) => "up",
-            _ if self.health.unreachable_peers(node, self.now).contains(&egress_node) => "down",
+            _ if self
+                .health
+                .unreachable_peers(node, self.now)
+                .contains(&egress_node) =>
+            {
+                "down"
+            }
             _ => "unknown",
         };
         let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
         let mut verdict = match (&egress, route.source.parse()) {
-            _ if (rule == "pending" && self.routes.is_connected(node)) || self.traffic.rule_error(node).is_some() => {
+            _ if (rule == "pending" && self.routes.is_connected(node))
+                || self.traffic.rule_error(node).is_some() =>
+            {
                 self.explain_missing_rule(node)
             }
             (None, _) if pod.egress.is_none() => {
                 "No Egress selects the Pod, so the CNI decides the source IP.".to_owned()
             }
-            _ if exempt.is_some() => "The destination is exempt, so the CNI decides the source IP.".to_owned(),
+            _ if exempt.is_some() => {
+                "The destination is exempt, so the CNI decides the source IP.".to_owned()
+            }
             (None, _) if is_dropped => format!("Traffic is dropped: {}.", describe_old_agent(node)),
-            (None, _) => "No Egress applies to this traffic, so the CNI decides the source IP.".to_owned(),
+            (None, _) => {
+                "No Egress applies to this traffic, so the CNI decides the source IP.".to_owned()
+            }
             _ if !self.routes.is_connected(node) => {
                 format!(
                     "The agent on Node {node} is not connected. The Egress applies only if its rules are still there."
                 )
             }
-            (Some(egress), Err(_)) => match self.routes.explain_old_agent_drop(egress, Some(address)) {
-                Some(why) => format!("Traffic is dropped: {why}."),
-                None => format!(
-                    "Traffic is dropped: Egress {egress} has no {family} address on a Node. See `holdfast egress list`."
-                ),
-            },
+            (Some(egress), Err(_)) => {
+                match self.routes.explain_old_agent_drop(egress, Some(address)) {
+                    Some(why) => format!("Traffic is dropped: {why}."),
+                    None => format!(
+                        "Traffic is dropped: Egress {egress} has no {family} address on a Node. See `holdfast egress list`."
+                    ),
+                }
+            }
             (Some(egress), Ok(source)) => match self.states.realised_state(egress, source) {
                 Some(Realised::On(host)) if self.has_rule(&host, address) == Some(false) => {
                     format!("The Egress Node {host} has not confirmed its rule for this Pod yet.")
                 }
                 Some(Realised::On(_)) if rule == "unknown" => {
-                    format!("The agent on Node {node} is too old to confirm that it applies SNAT to {source}.")
+                    format!(
+                        "The agent on Node {node} is too old to confirm that it applies SNAT to {source}."
+                    )
                 }
                 Some(Realised::On(_)) => {
                     format!(
@@ -134,13 +173,22 @@ impl Explainer<'_> {
                         self.explain_balance(egress, node, egress_node)
                     )
                 }
-                Some(Realised::Impaired(_, why)) => format!("SNAT to {source}, but traffic may be lost: {why}."),
-                Some(Realised::Pending(why) | Realised::Blocked(why)) => format!("Traffic is dropped for now: {why}."),
-                Some(Realised::Unplaced) | None => format!("Traffic is dropped: {source} is not assigned to a Node."),
+                Some(Realised::Impaired(_, why)) => {
+                    format!("SNAT to {source}, but traffic may be lost: {why}.")
+                }
+                Some(Realised::Pending(why) | Realised::Blocked(why)) => {
+                    format!("Traffic is dropped for now: {why}.")
+                }
+                Some(Realised::Unplaced) | None => {
+                    format!("Traffic is dropped: {source} is not assigned to a Node.")
+                }
             },
         };
         if let Some(source) = route.source.parse().ok().filter(|_| exempt.is_none()) {
-            verdict.extend(self.list_warnings(node, source, destination).map(|it| format!(" Warning: {it}.")));
+            verdict.extend(
+                self.list_warnings(node, source, destination)
+                    .map(|it| format!(" Warning: {it}.")),
+            );
         }
         let mut path = v1::EgressPath {
             pod_address: address.to_string(),
@@ -155,14 +203,21 @@ impl Explainer<'_> {
             Some(why) => path.exempt = why,
             None if route.source.is_empty() => {}
             None => {
-                let shares_ports = [node.as_str(), &route.egress_node]
-                    .iter()
-                    .all(|node| self.agents.get(*node).is_some_and(Agent::supports_shared_ports));
-                let shared_block = if shares_ports { route.shared_block } else { 0 };
-                [path.source_ports, path.shared_ports] = [route.port_block, shared_block].map(|block| {
-                    let ports = SourcePorts::of(block).filter(|_| rule == "yes").map(|it| it.unprivileged);
-                    ports.map(|it| format!("{}-{}", it.start(), it.end())).unwrap_or_default()
+                let shares_ports = [node.as_str(), &route.egress_node].iter().all(|node| {
+                    self.agents
+                        .get(*node)
+                        .is_some_and(Agent::supports_shared_ports)
                 });
+                let shared_block = if shares_ports { route.shared_block } else { 0 };
+                [path.source_ports, path.shared_ports] =
+                    [route.port_block, shared_block].map(|block| {
+                        let ports = SourcePorts::of(block)
+                            .filter(|_| rule == "yes")
+                            .map(|it| it.unprivileged);
+                        ports
+                            .map(|it| format!("{}-{}", it.start(), it.end()))
+                            .unwrap_or_default()
+                    });
                 (path.source, path.egress_node) = (route.source, route.egress_node);
             }
         }
@@ -170,20 +225,32 @@ impl Explainer<'_> {
     }
 
     fn has_rule(&self, node: &Name, pod: IpAddr) -> Option<bool> {
-        self.routes.is_applied(node, pod).map(|is_applied| is_applied && self.traffic.rule_error(node).is_none())
+        self.routes
+            .is_applied(node, pod)
+            .map(|is_applied| is_applied && self.traffic.rule_error(node).is_none())
     }
 
     fn explain_missing_rule(&self, node: &str) -> String {
-        let cause = self.traffic.rule_error(node).map(|error| format!(": {error}")).unwrap_or_default();
-        format!("Node {node} has not confirmed its rule for this Pod, which may leave with the Node's IP{cause}.")
+        let cause = self
+            .traffic
+            .rule_error(node)
+            .map(|error| format!(": {error}"))
+            .unwrap_or_default();
+        format!(
+            "Node {node} has not confirmed its rule for this Pod, which may leave with the Node's IP{cause}."
+        )
     }
 
     /// Skips outages, which the verdict already mentions.
-    fn list_warnings(&self, node: &Name, source: IpAddr, destination: Option<IpAddr>) -> impl Iterator<Item = String> {
-        let faults = self
-            .traffic
-            .faults_of(source)
-            .filter(move |it| !it.kind.is_outage() && it.pod_node.as_ref().is_none_or(|it| it == node));
+    fn list_warnings(
+        &self,
+        node: &Name,
+        source: IpAddr,
+        destination: Option<IpAddr>,
+    ) -> impl Iterator<Item = String> {
+        let faults = self.traffic.faults_of(source).filter(move |it| {
+            !it.kind.is_outage() && it.pod_node.as_ref().is_none_or(|it| it == node)
+        });
         let peer = destination.and_then(|to| self.routes.pod_name(to)).map(|pod| {
             format!("the destination is Pod {pod}, but is not exempt: add the CNI's Pod CIDR to --egress-except")
         });
@@ -193,17 +260,29 @@ impl Explainer<'_> {
     /// A sentence on how the egress IP was chosen, with a leading space. Empty for the default mode.
     fn explain_balance(&self, egress: &Name, node: &str, egress_node: &str) -> String {
         let zone = |node: &str| self.placements.nodes.get(node).and_then(Host::zone);
-        match (self.placements.steering.get(egress).map(|it| it.balance).unwrap_or_default(), zone(node)) {
+        match (
+            self.placements
+                .steering
+                .get(egress)
+                .map(|it| it.balance)
+                .unwrap_or_default(),
+            zone(node),
+        ) {
             (Balance::First, _) => String::new(),
             (Balance::Spread, _) => {
-                " With holdfast.dev/balance=spread, the Pod keeps this IP while it is available.".to_owned()
+                " With holdfast.dev/balance=spread, the Pod keeps this IP while it is available."
+                    .to_owned()
             }
-            (Balance::Zone, None) => " The Egress balances by zone, but the Pod's Node has no zone label.".to_owned(),
+            (Balance::Zone, None) => {
+                " The Egress balances by zone, but the Pod's Node has no zone label.".to_owned()
+            }
             (Balance::Zone, Some(own)) if zone(egress_node) == Some(own) => {
                 format!(" The Egress balances by zone, and this IP is in the Pod's zone {own}.")
             }
             (Balance::Zone, Some(own)) => {
-                format!(" The Egress balances by zone, but no IP is hosted in the Pod's zone {own}.")
+                format!(
+                    " The Egress balances by zone, but no IP is hosted in the Pod's zone {own}."
+                )
             }
         }
     }
@@ -223,7 +302,10 @@ impl Explainer<'_> {
                 .filter_map(|it| it.parse().ok())
                 .find(|it: &IpNet| it.contains(&to))
         };
-        let is_bridged = self.health.latest_report(node).is_some_and(|it| it.bridged_pods.contains(&pod.to_string()));
+        let is_bridged = self
+            .health
+            .latest_report(node)
+            .is_some_and(|it| it.bridged_pods.contains(&pod.to_string()));
         let reasons = [
             is_on_link.then(|| "a link-local, multicast or broadcast address".to_owned()),
             within(&self.cluster.services).map(|it| {
@@ -246,17 +328,29 @@ impl Explainer<'_> {
                 .filter(|_| is_bridged)
                 .map(|it| format!("in {it}, the LAN that the Pod is bridged to")),
         ];
-        reasons.into_iter().flatten().next().map(|why| format!("{to} is {why}"))
+        reasons
+            .into_iter()
+            .flatten()
+            .next()
+            .map(|why| format!("{to} is {why}"))
     }
 }
 
 /// The route with the longest prefix of an address, with that prefix as its only destination.
 fn longest_match(routes: Vec<v1::DestinationRoute>, to: IpAddr) -> Option<v1::DestinationRoute> {
     let matching = routes.into_iter().filter_map(|route| {
-        let cidrs = route.destinations.iter().filter_map(|it| it.parse::<IpNet>().ok());
-        let longest = cidrs.filter(|it| it.contains(&to)).max_by_key(IpNet::prefix_len)?;
+        let cidrs = route
+            .destinations
+            .iter()
+            .filter_map(|it| it.parse::<IpNet>().ok());
+        let longest = cidrs
+            .filter(|it| it.contains(&to))
+            .max_by_key(IpNet::prefix_len)?;
         Some((longest, route))
     });
     let (cidr, route) = matching.max_by_key(|(cidr, _)| cidr.prefix_len())?;
-    Some(v1::DestinationRoute { destinations: vec![cidr.to_string()], ..route })
+    Some(v1::DestinationRoute {
+        destinations: vec![cidr.to_string()],
+        ..route
+    })
 }

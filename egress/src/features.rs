@@ -27,7 +27,11 @@ pub enum Feature {
 
 impl Feature {
     fn is_missing_in(self, agent: &Agent) -> bool {
-        if let Feature::Vlans = self { agent.ignores_vlans } else { agent.is_of_earlier_release() }
+        if let Feature::Vlans = self {
+            agent.ignores_vlans
+        } else {
+            agent.is_of_earlier_release()
+        }
     }
 }
 
@@ -59,25 +63,41 @@ impl RequiredFeatures {
         agents: &BTreeMap<Name, Agent>,
         has_health: impl Fn(&Name) -> bool,
     ) -> BTreeSet<&'a Name> {
-        let Some(feature) = self.0.get(&pool.name) else { return BTreeSet::new() };
+        let Some(feature) = self.0.get(&pool.name) else {
+            return BTreeSet::new();
+        };
         // Only one Node may have reported the pool as routed. That must not move an IP off a Node where it works.
-        let of_pool = placements.addresses.iter().filter(|it| it.pool.as_ref() == Some(&pool.name));
+        let of_pool = placements
+            .addresses
+            .iter()
+            .filter(|it| it.pool.as_ref() == Some(&pool.name));
         let hosts: BTreeSet<&Name> = of_pool
             .filter_map(|it| match (&it.place, feature) {
-                (Place::On(node), Feature::RoutedIps) => {
-                    agents.get(node)?.carried.get(&it.address)?.realised.then_some(node)
-                }
+                (Place::On(node), Feature::RoutedIps) => agents
+                    .get(node)?
+                    .carried
+                    .get(&it.address)?
+                    .realised
+                    .then_some(node),
                 _ => None,
             })
             .collect();
         let is_unsupported = |node: &Name| {
             // Between two streams the agent's release is unknown, so an exclusion lasts until a newer agent reports.
-            let stays =
-                || !has_health(node) && placements.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
-            (agents.get(node).is_some_and(|it| feature.is_missing_in(it)) && !hosts.contains(node)) || stays()
+            let stays = || {
+                !has_health(node)
+                    && placements
+                        .exclusions
+                        .get(node)
+                        .is_some_and(|it| it.contains(&pool.name))
+            };
+            (agents.get(node).is_some_and(|it| feature.is_missing_in(it)) && !hosts.contains(node))
+                || stays()
         };
-        let unsupported =
-            placements.nodes.iter().filter(|(node, host)| is_unsupported(node) && pool.selector.matches(&host.labels));
+        let unsupported = placements
+            .nodes
+            .iter()
+            .filter(|(node, host)| is_unsupported(node) && pool.selector.matches(&host.labels));
         unsupported.map(|(node, _)| node).collect()
     }
 
@@ -89,10 +109,23 @@ impl RequiredFeatures {
         states: &mut [AddressState],
     ) {
         for (pool, feature, nodes) in self.find_old_agents(placements, agents) {
-            let mut named: Vec<String> = nodes.iter().take(NAMED_MAX).map(ToString::to_string).collect();
-            named.extend((nodes.len() > NAMED_MAX).then(|| format!("and {} more", nodes.len() - NAMED_MAX)));
-            let why = format!("pool {pool} needs {feature}: upgrade the agent on {}", named.join(", "));
-            let items = placements.addresses.iter().zip(&mut *states).filter(|(it, _)| it.pool.as_ref() == Some(pool));
+            let mut named: Vec<String> = nodes
+                .iter()
+                .take(NAMED_MAX)
+                .map(ToString::to_string)
+                .collect();
+            named.extend(
+                (nodes.len() > NAMED_MAX).then(|| format!("and {} more", nodes.len() - NAMED_MAX)),
+            );
+            let why = format!(
+                "pool {pool} needs {feature}: upgrade the agent on {}",
+                named.join(", ")
+            );
+            let items = placements
+                .addresses
+                .iter()
+                .zip(&mut *states)
+                .filter(|(it, _)| it.pool.as_ref() == Some(pool));
             for (item, state) in items {
                 let text = match (&item.place, &*state) {
                     (_, AddressState::Unplaced) => format!("no Node is eligible: {why}"),
@@ -114,8 +147,13 @@ impl RequiredFeatures {
         sessions: &mut [v1::NodeSession],
     ) {
         for (pool, feature, nodes) in self.find_old_agents(placements, agents) {
-            for session in sessions.iter_mut().filter(|it| nodes.contains(&Name::from(it.node.as_str()))) {
-                let warning = format!("cannot host egress IPs of pool {pool}: its agent is too old for {feature}");
+            for session in sessions
+                .iter_mut()
+                .filter(|it| nodes.contains(&Name::from(it.node.as_str())))
+            {
+                let warning = format!(
+                    "cannot host egress IPs of pool {pool}: its agent is too old for {feature}"
+                );
                 session.warnings.push(warning);
             }
         }
@@ -130,11 +168,18 @@ impl RequiredFeatures {
         if self.0.is_empty() {
             return Vec::new();
         }
-        let old: Vec<_> = agents.iter().filter(|(_, it)| it.is_of_earlier_release() || it.ignores_vlans).collect();
+        let old: Vec<_> = agents
+            .iter()
+            .filter(|(_, it)| it.is_of_earlier_release() || it.ignores_vlans)
+            .collect();
         let of_pool = |pool: &'a Pool| {
             let feature = *self.0.get(&pool.name)?;
-            let is_selected =
-                |node: &Name| placements.nodes.get(node).is_some_and(|it| pool.selector.matches(&it.labels));
+            let is_selected = |node: &Name| {
+                placements
+                    .nodes
+                    .get(node)
+                    .is_some_and(|it| pool.selector.matches(&it.labels))
+            };
             let nodes: BTreeSet<&Name> = old
                 .iter()
                 .filter(|(node, it)| feature.is_missing_in(it) && is_selected(node))

@@ -27,7 +27,14 @@ impl Gateway {
     /// Creates a gateway that is idle until it is passed to a server and its replica becomes the leader.
     pub fn new(options: GatewayOptions) -> Gateway {
         let (view, lag_monitor, metrics, coordinator_lock, failover_blocker) = Default::default();
-        Gateway { options, view, lag_monitor, metrics, coordinator_lock, failover_blocker }
+        Gateway {
+            options,
+            view,
+            lag_monitor,
+            metrics,
+            coordinator_lock,
+            failover_blocker,
+        }
     }
 
     /// Registers the caller's runtime as a reader of agent streams. While it lags, no agent is declared lost.

@@ -33,7 +33,10 @@ struct Report {
 impl Report {
     /// The time since which a pool's gateway has been in this state, if it is.
     fn find_gateway_state(&self, pool: &str, answers: bool) -> Option<Instant> {
-        self.health.gateway_faults.get(pool).filter(|fault| fault.is_empty() == answers)?;
+        self.health
+            .gateway_faults
+            .get(pool)
+            .filter(|fault| fault.is_empty() == answers)?;
         self.gateway_since.get(pool).copied()
     }
 }
@@ -55,12 +58,23 @@ struct Lan {
 
 impl Health {
     /// Returns whether the report differs from the last one. `idle` is the agent's idle interval.
-    pub fn handle_report(&mut self, node: &Name, health: v1::NodeHealth, idle: Duration, now: Instant) -> bool {
+    pub fn handle_report(
+        &mut self,
+        node: &Name,
+        health: v1::NodeHealth,
+        idle: Duration,
+        now: Instant,
+    ) -> bool {
         let before = self.reports.remove(node);
-        let steady_since = before.as_ref().filter(|it| now < it.expires).map_or(now, |it| it.steady_since);
+        let steady_since = before
+            .as_ref()
+            .filter(|it| now < it.expires)
+            .map_or(now, |it| it.steady_since);
         let lan_pools = before.as_ref().map_or(&[][..], |it| &it.health.lan_pools);
         if lan_pools != health.lan_pools {
-            self.on_lan.values_mut().for_each(|lan| _ = lan.nodes.remove(node));
+            self.on_lan
+                .values_mut()
+                .for_each(|lan| _ = lan.nodes.remove(node));
             for pool in &health.lan_pools {
                 let lan = self.on_lan.entry(pool.clone()).or_default();
                 lan.nodes.insert(node.clone());
@@ -68,11 +82,22 @@ impl Health {
             }
             self.on_lan.retain(|_, lan| !lan.nodes.is_empty());
         }
-        let since =
-            |peer: &String| before.as_ref().and_then(|it| it.unreachable_since.get(peer)).copied().unwrap_or(now);
-        let unreachable_since = health.unreached.iter().map(|peer| (peer.clone(), since(peer))).collect();
+        let since = |peer: &String| {
+            before
+                .as_ref()
+                .and_then(|it| it.unreachable_since.get(peer))
+                .copied()
+                .unwrap_or(now)
+        };
+        let unreachable_since = health
+            .unreached
+            .iter()
+            .map(|peer| (peer.clone(), since(peer)))
+            .collect();
         let gateway_since = health.gateway_faults.iter().map(|(pool, fault)| {
-            let since = before.as_ref().and_then(|it| it.find_gateway_state(pool, fault.is_empty()));
+            let since = before
+                .as_ref()
+                .and_then(|it| it.find_gateway_state(pool, fault.is_empty()));
             (pool.clone(), since.unwrap_or(now))
         });
         let gateway_since = gateway_since.collect();
@@ -93,7 +118,9 @@ impl Health {
 
     pub fn retain(&mut self, is_kept: impl Fn(&Name) -> bool) {
         for (node, _) in self.reports.extract_if(|node, _| !is_kept(node)) {
-            self.on_lan.values_mut().for_each(|lan| _ = lan.nodes.remove(&node));
+            self.on_lan
+                .values_mut()
+                .for_each(|lan| _ = lan.nodes.remove(&node));
         }
         self.on_lan.retain(|_, lan| !lan.nodes.is_empty());
     }
@@ -104,30 +131,50 @@ impl Health {
 
     /// Whether any Node reports a fault. Their effects depend on the time and on the Pods.
     pub fn has_faults(&self) -> bool {
-        let has_gateway_fault = |it: &Report| it.health.gateway_faults.values().any(|fault| !fault.is_empty());
+        let has_gateway_fault = |it: &Report| {
+            it.health
+                .gateway_faults
+                .values()
+                .any(|fault| !fault.is_empty())
+        };
         self.faulty_nodes().next().is_some() || self.reports.values().any(has_gateway_fault)
     }
 
     /// The Nodes whose Pods may be unable to reach an Egress Node.
     pub fn faulty_nodes(&self) -> impl Iterator<Item = &Name> {
-        let is_well =
-            |it: &v1::NodeHealth| it.unreached.is_empty() && it.ipv4_fault.is_empty() && it.ipv6_fault.is_empty();
-        self.reports.iter().filter(move |(_, it)| !is_well(&it.health)).map(|(node, _)| node)
+        let is_well = |it: &v1::NodeHealth| {
+            it.unreached.is_empty() && it.ipv4_fault.is_empty() && it.ipv6_fault.is_empty()
+        };
+        self.reports
+            .iter()
+            .filter(move |(_, it)| !is_well(&it.health))
+            .map(|(node, _)| node)
     }
 
     /// The peers that a Node cannot reach through the tunnel, although their agents are running.
     pub fn unreachable_peers(&self, node: &str, now: Instant) -> Vec<&str> {
-        let steady =
-            |node: &str| self.reports.get(node).filter(|it| (it.steady_since + SETTLE_TIME..it.expires).contains(&now));
-        let Some(own) = steady(node) else { return Vec::new() };
+        let steady = |node: &str| {
+            self.reports
+                .get(node)
+                .filter(|it| (it.steady_since + SETTLE_TIME..it.expires).contains(&now))
+        };
+        let Some(own) = steady(node) else {
+            return Vec::new();
+        };
         // The last report of an idle agent may be older than its own failure, or than the return of its peer.
         let ran_meanwhile = |peer: &&str| {
             let both = steady(peer).zip(own.unreachable_since.get(*peer));
             both.is_some_and(|(it, listed)| {
-                it.last_heartbeat + REPORT_TIMEOUT > *listed && own.last_heartbeat >= it.steady_since + SETTLE_TIME
+                it.last_heartbeat + REPORT_TIMEOUT > *listed
+                    && own.last_heartbeat >= it.steady_since + SETTLE_TIME
             })
         };
-        own.health.unreached.iter().map(String::as_str).filter(ran_meanwhile).collect()
+        own.health
+            .unreached
+            .iter()
+            .map(String::as_str)
+            .filter(ran_meanwhile)
+            .collect()
     }
 
     /// The Nodes for which [`Health::find_path_fault`] finds a fault, by the Egress Node that they cannot reach. The key
@@ -135,9 +182,15 @@ impl Health {
     pub fn cut_off_nodes(&self, now: Instant) -> HashMap<Option<&str>, BTreeSet<&Name>> {
         let mut all = HashMap::<_, BTreeSet<_>>::new();
         for node in self.faulty_nodes() {
-            let has_fault =
-                self.latest_report(node).is_some_and(|it| !it.ipv4_fault.is_empty() || !it.ipv6_fault.is_empty());
-            for peer in self.unreachable_peers(node, now).into_iter().map(Some).chain(has_fault.then_some(None)) {
+            let has_fault = self
+                .latest_report(node)
+                .is_some_and(|it| !it.ipv4_fault.is_empty() || !it.ipv6_fault.is_empty());
+            for peer in self
+                .unreachable_peers(node, now)
+                .into_iter()
+                .map(Some)
+                .chain(has_fault.then_some(None))
+            {
                 all.entry(peer).or_default().insert(node);
             }
         }
@@ -145,54 +198,87 @@ impl Health {
     }
 
     fn is_isolated(&self, node: &str, now: Instant) -> bool {
-        self.latest_report(node).is_some_and(|it| it.reached.is_empty())
+        self.latest_report(node)
+            .is_some_and(|it| it.reached.is_empty())
             && self.unreachable_peers(node, now).len() >= CONFIRMATIONS_MIN
     }
 
     /// The Nodes that reach no other through the tunnel. With one peer, the fault may as well be the peer's.
     pub fn isolated_nodes(&self, now: Instant) -> BTreeSet<Name> {
-        self.faulty_nodes().filter(|node| self.is_isolated(node, now)).cloned().collect()
+        self.faulty_nodes()
+            .filter(|node| self.is_isolated(node, now))
+            .cloned()
+            .collect()
     }
 
     /// The reason why a Node cannot serve a pool.
     pub fn find_pool_fault(&self, node: &str, pool: &str, now: Instant) -> Option<String> {
-        let on_lan = self.conflicting_lan(node, pool).filter(|lan| lan.is_confirmed);
-        let unserved =
-            self.latest_report(node)?.unserved_pools.get(pool).cloned().or_else(|| on_lan.map(describe_lan_conflict));
-        unserved.or_else(|| self.find_gateway_fault(node, pool, now).cloned()).or_else(|| {
-            self.is_isolated(node, now).then(|| self.describe_tunnel_fault(node, &self.unreachable_peers(node, now)))
-        })
+        let on_lan = self
+            .conflicting_lan(node, pool)
+            .filter(|lan| lan.is_confirmed);
+        let unserved = self
+            .latest_report(node)?
+            .unserved_pools
+            .get(pool)
+            .cloned()
+            .or_else(|| on_lan.map(describe_lan_conflict));
+        unserved
+            .or_else(|| self.find_gateway_fault(node, pool, now).cloned())
+            .or_else(|| {
+                self.is_isolated(node, now)
+                    .then(|| self.describe_tunnel_fault(node, &self.unreachable_peers(node, now)))
+            })
     }
 
     /// Whether a pool's gateway does not answer a Node, for however long.
     pub fn is_gateway_unreachable(&self, node: &str, pool: &str) -> bool {
-        self.reports.get(node).is_some_and(|it| it.find_gateway_state(pool, false).is_some())
+        self.reports
+            .get(node)
+            .is_some_and(|it| it.find_gateway_state(pool, false).is_some())
     }
 
     /// The fault of a Node that has lost a pool's gateway while another Node reaches its own. If all have lost it, a move
     /// would not help.
     fn find_gateway_fault(&self, node: &str, pool: &str, now: Instant) -> Option<&String> {
         let has_settled = |report: &Report, answers: bool| {
-            report.find_gateway_state(pool, answers).is_some_and(|since| now >= since + GATEWAY_SETTLE_TIME)
+            report
+                .find_gateway_state(pool, answers)
+                .is_some_and(|since| now >= since + GATEWAY_SETTLE_TIME)
         };
 
         let own = self.reports.get(node).filter(|it| has_settled(it, false))?;
-        let is_alone = self.reports.values().any(|it| now < it.expires && has_settled(it, true));
+        let is_alone = self
+            .reports
+            .values()
+            .any(|it| now < it.expires && has_settled(it, true));
         own.health.gateway_faults.get(pool).filter(|_| is_alone)
     }
 
     /// The LAN that contains a pool which this Node would advertise by BGP. Hosts on that LAN could not resolve such an
     /// IP.
     fn conflicting_lan(&self, node: &str, pool: &str) -> Option<&Lan> {
-        self.latest_report(node)?.routed_pools.iter().find(|it| *it == pool)?;
+        self.latest_report(node)?
+            .routed_pools
+            .iter()
+            .find(|it| *it == pool)?;
         self.on_lan.get(pool)
     }
 
     /// The reason why a Node's Pods cannot reach an egress IP.
-    pub fn find_path_fault(&self, node: &str, address: IpAddr, egress_node: &str, now: Instant) -> Option<String> {
+    pub fn find_path_fault(
+        &self,
+        node: &str,
+        address: IpAddr,
+        egress_node: &str,
+        now: Instant,
+    ) -> Option<String> {
         let health = self.latest_report(node)?;
-        let fault =
-            Some(if address.is_ipv4() { &health.ipv4_fault } else { &health.ipv6_fault }).filter(|it| !it.is_empty());
+        let fault = Some(if address.is_ipv4() {
+            &health.ipv4_fault
+        } else {
+            &health.ipv6_fault
+        })
+        .filter(|it| !it.is_empty());
         fault.cloned().or_else(|| {
             self.unreachable_peers(node, now)
                 .contains(&egress_node)
@@ -202,32 +288,64 @@ impl Health {
 
     fn describe_tunnel_fault(&self, node: &str, peers: &[&str]) -> String {
         let named = peers.iter().take(3).copied().collect::<Vec<_>>().join(", ");
-        let port = self.latest_report(node).map(|it| it.tunnel_port).filter(|port| *port != 0);
-        let port = port.map_or_else(|| "the UDP port".to_owned(), |port| format!("port {port}/udp"));
+        let port = self
+            .latest_report(node)
+            .map(|it| it.tunnel_port)
+            .filter(|port| *port != 0);
+        let port = port.map_or_else(
+            || "the UDP port".to_owned(),
+            |port| format!("port {port}/udp"),
+        );
         format!("the tunnel does not reach {named}: open {port} (--tunnel-port) between the Nodes")
     }
 
     /// The Node's problems that an operator should fix. An agent checks all pools, but only those matter whose
     /// `nodeSelector` matches its Node.
-    pub fn warnings(&self, node: &str, is_selected_by: impl Fn(&str) -> bool, now: Instant) -> Vec<String> {
-        let Some(health) = self.latest_report(node) else { return Vec::new() };
+    pub fn warnings(
+        &self,
+        node: &str,
+        is_selected_by: impl Fn(&str) -> bool,
+        now: Instant,
+    ) -> Vec<String> {
+        let Some(health) = self.latest_report(node) else {
+            return Vec::new();
+        };
 
-        let gateways =
-            health.gateway_faults.keys().filter_map(|pool| Some((pool, self.find_gateway_fault(node, pool, now)?)));
-        let faults: Vec<_> =
-            health.unserved_pools.iter().chain(gateways).filter(|(pool, _)| is_selected_by(pool)).collect();
-        let unserved = faults.iter().map(|(pool, why)| format!("cannot host egress IPs of pool {pool}: {why}"));
+        let gateways = health
+            .gateway_faults
+            .keys()
+            .filter_map(|pool| Some((pool, self.find_gateway_fault(node, pool, now)?)));
+        let faults: Vec<_> = health
+            .unserved_pools
+            .iter()
+            .chain(gateways)
+            .filter(|(pool, _)| is_selected_by(pool))
+            .collect();
+        let unserved = faults
+            .iter()
+            .map(|(pool, why)| format!("cannot host egress IPs of pool {pool}: {why}"));
         let routed = health.routed_pools.iter().filter_map(|pool| {
-            let lan = self.conflicting_lan(node, pool).filter(|_| is_selected_by(pool))?;
-            let verb = if lan.is_confirmed { "cannot" } else { "should not" };
-            Some(format!("{verb} host egress IPs of pool {pool}: {}", describe_lan_conflict(lan)))
+            let lan = self
+                .conflicting_lan(node, pool)
+                .filter(|_| is_selected_by(pool))?;
+            let verb = if lan.is_confirmed {
+                "cannot"
+            } else {
+                "should not"
+            };
+            Some(format!(
+                "{verb} host egress IPs of pool {pool}: {}",
+                describe_lan_conflict(lan)
+            ))
         });
         let pools = unserved.chain(routed);
 
         let tunnel = Some(self.unreachable_peers(node, now))
             .filter(|it| !it.is_empty())
             .map(|it| self.describe_tunnel_fault(node, &it));
-        let others = [&health.ipv4_fault, &health.ipv6_fault].into_iter().chain(&health.warnings);
+        let others = [&health.ipv4_fault, &health.ipv6_fault]
+            .into_iter()
+            .chain(&health.warnings);
         let others = others.filter(|it| !it.is_empty() && faults.iter().all(|(_, why)| why != it));
 
         let all: BTreeSet<_> = pools.chain(tunnel).chain(others.cloned()).collect();
@@ -237,40 +355,87 @@ impl Health {
 
 fn describe_lan_conflict(lan: &Lan) -> String {
     let other = lan.nodes.first().map_or("", Name::as_str);
-    format!("the pool is in a subnet of Node {other}, so it uses ARP or NDP there, not BGP: set its nodeSelector")
+    format!(
+        "the pool is in a subnet of Node {other}, so it uses ARP or NDP there, not BGP: set its nodeSelector"
+    )
 }
 
 #[test]
 fn a_pool_is_routed_nowhere_once_two_nodes_have_it_on_their_lan() {
     let (mut health, now, pools) = (Health::default(), Instant::now(), vec!["p".to_owned()]);
-    let on_lan = v1::NodeHealth { lan_pools: pools.clone(), ..Default::default() };
+    let on_lan = v1::NodeHealth {
+        lan_pools: pools.clone(),
+        ..Default::default()
+    };
     health.handle_report(
         &"far".into(),
-        v1::NodeHealth { routed_pools: pools, ..Default::default() },
+        v1::NodeHealth {
+            routed_pools: pools,
+            ..Default::default()
+        },
         Duration::ZERO,
         now,
     );
     health.handle_report(&"near".into(), on_lan.clone(), Duration::ZERO, now);
-    assert_eq!((health.warnings("far", |_| true, now).len(), health.find_pool_fault("far", "p", now)), (1, None));
+    assert_eq!(
+        (
+            health.warnings("far", |_| true, now).len(),
+            health.find_pool_fault("far", "p", now)
+        ),
+        (1, None)
+    );
     health.handle_report(&"next".into(), on_lan, Duration::ZERO, now);
-    assert!(health.find_pool_fault("far", "p", now).is_some_and(|why| why.contains("subnet of Node near")));
-    assert_eq!((health.warnings("far", |_| true, now).len(), health.find_pool_fault("near", "p", now)), (1, None));
-    assert!(health.warnings("far", |_| false, now).is_empty(), "a nodeSelector is the remedy");
+    assert!(
+        health
+            .find_pool_fault("far", "p", now)
+            .is_some_and(|why| why.contains("subnet of Node near"))
+    );
+    assert_eq!(
+        (
+            health.warnings("far", |_| true, now).len(),
+            health.find_pool_fault("near", "p", now)
+        ),
+        (1, None)
+    );
+    assert!(
+        health.warnings("far", |_| false, now).is_empty(),
+        "a nodeSelector is the remedy"
+    );
     health.retain(|node| &**node != "near");
-    assert!(health.find_pool_fault("far", "p", now).is_some(), "it stays on its LAN while a Node is left there");
+    assert!(
+        health.find_pool_fault("far", "p", now).is_some(),
+        "it stays on its LAN while a Node is left there"
+    );
     health.retain(|node| &**node == "far");
-    assert_eq!((health.warnings("far", |_| true, now).len(), health.find_pool_fault("far", "p", now)), (0, None));
+    assert_eq!(
+        (
+            health.warnings("far", |_| true, now).len(),
+            health.find_pool_fault("far", "p", now)
+        ),
+        (0, None)
+    );
 }
 
 #[test]
 fn a_node_is_warned_of_its_own_faults_and_of_the_pools_that_select_it() {
     let mut health = Health::default();
     let now = Instant::now();
-    let unserved_pools = [("far".into(), "no interface".into()), ("six".into(), "no IPv6".into())].into();
-    let report = v1::NodeHealth { unserved_pools, ipv6_fault: "no IPv6".into(), ..Default::default() };
+    let unserved_pools = [
+        ("far".into(), "no interface".into()),
+        ("six".into(), "no IPv6".into()),
+    ]
+    .into();
+    let report = v1::NodeHealth {
+        unserved_pools,
+        ipv6_fault: "no IPv6".into(),
+        ..Default::default()
+    };
     health.handle_report(&"node".into(), report, Duration::ZERO, now);
 
-    assert_eq!(health.warnings("node", |pool| pool == "six", now), ["cannot host egress IPs of pool six: no IPv6"]);
+    assert_eq!(
+        health.warnings("node", |pool| pool == "six", now),
+        ["cannot host egress IPs of pool six: no IPv6"]
+    );
     assert_eq!(health.warnings("node", |_| false, now), ["no IPv6"]);
 }
 
@@ -280,10 +445,18 @@ fn one_peer_that_ignores_probes_isolates_no_node() {
         let (mut health, start) = (Health::default(), Instant::now());
         let unreached: Vec<String> = peers.iter().map(ToString::to_string).collect();
         for now in (0..=8).map(|second| start + Duration::from_secs(second)) {
-            let report = v1::NodeHealth { unreached: unreached.clone(), ..Default::default() };
+            let report = v1::NodeHealth {
+                unreached: unreached.clone(),
+                ..Default::default()
+            };
             health.handle_report(&"host".into(), report, Duration::ZERO, now);
             for peer in peers {
-                health.handle_report(&(*peer).into(), v1::NodeHealth::default(), Duration::ZERO, now);
+                health.handle_report(
+                    &(*peer).into(),
+                    v1::NodeHealth::default(),
+                    Duration::ZERO,
+                    now,
+                );
             }
         }
         health.isolated_nodes(start + Duration::from_secs(8)).len()
@@ -297,15 +470,35 @@ fn the_old_report_of_an_idle_agent_proves_no_tunnel_fault() {
     let at = |second: u64| start + Duration::from_secs(second);
     let hear = |health: &mut Health, node: &str, unreached: &[&str], second: u64| {
         let unreached = unreached.iter().map(ToString::to_string).collect();
-        let idle = if node == "idle" { crate::lease::IDLE_HEARTBEAT_INTERVAL } else { Duration::ZERO };
-        health.handle_report(&node.into(), v1::NodeHealth { unreached, ..v1::NodeHealth::default() }, idle, at(second));
+        let idle = if node == "idle" {
+            crate::lease::IDLE_HEARTBEAT_INTERVAL
+        } else {
+            Duration::ZERO
+        };
+        health.handle_report(
+            &node.into(),
+            v1::NodeHealth {
+                unreached,
+                ..v1::NodeHealth::default()
+            },
+            idle,
+            at(second),
+        );
     };
     let health = &mut Health::default();
     hear(health, "idle", &[], 0);
     for second in 0..=8 {
-        hear(health, "host", &["idle"][..usize::from(second >= 4)], second);
+        hear(
+            health,
+            "host",
+            &["idle"][..usize::from(second >= 4)],
+            second,
+        );
     }
-    assert!(health.isolated_nodes(at(8)).is_empty(), "the idle Node may have failed");
+    assert!(
+        health.isolated_nodes(at(8)).is_empty(),
+        "the idle Node may have failed"
+    );
     hear(health, "idle", &[], 8);
     assert_eq!(health.unreachable_peers("host", at(8)), ["idle"]);
 
@@ -313,7 +506,10 @@ fn the_old_report_of_an_idle_agent_proves_no_tunnel_fault() {
     for second in 17..=24 {
         hear(health, "host", &[], second);
     }
-    assert!(health.unreachable_peers("idle", at(24)).is_empty(), "the other agent was down then");
+    assert!(
+        health.unreachable_peers("idle", at(24)).is_empty(),
+        "the other agent was down then"
+    );
     hear(health, "idle", &["host"], 24);
     assert_eq!(health.unreachable_peers("idle", at(24)), ["host"]);
 }
@@ -327,9 +523,16 @@ fn a_lost_gateway_counts_only_against_a_node_that_is_alone_in_that() {
         for second in 0..60 {
             let now = start + Duration::from_secs(second);
             for (node, outage) in [("host", &host), ("other", &other)] {
-                let fault = if outage.contains(&second) { "no answer" } else { "" };
+                let fault = if outage.contains(&second) {
+                    "no answer"
+                } else {
+                    ""
+                };
                 let gateway_faults = [("p".to_owned(), fault.to_owned())].into();
-                let report = v1::NodeHealth { gateway_faults, ..Default::default() };
+                let report = v1::NodeHealth {
+                    gateway_faults,
+                    ..Default::default()
+                };
                 health.handle_report(&node.into(), report, Duration::ZERO, now);
             }
             found.extend(health.find_pool_fault("host", "p", now).map(|_| second));

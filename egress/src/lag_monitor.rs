@@ -28,7 +28,12 @@ impl LagProbe {
     fn spawn(runtime: Handle, previous_delay: Duration) -> LagProbe {
         let (spawned, (sender, delay)) = (Instant::now(), oneshot::channel());
         runtime.spawn(async move { sender.send(spawned.elapsed()) });
-        LagProbe { runtime, spawned, delay, previous_delay }
+        LagProbe {
+            runtime,
+            spawned,
+            delay,
+            previous_delay,
+        }
     }
 
     fn measure_lag(&mut self, now: Instant) -> Duration {
@@ -45,17 +50,26 @@ impl LagProbe {
 impl LagMonitor {
     pub fn watch_current_runtime(&self) {
         let (runtime, mut all) = (Handle::current(), self.0.lock());
-        all.entry(runtime.id()).or_insert_with(|| LagProbe::spawn(runtime, Duration::ZERO));
+        all.entry(runtime.id())
+            .or_insert_with(|| LagProbe::spawn(runtime, Duration::ZERO));
     }
 
     pub fn max_lag(&self, now: Instant) -> Duration {
         let mut all = self.0.lock();
-        all.values_mut().map(|it| it.measure_lag(now)).max().unwrap_or_default()
+        all.values_mut()
+            .map(|it| it.measure_lag(now))
+            .max()
+            .unwrap_or_default()
     }
 
     /// Waits until each runtime has run the tasks that are ready now, and has polled the network.
     pub async fn await_ready_tasks(&self) {
-        let probes: Vec<_> = self.0.lock().values().map(|it| it.runtime.spawn(yield_now())).collect();
+        let probes: Vec<_> = self
+            .0
+            .lock()
+            .values()
+            .map(|it| it.runtime.spawn(yield_now()))
+            .collect();
         for probe in probes {
             // It fails only on a runtime that has shut down, and so has no tasks.
             drop(probe.await);
@@ -65,7 +79,12 @@ impl LagMonitor {
 
 #[test]
 fn a_runtime_lags_while_it_does_not_run() {
-    let (pulses, runtime) = (LagMonitor::default(), tokio::runtime::Builder::new_current_thread().enable_all().build());
+    let (pulses, runtime) = (
+        LagMonitor::default(),
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build(),
+    );
     let (runtime, stall) = (runtime.expect("it starts"), Duration::from_mins(1));
     runtime.block_on(async { pulses.watch_current_runtime() });
     assert!(pulses.max_lag(Instant::now() + stall) >= stall);

@@ -49,7 +49,9 @@ fn is_release_overdue(
     lease: Duration,
     now: Instant,
 ) -> bool {
-    unreleased.iter().any(|(address, since)| now > *since + lease.max(RELEASE_TIMEOUT_MIN) && !is_closed(address))
+    unreleased.iter().any(|(address, since)| {
+        now > *since + lease.max(RELEASE_TIMEOUT_MIN) && !is_closed(address)
+    })
 }
 
 /// The session state that a report asks for, and its lease duration. `last_lease` is set if the agent is stopping.
@@ -64,9 +66,12 @@ fn choose_session_state(
     let may_stay = !has_error && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
 
     match last_lease {
-        Some(last) if may_stay && !last.is_zero() && last <= options.restart_lease => {
-            (SessionState::Restarting { holds: may_hold.iter().copied().collect() }, last.max(options.lease))
-        }
+        Some(last) if may_stay && !last.is_zero() && last <= options.restart_lease => (
+            SessionState::Restarting {
+                holds: may_hold.iter().copied().collect(),
+            },
+            last.max(options.lease),
+        ),
         None if !has_error => (SessionState::Active, options.lease),
         _ => (SessionState::Withdrawn, options.lease),
     }
@@ -75,7 +80,13 @@ fn choose_session_state(
 /// Whether two reports differ in their IPs, or in the epoch, state or shared ports of one.
 fn has_hosting_changed(before: &Carried, now: &Carried) -> bool {
     let summarize = |(address, hosted): (&IpAddr, &v1::CarriedAddress)| {
-        (*address, hosted.epoch, hosted.realised, hosted.obstacle.clone(), hosted.kept_shared_block)
+        (
+            *address,
+            hosted.epoch,
+            hosted.realised,
+            hosted.obstacle.clone(),
+            hosted.kept_shared_block,
+        )
     };
     before.iter().map(summarize).ne(now.iter().map(summarize))
 }
@@ -152,11 +163,17 @@ impl Agent {
     /// Starts from the ledger's session, which a previous leader may have renewed as late as `renewed`.
     pub fn new(recorded: Option<Session>, renewed: Instant) -> Agent {
         let (may_hold, lease) = match &recorded {
-            None | Some(Session { state: SessionState::Vanished, .. }) => (Some(BTreeSet::new()), None),
+            None
+            | Some(Session {
+                state: SessionState::Vanished,
+                ..
+            }) => (Some(BTreeSet::new()), None),
             // The ledger lists the IPs of a restarting Node, and it gets no new ones.
-            Some(Session { state: SessionState::Restarting { holds }, lease, .. }) => {
-                (Some(holds.iter().copied().collect()), Some(*lease))
-            }
+            Some(Session {
+                state: SessionState::Restarting { holds },
+                lease,
+                ..
+            }) => (Some(holds.iter().copied().collect()), Some(*lease)),
             // Any other Node with a session may hold any IP until it reports.
             Some(Session { lease, .. }) => (None, Some(*lease)),
         };
@@ -165,7 +182,10 @@ impl Agent {
             desired: recorded.clone(),
             proposed: recorded.clone(),
             recorded,
-            lost_at: renewed + lease.map(|lease| with_margin(Duration::from_millis(lease))).unwrap_or_default(),
+            lost_at: renewed
+                + lease
+                    .map(|lease| with_margin(Duration::from_millis(lease)))
+                    .unwrap_or_default(),
             last_heartbeat: None,
             // The static addresses of a restarting Node are among those that it holds.
             own_addresses: may_hold.clone().unwrap_or_default(),
@@ -188,7 +208,8 @@ impl Agent {
 
     /// Whether it may hold a lease.
     pub fn is_leased(&self) -> bool {
-        self.state().is_some_and(|state| *state != SessionState::Vanished)
+        self.state()
+            .is_some_and(|state| *state != SessionState::Vanished)
     }
 
     pub fn is_active(&self) -> bool {
@@ -202,12 +223,15 @@ impl Agent {
 
     /// Whether it is active, and the ledger has its session with this boot.
     pub fn is_active_in(&self, boot: &Name) -> bool {
-        let has_boot = |session: Option<&Session>| session.is_some_and(|session| session.boot == *boot);
+        let has_boot =
+            |session: Option<&Session>| session.is_some_and(|session| session.boot == *boot);
         self.is_active() && has_boot(self.desired.as_ref()) && has_boot(self.recorded.as_ref())
     }
 
     pub fn is_stopping(&self) -> bool {
-        self.stream.as_ref().is_some_and(|stream| stream.stopping_since.is_some())
+        self.stream
+            .as_ref()
+            .is_some_and(|stream| stream.stopping_since.is_some())
     }
 
     /// Whether the ledger has a session of which this leader has had no heartbeat.
@@ -231,7 +255,9 @@ impl Agent {
 
     /// The time of the last heartbeat, or of the request for one.
     pub fn silent_since(&self, lease: Duration) -> Instant {
-        self.lost_at.checked_sub(with_margin(lease)).unwrap_or(self.lost_at)
+        self.lost_at
+            .checked_sub(with_margin(lease))
+            .unwrap_or(self.lost_at)
     }
 
     /// The time at which the agent has missed two heartbeats.
@@ -245,14 +271,18 @@ impl Agent {
         if is_idle {
             self.activity = Activity::HeartbeatRequested;
             self.lost_at = self.lost_at.min(now + with_margin(lease));
-            self.stream.iter_mut().for_each(|stream| stream.needs_heartbeat = true);
+            self.stream
+                .iter_mut()
+                .for_each(|stream| stream.needs_heartbeat = true);
         }
         is_idle
     }
 
     /// Requests a heartbeat without changing any deadline.
     pub fn request_report(&mut self) {
-        self.stream.iter_mut().for_each(|stream| stream.needs_heartbeat = true);
+        self.stream
+            .iter_mut()
+            .for_each(|stream| stream.needs_heartbeat = true);
     }
 
     /// Marks the agent idle once every lease from before this term has ended. It holds no IP, but keeps its session.
@@ -272,21 +302,38 @@ impl Agent {
 
     /// Whether it may keep hosting its egress IPs.
     pub fn may_host_ips(&self) -> bool {
-        matches!(self.state(), Some(SessionState::Active | SessionState::Restarting { .. }))
+        matches!(
+            self.state(),
+            Some(SessionState::Active | SessionState::Restarting { .. })
+        )
     }
 
     /// Whether the Node may be assigned a new IP, which requires that every later leader waits for its report.
     pub fn accepts_new_ips(&self) -> bool {
-        let is_active =
-            |session: &Option<Session>| session.as_ref().is_some_and(|session| session.state == SessionState::Active);
-        self.may_hold.is_some() && [&self.desired, &self.recorded, &self.proposed].into_iter().all(is_active)
+        let is_active = |session: &Option<Session>| {
+            session
+                .as_ref()
+                .is_some_and(|session| session.state == SessionState::Active)
+        };
+        self.may_hold.is_some()
+            && [&self.desired, &self.recorded, &self.proposed]
+                .into_iter()
+                .all(is_active)
     }
 
     /// Whether this or a previous leader has sent it this placement. If so, no other Node has received it since.
     pub fn was_assigned(&self, address: IpAddr, epoch: u64) -> bool {
-        self.assignments.get(&address).is_some_and(|it| it.epoch == epoch)
-            || (self.carried.get(&address).is_some_and(|it| it.epoch == epoch)
-                && self.may_hold.as_ref().is_some_and(|held| held.contains(&address)))
+        self.assignments
+            .get(&address)
+            .is_some_and(|it| it.epoch == epoch)
+            || (self
+                .carried
+                .get(&address)
+                .is_some_and(|it| it.epoch == epoch)
+                && self
+                    .may_hold
+                    .as_ref()
+                    .is_some_and(|held| held.contains(&address)))
     }
 
     pub fn assignment_of(&self, address: IpAddr) -> Option<&v1::Assignment> {
@@ -294,10 +341,19 @@ impl Agent {
     }
 
     /// The last report of an IP, if it is about this assignment, or about an earlier one that this continues.
-    pub fn find_carried(&self, address: IpAddr, assignment: &v1::Assignment) -> Option<&v1::CarriedAddress> {
+    pub fn find_carried(
+        &self,
+        address: IpAddr,
+        assignment: &v1::Assignment,
+    ) -> Option<&v1::CarriedAddress> {
         let continues = self.inherited.contains_key(&address)
-            || self.assignments.get(&address).is_some_and(|it| is_continued_by(it, assignment));
-        self.carried.get(&address).filter(|it| it.epoch == assignment.epoch || continues)
+            || self
+                .assignments
+                .get(&address)
+                .is_some_and(|it| is_continued_by(it, assignment));
+        self.carried
+            .get(&address)
+            .filter(|it| it.epoch == assignment.epoch || continues)
     }
 
     pub fn has_stream(&self) -> bool {
@@ -306,7 +362,9 @@ impl Agent {
 
     /// Whether its stream has had an order with assignments.
     pub fn has_assignments(&self) -> bool {
-        self.stream.as_ref().is_some_and(|stream| stream.last_assignment_order != 0)
+        self.stream
+            .as_ref()
+            .is_some_and(|stream| stream.last_assignment_order != 0)
     }
 
     pub fn identity(&self) -> Option<&Identity> {
@@ -314,7 +372,9 @@ impl Agent {
     }
 
     pub fn is_of_earlier_release(&self) -> bool {
-        self.stream.as_ref().is_some_and(|stream| stream.is_of_earlier_release)
+        self.stream
+            .as_ref()
+            .is_some_and(|stream| stream.is_of_earlier_release)
     }
 
     /// Returns the stream's lease duration, or `None` while another machine or boot of this name may hold a lease.
@@ -329,22 +389,37 @@ impl Agent {
     ) -> Option<Duration> {
         let is_free = !self.is_leased()
             || (has_unconfirmed_set && self.is_unconfirmed())
-            || self.desired.as_ref().is_some_and(|session| session.boot == identity.boot);
+            || self
+                .desired
+                .as_ref()
+                .is_some_and(|session| session.boot == identity.boot);
         if !is_free {
             return None;
         }
 
         // A longer lease needs an entry, for which a full disk may have no room.
-        let recorded = self.recorded.as_ref().filter(|session| session.boot == identity.boot);
-        let lease = recorded.map_or(lease, |session| lease.min(Duration::from_millis(session.lease)));
+        let recorded = self
+            .recorded
+            .as_ref()
+            .filter(|session| session.boot == identity.boot);
+        let lease = recorded.map_or(lease, |session| {
+            lease.min(Duration::from_millis(session.lease))
+        });
 
-        self.stream = Some(Stream { identity, lease, has_new_assignments: true, ..Stream::default() });
+        self.stream = Some(Stream {
+            identity,
+            lease,
+            has_new_assignments: true,
+            ..Stream::default()
+        });
         Some(lease)
     }
 
     /// Whether a new stream would get the configured lease in place of a shorter one, and this one has had a grant.
     pub fn has_outdated_stream(&self, lease: Duration) -> bool {
-        let is_short = |it: &Stream| it.lease < lease && it.last_assignment_order != 0 && it.stopping_since.is_none();
+        let is_short = |it: &Stream| {
+            it.lease < lease && it.last_assignment_order != 0 && it.stopping_since.is_none()
+        };
         self.stream.as_ref().is_some_and(is_short) && self.is_covered_by_ledger(lease)
     }
 
@@ -360,7 +435,9 @@ impl Agent {
         is_leaving: bool,
         now: Instant,
     ) -> bool {
-        let Some(stream) = &mut self.stream else { return false };
+        let Some(stream) = &mut self.stream else {
+            return false;
+        };
         let lease = options.lease;
         stream.is_of_earlier_release = report.witness.is_none();
         self.error = report.trouble;
@@ -369,24 +446,49 @@ impl Agent {
             return false;
         }
 
-        let carried: BTreeMap<IpAddr, _> =
-            report.carried.into_iter().filter_map(|it| Some((it.address.parse().ok()?, it))).collect();
+        let carried: BTreeMap<IpAddr, _> = report
+            .carried
+            .into_iter()
+            .filter_map(|it| Some((it.address.parse().ok()?, it)))
+            .collect();
         let is_current = report.obeyed >= stream.last_assignment_order;
         let may_hold = self.compute_may_hold(&carried, is_current, now);
-        let unreleased = may_hold.iter().filter(|address| !self.assignments.contains_key(*address));
-        let unreleased =
-            unreleased.map(|address| (*address, self.unreleased.get(address).copied().unwrap_or(now))).collect();
+        let unreleased = may_hold
+            .iter()
+            .filter(|address| !self.assignments.contains_key(*address));
+        let unreleased = unreleased
+            .map(|address| {
+                (
+                    *address,
+                    self.unreleased.get(address).copied().unwrap_or(now),
+                )
+            })
+            .collect();
 
         // The report is read first, because it may be the one that has the release.
-        if is_release_overdue(&unreleased, |address| is_current && is_released(&carried, address), lease, now) {
+        if is_release_overdue(
+            &unreleased,
+            |address| is_current && is_released(&carried, address),
+            lease,
+            now,
+        ) {
             return false;
         }
 
-        let has_given_up = self.may_hold.as_ref().is_none_or(|before| before.len() > may_hold.len());
-        let own_addresses = report.own_addresses.iter().filter_map(|it| it.parse().ok()).collect();
+        let has_given_up = self
+            .may_hold
+            .as_ref()
+            .is_none_or(|before| before.len() > may_hold.len());
+        let own_addresses = report
+            .own_addresses
+            .iter()
+            .filter_map(|it| it.parse().ok())
+            .collect();
         self.unreleased = unreleased;
 
-        let Some(stream) = &mut self.stream else { return false };
+        let Some(stream) = &mut self.stream else {
+            return false;
+        };
         let activity = std::mem::replace(&mut self.activity, Activity::Awake);
         if activity != Activity::Awake {
             self.lost_at = now + with_margin(lease);
@@ -394,12 +496,25 @@ impl Agent {
         }
 
         let last_lease = report.last_lease_ms.map(Duration::from_millis);
-        let (state, length) = choose_session_state(last_lease, !self.error.is_empty(), is_leaving, &may_hold, options);
-        let mut wanted = Session { boot: stream.identity.boot.clone(), lease: to_millis(length), state };
+        let (state, length) = choose_session_state(
+            last_lease,
+            !self.error.is_empty(),
+            is_leaving,
+            &may_hold,
+            options,
+        );
+        let mut wanted = Session {
+            boot: stream.identity.boot.clone(),
+            lease: to_millis(length),
+            state,
+        };
 
         // The first order of a stream grants a lease. Until the fence has applied it, a longer one may be in effect.
         let may_have_longer_lease = report.obeyed == 0 || last_lease.is_some();
-        let previous = self.desired.as_ref().filter(|session| session.state != SessionState::Vanished);
+        let previous = self
+            .desired
+            .as_ref()
+            .filter(|session| session.state != SessionState::Vanished);
         if let Some(previous) = previous
             && may_have_longer_lease
         {
@@ -411,7 +526,14 @@ impl Agent {
 
         // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the shutdown ack.
         let names_restart_lease = stream.is_of_earlier_release && last_lease.is_some();
-        stream.pending_lease = Some((report.lease, if names_restart_lease { length } else { stream.lease }));
+        stream.pending_lease = Some((
+            report.lease,
+            if names_restart_lease {
+                length
+            } else {
+                stream.lease
+            },
+        ));
         stream.stopping_since = last_lease.map(|_| stream.stopping_since.unwrap_or(now));
 
         let has_changed = has_given_up
@@ -430,8 +552,16 @@ impl Agent {
     }
 
     /// The IPs that the Node may hold after a report. `is_current` means that its fence has applied the last assignments.
-    fn compute_may_hold(&self, carried: &Carried, is_current: bool, now: Instant) -> BTreeSet<IpAddr> {
-        let mut may_hold = self.may_hold.clone().unwrap_or_else(|| carried.keys().copied().collect());
+    fn compute_may_hold(
+        &self,
+        carried: &Carried,
+        is_current: bool,
+        now: Instant,
+    ) -> BTreeSet<IpAddr> {
+        let mut may_hold = self
+            .may_hold
+            .clone()
+            .unwrap_or_else(|| carried.keys().copied().collect());
 
         // An order that the fence has not applied yet may still add an IP that the report lacks.
         if !is_current {
@@ -441,10 +571,14 @@ impl Agent {
         // Once the fence has closed for an IP, the wait is only for its connections, so it may time out.
         let has_export_timed_out = |address: &IpAddr| {
             is_released(carried, address)
-                && self.unreleased.get(address).is_some_and(|since| now > *since + EXPORT_TIMEOUT)
+                && self
+                    .unreleased
+                    .get(address)
+                    .is_some_and(|since| now > *since + EXPORT_TIMEOUT)
         };
         may_hold.retain(|address| {
-            self.assignments.contains_key(address) || (carried.contains_key(address) && !has_export_timed_out(address))
+            self.assignments.contains_key(address)
+                || (carried.contains_key(address) && !has_export_timed_out(address))
         });
         may_hold
     }
@@ -452,8 +586,13 @@ impl Agent {
     /// No lease is granted that a later leader would not find in the ledger.
     fn is_covered_by_ledger(&self, length: Duration) -> bool {
         let covers = |session: &Session| {
-            let is_same_boot = self.desired.as_ref().is_some_and(|wanted| wanted.boot == session.boot);
-            is_same_boot && session.lease >= to_millis(length) && session.state != SessionState::Vanished
+            let is_same_boot = self
+                .desired
+                .as_ref()
+                .is_some_and(|wanted| wanted.boot == session.boot);
+            is_same_boot
+                && session.lease >= to_millis(length)
+                && session.state != SessionState::Vanished
         };
 
         // The pending proposal counts too, because it may end the session or shorten its lease.
@@ -464,7 +603,12 @@ impl Agent {
     pub fn renewable_until(&self, lease: Duration, now: Instant) -> Option<Instant> {
         let is_renewable = self.is_awake()
             && self.is_covered_by_ledger(self.stream.as_ref()?.lease)
-            && !is_release_overdue(&self.unreleased, |address| is_released(&self.carried, address), lease, now);
+            && !is_release_overdue(
+                &self.unreleased,
+                |address| is_released(&self.carried, address),
+                lease,
+                now,
+            );
         if !is_renewable {
             return None;
         }
@@ -486,10 +630,17 @@ impl Agent {
 
     /// Records the IPs that the last report has under a valid lease. No other Node can have them.
     pub fn inherit_leased_ips(&mut self) {
-        let leased = self.carried.iter().filter(|(_, it)| it.is_leased && it.epoch != 0);
+        let leased = self
+            .carried
+            .iter()
+            .filter(|(_, it)| it.is_leased && it.epoch != 0);
         self.inherited = leased.map(|(address, it)| (*address, it.epoch)).collect();
         // A static IP needs no lease, and its epoch never changes.
-        let statics = self.carried.iter().filter(|(_, it)| it.epoch == 0).map(|(address, _)| address);
+        let statics = self
+            .carried
+            .iter()
+            .filter(|(_, it)| it.epoch == 0)
+            .map(|(address, _)| address);
         if let Some(held) = &mut self.may_hold {
             held.extend(self.inherited.keys().chain(statics));
         }
@@ -501,43 +652,70 @@ impl Agent {
         mut assignments: BTreeMap<IpAddr, v1::Assignment>,
         departures: impl Iterator<Item = (IpAddr, u64)>,
     ) {
-        self.inherited.retain(|address, _| assignments.contains_key(address));
+        self.inherited
+            .retain(|address, _| assignments.contains_key(address));
         for (address, assignment) in &mut assignments {
             // A move that comes back before the Node has released the IP interrupts nothing.
-            if let Some(before) = self.assignments.get(address).filter(|it| is_continued_by(it, assignment)) {
+            if let Some(before) = self
+                .assignments
+                .get(address)
+                .filter(|it| is_continued_by(it, assignment))
+            {
                 self.inherited.insert(*address, before.epoch);
             }
             assignment.is_continued = self.inherited.contains_key(address);
         }
 
         let departures = departures.filter(|(address, _)| !assignments.contains_key(address));
-        let departures = departures.map(|(address, epoch)| (address.to_string(), epoch)).collect();
+        let departures = departures
+            .map(|(address, epoch)| (address.to_string(), epoch))
+            .collect();
         if let Some(stream) = &mut self.stream {
-            stream.has_new_assignments |= self.assignments != assignments || self.departures != departures;
+            stream.has_new_assignments |=
+                self.assignments != assignments || self.departures != departures;
         }
 
         // A Node may hold an IP from the moment of its assignment, before any report shows it.
-        self.may_hold.iter_mut().for_each(|held| held.extend(assignments.keys()));
-        self.unreleased.retain(|address, _| !assignments.contains_key(address));
+        self.may_hold
+            .iter_mut()
+            .for_each(|held| held.extend(assignments.keys()));
+        self.unreleased
+            .retain(|address, _| !assignments.contains_key(address));
         self.assignments = assignments;
         self.departures = departures;
     }
 
     /// Extends the deadlines by a stall of the leader that ends `now`.
     pub fn extend_deadline(&mut self, stall: Duration, now: Instant) {
-        self.lost_at += self.last_heartbeat.map_or(stall, |last_heartbeat| stall.min(now - last_heartbeat));
-        self.unreleased.values_mut().for_each(|since| *since += stall.min(now - *since));
+        self.lost_at += self
+            .last_heartbeat
+            .map_or(stall, |last_heartbeat| stall.min(now - last_heartbeat));
+        self.unreleased
+            .values_mut()
+            .for_each(|since| *since += stall.min(now - *since));
     }
 
     /// The next order, or `None` if it would be empty. `has_more` means that the caller will add to it.
-    pub fn next_order(&mut self, has_more: bool, is_witness: bool, now: Instant) -> Option<v1::NodeOrder> {
-        let is_covered =
-            self.stream.as_ref()?.pending_lease.is_some_and(|(_, length)| self.is_covered_by_ledger(length));
+    pub fn next_order(
+        &mut self,
+        has_more: bool,
+        is_witness: bool,
+        now: Instant,
+    ) -> Option<v1::NodeOrder> {
+        let is_covered = self
+            .stream
+            .as_ref()?
+            .pending_lease
+            .is_some_and(|(_, length)| self.is_covered_by_ledger(length));
         let stream = self.stream.as_mut()?;
         let wanted = self.desired.as_ref()?;
 
         // The request stays pending until the ledger covers it, or a later leader would not wait for this lease.
-        let granted = if is_covered { stream.pending_lease.take() } else { None };
+        let granted = if is_covered {
+            stream.pending_lease.take()
+        } else {
+            None
+        };
         let lease = granted.map(|(key, _)| key);
 
         let has_more = std::mem::take(&mut stream.needs_next_number) || has_more;
@@ -549,10 +727,16 @@ impl Agent {
         }
 
         let holds = self.may_hold.as_ref().map_or(usize::MAX, BTreeSet::len);
-        let is_done = holds == if wanted.state == SessionState::Withdrawn { 0 } else { self.assignments.len() };
+        let is_done = holds
+            == if wanted.state == SessionState::Withdrawn {
+                0
+            } else {
+                self.assignments.len()
+            };
         // A witness waits for a set without it, so that no later leader depends on a stopped agent.
-        let may_stop =
-            stream.stopping_since.is_some_and(|since| !is_witness || now >= since + WITNESS_HANDOVER_TIMEOUT);
+        let may_stop = stream
+            .stopping_since
+            .is_some_and(|since| !is_witness || now >= since + WITNESS_HANDOVER_TIMEOUT);
 
         stream.last_order += 1;
         let assignments = std::mem::take(&mut stream.has_new_assignments).then(|| {
@@ -566,7 +750,10 @@ impl Agent {
         Some(v1::NodeOrder {
             number: stream.last_order,
             lease: lease.unwrap_or(0),
-            farewell: may_stop && is_done && self.recorded == self.desired && self.proposed == self.desired,
+            farewell: may_stop
+                && is_done
+                && self.recorded == self.desired
+                && self.proposed == self.desired,
             report_now: std::mem::take(&mut stream.needs_heartbeat),
             assignments,
             ..v1::NodeOrder::default()
@@ -574,11 +761,25 @@ impl Agent {
     }
 
     /// Makes the agent idle, if this order grants the regular lease to a Node that holds no IP.
-    pub fn make_idle_if_unused(&mut self, order: &mut v1::NodeOrder, lease: Duration, now: Instant) {
-        let goes_on = self.stream.as_ref().is_some_and(|it| it.stopping_since.is_none() && !it.is_of_earlier_release);
-        let has_usual_lease = self.desired.as_ref().is_some_and(|it| it.lease == to_millis(lease));
+    pub fn make_idle_if_unused(
+        &mut self,
+        order: &mut v1::NodeOrder,
+        lease: Duration,
+        now: Instant,
+    ) {
+        let goes_on = self
+            .stream
+            .as_ref()
+            .is_some_and(|it| it.stopping_since.is_none() && !it.is_of_earlier_release);
+        let has_usual_lease = self
+            .desired
+            .as_ref()
+            .is_some_and(|it| it.lease == to_millis(lease));
         if order.lease != 0 && goes_on && has_usual_lease && self.holds_nothing() {
-            order.idle_ms = IDLE_HEARTBEAT_INTERVAL.as_millis().try_into().unwrap_or(u32::MAX);
+            order.idle_ms = IDLE_HEARTBEAT_INTERVAL
+                .as_millis()
+                .try_into()
+                .unwrap_or(u32::MAX);
             self.activity = Activity::Idle;
             self.lost_at = now + IDLE_HEARTBEAT_INTERVAL * 2 + with_margin(lease);
         }
@@ -588,18 +789,30 @@ impl Agent {
     pub fn empty_order(&mut self) -> Option<v1::NodeOrder> {
         let stream = self.stream.as_mut()?;
         stream.last_order += 1;
-        Some(v1::NodeOrder { number: stream.last_order, ..v1::NodeOrder::default() })
+        Some(v1::NodeOrder {
+            number: stream.last_order,
+            ..v1::NodeOrder::default()
+        })
     }
 
     /// Call only after every lease of the Node has ended.
     pub fn end_session(&mut self, has_vanished: bool, now: Instant) {
         let desired = match self.desired.take() {
-            Some(session) if has_vanished => Some(Session { state: SessionState::Vanished, ..session }),
+            Some(session) if has_vanished => Some(Session {
+                state: SessionState::Vanished,
+                ..session
+            }),
             _ => None,
         };
         let recorded = self.recorded.take();
         let proposed = self.proposed.take();
 
-        *self = Agent { desired, recorded, proposed, last_heartbeat: self.last_heartbeat, ..Agent::new(None, now) };
+        *self = Agent {
+            desired,
+            recorded,
+            proposed,
+            last_heartbeat: self.last_heartbeat,
+            ..Agent::new(None, now)
+        };
     }
 }

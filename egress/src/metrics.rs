@@ -24,7 +24,8 @@ pub struct Metrics {
 
 impl Default for Metrics {
     fn default() -> Metrics {
-        let moves: Labelled<_> = Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.002, 2.0, 16)));
+        let moves: Labelled<_> =
+            Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.002, 2.0, 16)));
         drop(["release", "take"].map(|step| moves.get_or_create_owned(&[("step", step)])));
         let metrics = Metrics {
             renewals: Counter::default(),
@@ -46,39 +47,86 @@ impl Default for Metrics {
 
 impl Metrics {
     pub fn register(&self, registry: &mut Registry) {
-        registry.register("gateway_sessions", "Agent sessions by state", self.sessions.clone());
-        registry.register("gateway_addresses", "Egress IPs by state", self.addresses.clone());
-        registry.register("gateway_renewals", "Agent leases granted or renewed by this replica", self.renewals.clone());
+        registry.register(
+            "gateway_sessions",
+            "Agent sessions by state",
+            self.sessions.clone(),
+        );
+        registry.register(
+            "gateway_addresses",
+            "Egress IPs by state",
+            self.addresses.clone(),
+        );
+        registry.register(
+            "gateway_renewals",
+            "Agent leases granted or renewed by this replica",
+            self.renewals.clone(),
+        );
         let help = "Duration of each step of an egress IP move: release by the old Node, takeover by the new Node";
-        registry.register_with_unit("gateway_move_duration", help, Unit::Seconds, self.moves.clone());
+        registry.register_with_unit(
+            "gateway_move_duration",
+            help,
+            Unit::Seconds,
+            self.moves.clone(),
+        );
         let help = "Handed-over connections that this replica has discarded";
-        registry.register("gateway_discarded_connections", help, self.discarded_connections.clone());
-        registry.register("gateway_bgp_peers", "BGP sessions of all agents by state", self.bgp_peers.clone());
-        registry.register("gateway_traffic_faults", "Egress IPs by their worst measured fault", self.faults.clone());
+        registry.register(
+            "gateway_discarded_connections",
+            help,
+            self.discarded_connections.clone(),
+        );
+        registry.register(
+            "gateway_bgp_peers",
+            "BGP sessions of all agents by state",
+            self.bgp_peers.clone(),
+        );
+        registry.register(
+            "gateway_traffic_faults",
+            "Egress IPs by their worst measured fault",
+            self.faults.clone(),
+        );
         let help = "1 while too few witnesses respond for any egress IP to fail over";
-        registry.register("gateway_failover_blocked", help, self.failover_blocked.clone());
+        registry.register(
+            "gateway_failover_blocked",
+            help,
+            self.failover_blocked.clone(),
+        );
     }
 
     pub(super) fn set_bgp_peer_gauges(&self, established: i64, down: i64) {
-        self.bgp_peers.get_or_create(&[("state", "established")]).set(established);
+        self.bgp_peers
+            .get_or_create(&[("state", "established")])
+            .set(established);
         self.bgp_peers.get_or_create(&[("state", "down")]).set(down);
     }
 
     pub(super) fn set_fault_gauges(&self, worst: &[TrafficFault]) {
         for kind in TrafficFault::ALL {
             let count = worst.iter().map(|it| i64::from(*it == kind)).sum();
-            self.faults.get_or_create(&[("reason", kind.reason().to_string())]).set(count);
+            self.faults
+                .get_or_create(&[("reason", kind.reason().to_string())])
+                .set(count);
         }
     }
 
     /// Sets the gauges, from the state of each session and of each address.
     pub fn set_state_gauges(&self, sessions: &[&str], addresses: &[&str]) {
         for (gauges, states, all) in [
-            (&self.sessions, ["active", "withdrawn", "restarting", "vanished"], sessions),
-            (&self.addresses, ["realised", "unplaced", "pending", "blocked"], addresses),
+            (
+                &self.sessions,
+                ["active", "withdrawn", "restarting", "vanished"],
+                sessions,
+            ),
+            (
+                &self.addresses,
+                ["realised", "unplaced", "pending", "blocked"],
+                addresses,
+            ),
         ] {
             for state in states {
-                gauges.get_or_create(&[("state", state)]).set(all.iter().map(|it| i64::from(*it == state)).sum());
+                gauges
+                    .get_or_create(&[("state", state)])
+                    .set(all.iter().map(|it| i64::from(*it == state)).sum());
             }
         }
     }

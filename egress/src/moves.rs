@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Instant;
 
-use holdfast_api::gateway::{HAND_OVER_LIFETIME, HAND_OVER_MAX, SMALL_HAND_OVER_MAX, limit_hand_overs};
+use holdfast_api::gateway::{
+    HAND_OVER_LIFETIME, HAND_OVER_MAX, SMALL_HAND_OVER_MAX, limit_hand_overs,
+};
 use holdfast_api::v1;
 use holdfast_statemachine::Name;
 use tracing::{info, warn};
@@ -65,28 +67,49 @@ impl Move {
 
 impl Moves {
     pub fn new(metrics: Metrics) -> Moves {
-        Moves { by_ip: BTreeMap::new(), metrics }
+        Moves {
+            by_ip: BTreeMap::new(),
+            metrics,
+        }
     }
 
     /// Ends the moves that the ledger has overtaken. `placed` returns the epoch of an IP's placement.
     pub fn end_obsolete(&mut self, placed: impl Fn(IpAddr) -> Option<u64>) {
-        let is_obsolete =
-            |address: &IpAddr, it: &mut Move| placed(*address).is_none_or(|now| now != it.epoch && it.may_be_assigned);
+        let is_obsolete = |address: &IpAddr, it: &mut Move| {
+            placed(*address).is_none_or(|now| now != it.epoch && it.may_be_assigned)
+        };
 
         for (_, ended) in self.by_ip.extract_if(.., is_obsolete) {
             if let Some(hand_over) = ended.hand_over {
-                discard(&self.metrics, &hand_over.message, "the IP's placement has changed again");
+                discard(
+                    &self.metrics,
+                    &hand_over.message,
+                    "the IP's placement has changed again",
+                );
             }
         }
     }
 
     /// Directs an IP's move to its placement. If there is none, one begins from `holder`. Returns whether the next Node
     /// must be asked for a report.
-    pub fn direct(&mut self, address: IpAddr, holder: Option<&Name>, to: &Name, epoch: u64, now: Instant) -> bool {
+    pub fn direct(
+        &mut self,
+        address: IpAddr,
+        holder: Option<&Name>,
+        to: &Name,
+        epoch: u64,
+        now: Instant,
+    ) -> bool {
         if let Some(holder) = holder {
-            self.by_ip.entry(address).or_insert_with(|| Move::new(holder.clone(), epoch, now));
+            self.by_ip
+                .entry(address)
+                .or_insert_with(|| Move::new(holder.clone(), epoch, now));
         }
-        let Some(it) = self.by_ip.get_mut(&address).filter(|it| !it.leads_to(to) || it.epoch != epoch) else {
+        let Some(it) = self
+            .by_ip
+            .get_mut(&address)
+            .filter(|it| !it.leads_to(to) || it.epoch != epoch)
+        else {
             return false;
         };
 
@@ -120,7 +143,9 @@ impl Moves {
     }
 
     pub fn record_assignment(&mut self, address: IpAddr) {
-        self.by_ip.entry(address).and_modify(|it| it.may_be_assigned = true);
+        self.by_ip
+            .entry(address)
+            .and_modify(|it| it.may_be_assigned = true);
     }
 
     /// Ends the move of an IP that its next Node hosts.
@@ -132,13 +157,18 @@ impl Moves {
     pub fn receive(&mut self, node: &Name, address: IpAddr, message: v1::HandOver, now: Instant) {
         // They count only for the placement that the previous leader has named.
         if message.epoch != 0 {
-            let continued = Move { may_be_assigned: true, ..Move::new(node.clone(), message.epoch, now) };
+            let continued = Move {
+                may_be_assigned: true,
+                ..Move::new(node.clone(), message.epoch, now)
+            };
             self.by_ip.entry(address).or_insert(continued);
         }
 
         match self.by_ip.get_mut(&address).filter(|it| it.from == *node) {
             // Each new stream repeats it.
-            Some(Move { hand_over: Some(_), .. }) => {}
+            Some(Move {
+                hand_over: Some(_), ..
+            }) => {}
             Some(it) => it.hand_over = Some(accept(node, message, now)),
             None => discard(&self.metrics, &message, "no other Node takes the IP"),
         }
@@ -146,22 +176,37 @@ impl Moves {
 
     /// Discards the connections of an IP that its Node has released too late, unless they are here already.
     pub fn reject(&self, address: IpAddr, message: &v1::HandOver) {
-        if message.epoch == 0 || self.by_ip.get(&address).is_some_and(|it| it.hand_over.is_none()) {
+        if message.epoch == 0
+            || self
+                .by_ip
+                .get(&address)
+                .is_some_and(|it| it.hand_over.is_none())
+        {
             discard(&self.metrics, message, "the IP has moved without them");
         }
     }
 
     pub fn expire_hand_overs(&mut self, now: Instant) {
         for it in self.by_ip.values_mut() {
-            if let Some(expired) = it.hand_over.take_if(|it| now >= it.received + HAND_OVER_LIFETIME) {
-                discard(&self.metrics, &expired.message, "the next Node has not taken the IP in time");
+            if let Some(expired) = it
+                .hand_over
+                .take_if(|it| now >= it.received + HAND_OVER_LIFETIME)
+            {
+                discard(
+                    &self.metrics,
+                    &expired.message,
+                    "the next Node has not taken the IP in time",
+                );
             }
         }
     }
 
     /// The IPs that move away from a Node, each with the epoch of its placement.
     pub fn list_departures(&self, node: &Name) -> impl Iterator<Item = (IpAddr, u64)> {
-        self.by_ip.iter().filter(move |(_, it)| it.from == *node).map(|(address, it)| (*address, it.epoch))
+        self.by_ip
+            .iter()
+            .filter(move |(_, it)| it.from == *node)
+            .map(|(address, it)| (*address, it.epoch))
     }
 
     /// A Node has a new stream, on which it must answer again, and get its hand-overs again.
@@ -170,30 +215,54 @@ impl Moves {
             it.has_answered = false;
 
             if let Some(sent) = it.hand_over.as_mut().filter(|it| it.is_sent) {
-                let lost = limit_hand_overs(std::slice::from_mut(&mut sent.message), SMALL_HAND_OVER_MAX);
-                count_discarded(&self.metrics, &sent.message.address, lost[0], "too many to send again");
+                let lost =
+                    limit_hand_overs(std::slice::from_mut(&mut sent.message), SMALL_HAND_OVER_MAX);
+                count_discarded(
+                    &self.metrics,
+                    &sent.message.address,
+                    lost[0],
+                    "too many to send again",
+                );
                 sent.is_sent = false;
             }
         }
     }
 
     pub fn has_unsent(&self, node: &Name) -> bool {
-        let mut arrivals = self.by_ip.values().filter(|it| it.leads_to(node) && it.may_be_assigned);
+        let mut arrivals = self
+            .by_ip
+            .values()
+            .filter(|it| it.leads_to(node) && it.may_be_assigned);
         arrivals.any(|it| it.hand_over.as_ref().is_some_and(|it| !it.is_sent))
     }
 
     /// `is_assigned` returns whether the Node is assigned an IP in an epoch.
-    pub fn take_unsent(&mut self, node: &Name, is_assigned: impl Fn(IpAddr, u64) -> bool) -> Vec<v1::HandOver> {
-        let arrivals = self.by_ip.iter_mut().filter(|(ip, it)| it.leads_to(node) && is_assigned(**ip, it.epoch));
+    pub fn take_unsent(
+        &mut self,
+        node: &Name,
+        is_assigned: impl Fn(IpAddr, u64) -> bool,
+    ) -> Vec<v1::HandOver> {
+        let arrivals = self
+            .by_ip
+            .iter_mut()
+            .filter(|(ip, it)| it.leads_to(node) && is_assigned(**ip, it.epoch));
         let mut unsent = Vec::new();
-        for hand_over in arrivals.filter_map(|(_, it)| it.hand_over.as_mut()).filter(|it| !it.is_sent) {
+        for hand_over in arrivals
+            .filter_map(|(_, it)| it.hand_over.as_mut())
+            .filter(|it| !it.is_sent)
+        {
             hand_over.is_sent = true;
             unsent.push(hand_over.message.clone());
         }
 
         let lost = limit_hand_overs(&mut unsent, HAND_OVER_MAX as usize);
         for (hand_over, connections) in unsent.iter().zip(lost) {
-            count_discarded(&self.metrics, &hand_over.address, connections, "too many move to one Node at once");
+            count_discarded(
+                &self.metrics,
+                &hand_over.address,
+                connections,
+                "too many move to one Node at once",
+            );
         }
         unsent
     }
@@ -202,16 +271,28 @@ impl Moves {
 fn accept(node: &Name, message: v1::HandOver, now: Instant) -> HandOver {
     let connections = message.connections.len();
     info!(address = message.address, %node, connections, "received the connections of an egress IP");
-    HandOver { message, received: now, is_sent: false }
+    HandOver {
+        message,
+        received: now,
+        is_sent: false,
+    }
 }
 
 fn discard(metrics: &Metrics, hand_over: &v1::HandOver, why: &str) {
-    count_discarded(metrics, &hand_over.address, hand_over.connections.len(), why);
+    count_discarded(
+        metrics,
+        &hand_over.address,
+        hand_over.connections.len(),
+        why,
+    );
 }
 
 fn count_discarded(metrics: &Metrics, address: &str, connections: usize, why: &str) {
     if connections > 0 {
-        warn!(address, connections, why, "discarded handed-over connections");
+        warn!(
+            address,
+            connections, why, "discarded handed-over connections"
+        );
         metrics.discarded_connections.inc_by(connections as u64);
     }
 }

@@ -53,7 +53,9 @@ impl Host {
     }
 
     pub fn is_excluded_from_witnesses(&self) -> bool {
-        self.labels.get(NO_WITNESS_LABEL).is_some_and(|value| &**value == "true")
+        self.labels
+            .get(NO_WITNESS_LABEL)
+            .is_some_and(|value| &**value == "true")
     }
 }
 
@@ -99,39 +101,71 @@ impl Placements {
         let tables = ledger.tables();
         let mut egresses: Vec<&EgressRow> = tables.egresses().values().collect();
         egresses.sort_unstable_by_key(|row| &row.created);
-        let items = egresses.iter().flat_map(|row| row.items.iter().map(move |item| (row, item)));
+        let items = egresses
+            .iter()
+            .flat_map(|row| row.items.iter().map(move |item| (row, item)));
         let ranges = tables.pools().iter().map(|(id, row)| (id, &row.ranges));
         let ranges = ranges.chain(tables.retired().iter().map(|(id, row)| (id, &row.ranges)));
-        let ranges =
-            ranges.flat_map(|(id, all)| all.iter().flat_map(|it| range_to_cidrs(*it)).map(move |it| (id.clone(), it)));
+        let ranges = ranges.flat_map(|(id, all)| {
+            all.iter()
+                .flat_map(|it| range_to_cidrs(*it))
+                .map(move |it| (id.clone(), it))
+        });
         let host = |name: &Name, row: &NodeRow| Host {
             uid: row.uid.clone(),
             labels: row.labels.clone(),
             capacity: row.capacity.unwrap_or(tables.settings().default_capacity) as usize,
             is_ready: row.ready,
             is_drained: row.drained,
-            is_cordoned: cluster.and_then(|it| it.nodes.get(name)).is_some_and(|it| it.cordoned),
+            is_cordoned: cluster
+                .and_then(|it| it.nodes.get(name))
+                .is_some_and(|it| it.cordoned),
             is_stopped: row.fenced || row.kubelet == Kubelet::OutOfService,
         };
-        let pools = tables.pools().iter().filter(|(id, _)| id.kind == PoolKind::ExternalIpPool).map(|(id, row)| Pool {
-            name: id.name.clone(),
-            selector: row.wanted.node_selector.clone(),
-            message: v1::topology::Pool {
-                name: id.name.to_string(),
-                addresses: row.ranges.iter().map(|range| range.first().to_string()).collect(),
-                gateway: format_gateway(row.wanted.subnet.as_ref()),
-                vlan: row.wanted.subnet.as_ref().and_then(|it| it.vlan).unwrap_or(0),
-            },
-        });
-        let steering = tables.egresses().keys().map(|it| (it.clone(), holdfast_bridge::gateway::steering(ledger, it)));
+        let pools = tables
+            .pools()
+            .iter()
+            .filter(|(id, _)| id.kind == PoolKind::ExternalIpPool)
+            .map(|(id, row)| Pool {
+                name: id.name.clone(),
+                selector: row.wanted.node_selector.clone(),
+                message: v1::topology::Pool {
+                    name: id.name.to_string(),
+                    addresses: row
+                        .ranges
+                        .iter()
+                        .map(|range| range.first().to_string())
+                        .collect(),
+                    gateway: format_gateway(row.wanted.subnet.as_ref()),
+                    vlan: row
+                        .wanted
+                        .subnet
+                        .as_ref()
+                        .and_then(|it| it.vlan)
+                        .unwrap_or(0),
+                },
+            });
+        let steering = tables
+            .egresses()
+            .keys()
+            .map(|it| (it.clone(), holdfast_bridge::gateway::steering(ledger, it)));
         Placements {
             steering: steering.filter(|(_, it)| !it.is_default()).collect(),
-            addresses: items.filter_map(|(row, item)| read_egress_ip(ledger, cluster, row, item)).collect(),
-            nodes: tables.nodes().iter().map(|(name, row)| (name.clone(), host(name, row))).collect(),
+            addresses: items
+                .filter_map(|(row, item)| read_egress_ip(ledger, cluster, row, item))
+                .collect(),
+            nodes: tables
+                .nodes()
+                .iter()
+                .map(|(name, row)| (name.clone(), host(name, row)))
+                .collect(),
             pools: pools.collect(),
             ranges: ranges.collect(),
             fenced: list_fenced_cidrs(ledger),
-            exclusions: ledger.exclusions().map(|(node, pools)| (node.clone(), pools.clone())).collect(),
+            exclusions: ledger
+                .exclusions()
+                .map(|(node, pools)| (node.clone(), pools.clone()))
+                .collect(),
             has_version_2: tables.clock().rules >= 2,
         }
     }
@@ -139,36 +173,64 @@ impl Placements {
     /// The pools with an address of an Egress that has destinations or a balance. An agent of the earlier release knows
     /// no destinations, and cannot report to a new leader which Pod has which address.
     pub fn steered_pools(&self) -> BTreeSet<&Name> {
-        let steered = self.addresses.iter().filter(|it| self.steering.contains_key(&it.egress));
+        let steered = self
+            .addresses
+            .iter()
+            .filter(|it| self.steering.contains_key(&it.egress));
         steered.filter_map(|it| it.pool.as_ref()).collect()
     }
 
     /// The IPs of pools that have a Node, each with that Node.
     pub fn list_placed(&self) -> impl Iterator<Item = (&Item, &Name)> {
-        self.addresses.iter().filter_map(|it| if let Place::On(node) = &it.place { Some((it, node)) } else { None })
+        self.addresses.iter().filter_map(|it| {
+            if let Place::On(node) = &it.place {
+                Some((it, node))
+            } else {
+                None
+            }
+        })
     }
 
     /// Whether a pool's `nodeSelector` matches a Node.
     pub fn pool_selects_node(&self, pool: &Name, node: &Name) -> bool {
         let pool = self.pools.iter().find(|it| it.name == *pool);
-        pool.zip(self.nodes.get(node)).is_some_and(|(pool, host)| pool.selector.matches(&host.labels))
+        pool.zip(self.nodes.get(node))
+            .is_some_and(|(pool, host)| pool.selector.matches(&host.labels))
     }
 
     /// The cluster topology that every agent receives.
     pub fn build_topology(&self, cluster: &Cluster) -> v1::Topology {
-        let tagged: Vec<&Pool> = self.pools.iter().filter(|pool| pool.message.vlan != 0).collect();
+        let tagged: Vec<&Pool> = self
+            .pools
+            .iter()
+            .filter(|pool| pool.message.vlan != 0)
+            .collect();
         let vlans = |host: &Host| {
-            tagged.iter().filter(|it| it.selector.matches(&host.labels)).map(|it| it.message.vlan).collect()
+            tagged
+                .iter()
+                .filter(|it| it.selector.matches(&host.labels))
+                .map(|it| it.message.vlan)
+                .collect()
         };
         let nodes = cluster.nodes.iter().map(|(name, node)| v1::topology::Node {
             name: name.to_string(),
             addresses: node.addresses.iter().map(ToString::to_string).collect(),
             vlans: self.nodes.get(name).map(vlans).unwrap_or_default(),
         });
-        let ranges = |kind| self.ranges.iter().filter(move |(pool, _)| pool.kind == kind).map(|(_, it)| it);
+        let ranges = |kind| {
+            self.ranges
+                .iter()
+                .filter(move |(pool, _)| pool.kind == kind)
+                .map(|(_, it)| it)
+        };
         v1::Topology {
             nodes: nodes.collect(),
-            networks: cluster.networks.iter().chain(ranges(PoolKind::IpPool)).map(IpNet::to_string).collect(),
+            networks: cluster
+                .networks
+                .iter()
+                .chain(ranges(PoolKind::IpPool))
+                .map(IpNet::to_string)
+                .collect(),
             pools: self.fenced.iter().map(IpNet::to_string).collect(),
             named_pools: self.pools.iter().map(|pool| pool.message.clone()).collect(),
         }
@@ -177,10 +239,13 @@ impl Placements {
     /// Ignores the frequent events, which concern Pods and agents.
     pub fn is_affected_by(event: &Event) -> bool {
         match event {
-            Event::Granted { pool, .. } | Event::Released { pool, .. } | Event::Transferred { pool, .. } => {
-                pool.kind == PoolKind::ExternalIpPool
-            }
-            Event::Put(object) | Event::Deleted(object) | Event::Waits { object, .. } | Event::Met { object, .. } => {
+            Event::Granted { pool, .. }
+            | Event::Released { pool, .. }
+            | Event::Transferred { pool, .. } => pool.kind == PoolKind::ExternalIpPool,
+            Event::Put(object)
+            | Event::Deleted(object)
+            | Event::Waits { object, .. }
+            | Event::Met { object, .. } => {
                 !matches!(object, ObjectId::Reservation(_) | ObjectId::Pod(..))
             }
             Event::Bound { .. }
@@ -211,31 +276,63 @@ fn list_fenced_cidrs(ledger: &Ledger) -> Vec<IpNet> {
         let withheld = ledger.list_withheld(pool).flat_map(|range| {
             let held = tables.grants().range(range.first()..=range.last());
             let hosted = held.filter(|(_, grant)| matches!(grant.holder, Holder::Egress { .. }));
-            range.without_all(&hosted.filter_map(|(address, _)| Range::new(address, address)).collect::<Vec<_>>())
+            range.without_all(
+                &hosted
+                    .filter_map(|(address, _)| Range::new(address, address))
+                    .collect::<Vec<_>>(),
+            )
         });
         let withheld: Vec<Range> = withheld.collect();
-        fenced.extend(ranges.iter().flat_map(|range| range.without_all(&withheld)).flat_map(range_to_cidrs));
+        fenced.extend(
+            ranges
+                .iter()
+                .flat_map(|range| range.without_all(&withheld))
+                .flat_map(range_to_cidrs),
+        );
     }
     fenced
 }
 
-fn read_egress_ip(ledger: &Ledger, cluster: Option<&Cluster>, row: &EgressRow, item: &EgressItemRow) -> Option<Item> {
+fn read_egress_ip(
+    ledger: &Ledger,
+    cluster: Option<&Cluster>,
+    row: &EgressRow,
+    item: &EgressItemRow,
+) -> Option<Item> {
     let (tables, egress) = (ledger.tables(), row.created.name.clone());
-    let address = if item.pool.is_some() { item.granted() } else { item.asked }?;
-    let placement = tables.placements().get(&address).filter(|_| item.pool.is_some());
-    let pool = item.pool.clone().and_then(|name| tables.pools().get(&PoolId { kind: PoolKind::ExternalIpPool, name }));
+    let address = if item.pool.is_some() {
+        item.granted()
+    } else {
+        item.asked
+    }?;
+    let placement = tables
+        .placements()
+        .get(&address)
+        .filter(|_| item.pool.is_some());
+    let pool = item.pool.clone().and_then(|name| {
+        tables.pools().get(&PoolId {
+            kind: PoolKind::ExternalIpPool,
+            name,
+        })
+    });
     let subnet = pool.and_then(|pool| pool.wanted.subnet.as_ref());
     let place = match &item.pool {
-        None if tables.grants().contains_key(&address) => {
-            Place::Refused(format!("{address} is already allocated from a pool to another owner"))
-        }
+        None if tables.grants().contains_key(&address) => Place::Refused(format!(
+            "{address} is already allocated from a pool to another owner"
+        )),
         None => {
-            let named = |it: &Cluster| it.static_nodes.get(&egress).cloned().map_or(Owner::Any, Owner::Only);
+            let named = |it: &Cluster| {
+                it.static_nodes
+                    .get(&egress)
+                    .cloned()
+                    .map_or(Owner::Any, Owner::Only)
+            };
             Place::Static(cluster.map_or(Owner::Unknown, named))
         }
         Some(_) => placement.map_or(Place::Nowhere, |it| Place::On(it.node.clone())),
     };
-    let (rate_bits_per_second, burst_bits) = holdfast_bridge::gateway::bandwidth(ledger, &egress).unwrap_or_default();
+    let (rate_bits_per_second, burst_bits) =
+        holdfast_bridge::gateway::bandwidth(ledger, &egress).unwrap_or_default();
     let assignment = v1::Assignment {
         address: address.to_string(),
         epoch: placement.map_or(0, |it| it.stamp.revision),
@@ -257,13 +354,19 @@ fn read_egress_ip(ledger: &Ledger, cluster: Option<&Cluster>, row: &EgressRow, i
 }
 
 fn format_gateway(subnet: Option<&Subnet>) -> String {
-    subnet.map(|it| format!("{}/{}", it.gateway, it.prefix_length)).unwrap_or_default()
+    subnet
+        .map(|it| format!("{}/{}", it.gateway, it.prefix_length))
+        .unwrap_or_default()
 }
 
 fn range_to_cidrs(range: Range) -> Vec<IpNet> {
     match (range.first(), range.last()) {
-        (IpAddr::V4(first), IpAddr::V4(last)) => Ipv4Subnets::new(first, last, 0).map(IpNet::from).collect(),
-        (IpAddr::V6(first), IpAddr::V6(last)) => Ipv6Subnets::new(first, last, 0).map(IpNet::from).collect(),
+        (IpAddr::V4(first), IpAddr::V4(last)) => {
+            Ipv4Subnets::new(first, last, 0).map(IpNet::from).collect()
+        }
+        (IpAddr::V6(first), IpAddr::V6(last)) => {
+            Ipv6Subnets::new(first, last, 0).map(IpNet::from).collect()
+        }
         _ => unreachable!("a range is of one family"),
     }
 }
@@ -271,7 +374,9 @@ fn range_to_cidrs(range: Range) -> Vec<IpNet> {
 #[cfg(test)]
 mod tests {
     use holdfast_statemachine::address_user::{AddressUser, UserKind, Withhold};
-    use holdfast_statemachine::command::{EgressItem, PutEgress, PutPool, RaiseRules, RangeSpec, Tenants};
+    use holdfast_statemachine::command::{
+        EgressItem, PutEgress, PutPool, RaiseRules, RangeSpec, Tenants,
+    };
     use holdfast_statemachine::{Action, Command, Entry, PoolId, Source};
 
     use super::*;
@@ -280,7 +385,10 @@ mod tests {
     fn the_fence_spares_withheld_ips_unless_an_egress_holds_them() {
         let ip = |last: u8| IpAddr::from([192, 0, 2, last]);
         let pool = PutPool {
-            pool: PoolId { kind: PoolKind::ExternalIpPool, name: "out".into() },
+            pool: PoolId {
+                kind: PoolKind::ExternalIpPool,
+                name: "out".into(),
+            },
             uid: "pool".into(),
             ranges: vec![RangeSpec::StartEnd("192.0.2.8".into(), "192.0.2.15".into())],
             subnet: None,
@@ -289,7 +397,10 @@ mod tests {
             strict: false,
             tenants: Tenants::default(),
         };
-        let items = vec![EgressItem { pool: Some("out".into()), address: Some(ip(8)) }];
+        let items = vec![EgressItem {
+            pool: Some("out".into()),
+            address: Some(ip(8)),
+        }];
         let egress = PutEgress {
             name: "db".into(),
             uid: "egress".into(),
@@ -308,12 +419,26 @@ mod tests {
 
         let mut ledger = Ledger::new();
         for (action, index) in actions.into_iter().zip(1..) {
-            let commands = vec![Command { source: Source::Kubernetes, only_in_term: None, action }];
-            let outcomes = ledger.apply(&Entry { index, term: 1, proposed_at: 1, commands }).outcomes;
+            let commands = vec![Command {
+                source: Source::Kubernetes,
+                only_in_term: None,
+                action,
+            }];
+            let outcomes = ledger
+                .apply(&Entry {
+                    index,
+                    term: 1,
+                    proposed_at: 1,
+                    commands,
+                })
+                .outcomes;
             assert!(outcomes[0].is_ok(), "{outcomes:?}");
         }
 
-        let fenced: Vec<String> = list_fenced_cidrs(&ledger).iter().map(IpNet::to_string).collect();
+        let fenced: Vec<String> = list_fenced_cidrs(&ledger)
+            .iter()
+            .map(IpNet::to_string)
+            .collect();
         assert_eq!(fenced, ["192.0.2.8/32", "192.0.2.10/31"]);
     }
 }

@@ -27,14 +27,22 @@ pub struct SharedPorts {
 
 impl Default for SharedPorts {
     fn default() -> SharedPorts {
-        SharedPorts { block: 2 * SHARED_BLOCK, host: None, is_guess: true }
+        SharedPorts {
+            block: 2 * SHARED_BLOCK,
+            host: None,
+            is_guess: true,
+        }
     }
 }
 
 impl SharedPorts {
     /// Continues from a route of an earlier leader.
     pub fn from_route(block: u32, node: Name, is_hosted: bool) -> SharedPorts {
-        SharedPorts { block: block ^ u32::from(!is_hosted), host: is_hosted.then_some((node, None)), is_guess: false }
+        SharedPorts {
+            block: block ^ u32::from(!is_hosted),
+            host: is_hosted.then_some((node, None)),
+            is_guess: false,
+        }
     }
 
     pub fn last_block(&self) -> u32 {
@@ -59,16 +67,31 @@ impl SharedPorts {
 
     /// Chooses the half for the IP's assigned Node. The choice is final only once that Node hosts the IP. `kept` is the
     /// half that the Node reports to have kept, or `None` if it has not reported the IP.
-    pub fn choose_block(&mut self, node: &Name, boot: Option<&Name>, kept: Option<u32>, is_hosted: bool) -> u32 {
-        self.host
-            .take_if(|(host, then)| host != node || then.as_ref().zip(boot).is_some_and(|(then, now)| then != now));
+    pub fn choose_block(
+        &mut self,
+        node: &Name,
+        boot: Option<&Name>,
+        kept: Option<u32>,
+        is_hosted: bool,
+    ) -> u32 {
+        self.host.take_if(|(host, then)| {
+            host != node
+                || then
+                    .as_ref()
+                    .zip(boot)
+                    .is_some_and(|(then, now)| then != now)
+        });
 
         // A host that has been restarting since before this term confirms nothing, so late routes still count.
         let is_guess = self.is_guess && kept.is_none();
         let kept = kept.filter(|block| is_hosted && block / 2 == SHARED_BLOCK);
         let block = kept.unwrap_or(self.block ^ u32::from(self.host.is_none()));
         if is_hosted {
-            *self = SharedPorts { block, host: Some((node.clone(), boot.cloned())), is_guess };
+            *self = SharedPorts {
+                block,
+                host: Some((node.clone(), boot.cloned())),
+                is_guess,
+            };
         }
         block
     }
@@ -83,7 +106,11 @@ pub struct PortBlocks {
 
 impl Default for PortBlocks {
     fn default() -> PortBlocks {
-        PortBlocks { free: LARGEST_BLOCKS.collect(), used: BTreeMap::new(), of_pod: BTreeMap::new() }
+        PortBlocks {
+            free: LARGEST_BLOCKS.collect(),
+            used: BTreeMap::new(),
+            of_pod: BTreeMap::new(),
+        }
     }
 }
 
@@ -95,7 +122,10 @@ impl PortBlocks {
     /// Gives a Pod the block that it had under an earlier leader. Returns `false` if that is not free.
     pub fn claim_block(&mut self, pod: IpAddr, block: u32) -> bool {
         let ancestors = (0..=PORT_DEPTH_MAX).map(|up| block >> up);
-        let Some(up) = ancestors.clone().position(|it| self.free.contains(&it)).filter(|_| block < 2 << PORT_DEPTH_MAX)
+        let Some(up) = ancestors
+            .clone()
+            .position(|it| self.free.contains(&it))
+            .filter(|_| block < 2 << PORT_DEPTH_MAX)
         else {
             return false;
         };
@@ -110,17 +140,30 @@ impl PortBlocks {
     pub fn allocate_block(&mut self, pod: IpAddr) -> Option<IpAddr> {
         if let Some(&block) = self.free.first() {
             // So the first eight Pods take nothing from each other.
-            self.claim_block(pod, if LARGEST_BLOCKS.contains(&block) { 2 * block } else { block });
+            self.claim_block(
+                pod,
+                if LARGEST_BLOCKS.contains(&block) {
+                    2 * block
+                } else {
+                    block
+                },
+            );
             return None;
         }
-        let (block, other) = self.used.first_entry().filter(|it| *it.key() < 1 << PORT_DEPTH_MAX)?.remove_entry();
+        let (block, other) = self
+            .used
+            .first_entry()
+            .filter(|it| *it.key() < 1 << PORT_DEPTH_MAX)?
+            .remove_entry();
         self.assign_block(other, 2 * block);
         self.assign_block(pod, 2 * block + 1);
         Some(other)
     }
 
     pub fn release_block(&mut self, pod: IpAddr) {
-        let Some(mut block) = self.of_pod.remove(&pod) else { return };
+        let Some(mut block) = self.of_pod.remove(&pod) else {
+            return;
+        };
         self.used.remove(&block);
         while !LARGEST_BLOCKS.contains(&block) && self.free.remove(&(block ^ 1)) {
             block /= 2;
@@ -151,7 +194,10 @@ fn a_node_without_the_connections_of_the_last_host_uses_the_other_shared_ports()
         let block = ports.choose_block(&node.into(), Some(&boot.into()), kept, is_hosted);
         assert_eq!(block, 2 * SHARED_BLOCK + half, "{node} in boot {boot}");
         let mut of_next_leader = SharedPorts::from_route(block, node.into(), is_hosted);
-        assert_eq!(of_next_leader.choose_block(&node.into(), Some(&boot.into()), None, true), block);
+        assert_eq!(
+            of_next_leader.choose_block(&node.into(), Some(&boot.into()), None, true),
+            block
+        );
     }
 }
 
@@ -162,15 +208,22 @@ fn no_two_pods_share_a_port_and_1024_fit() {
     let (mut random, mut blocks) = (rand::rngs::StdRng::seed_from_u64(1), PortBlocks::default());
     let pod = |number: u32| IpAddr::from(number.to_be_bytes());
     for step in 0..5_000 {
-        let (pod, block) = (pod(random.random_range(0..300)), random.random_range(0..3_000));
+        let (pod, block) = (
+            pod(random.random_range(0..300)),
+            random.random_range(0..3_000),
+        );
         blocks.release_block(pod);
         if step % 3 != 0 && !blocks.claim_block(pod, block) {
             blocks.allocate_block(pod);
         }
     }
     (1_000..3_000).for_each(|number| _ = blocks.allocate_block(pod(number)));
-    let mut ranges: Vec<_> =
-        blocks.of_pod.values().filter_map(|it| SourcePorts::of(*it)).map(|it| it.unprivileged).collect();
+    let mut ranges: Vec<_> = blocks
+        .of_pod
+        .values()
+        .filter_map(|it| SourcePorts::of(*it))
+        .map(|it| it.unprivileged)
+        .collect();
     ranges.sort_by_key(|range| *range.start());
     assert_eq!(ranges.len(), 1_024);
     assert!(ranges.into_iter().flatten().eq(1_024..33_280));

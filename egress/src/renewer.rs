@@ -31,28 +31,56 @@ pub struct Renewal {
 
 impl Renewer {
     pub fn new(lease: Duration) -> Renewer {
-        Renewer { lease, delegations: BTreeMap::new() }
+        Renewer {
+            lease,
+            delegations: BTreeMap::new(),
+        }
     }
 
     /// Updates the delegation from the coordinator's output for a stream.
     pub fn handle_output(&mut self, stream: u64, output: &StreamOutput) {
         match output {
             StreamOutput::Delegate { until, number } => {
-                let until = self.delegations.get(&stream).map_or(*until, |it| it.until.max(*until));
-                self.delegations.insert(stream, Delegation { until, number: *number });
+                let until = self
+                    .delegations
+                    .get(&stream)
+                    .map_or(*until, |it| it.until.max(*until));
+                self.delegations.insert(
+                    stream,
+                    Delegation {
+                        until,
+                        number: *number,
+                    },
+                );
             }
-            StreamOutput::Order(order) => _ = self.delegations.entry(stream).and_modify(|it| it.number = order.number),
-            StreamOutput::RevokeDelegation | StreamOutput::Close => _ = self.delegations.remove(&stream),
+            StreamOutput::Order(order) => {
+                _ = self
+                    .delegations
+                    .entry(stream)
+                    .and_modify(|it| it.number = order.number)
+            }
+            StreamOutput::RevokeDelegation | StreamOutput::Close => {
+                _ = self.delegations.remove(&stream)
+            }
             StreamOutput::Welcome(_) | StreamOutput::Refuse(_) => {}
         }
     }
 
     /// Returns `None` if the coordinator has to answer. A stopping agent needs a restart lease or a shutdown ack from
     /// it.
-    pub fn begin_renewal(&self, stream: u64, report: &v1::NodeReport, now: Instant) -> Option<Renewal> {
+    pub fn begin_renewal(
+        &self,
+        stream: u64,
+        report: &v1::NodeReport,
+        now: Instant,
+    ) -> Option<Renewal> {
         self.delegations.get(&stream).filter(|it| now < it.until)?;
         let is_routine = report.lease != 0 && report.last_lease_ms.is_none();
-        is_routine.then_some(Renewal { stream, lease_key: report.lease, received: now })
+        is_routine.then_some(Renewal {
+            stream,
+            lease_key: report.lease,
+            received: now,
+        })
     }
 
     /// Returns the grant. `is_leader` and `now` must be read after the heartbeat was queued for the coordinator. The
@@ -64,7 +92,10 @@ impl Renewer {
         caught_up: Instant,
         now: Instant,
     ) -> Option<v1::NodeOrder> {
-        let delegation = self.delegations.get_mut(&renewal.stream).filter(|it| is_leader && now < it.until)?;
+        let delegation = self
+            .delegations
+            .get_mut(&renewal.stream)
+            .filter(|it| is_leader && now < it.until)?;
         delegation.until = renewal.received + self.lease;
         Some(v1::NodeOrder {
             number: delegation.number,
@@ -78,11 +109,33 @@ impl Renewer {
 #[test]
 fn a_heartbeat_that_is_queued_late_or_by_a_deposed_leader_gets_no_grant() {
     let (lease, start) = (Duration::from_secs(3), Instant::now());
-    let (mut renewer, report) = (Renewer::new(lease), v1::NodeReport { lease: 7, ..Default::default() });
+    let (mut renewer, report) = (
+        Renewer::new(lease),
+        v1::NodeReport {
+            lease: 7,
+            ..Default::default()
+        },
+    );
     assert!(renewer.begin_renewal(1, &report, start).is_none());
-    renewer.handle_output(1, &StreamOutput::Delegate { until: start + lease, number: 4 });
-    let renewal = renewer.begin_renewal(1, &report, start).expect("it is delegated");
-    assert_eq!(renewer.finish_renewal(renewal, true, start, start + lease), None);
+    renewer.handle_output(
+        1,
+        &StreamOutput::Delegate {
+            until: start + lease,
+            number: 4,
+        },
+    );
+    let renewal = renewer
+        .begin_renewal(1, &report, start)
+        .expect("it is delegated");
+    assert_eq!(
+        renewer.finish_renewal(renewal, true, start, start + lease),
+        None
+    );
     assert_eq!(renewer.finish_renewal(renewal, false, start, start), None);
-    assert_eq!(renewer.finish_renewal(renewal, true, start, start).map(|it| (it.lease, it.number)), Some((7, 4)));
+    assert_eq!(
+        renewer
+            .finish_renewal(renewal, true, start, start)
+            .map(|it| (it.lease, it.number)),
+        Some((7, 4))
+    );
 }

@@ -37,7 +37,15 @@ struct Stream {
 
 impl Responder {
     pub fn add_stream(&mut self, stream: u64, responses: Responses) {
-        self.streams.insert(stream, Stream { responses, is_idle: false, is_polled: false, queued: Vec::new() });
+        self.streams.insert(
+            stream,
+            Stream {
+                responses,
+                is_idle: false,
+                is_polled: false,
+                queued: Vec::new(),
+            },
+        );
     }
 
     pub fn has_stream(&self, stream: u64) -> bool {
@@ -46,7 +54,9 @@ impl Responder {
 
     /// Whether the agent is idle, and nothing waits for its next heartbeat.
     pub fn may_delay_heartbeat(&self, stream: u64) -> bool {
-        self.streams.get(&stream).is_some_and(|it| it.is_idle && !it.is_polled)
+        self.streams
+            .get(&stream)
+            .is_some_and(|it| it.is_idle && !it.is_polled)
     }
 
     /// Ends a stream after its queued orders.
@@ -57,7 +67,9 @@ impl Responder {
 
     pub fn handle_output(&mut self, stream: u64, output: StreamOutput, now: Instant) {
         match output {
-            StreamOutput::Welcome(welcome) => self.send_response(stream, Ok(Response::Welcome(welcome))),
+            StreamOutput::Welcome(welcome) => {
+                self.send_response(stream, Ok(Response::Welcome(welcome)))
+            }
             StreamOutput::Order(order) => self.handle_order(stream, *order, now),
             StreamOutput::Refuse(why) => {
                 self.send_response(stream, Err(refused(&why)));
@@ -81,13 +93,17 @@ impl Responder {
     pub fn send_batch(&mut self) {
         for _ in 0..BATCH_MAX {
             let polled = self.polls.pop_front().map(|(stream, _)| stream);
-            let Some(stream) = polled.or_else(|| self.backlog.pop_front()) else { return };
+            let Some(stream) = polled.or_else(|| self.backlog.pop_front()) else {
+                return;
+            };
             self.flush_stream(stream);
         }
     }
 
     fn handle_order(&mut self, id: u64, order: v1::NodeOrder, now: Instant) {
-        let Some(stream) = self.streams.get_mut(&id) else { return };
+        let Some(stream) = self.streams.get_mut(&id) else {
+            return;
+        };
 
         let was_idle = stream.is_idle;
         let is_poll = order.report_now;
@@ -99,7 +115,8 @@ impl Responder {
         stream.queued.push(order);
 
         // An agent learns that it is idle from a grant, and until then it expects quick answers.
-        let can_wait = was_idle && stream.is_idle && stream.queued.len() < stream.responses.capacity();
+        let can_wait =
+            was_idle && stream.is_idle && stream.queued.len() < stream.responses.capacity();
         if !can_wait {
             self.flush_stream(id);
         } else if is_poll {
@@ -110,7 +127,10 @@ impl Responder {
     }
 
     fn flush_stream(&mut self, stream: u64) {
-        let queued = self.streams.get_mut(&stream).map(|it| std::mem::take(&mut it.queued));
+        let queued = self
+            .streams
+            .get_mut(&stream)
+            .map(|it| std::mem::take(&mut it.queued));
         for order in queued.unwrap_or_default() {
             self.send_response(stream, Ok(Response::Order(order)));
         }
@@ -120,7 +140,11 @@ impl Responder {
         let response = response.map(|it| Box::new(v1::SessionResponse { response: Some(it) }));
 
         // An agent that misses an order has to start a new stream.
-        if self.streams.get(&stream).is_some_and(|it| it.responses.try_send(response).is_err()) {
+        if self
+            .streams
+            .get(&stream)
+            .is_some_and(|it| it.responses.try_send(response).is_err())
+        {
             self.streams.remove(&stream);
         }
     }
@@ -138,17 +162,34 @@ mod tests {
 
     fn grant(number: u64, is_idle: bool) -> StreamOutput {
         let idle_ms = if is_idle { 10_000 } else { 0 };
-        StreamOutput::Order(Box::new(v1::NodeOrder { number, lease: 1, idle_ms, ..Default::default() }))
+        StreamOutput::Order(Box::new(v1::NodeOrder {
+            number,
+            lease: 1,
+            idle_ms,
+            ..Default::default()
+        }))
     }
 
     fn poll(number: u64) -> StreamOutput {
-        StreamOutput::Order(Box::new(v1::NodeOrder { number, report_now: true, ..Default::default() }))
+        StreamOutput::Order(Box::new(v1::NodeOrder {
+            number,
+            report_now: true,
+            ..Default::default()
+        }))
     }
 
     /// The numbers of the orders that have arrived.
     fn receive(agent: &mut Agent) -> Vec<u64> {
         let responses = std::iter::from_fn(|| agent.try_recv().ok()?.ok()?.response);
-        responses.filter_map(|it| if let Response::Order(order) = it { Some(order.number) } else { None }).collect()
+        responses
+            .filter_map(|it| {
+                if let Response::Order(order) = it {
+                    Some(order.number)
+                } else {
+                    None
+                }
+            })
+            .collect()
     }
 
     fn connect(responder: &mut Responder, stream: u64, is_idle: bool) -> Agent {
@@ -162,7 +203,9 @@ mod tests {
     #[test]
     fn a_renewal_overtakes_a_roll_call() {
         let mut responder = Responder::default();
-        let mut idle: Vec<_> = (0..1_000).map(|stream| connect(&mut responder, stream, true)).collect();
+        let mut idle: Vec<_> = (0..1_000)
+            .map(|stream| connect(&mut responder, stream, true))
+            .collect();
         let mut watched = connect(&mut responder, 1_000, false);
 
         let now = Instant::now();
@@ -186,17 +229,25 @@ mod tests {
     #[test]
     fn other_orders_delay_neither_a_poll_nor_the_loss_of_a_node() {
         let mut responder = Responder::default();
-        let mut idle: Vec<_> = (0..1_000).map(|stream| connect(&mut responder, stream, true)).collect();
+        let mut idle: Vec<_> = (0..1_000)
+            .map(|stream| connect(&mut responder, stream, true))
+            .collect();
 
         for stream in 0..1_000 {
             responder.handle_output(stream, grant(2, true), Instant::now());
         }
-        assert_eq!((responder.has_backlog(), responder.oldest_poll()), (true, None));
+        assert_eq!(
+            (responder.has_backlog(), responder.oldest_poll()),
+            (true, None)
+        );
 
         responder.handle_output(999, poll(3), Instant::now());
         responder.send_batch();
         assert_eq!(receive(&mut idle[999]), [2, 3]);
-        assert_eq!((responder.has_backlog(), responder.oldest_poll()), (true, None));
+        assert_eq!(
+            (responder.has_backlog(), responder.oldest_poll()),
+            (true, None)
+        );
     }
 
     #[test]

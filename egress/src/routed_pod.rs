@@ -30,11 +30,25 @@ pub struct PodPath {
 impl RoutedPod {
     /// Keeps the `previous` paths whose Egress still selects the Pod.
     pub fn new(selection: PodAddress, previous: &[PodPath]) -> RoutedPod {
-        let others = selection.by_destination.iter().filter_map(|(egress, _)| egress.as_ref());
+        let others = selection
+            .by_destination
+            .iter()
+            .filter_map(|(egress, _)| egress.as_ref());
         let egresses: BTreeSet<&Name> = others.chain(&selection.egress).collect();
-        let new = |egress: &Name| PodPath { egress: egress.clone(), source: None, exit: None, outdated_node: None };
-        let paths =
-            egresses.into_iter().map(|it| find_egress_path(previous, it).cloned().unwrap_or_else(|| new(it))).collect();
+        let new = |egress: &Name| PodPath {
+            egress: egress.clone(),
+            source: None,
+            exit: None,
+            outdated_node: None,
+        };
+        let paths = egresses
+            .into_iter()
+            .map(|it| {
+                find_egress_path(previous, it)
+                    .cloned()
+                    .unwrap_or_else(|| new(it))
+            })
+            .collect();
         RoutedPod { selection, paths }
     }
 
@@ -49,7 +63,10 @@ impl RoutedPod {
 
     /// The Nodes that need its route: its own, and its Egress Nodes.
     pub fn nodes(&self) -> impl Iterator<Item = &Name> {
-        self.paths.iter().filter_map(|it| Some(&it.exit.as_ref()?.node)).chain([&self.selection.node])
+        self.paths
+            .iter()
+            .filter_map(|it| Some(&it.exit.as_ref()?.node))
+            .chain([&self.selection.node])
     }
 
     pub fn to_route(&self, address: IpAddr, balancer: &Balancer) -> v1::PodRoute {
@@ -59,26 +76,46 @@ impl RoutedPod {
             if let Some(exit) = egress.and_then(|it| self.find_path(it)?.exit.as_ref()) {
                 (way.source, way.egress_node) = (exit.address.to_string(), exit.node.to_string());
                 way.realised = exit.is_hosted;
-                if exit.shared_block != 0 && !balancer.port_preserving_nodes.contains(&self.selection.node) {
-                    (way.port_block, way.shared_block) =
-                        (balancer.port_block(exit.address, address), exit.shared_block);
+                if exit.shared_block != 0
+                    && !balancer
+                        .port_preserving_nodes
+                        .contains(&self.selection.node)
+                {
+                    (way.port_block, way.shared_block) = (
+                        balancer.port_block(exit.address, address),
+                        exit.shared_block,
+                    );
                 }
             }
             way
         };
-        let by_destination = self.selection.by_destination.iter().map(|(egress, cidrs)| v1::DestinationRoute {
-            destinations: cidrs.iter().map(ToString::to_string).collect(),
-            ..way(egress.as_ref())
-        });
-        let v1::DestinationRoute { egress, source, egress_node, realised, port_block, shared_block, .. } =
-            way(self.selection.egress.as_ref());
+        let by_destination =
+            self.selection
+                .by_destination
+                .iter()
+                .map(|(egress, cidrs)| v1::DestinationRoute {
+                    destinations: cidrs.iter().map(ToString::to_string).collect(),
+                    ..way(egress.as_ref())
+                });
+        let v1::DestinationRoute {
+            egress,
+            source,
+            egress_node,
+            realised,
+            port_block,
+            shared_block,
+            ..
+        } = way(self.selection.egress.as_ref());
         v1::PodRoute {
             address: address.to_string(),
             pod_uid: self.selection.uid.to_string(),
             node: self.selection.node.to_string(),
             // An old agent drops all traffic of a Pod that is selected and has no source.
             selected: !egress.is_empty()
-                || self.paths.iter().any(|it| it.outdated_node.as_ref() == Some(&self.selection.node)),
+                || self
+                    .paths
+                    .iter()
+                    .any(|it| it.outdated_node.as_ref() == Some(&self.selection.node)),
             source,
             egress_node,
             realised,
@@ -91,16 +128,24 @@ impl RoutedPod {
 }
 
 fn find_egress_path<'a>(paths: &'a [PodPath], egress: &Name) -> Option<&'a PodPath> {
-    paths.binary_search_by(|it| it.egress.cmp(egress)).ok().map(|at| &paths[at])
+    paths
+        .binary_search_by(|it| it.egress.cmp(egress))
+        .ok()
+        .map(|at| &paths[at])
 }
 
 /// Reconstructs the selection from a previous leader's route.
 pub fn parse_selection(route: &v1::PodRoute) -> PodAddress {
     let name = |egress: &str| (!egress.is_empty()).then(|| Name::from(egress));
-    let by_destination = route
-        .by_destination
-        .iter()
-        .map(|it| (name(&it.egress), it.destinations.iter().filter_map(|cidr| cidr.parse().ok()).collect()));
+    let by_destination = route.by_destination.iter().map(|it| {
+        (
+            name(&it.egress),
+            it.destinations
+                .iter()
+                .filter_map(|cidr| cidr.parse().ok())
+                .collect(),
+        )
+    });
     PodAddress {
         node: route.node.as_str().into(),
         uid: route.pod_uid.as_str().into(),
@@ -113,7 +158,12 @@ pub fn parse_selection(route: &v1::PodRoute) -> PodAddress {
 
 /// Each Egress of a route that has a source, with that source and the port block.
 pub fn parse_sources(route: &v1::PodRoute) -> impl Iterator<Item = (Name, IpAddr, u32)> {
-    let others = route.by_destination.iter().map(|it| (&it.egress, &it.source, it.port_block));
+    let others = route
+        .by_destination
+        .iter()
+        .map(|it| (&it.egress, &it.source, it.port_block));
     let all = others.chain([(&route.egress, &route.source, route.port_block)]);
-    all.filter_map(|(egress, source, block)| Some((egress.as_str().into(), source.parse().ok()?, block)))
+    all.filter_map(|(egress, source, block)| {
+        Some((egress.as_str().into(), source.parse().ok()?, block))
+    })
 }

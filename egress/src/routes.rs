@@ -79,16 +79,29 @@ impl Index {
 
 impl Routes {
     pub fn set_pod(&mut self, address: IpAddr, pod: Option<PodAddress>) {
-        let pod = pod.map(|pod| if pod.is_orphan { self.resolve_orphan(address, pod) } else { pod });
+        let pod = pod.map(|pod| {
+            if pod.is_orphan {
+                self.resolve_orphan(address, pod)
+            } else {
+                pod
+            }
+        });
         self.update_indexes(address, false);
         let before = self.pods.remove(&address);
-        let now = pod.map(|pod| RoutedPod::new(pod, before.as_ref().map_or(&[][..], |it| it.paths.as_slice())));
-        let [had, has] = [&before, &now].map(|pod| pod.as_ref().map(RoutedPod::source_ips).unwrap_or_default());
+        let now = pod.map(|pod| {
+            RoutedPod::new(
+                pod,
+                before.as_ref().map_or(&[][..], |it| it.paths.as_slice()),
+            )
+        });
+        let [had, has] =
+            [&before, &now].map(|pod| pod.as_ref().map(RoutedPod::source_ips).unwrap_or_default());
         for source in had.difference(&has) {
             self.balancer.remove_pod(*source, address);
         }
         if let Some(now) = now {
-            self.dirty_pods.extend((!now.paths.is_empty()).then_some(address));
+            self.dirty_pods
+                .extend((!now.paths.is_empty()).then_some(address));
             self.pods.insert(address, now);
         }
         self.update_indexes(address, true);
@@ -103,8 +116,14 @@ impl Routes {
             .filter(|it| (&it.node, &it.uid) == (&orphan.node, &orphan.uid))
         {
             Some(previous) => previous.clone(),
-            None if self.reported.contains(&orphan.node) => PodAddress { is_orphan: false, ..orphan },
-            None => PodAddress { egress: Some(UNKNOWN_EGRESS.into()), ..orphan },
+            None if self.reported.contains(&orphan.node) => PodAddress {
+                is_orphan: false,
+                ..orphan
+            },
+            None => PodAddress {
+                egress: Some(UNKNOWN_EGRESS.into()),
+                ..orphan
+            },
         }
     }
 
@@ -112,8 +131,20 @@ impl Routes {
     pub fn handle_complete_report(&mut self, node: &Name) {
         self.reported.insert(node.clone());
         for address in self.pods_by_node.get(node) {
-            if let Some(orphan) = self.pods.get(&address).map(|it| &it.selection).filter(|it| it.is_orphan) {
-                self.set_pod(address, Some(PodAddress { egress: None, is_orphan: false, ..orphan.clone() }));
+            if let Some(orphan) = self
+                .pods
+                .get(&address)
+                .map(|it| &it.selection)
+                .filter(|it| it.is_orphan)
+            {
+                self.set_pod(
+                    address,
+                    Some(PodAddress {
+                        egress: None,
+                        is_orphan: false,
+                        ..orphan.clone()
+                    }),
+                );
             }
         }
     }
@@ -137,7 +168,10 @@ impl Routes {
 
     /// Records the digests of a Node's routes, so that only the differences are sent.
     pub fn record_digests(&mut self, node: &Name, digests: v1::RouteDigests) {
-        let parsed = digests.by_address.into_iter().filter_map(|(address, it)| Some((address.parse().ok()?, it)));
+        let parsed = digests
+            .by_address
+            .into_iter()
+            .filter_map(|(address, it)| Some((address.parse().ok()?, it)));
         self.unconfirmed.insert(node.clone());
         self.digests.insert(node.clone(), parsed.collect());
     }
@@ -147,7 +181,9 @@ impl Routes {
         let is_first_report = !self.heard.contains(node) && self.heard.insert(node.clone());
 
         for route in routes {
-            let Ok(address) = route.address.parse::<IpAddr>() else { continue };
+            let Ok(address) = route.address.parse::<IpAddr>() else {
+                continue;
+            };
             let is_local = *route.node == **node;
             for (egress, source, block) in parse_sources(&route) {
                 if is_local {
@@ -159,15 +195,23 @@ impl Routes {
                         Some(block).filter(|it| is_first_report && *it != 0),
                     );
                 }
-                let is_settled = self.pods.get(&address).and_then(|it| it.find_path(&egress)?.source).is_some();
+                let is_settled = self
+                    .pods
+                    .get(&address)
+                    .and_then(|it| it.find_path(&egress)?.source)
+                    .is_some();
                 let key = (address, egress);
                 if !is_settled && (is_local || !self.previous_sources.contains_key(&key)) {
                     self.previous_sources.insert(key, (source, block));
                 }
             }
             let is_selected = !route.egress.is_empty() || !route.by_destination.is_empty();
-            let is_this_orphan = |it: &PodAddress| it.is_orphan && it.node == *node && *it.uid == *route.pod_uid;
-            let is_needed = self.pods.get(&address).map_or(!self.is_listed, |it| is_this_orphan(&it.selection));
+            let is_this_orphan =
+                |it: &PodAddress| it.is_orphan && it.node == *node && *it.uid == *route.pod_uid;
+            let is_needed = self
+                .pods
+                .get(&address)
+                .map_or(!self.is_listed, |it| is_this_orphan(&it.selection));
             if is_local && is_selected && is_needed {
                 self.set_pod(address, Some(parse_selection(&route)));
             }
@@ -184,17 +228,27 @@ impl Routes {
         used: IpAddr,
         block: Option<u32>,
     ) {
-        let Some(pod) = self.pods.get_mut(&address) else { return };
+        let Some(pod) = self.pods.get_mut(&address) else {
+            return;
+        };
         if *pod.selection.uid != *route.pod_uid || *pod.selection.node != *route.node {
             return;
         }
 
         let is_balanced = self.balancer.balance_mode(egress) != Balance::First;
         let has_other_block = block.is_some_and(|it| it != self.balancer.port_block(used, address));
-        let differs = |given: &mut IpAddr| if *given == used { has_other_block } else { is_balanced };
+        let differs = |given: &mut IpAddr| {
+            if *given == used {
+                has_other_block
+            } else {
+                is_balanced
+            }
+        };
 
         let path = pod.paths.iter_mut().find(|it| it.egress == *egress);
-        let Some(given) = path.and_then(|path| path.source.take_if(differs)) else { return };
+        let Some(given) = path.and_then(|path| path.source.take_if(differs)) else {
+            return;
+        };
         if !pod.source_ips().contains(&given) {
             self.balancer.remove_pod(given, address);
         }
@@ -222,10 +276,17 @@ impl Routes {
     }
 
     fn restore_sources(&mut self, address: IpAddr) {
-        let Some(pod) = self.pods.get_mut(&address) else { return };
+        let Some(pod) = self.pods.get_mut(&address) else {
+            return;
+        };
         let (mut sources, mut halved) = (pod.source_ips(), Vec::new());
         for path in pod.paths.iter_mut().filter(|it| it.source.is_none()) {
-            let Some((source, block)) = self.previous_sources.remove(&(address, path.egress.clone())) else { continue };
+            let Some((source, block)) = self
+                .previous_sources
+                .remove(&(address, path.egress.clone()))
+            else {
+                continue;
+            };
             path.source = Some(source);
             if sources.insert(source) {
                 halved.extend(self.balancer.add_pod(source, address, block));
@@ -237,13 +298,21 @@ impl Routes {
     }
 
     fn choose_sources(&mut self, address: IpAddr) {
-        let Some(pod) = self.pods.get(&address) else { return };
-        let paths: Vec<PodPath> =
-            pod.paths.iter().map(|path| self.choose_path(address, &pod.selection, path)).collect();
+        let Some(pod) = self.pods.get(&address) else {
+            return;
+        };
+        let paths: Vec<PodPath> = pod
+            .paths
+            .iter()
+            .map(|path| self.choose_path(address, &pod.selection, path))
+            .collect();
         if paths == pod.paths {
             return;
         }
-        let next = RoutedPod { selection: pod.selection.clone(), paths };
+        let next = RoutedPod {
+            selection: pod.selection.clone(),
+            paths,
+        };
         let (had, has) = (pod.source_ips(), next.source_ips());
         self.update_indexes(address, false);
         self.pods.insert(address, next);
@@ -258,15 +327,30 @@ impl Routes {
         }
     }
 
-    fn choose_path(&self, address: IpAddr, pod: &PodAddress, PodPath { egress, source, .. }: &PodPath) -> PodPath {
+    fn choose_path(
+        &self,
+        address: IpAddr,
+        pod: &PodAddress,
+        PodPath { egress, source, .. }: &PodPath,
+    ) -> PodPath {
         let may_move = self.rebalanced.contains(egress);
-        let exit =
-            self.balancer.choose_exit(Demand { egress, pod: address, node: &pod.node, source: *source, may_move });
+        let exit = self.balancer.choose_exit(Demand {
+            egress,
+            pod: address,
+            node: &pod.node,
+            source: *source,
+            may_move,
+        });
         // An old Egress Node can serve a Pod's default, because the Pod's Node sends it nothing else.
         let own_node = (!pod.by_destination.is_empty()).then_some(&pod.node);
-        let egress_node = exit.map(|it| &it.node).filter(|_| pod.egress.as_ref() != Some(egress));
-        let outdated_node =
-            own_node.into_iter().chain(egress_node).find(|node| self.old_agents.contains(*node)).cloned();
+        let egress_node = exit
+            .map(|it| &it.node)
+            .filter(|_| pod.egress.as_ref() != Some(egress));
+        let outdated_node = own_node
+            .into_iter()
+            .chain(egress_node)
+            .find(|node| self.old_agents.contains(*node))
+            .cloned();
         PodPath {
             egress: egress.clone(),
             source: exit.map(|it| it.address).or(*source),
@@ -277,29 +361,54 @@ impl Routes {
 
     /// The egress IPs from which the Pods of a Node leave. They may repeat.
     pub fn ips_used_on(&self, node: &Name) -> impl Iterator<Item = IpAddr> {
-        let pods = self.pods_by_node.0.get(node).into_iter().flatten().filter_map(|at| self.pods.get(at));
-        let paths = pods.filter(move |pod| pod.selection.node == *node).flat_map(|pod| &pod.paths);
+        let pods = self
+            .pods_by_node
+            .0
+            .get(node)
+            .into_iter()
+            .flatten()
+            .filter_map(|at| self.pods.get(at));
+        let paths = pods
+            .filter(move |pod| pod.selection.node == *node)
+            .flat_map(|pod| &pod.paths);
         paths.filter_map(|path| Some(path.exit.as_ref()?.address))
     }
 
     /// `NAMESPACE/NAME` of the Pod with this IP.
     pub fn pod_name(&self, address: IpAddr) -> Option<String> {
-        self.pods.get(&address)?.selection.name.as_ref().map(|(namespace, name)| format!("{namespace}/{name}"))
+        self.pods
+            .get(&address)?
+            .selection
+            .name
+            .as_ref()
+            .map(|(namespace, name)| format!("{namespace}/{name}"))
     }
 
     /// Records whether a Node's agent preserves source ports. If so, the Egress Nodes must preserve them too.
     pub fn set_keeps_ports(&mut self, node: &Name, keeps: bool) {
         let nodes = &mut self.balancer.port_preserving_nodes;
-        let has_changed = if keeps { nodes.insert(node.clone()) } else { nodes.remove(node) };
+        let has_changed = if keeps {
+            nodes.insert(node.clone())
+        } else {
+            nodes.remove(node)
+        };
         if has_changed {
-            self.pods_by_node.get(node).into_iter().for_each(|address| self.update_indexes(address, true));
+            self.pods_by_node
+                .get(node)
+                .into_iter()
+                .for_each(|address| self.update_indexes(address, true));
         }
     }
 
     /// The reason why an old agent blocks a Pod's traffic through an Egress. With `None`, checks any Pod.
     pub fn explain_old_agent_drop(&self, egress: &Name, pod: Option<IpAddr>) -> Option<String> {
         let pod = pod.or_else(|| self.blocked_pods.0.get(egress)?.first().copied())?;
-        self.pods.get(&pod)?.find_path(egress)?.outdated_node.as_ref().map(describe_old_agent)
+        self.pods
+            .get(&pod)?
+            .find_path(egress)?
+            .outdated_node
+            .as_ref()
+            .map(describe_old_agent)
     }
 
     pub fn has_old_agent(&self, node: &Name) -> bool {
@@ -311,22 +420,33 @@ impl Routes {
         if is_old && self.old_agents.insert(node.clone()) {
             self.dirty_pods.extend(self.pods_by_node.get(node));
         } else if !is_old && self.old_agents.remove(node) {
-            self.dirty_pods.extend(self.blocked_pods.0.values().flatten());
+            self.dirty_pods
+                .extend(self.blocked_pods.0.values().flatten());
         }
     }
 
     /// Reads the balance mode of each Egress and the zone of each Node from the ledger.
     pub fn update_balancing(&mut self, placements: &Placements) {
-        let balances = placements.steering.iter().filter(|(_, it)| it.balance != Balance::First);
-        let balances = balances.map(|(egress, it)| (egress.clone(), it.balance)).collect();
-        let zones = placements.nodes.iter().filter_map(|(node, host)| Some((node.clone(), host.zone()?.clone())));
+        let balances = placements
+            .steering
+            .iter()
+            .filter(|(_, it)| it.balance != Balance::First);
+        let balances = balances
+            .map(|(egress, it)| (egress.clone(), it.balance))
+            .collect();
+        let zones = placements
+            .nodes
+            .iter()
+            .filter_map(|(node, host)| Some((node.clone(), host.zone()?.clone())));
         self.set_balances(balances, zones.collect());
     }
 
     fn set_balances(&mut self, balances: HashMap<Name, Balance>, zones: HashMap<Name, Name>) {
         for egress in changed_keys(&self.balancer.balances, &balances) {
             // A new leader has no Pods yet, and must not move those that it is about to adopt.
-            let Some(pods) = self.pods_by_egress.0.get(&egress) else { continue };
+            let Some(pods) = self.pods_by_egress.0.get(&egress) else {
+                continue;
+            };
             self.dirty_pods.extend(pods);
             self.rebalanced.insert(egress);
         }
@@ -334,8 +454,16 @@ impl Routes {
         for node in &moved {
             self.dirty_pods.extend(self.pods_by_node.get(node));
         }
-        for (egress, _) in balances.iter().filter(|(_, balance)| **balance == Balance::Zone) {
-            if self.balancer.exits(egress).iter().any(|it| moved.contains(&it.node)) {
+        for (egress, _) in balances
+            .iter()
+            .filter(|(_, balance)| **balance == Balance::Zone)
+        {
+            if self
+                .balancer
+                .exits(egress)
+                .iter()
+                .any(|it| moved.contains(&it.node))
+            {
                 self.dirty_pods.extend(self.pods_by_egress.get(egress));
             }
         }
@@ -344,7 +472,10 @@ impl Routes {
 
     /// Records that a Node has programmed the routes of all orders up to `number`.
     pub fn mark_applied(&mut self, node: &Name, number: u64) {
-        self.unapplied.entry(node.clone()).or_default().retain(|_, sent| *sent > number);
+        self.unapplied
+            .entry(node.clone())
+            .or_default()
+            .retain(|_, sent| *sent > number);
         if number != 0 {
             self.unconfirmed.remove(node);
         }
@@ -356,10 +487,11 @@ impl Routes {
 
     /// Whether a Node has programmed a Pod's route. `None` if its agent does not acknowledge orders.
     pub fn is_applied(&self, node: &Name, pod: IpAddr) -> Option<bool> {
-        let is_sent = self.pods.contains_key(&pod) && self.unsent.get(node).is_some_and(|it| !it.contains(&pod));
-        self.unapplied
-            .get(node)
-            .map(|unapplied| is_sent && !self.unconfirmed.contains(node) && !unapplied.contains_key(&pod))
+        let is_sent = self.pods.contains_key(&pod)
+            && self.unsent.get(node).is_some_and(|it| !it.contains(&pod));
+        self.unapplied.get(node).map(|unapplied| {
+            is_sent && !self.unconfirmed.contains(node) && !unapplied.contains_key(&pod)
+        })
     }
 
     /// Replaces the available addresses of all Egresses.
@@ -400,18 +532,32 @@ impl Routes {
 
     /// Adds the Node's unsent routes to an order.
     pub fn fill_order(&mut self, node: &Name, order: &mut v1::NodeOrder) {
-        let (unsent, mut digests) = (self.unsent.insert(node.clone(), BTreeSet::new()), self.digests.remove(node));
+        let (unsent, mut digests) = (
+            self.unsent.insert(node.clone(), BTreeSet::new()),
+            self.digests.remove(node),
+        );
         let is_complete = unsent.is_none() && self.is_listed;
         let mut addresses = unsent.unwrap_or_else(|| self.pods_by_node.get(node));
-        addresses.extend(digests.iter().filter(|_| is_complete).flat_map(BTreeMap::keys));
+        addresses.extend(
+            digests
+                .iter()
+                .filter(|_| is_complete)
+                .flat_map(BTreeMap::keys),
+        );
         order.all_routes = is_complete && digests.is_none();
         for address in addresses {
-            let pod = self.pods.get(&address).filter(|pod| pod.nodes().any(|it| it == node));
+            let pod = self
+                .pods
+                .get(&address)
+                .filter(|pod| pod.nodes().any(|it| it == node));
             let route = pod.map(|pod| pod.to_route(address, &self.balancer));
-            let is_unchanged = digests.as_mut().is_some_and(|digests| match route.as_ref().map(digest_route) {
-                Some(digest) => digests.insert(address, digest) == Some(digest),
-                None => digests.remove(&address).is_none(),
-            });
+            let is_unchanged =
+                digests
+                    .as_mut()
+                    .is_some_and(|digests| match route.as_ref().map(digest_route) {
+                        Some(digest) => digests.insert(address, digest) == Some(digest),
+                        None => digests.remove(&address).is_none(),
+                    });
             match route {
                 _ if is_unchanged => continue,
                 Some(route) => order.routes.push(route),
@@ -421,7 +567,11 @@ impl Routes {
                 unapplied.insert(address, order.number);
             }
         }
-        self.digests.extend(digests.filter(|_| !is_complete).map(|it| (node.clone(), it)));
+        self.digests.extend(
+            digests
+                .filter(|_| !is_complete)
+                .map(|it| (node.clone(), it)),
+        );
     }
 
     pub fn build_route(&self, address: IpAddr) -> Option<v1::PodRoute> {
@@ -430,7 +580,9 @@ impl Routes {
 
     /// Adds a Pod to the indexes or removes it, and marks its route as unsent for the affected Nodes.
     fn update_indexes(&mut self, address: IpAddr, is_in: bool) {
-        let Some(pod) = self.pods.get(&address) else { return };
+        let Some(pod) = self.pods.get(&address) else {
+            return;
+        };
         for path in &pod.paths {
             self.pods_by_egress.set(&path.egress, address, is_in);
             if path.outdated_node.is_some() {
@@ -454,5 +606,9 @@ pub fn describe_old_agent(node: &Name) -> String {
 
 /// The keys whose values differ, or that only one of two maps has.
 fn changed_keys<V: PartialEq>(one: &HashMap<Name, V>, other: &HashMap<Name, V>) -> BTreeSet<Name> {
-    one.keys().chain(other.keys()).filter(|key| one.get(*key) != other.get(*key)).cloned().collect()
+    one.keys()
+        .chain(other.keys())
+        .filter(|key| one.get(*key) != other.get(*key))
+        .cloned()
+        .collect()
 }

@@ -74,7 +74,11 @@ impl AddressState {
 
     /// The Node that hosts it.
     pub fn host(&self) -> Option<&Name> {
-        if let AddressState::Hosted(node) | AddressState::Impaired(node, _) = self { Some(node) } else { None }
+        if let AddressState::Hosted(node) | AddressState::Impaired(node, _) = self {
+            Some(node)
+        } else {
+            None
+        }
     }
 
     pub fn to_realised(&self, address: IpAddr) -> Realised {
@@ -84,7 +88,9 @@ impl AddressState {
             AddressState::Waiting(node, why) => {
                 Realised::Pending(format!("{address} is assigned to Node {node}, but {why}"))
             }
-            AddressState::Configuring(node) => Realised::Pending(format!("Node {node} is configuring {address}")),
+            AddressState::Configuring(node) => {
+                Realised::Pending(format!("Node {node} is configuring {address}"))
+            }
             AddressState::Hosted(node) => Realised::On(node.clone()),
             AddressState::Impaired(node, why) => Realised::Impaired(node.clone(), why.clone()),
         }
@@ -100,14 +106,19 @@ impl Sessions {
         metrics: Metrics,
         now: Instant,
     ) -> Sessions {
-        let agents = recorded.into_iter().map(|(node, it)| (node, Agent::new(Some(it), now + options.election)));
+        let agents = recorded
+            .into_iter()
+            .map(|(node, it)| (node, Agent::new(Some(it), now + options.election)));
         let agents: BTreeMap<Name, Agent> = agents.collect();
-        let renewing = agents.values().filter(|it| !matches!(it.state(), Some(SessionState::Restarting { .. })));
+        let renewing = agents
+            .values()
+            .filter(|it| !matches!(it.state(), Some(SessionState::Restarting { .. })));
         Sessions {
             options,
-            previous_grants_end: renewing
-                .map(|it| it.lost_at)
-                .fold(now + options.election + with_margin(options.lease), Ord::max),
+            previous_grants_end: renewing.map(|it| it.lost_at).fold(
+                now + options.election + with_margin(options.lease),
+                Ord::max,
+            ),
             is_recovering: witnesses.has_unconfirmed_set(),
             agents,
             witnesses,
@@ -122,9 +133,21 @@ impl Sessions {
     }
 
     /// See [`Agent::try_admit_stream`].
-    pub fn open_stream(&mut self, node: &Name, identity: Identity, now: Instant) -> Option<Duration> {
-        let agent = self.agents.entry(node.clone()).or_insert_with(|| Agent::new(None, now));
-        let lease = agent.try_admit_stream(identity, self.options.lease, self.witnesses.has_unconfirmed_set());
+    pub fn open_stream(
+        &mut self,
+        node: &Name,
+        identity: Identity,
+        now: Instant,
+    ) -> Option<Duration> {
+        let agent = self
+            .agents
+            .entry(node.clone())
+            .or_insert_with(|| Agent::new(None, now));
+        let lease = agent.try_admit_stream(
+            identity,
+            self.options.lease,
+            self.witnesses.has_unconfirmed_set(),
+        );
         if lease.is_some() {
             self.witnesses.close_stream(node);
             self.moves.reset_stream(node);
@@ -136,22 +159,37 @@ impl Sessions {
     }
 
     pub fn close_stream(&mut self, node: &Name) {
-        self.agents.entry(node.clone()).and_modify(Agent::close_stream);
+        self.agents
+            .entry(node.clone())
+            .and_modify(Agent::close_stream);
         self.witnesses.close_stream(node);
     }
 
     /// The next order of a Node. See [`Agent::next_order`].
-    pub fn next_order(&mut self, node: &Name, has_more: bool, now: Instant) -> Option<v1::NodeOrder> {
+    pub fn next_order(
+        &mut self,
+        node: &Name,
+        has_more: bool,
+        now: Instant,
+    ) -> Option<v1::NodeOrder> {
         let agent = self.agents.get_mut(node)?;
         let has_more = has_more || self.moves.has_unsent(node);
         let order = agent.next_order(has_more, self.witnesses.depends_on(node), now);
         // A witness is polled even while it gets no lease, because its own expiry may depend on its answer.
-        let mut order = order.or_else(|| self.witnesses.has_unsent(node, now).then(|| agent.empty_order())?)?;
+        let mut order = order.or_else(|| {
+            self.witnesses
+                .has_unsent(node, now)
+                .then(|| agent.empty_order())?
+        })?;
         if !self.watchlist.contains(node) {
             agent.make_idle_if_unused(&mut order, self.options.lease, now);
         }
         if agent.has_assignments() {
-            let is_assigned = |address, epoch| agent.assignment_of(address).is_some_and(|it| it.epoch == epoch);
+            let is_assigned = |address, epoch| {
+                agent
+                    .assignment_of(address)
+                    .is_some_and(|it| it.epoch == epoch)
+            };
             order.hand_overs = self.moves.take_unsent(node, is_assigned);
         }
         self.witnesses.fill_order(node, &mut order, now);
@@ -161,16 +199,32 @@ impl Sessions {
     }
 
     /// See [`Agent::handle_report`].
-    pub fn handle_report(&mut self, node: &Name, mut report: v1::NodeReport, is_leaving: bool, now: Instant) -> bool {
-        let Some(agent) = self.agents.get_mut(node) else { return false };
+    pub fn handle_report(
+        &mut self,
+        node: &Name,
+        mut report: v1::NodeReport,
+        is_leaving: bool,
+        now: Instant,
+    ) -> bool {
+        let Some(agent) = self.agents.get_mut(node) else {
+            return false;
+        };
         let had_unconfirmed_set = self.witnesses.has_unconfirmed_set();
         if let Some(identity) = agent.identity() {
-            self.witnesses.handle_report(node, identity, report.witness.clone(), now);
+            self.witnesses
+                .handle_report(node, identity, report.witness.clone(), now);
         }
         let is_first = agent.last_heartbeat.is_none();
         for hand_over in std::mem::take(&mut report.hand_overs) {
-            let Ok(address) = hand_over.address.parse() else { continue };
-            if is_first || agent.may_hold.as_ref().is_some_and(|held| held.contains(&address)) {
+            let Ok(address) = hand_over.address.parse() else {
+                continue;
+            };
+            if is_first
+                || agent
+                    .may_hold
+                    .as_ref()
+                    .is_some_and(|held| held.contains(&address))
+            {
                 self.moves.receive(node, address, hand_over, now);
             } else {
                 self.moves.reject(address, &hand_over);
@@ -190,23 +244,38 @@ impl Sessions {
     /// The reason why no IP could fail over now, with the remedy. A new leader first gives the witnesses time to
     /// report.
     pub fn failover_blocker(&self, now: Instant) -> Option<String> {
-        self.witnesses.failover_blocker(now).filter(|_| now >= self.previous_grants_end)
+        self.witnesses
+            .failover_blocker(now)
+            .filter(|_| now >= self.previous_grants_end)
     }
 
     /// Whether the ledger has active sessions that come from a backup and are not confirmed.
     pub fn has_sessions_of_backup(&self) -> bool {
-        let is_active = |it: &Agent| it.recorded.as_ref().is_some_and(|it| it.state == SessionState::Active);
-        self.is_recovering && self.agents.values().any(|it| it.is_unconfirmed() && is_active(it))
+        let is_active = |it: &Agent| {
+            it.recorded
+                .as_ref()
+                .is_some_and(|it| it.state == SessionState::Active)
+        };
+        self.is_recovering
+            && self
+                .agents
+                .values()
+                .any(|it| it.is_unconfirmed() && is_active(it))
     }
 
     /// Whether this leader knows what each Node may hold, or has waited long enough for that.
     pub fn are_holders_known(&self) -> bool {
-        self.agents.iter().all(|(node, agent)| agent.may_hold.is_some() || self.overdue.contains(node))
+        self.agents
+            .iter()
+            .all(|(node, agent)| agent.may_hold.is_some() || self.overdue.contains(node))
     }
 
     /// The sessions that differ from the ledger's. Call [`Sessions::commit_proposal`] before the next proposal.
     pub fn prepare_proposal(&mut self) -> Vec<(Name, Option<Session>)> {
-        let differing = self.agents.iter_mut().filter(|(_, agent)| agent.desired != agent.recorded);
+        let differing = self
+            .agents
+            .iter_mut()
+            .filter(|(_, agent)| agent.desired != agent.recorded);
         let propose = |(node, agent): (&Name, &mut Agent)| {
             agent.proposed.clone_from(&agent.desired);
             (node.clone(), agent.desired.clone())
@@ -215,7 +284,11 @@ impl Sessions {
     }
 
     pub fn commit_proposal(&mut self) {
-        for (node, agent) in self.agents.iter_mut().filter(|(_, agent)| agent.recorded != agent.proposed) {
+        for (node, agent) in self
+            .agents
+            .iter_mut()
+            .filter(|(_, agent)| agent.recorded != agent.proposed)
+        {
             agent.recorded.clone_from(&agent.proposed);
             self.pending_orders.insert(node.clone());
         }
@@ -223,17 +296,29 @@ impl Sessions {
 
     /// The last proposal will never commit.
     pub fn withdraw_proposal(&mut self) {
-        for (node, agent) in self.agents.iter_mut().filter(|(_, agent)| agent.recorded != agent.proposed) {
+        for (node, agent) in self
+            .agents
+            .iter_mut()
+            .filter(|(_, agent)| agent.recorded != agent.proposed)
+        {
             agent.proposed.clone_from(&agent.recorded);
             self.pending_orders.insert(node.clone());
         }
     }
 
     /// Updates the watchlist after [`Sessions::assign_ips`], and requests heartbeats from the idle agents on it.
-    pub fn update_watchlist(&mut self, placements: &Placements, states: &[AddressState], now: Instant) {
+    pub fn update_watchlist(
+        &mut self,
+        placements: &Placements,
+        states: &[AddressState],
+        now: Instant,
+    ) {
         let placed = placements.list_placed().map(|(_, node)| node);
-        let needed = placed.chain(states.iter().filter_map(AddressState::node)).chain(self.witnesses.members());
-        self.watchlist.update(&self.agents, placements.nodes.len(), needed);
+        let needed = placed
+            .chain(states.iter().filter_map(AddressState::node))
+            .chain(self.witnesses.members());
+        self.watchlist
+            .update(&self.agents, placements.nodes.len(), needed);
         for (node, agent) in &mut self.agents {
             if self.watchlist.contains(node) && agent.request_heartbeat(self.options.lease, now) {
                 self.pending_orders.insert(node.clone());

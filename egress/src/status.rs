@@ -46,9 +46,15 @@ struct AddressStatus {
 
 impl AddressStatus {
     fn set_faults(&mut self, item: &Item, traffic: &Traffic, now: Millis) {
-        let faults: BTreeSet<_> = traffic.faults_of(item.address).map(|it| (it.kind, &it.message)).collect();
-        let faults: Vec<_> =
-            faults.into_iter().take(DETAILS_MAX).map(|(kind, message)| (kind, message.clone())).collect();
+        let faults: BTreeSet<_> = traffic
+            .faults_of(item.address)
+            .map(|it| (it.kind, &it.message))
+            .collect();
+        let faults: Vec<_> = faults
+            .into_iter()
+            .take(DETAILS_MAX)
+            .map(|(kind, message)| (kind, message.clone()))
+            .collect();
 
         match (self.faults.first(), faults.first()) {
             (None, Some((_, why))) => {
@@ -78,8 +84,10 @@ impl AddressStates {
     /// Remembers the IPs whose time of transition is later than their placement. Call it until the first update.
     pub fn record_interruptions(&mut self, placements: &Placements, states: &[AddressState]) {
         let all = placements.addresses.iter().zip(states);
-        self.interrupted
-            .extend(all.filter(|(_, it)| matches!(it, AddressState::Configuring(_))).map(|(it, _)| it.address));
+        self.interrupted.extend(
+            all.filter(|(_, it)| matches!(it, AddressState::Configuring(_)))
+                .map(|(it, _)| it.address),
+        );
     }
 
     /// Returns the status to publish, if it has changed.
@@ -92,29 +100,56 @@ impl AddressStates {
         traffic: &Traffic,
         states: Vec<AddressState>,
     ) -> Option<Output> {
-        let of_sessions: Vec<_> = sessions.agents.values().filter_map(Agent::state).map(SessionState::name).collect();
-        metrics.set_state_gauges(&of_sessions, &states.iter().map(name_gauge).collect::<Vec<_>>());
+        let of_sessions: Vec<_> = sessions
+            .agents
+            .values()
+            .filter_map(Agent::state)
+            .map(SessionState::name)
+            .collect();
+        metrics.set_state_gauges(
+            &of_sessions,
+            &states.iter().map(name_gauge).collect::<Vec<_>>(),
+        );
 
-        let withdrawn: Vec<_> =
-            sessions.agents.iter().filter(|(_, it)| it.has_stream() && !it.error.is_empty()).collect();
+        let withdrawn: Vec<_> = sessions
+            .agents
+            .iter()
+            .filter(|(_, it)| it.has_stream() && !it.error.is_empty())
+            .collect();
         let mut all = BTreeMap::new();
         for (item, state) in placements.addresses.iter().zip(states) {
             let key = (item.egress.clone(), item.address);
-            let mut entry =
-                self.advance_status(item, self.all.as_ref().and_then(|all| all.get(&key)), state, metrics, turn);
+            let mut entry = self.advance_status(
+                item,
+                self.all.as_ref().and_then(|all| all.get(&key)),
+                state,
+                metrics,
+                turn,
+            );
 
             entry.set_faults(item, traffic, turn.wall_clock);
             let is_unplaced = entry.state == AddressState::Unplaced;
-            entry.withdrawals =
-                if is_unplaced { describe_withdrawals(item, placements, &withdrawn) } else { Vec::new() };
+            entry.withdrawals = if is_unplaced {
+                describe_withdrawals(item, placements, &withdrawn)
+            } else {
+                Vec::new()
+            };
             all.insert(key, entry);
         }
         if self.all.as_ref() == Some(&all) {
             return None;
         }
 
-        metrics.set_fault_gauges(&all.values().filter_map(|it| Some(it.faults.first()?.0)).collect::<Vec<_>>());
-        let realised = self.all.insert(all).iter().map(|(key, it)| (key.clone(), it.to_realisation(key.1)));
+        metrics.set_fault_gauges(
+            &all.values()
+                .filter_map(|it| Some(it.faults.first()?.0))
+                .collect::<Vec<_>>(),
+        );
+        let realised = self
+            .all
+            .insert(all)
+            .iter()
+            .map(|(key, it)| (key.clone(), it.to_realisation(key.1)));
         Some(Output::Status(realised.collect()))
     }
 
@@ -139,15 +174,24 @@ impl AddressStates {
         if let Some(before) = before
             && let Some(step) = name_step(&before.state, &state)
         {
-            metrics.moves.get_or_create(&[("step", step)]).observe((turn.now - before.instant).as_secs_f64());
+            metrics
+                .moves
+                .get_or_create(&[("step", step)])
+                .observe((turn.now - before.instant).as_secs_f64());
         }
 
         let host = state.host().cloned();
         AddressStatus {
             instant: turn.now,
-            time: if is_inherited { item.at } else { turn.wall_clock },
+            time: if is_inherited {
+                item.at
+            } else {
+                turn.wall_clock
+            },
             faults_since: before.map_or(0, |it| it.faults_since),
-            down_since: host.is_none().then(|| before.and_then(|it| it.down_since).unwrap_or(turn.now)),
+            down_since: host
+                .is_none()
+                .then(|| before.and_then(|it| it.down_since).unwrap_or(turn.now)),
             last_host: host.or_else(|| before?.last_host.clone()),
             faults: before.map(|it| it.faults.clone()).unwrap_or_default(),
             withdrawals: Vec::new(),
@@ -160,12 +204,22 @@ impl AddressStates {
     }
 
     pub fn hosts_by_ip(&self) -> HashMap<IpAddr, &Name> {
-        let hosts = self.all.iter().flatten().filter_map(|((_, address), it)| Some((*address, it.state.host()?)));
+        let hosts = self
+            .all
+            .iter()
+            .flatten()
+            .filter_map(|((_, address), it)| Some((*address, it.state.host()?)));
         hosts.collect()
     }
 
     pub fn realised_state(&self, egress: &Name, address: IpAddr) -> Option<Realised> {
-        Some(self.all.as_ref()?.get(&(egress.clone(), address))?.state.to_realised(address))
+        Some(
+            self.all
+                .as_ref()?
+                .get(&(egress.clone(), address))?
+                .state
+                .to_realised(address),
+        )
     }
 
     /// `None` before the first update.
@@ -179,11 +233,21 @@ impl AddressStates {
         let session = |(node, agent): (&Name, &Agent)| v1::NodeSession {
             node: node.to_string(),
             state: agent.state().map_or("none", SessionState::name).to_owned(),
-            lease_left_ms: if agent.is_leased() { to_millis(agent.lost_at - now) } else { 0 },
-            silent_ms: agent.last_heartbeat.map(|last_heartbeat| to_millis(now - last_heartbeat)),
+            lease_left_ms: if agent.is_leased() {
+                to_millis(agent.lost_at - now)
+            } else {
+                0
+            },
+            silent_ms: agent
+                .last_heartbeat
+                .map(|last_heartbeat| to_millis(now - last_heartbeat)),
             trouble: agent.error.clone(),
             witness: sessions.witnesses.is_member(node),
-            warnings: health.warnings(node, |pool| placements.pool_selects_node(&pool.into(), node), now),
+            warnings: health.warnings(
+                node,
+                |pool| placements.pool_selects_node(&pool.into(), node),
+                now,
+            ),
             ..v1::NodeSession::default()
         };
         let address = |((egress, address), it): (&(Name, IpAddr), &AddressStatus)| {
@@ -193,16 +257,37 @@ impl AddressStates {
                 Realised::Pending(why) | Realised::Blocked(why) => (String::new(), why),
                 Realised::Unplaced => Default::default(),
             };
-            let carried = sessions.agents.get(&*node).and_then(|agent| agent.carried.get(address));
+            let carried = sessions
+                .agents
+                .get(&*node)
+                .and_then(|agent| agent.carried.get(address));
             let (packets, bytes) = carried.map(|it| (it.packets, it.bytes)).unwrap_or_default();
             let (egress, address) = (egress.to_string(), address.to_string());
-            let warnings = it.faults.iter().map(|(_, message)| message).chain(&it.withdrawals);
+            let warnings = it
+                .faults
+                .iter()
+                .map(|(_, message)| message)
+                .chain(&it.withdrawals);
             let warnings = warnings.filter(|it| **it != why_not).cloned().collect();
-            v1::RealisedAddress { egress, address, node, why_not, since: timestamp(it.time), packets, bytes, warnings }
+            v1::RealisedAddress {
+                egress,
+                address,
+                node,
+                why_not,
+                since: timestamp(it.time),
+                packets,
+                bytes,
+                warnings,
+            }
         };
         let addresses = self.all.as_ref()?.iter().map(address).collect();
         let sessions = sessions.agents.iter().map(session).collect();
-        Some(v1::DescribeResponse { enabled: true, sessions, addresses, ..Default::default() })
+        Some(v1::DescribeResponse {
+            enabled: true,
+            sessions,
+            addresses,
+            ..Default::default()
+        })
     }
 }
 
@@ -228,24 +313,44 @@ fn name_step(before: &AddressState, now: &AddressState) -> Option<&'static str> 
 fn log_transition(item: &Item, before: Option<&AddressStatus>, state: &AddressState, now: Instant) {
     let egress = item.egress.as_str();
     let address = item.address;
-    let from = before.and_then(|it| it.last_host.as_ref()).map(Name::as_str);
+    let from = before
+        .and_then(|it| it.last_host.as_ref())
+        .map(Name::as_str);
     let after_ms = before.map(|it| to_millis(now - it.instant));
-    let down_ms = before.and_then(|it| it.down_since).map(|since| to_millis(now - since));
+    let down_ms = before
+        .and_then(|it| it.down_since)
+        .map(|since| to_millis(now - since));
 
     match state {
         AddressState::Unplaced => info!(egress, %address, from, "the egress IP has no Node"),
-        AddressState::Waiting(to, why) => info!(egress, %address, from, %to, why, after_ms, "the egress IP waits"),
-        AddressState::Configuring(to) => info!(egress, %address, from, %to, after_ms, "assigned the egress IP"),
-        AddressState::Hosted(to) => info!(egress, %address, from, %to, after_ms, down_ms, "the egress IP is hosted"),
-        AddressState::Blocked(why) => warn!(egress, %address, from, why, "the egress IP cannot be hosted"),
-        AddressState::Impaired(node, why) => warn!(egress, %address, %node, why, "the egress IP may pass no traffic"),
+        AddressState::Waiting(to, why) => {
+            info!(egress, %address, from, %to, why, after_ms, "the egress IP waits")
+        }
+        AddressState::Configuring(to) => {
+            info!(egress, %address, from, %to, after_ms, "assigned the egress IP")
+        }
+        AddressState::Hosted(to) => {
+            info!(egress, %address, from, %to, after_ms, down_ms, "the egress IP is hosted")
+        }
+        AddressState::Blocked(why) => {
+            warn!(egress, %address, from, why, "the egress IP cannot be hosted")
+        }
+        AddressState::Impaired(node, why) => {
+            warn!(egress, %address, %node, why, "the egress IP may pass no traffic")
+        }
     }
 }
 
-fn describe_withdrawals(item: &Item, placements: &Placements, withdrawn: &[(&Name, &Agent)]) -> Vec<String> {
-    let of_pool = withdrawn
-        .iter()
-        .filter(|(node, _)| item.pool.as_ref().is_some_and(|it| placements.pool_selects_node(it, node)));
+fn describe_withdrawals(
+    item: &Item,
+    placements: &Placements,
+    withdrawn: &[(&Name, &Agent)],
+) -> Vec<String> {
+    let of_pool = withdrawn.iter().filter(|(node, _)| {
+        item.pool
+            .as_ref()
+            .is_some_and(|it| placements.pool_selects_node(it, node))
+    });
     of_pool
         .take(DETAILS_MAX)
         .map(|(node, it)| format!("the agent on Node {node} has withdrawn: {}", it.error))

@@ -61,15 +61,23 @@ impl Term {
 
     /// Runs until it is dropped. It outlasts a lost quorum, after which the replica may lead the same term again.
     pub async fn run(self, events: mpsc::Receiver<Event>) {
-        let ((requests, queued), (outputs, unsent)) = (mpsc::channel(QUEUE_MAX), mpsc::unbounded_channel());
+        let ((requests, queued), (outputs, unsent)) =
+            (mpsc::channel(QUEUE_MAX), mpsc::unbounded_channel());
         let term = self.clone();
         let coordinator = spawn_blocking(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-            runtime.expect("it needs no file and no thread").block_on(term.run_coordinator(queued, outputs));
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_time()
+                .build();
+            runtime
+                .expect("it needs no file and no thread")
+                .block_on(term.run_coordinator(queued, outputs));
         });
         self.gateway.note_stream();
         self.run_renewer(events, requests, unsent).await;
-        if let Err(Ok(panic)) = coordinator.await.map_err(tokio::task::JoinError::try_into_panic) {
+        if let Err(Ok(panic)) = coordinator
+            .await
+            .map_err(tokio::task::JoinError::try_into_panic)
+        {
             std::panic::resume_unwind(panic);
         }
     }
@@ -90,7 +98,8 @@ impl Term {
         let mut connections_ready = pin!(self.gateway.lag_monitor.await_ready_tasks());
         loop {
             let oldest_poll = responder.oldest_poll();
-            self.oldest_poll.send_if_modified(|it| std::mem::replace(it, oldest_poll) != oldest_poll);
+            self.oldest_poll
+                .send_if_modified(|it| std::mem::replace(it, oldest_poll) != oldest_poll);
 
             let event = tokio::select! {
                 Some(event) = events.recv() => event,
@@ -112,26 +121,51 @@ impl Term {
 
             let mut renewal = None;
             let request = match event {
-                Event::Opened { hello, stream, responses } => {
+                Event::Opened {
+                    hello,
+                    stream,
+                    responses,
+                } => {
                     responder.add_stream(stream, responses);
                     Request::Input(Input::Opened { stream, hello })
                 }
-                Event::Received { node, stream, report: Some(report) } => {
-                    renewal = renewer.begin_renewal(stream, &report, Instant::now()).map(|it| (stream, it));
-                    if !responder.has_stream(stream) || (renewal.is_none() && requests.capacity() < QUEUE_MAX / 2) {
+                Event::Received {
+                    node,
+                    stream,
+                    report: Some(report),
+                } => {
+                    renewal = renewer
+                        .begin_renewal(stream, &report, Instant::now())
+                        .map(|it| (stream, it));
+                    if !responder.has_stream(stream)
+                        || (renewal.is_none() && requests.capacity() < QUEUE_MAX / 2)
+                    {
                         responder.close_stream(stream);
                         continue;
                     }
-                    Request::Input(Input::Heartbeat { node, stream, report, is_renewed: renewal.is_some() })
+                    Request::Input(Input::Heartbeat {
+                        node,
+                        stream,
+                        report,
+                        is_renewed: renewal.is_some(),
+                    })
                 }
-                Event::Received { node, stream, report: None } => Request::Input(Input::Closed { node, stream }),
+                Event::Received {
+                    node,
+                    stream,
+                    report: None,
+                } => Request::Input(Input::Closed { node, stream }),
                 Event::Describe(answer) => {
                     let view = self.gateway.view.clone();
                     Request::Query(Box::new(move |it| {
                         drop(answer.send(it.describe(view.selected_pods(), Instant::now())));
                     }))
                 }
-                Event::Explain { pod, destination, answer } => Request::Query(Box::new(move |it| {
+                Event::Explain {
+                    pod,
+                    destination,
+                    answer,
+                } => Request::Query(Box::new(move |it| {
                     drop(answer.send(it.explain_pod(&pod, destination, Instant::now())));
                 })),
             };
@@ -142,7 +176,8 @@ impl Term {
 
             let caught_up = *self.caught_up.borrow();
             if let Some((stream, renewal)) = renewal
-                && let Some(grant) = renewer.finish_renewal(renewal, self.is_leader(), caught_up, Instant::now())
+                && let Some(grant) =
+                    renewer.finish_renewal(renewal, self.is_leader(), caught_up, Instant::now())
             {
                 self.send_output(&mut responder, stream, StreamOutput::Order(Box::new(grant)));
             }
@@ -158,7 +193,10 @@ impl Term {
 
     /// The longest time for which a heartbeat may have waited to be read, or the request for one to be sent.
     fn measure_lag(&self, now: Instant) -> Duration {
-        let of_polls = self.oldest_poll.borrow().map_or(Duration::ZERO, |since| now - since);
+        let of_polls = self
+            .oldest_poll
+            .borrow()
+            .map_or(Duration::ZERO, |since| now - since);
         self.gateway.lag_monitor.max_lag(now).max(of_polls)
     }
 
@@ -170,7 +208,8 @@ impl Term {
     ) {
         let Term { node, gateway, .. } = self;
         let _exclusive = gateway.coordinator_lock.lock().await;
-        let (mut updates, mut revisions, mut proposals) = (gateway.view.subscribe(), node.subscribe(), JoinSet::new());
+        let (mut updates, mut revisions, mut proposals) =
+            (gateway.view.subscribe(), node.subscribe(), JoinSet::new());
         let (mut revision, mut ticks) = (*revisions.borrow(), interval(TICK));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut coordinator = self.start_coordinator();
@@ -184,18 +223,31 @@ impl Term {
             };
             let now = Instant::now();
             let speakers = gateway.view.take_changed_speakers().into_iter();
-            let speakers = speakers.map(|node| Input::Speaker(node.clone(), gateway.view.speaker(&node)));
+            let speakers =
+                speakers.map(|node| Input::Speaker(node.clone(), gateway.view.speaker(&node)));
             let newest = *revisions.borrow_and_update();
-            let unready = gateway.view.take_unready_networks().map(Input::UnreadyNetworks);
-            let changes = speakers
-                .chain(unready)
-                .chain(self.has_relevant_change(revision, newest).then_some(Input::LedgerChanged));
+            let unready = gateway
+                .view
+                .take_unready_networks()
+                .map(Input::UnreadyNetworks);
+            let changes = speakers.chain(unready).chain(
+                self.has_relevant_change(revision, newest)
+                    .then_some(Input::LedgerChanged),
+            );
             revision = newest;
             let queued = (0..requests.len()).map_while(|_| requests.try_recv().ok());
-            for request in first.into_iter().chain(queued).chain(changes.map(Request::Input)) {
+            for request in first
+                .into_iter()
+                .chain(queued)
+                .chain(changes.map(Request::Input))
+            {
                 match request {
                     Request::Input(it) => {
-                        coordinator.handle_input(it, |uid| gateway.view.runs_on_host(uid), Instant::now());
+                        coordinator.handle_input(
+                            it,
+                            |uid| gateway.view.runs_on_host(uid),
+                            Instant::now(),
+                        );
                     }
                     Request::Query(answer) => answer(&coordinator),
                 }
@@ -204,11 +256,17 @@ impl Term {
                 node.read(|ledger| coordinator.read_ledger(ledger));
             }
             let wall_clock = to_millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
-            let turn = Turn { now, is_leader: self.is_leader(), wall_clock, lag: self.measure_lag(now) };
+            let turn = Turn {
+                now,
+                is_leader: self.is_leader(),
+                wall_clock,
+                lag: self.measure_lag(now),
+            };
             for output in coordinator.finish_turn(turn) {
                 self.execute_output(output, &outputs, &mut proposals);
             }
-            self.caught_up.send_replace(now.checked_sub(turn.lag).unwrap_or(now));
+            self.caught_up
+                .send_replace(now.checked_sub(turn.lag).unwrap_or(now));
 
             // The proposals share this thread, and an urgent request may be ready after every turn.
             yield_now().await;
@@ -221,17 +279,37 @@ impl Term {
     fn start_coordinator(&self) -> Coordinator {
         let (options, metrics) = (self.gateway.options, self.gateway.metrics.clone());
         let cluster_id = self.node.cluster().map_or(0, |id| id.0);
-        let small = if simulates_large_cluster() { 0 } else { SMALL_CLUSTER };
-        self.node.read(|it| Coordinator::new(options, metrics, it, cluster_id, small, rand::random(), Instant::now()))
+        let small = if simulates_large_cluster() {
+            0
+        } else {
+            SMALL_CLUSTER
+        };
+        self.node.read(|it| {
+            Coordinator::new(
+                options,
+                metrics,
+                it,
+                cluster_id,
+                small,
+                rand::random(),
+                Instant::now(),
+            )
+        })
     }
 
     fn has_relevant_change(&self, after: Revision, newest: Revision) -> bool {
         if newest <= after {
             return false;
         }
-        let changes = self.node.store().changes(after, CHANGES_MAX).unwrap_or_default();
+        let changes = self
+            .node
+            .store()
+            .changes(after, CHANGES_MAX)
+            .unwrap_or_default();
         changes.last().is_none_or(|last| last.revision < newest)
-            || changes.iter().any(|change| Placements::is_affected_by(&change.event))
+            || changes
+                .iter()
+                .any(|change| Placements::is_affected_by(&change.event))
     }
 
     fn execute_output(

@@ -45,7 +45,11 @@ impl Topology {
     pub fn set(&mut self, whole: v1::Topology) -> bool {
         let has_changed = self.version == 0 || whole != self.whole;
         if has_changed {
-            *self = Topology { parts: split(&whole), whole, version: self.version + 1 };
+            *self = Topology {
+                parts: split(&whole),
+                whole,
+                version: self.version + 1,
+            };
         }
         has_changed
     }
@@ -65,7 +69,12 @@ impl Topology {
             return;
         }
         sent.digests.resize(PARTS, 0);
-        for (part, digest) in self.parts.iter().zip(&mut sent.digests).filter(|(part, it)| part.digest != **it) {
+        for (part, digest) in self
+            .parts
+            .iter()
+            .zip(&mut sent.digests)
+            .filter(|(part, it)| part.digest != **it)
+        {
             if portion == Portion::SomeParts && order.topology_parts.len() == PARTS_MAX {
                 return;
             }
@@ -85,25 +94,42 @@ mod tests {
 
     fn cluster(nodes: u16) -> v1::Topology {
         let ip = |first: u8, node: u16| format!("{first}.{}.{}.0", node / 256, node % 256);
-        let node =
-            |it| v1::topology::Node { name: format!("node-{it:04}"), addresses: vec![ip(10, it)], vlans: Vec::new() };
+        let node = |it| v1::topology::Node {
+            name: format!("node-{it:04}"),
+            addresses: vec![ip(10, it)],
+            vlans: Vec::new(),
+        };
         let mut networks: Vec<_> = (0..nodes).map(|it| ip(11, it) + "/24").collect();
         networks.sort();
         let pools = vec!["192.0.2.0/24".to_owned()];
-        v1::Topology { nodes: (0..nodes).map(node).collect(), networks, pools, ..Default::default() }
+        v1::Topology {
+            nodes: (0..nodes).map(node).collect(),
+            networks,
+            pools,
+            ..Default::default()
+        }
     }
 
     /// A new leader sends its topology on a new stream. Returns the number of parts, and the agent's resulting
     /// topology.
-    fn connect(agent: &mut Parts, whole: v1::Topology, portion: Portion) -> (usize, Option<v1::Topology>) {
-        let (mut leader, mut sent, mut parts, mut joined) = (Topology::default(), SentTopology::default(), 0, None);
+    fn connect(
+        agent: &mut Parts,
+        whole: v1::Topology,
+        portion: Portion,
+    ) -> (usize, Option<v1::Topology>) {
+        let (mut leader, mut sent, mut parts, mut joined) =
+            (Topology::default(), SentTopology::default(), 0, None);
         sent.handle_report(&agent.digests());
         assert!(leader.set(whole));
         while leader.has_unsent(&sent) {
             assert!(leader.must_delay_routes(&sent) && joined.is_none());
             let mut order = v1::NodeOrder::default();
             leader.fill_order(&mut sent, portion, &mut order);
-            assert!(portion != Portion::SomeParts || order.encoded_len() < 20_000, "{}", order.encoded_len());
+            assert!(
+                portion != Portion::SomeParts || order.encoded_len() < 20_000,
+                "{}",
+                order.encoded_len()
+            );
             parts += order.topology_parts.len();
             agent.join(&mut order);
             joined = order.topology;
@@ -118,18 +144,34 @@ mod tests {
     #[test]
     fn an_agent_gets_only_the_parts_that_it_lacks() {
         let agent = &mut Parts::default();
-        assert_eq!(connect(agent, cluster(5_000), Portion::SomeParts), (PARTS, Some(cluster(5_000))));
-        assert_eq!(connect(agent, cluster(5_000), Portion::SomeParts), (0, None));
+        assert_eq!(
+            connect(agent, cluster(5_000), Portion::SomeParts),
+            (PARTS, Some(cluster(5_000)))
+        );
+        assert_eq!(
+            connect(agent, cluster(5_000), Portion::SomeParts),
+            (0, None)
+        );
         let (parts, joined) = connect(agent, cluster(5_001), Portion::SomeParts);
         assert!(parts <= 2 && joined == Some(cluster(5_001)), "{parts}");
-        assert_eq!(connect(agent, cluster(1), Portion::AllParts), (PARTS, Some(cluster(1))));
+        assert_eq!(
+            connect(agent, cluster(1), Portion::AllParts),
+            (PARTS, Some(cluster(1)))
+        );
     }
 
     #[test]
     fn parts_replace_the_whole_topology_of_an_earlier_release() {
         let agent = &mut Parts::default();
-        for (nodes, portion) in [(3, Portion::AllParts), (4, Portion::Whole), (3, Portion::AllParts)] {
-            assert_eq!(connect(agent, cluster(nodes), portion).1, Some(cluster(nodes)));
+        for (nodes, portion) in [
+            (3, Portion::AllParts),
+            (4, Portion::Whole),
+            (3, Portion::AllParts),
+        ] {
+            assert_eq!(
+                connect(agent, cluster(nodes), portion).1,
+                Some(cluster(nodes))
+            );
         }
     }
 }

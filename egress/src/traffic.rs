@@ -44,16 +44,26 @@ pub struct Traffic {
 impl Traffic {
     pub fn handle_report(&mut self, node: &Name, report: &mut NodeReport) {
         let traffic = report.traffic.take().unwrap_or_default();
-        _ = if traffic.is_complete { self.complete.insert(node.clone()) } else { self.complete.remove(node) };
+        _ = if traffic.is_complete {
+            self.complete.insert(node.clone())
+        } else {
+            self.complete.remove(node)
+        };
         self.reports.remove(node);
-        if !(traffic.stalls.is_empty() && traffic.misdirected.is_empty() && traffic.exhausted.is_empty()) {
+        if !(traffic.stalls.is_empty()
+            && traffic.misdirected.is_empty()
+            && traffic.exhausted.is_empty())
+        {
             self.reports.insert(node.clone(), traffic);
         }
         self.rule_errors.remove(node);
         // An agent that cannot even write its fence has no lease, and so gets no routes.
         if report.lacks_rules || (report.lease == 0 && !report.trouble.is_empty()) {
-            let error =
-                if report.trouble.is_empty() { "the kernel does not finish the update" } else { &report.trouble };
+            let error = if report.trouble.is_empty() {
+                "the kernel does not finish the update"
+            } else {
+                &report.trouble
+            };
             self.rule_errors.insert(node.clone(), error.to_owned());
         }
     }
@@ -79,16 +89,33 @@ impl Traffic {
             now >= since + REPORT_DELAY_MAX
         };
         let mut faults = BTreeMap::<_, BTreeSet<_>>::new();
-        let agentless = agentless.filter(|node| routes.ips_used_on(node).next().is_some()).take(AGENTLESS_MAX);
-        let agentless = agentless.filter(|node| has_lasted(((*node).clone(), None))).map(|node| (node, None));
-        for (node, error) in agentless.chain(self.rule_errors.iter().map(|(node, error)| (node, Some(error)))) {
+        let agentless = agentless
+            .filter(|node| routes.ips_used_on(node).next().is_some())
+            .take(AGENTLESS_MAX);
+        let agentless = agentless
+            .filter(|node| has_lasted(((*node).clone(), None)))
+            .map(|node| (node, None));
+        for (node, error) in agentless.chain(
+            self.rule_errors
+                .iter()
+                .map(|(node, error)| (node, Some(error))),
+        ) {
             let fault = describe_missing_rules(node, error);
-            routes.ips_used_on(node).for_each(|address| _ = faults.entry(address).or_default().insert(fault.clone()));
+            routes
+                .ips_used_on(node)
+                .for_each(|address| _ = faults.entry(address).or_default().insert(fault.clone()));
         }
-        let find_host = |address: &str| hosts.get_key_value(&address.parse().ok()?).map(|(ip, host)| (*ip, *host));
+        let find_host = |address: &str| {
+            hosts
+                .get_key_value(&address.parse().ok()?)
+                .map(|(ip, host)| (*ip, *host))
+        };
         let (mut receivers, mut stalled_at_host) = (HashMap::new(), HashSet::new());
         for (node, report) in &self.reports {
-            let foreign = report.misdirected.iter().filter(|it| find_host(it).is_some_and(|(_, host)| host != node));
+            let foreign = report
+                .misdirected
+                .iter()
+                .filter(|it| find_host(it).is_some_and(|(_, host)| host != node));
             receivers.extend(foreign.map(|address| (address, node)));
             stalled_at_host.extend(
                 report
@@ -100,24 +127,40 @@ impl Traffic {
         }
         for (node, report) in &self.reports {
             for stall in &report.stalls {
-                let Some((address, host)) = find_host(&stall.address).filter(|(_, it)| ***it == *stall.egress_node)
+                let Some((address, host)) =
+                    find_host(&stall.address).filter(|(_, it)| ***it == *stall.egress_node)
                 else {
                     continue;
                 };
                 // A Node's report is trusted only for its own traffic.
                 let fault = if node == host {
                     explain_egress_node_stall(stall, receivers.get(&stall.address).copied())
-                } else if **node == *stall.pod_node && routes.ips_used_on(node).any(|it| it == address) {
-                    let is_lost = || self.complete.contains(host) && has_lasted((node.clone(), Some(address)));
-                    explain_pod_node_stall(stall, stalled_at_host.contains(&path_key(stall)), is_lost)
+                } else if **node == *stall.pod_node
+                    && routes.ips_used_on(node).any(|it| it == address)
+                {
+                    let is_lost = || {
+                        self.complete.contains(host) && has_lasted((node.clone(), Some(address)))
+                    };
+                    explain_pod_node_stall(
+                        stall,
+                        stalled_at_host.contains(&path_key(stall)),
+                        is_lost,
+                    )
                 } else {
                     None
                 };
-                faults.entry(address).or_default().extend(fault.map(|it| add_example(it, stall, routes)));
+                faults
+                    .entry(address)
+                    .or_default()
+                    .extend(fault.map(|it| add_example(it, stall, routes)));
             }
             for it in &report.exhausted {
-                if let Some((address, _)) = find_host(&it.address).filter(|(_, host)| *host == node) {
-                    faults.entry(address).or_default().insert(describe_exhaustion(node, it, routes));
+                if let Some((address, _)) = find_host(&it.address).filter(|(_, host)| *host == node)
+                {
+                    faults
+                        .entry(address)
+                        .or_default()
+                        .insert(describe_exhaustion(node, it, routes));
                 }
             }
         }
@@ -137,11 +180,25 @@ impl Traffic {
     pub fn warnings_by_node(&self) -> BTreeMap<Name, BTreeSet<String>> {
         let mut warnings = BTreeMap::<_, BTreeSet<_>>::new();
         // A Node's own error is already shown.
-        for fault in self.faults.values().flatten().filter(|it| it.kind != TrafficFault::NoRules) {
-            warnings.entry(fault.node.clone()).or_default().insert(fault.message.clone());
+        for fault in self
+            .faults
+            .values()
+            .flatten()
+            .filter(|it| it.kind != TrafficFault::NoRules)
+        {
+            warnings
+                .entry(fault.node.clone())
+                .or_default()
+                .insert(fault.message.clone());
         }
-        for (node, address) in self.reports.iter().filter_map(|(node, it)| Some((node, it.misdirected.first()?))) {
-            let warning = format!("drops replies to {address}, which it does not host: check the router's route");
+        for (node, address) in self
+            .reports
+            .iter()
+            .filter_map(|(node, it)| Some((node, it.misdirected.first()?)))
+        {
+            let warning = format!(
+                "drops replies to {address}, which it does not host: check the router's route"
+            );
             warnings.entry(node.clone()).or_default().insert(warning);
         }
         warnings
@@ -154,12 +211,21 @@ fn path_key(stall: &Stall) -> [&str; 3] {
 
 /// The fault behind a stall on the Egress Node. `receiver` is another Node that gets replies to its IP.
 fn explain_egress_node_stall(stall: &Stall, receiver: Option<&Name>) -> Option<Fault> {
-    let Stall { address, pod_node, egress_node: host, .. } = stall;
+    let Stall {
+        address,
+        pod_node,
+        egress_node: host,
+        ..
+    } = stall;
     let (kind, message) = match (stall.step(), receiver) {
         (Step::Sent, _) if pod_node == host => return Some(describe_filtered(stall)),
         (Step::Sent, _) => (
             // A few attempts may have gone to a destination that the firewall is meant to deny.
-            if stall.is_sustained { TrafficFault::Dropped } else { TrafficFault::Filtered },
+            if stall.is_sustained {
+                TrafficFault::Dropped
+            } else {
+                TrafficFault::Filtered
+            },
             format!(
                 "new connections arrive on Node {host} from the tunnel, but do not leave by its uplink: check its \
                  routes, and let its firewall forward from holdfast0"
@@ -181,12 +247,25 @@ fn explain_egress_node_stall(stall: &Stall, receiver: Option<&Name>) -> Option<F
             ),
         ),
     };
-    Some(Fault { kind, message, node: host.into(), pod_node: Some(pod_node.into()) })
+    Some(Fault {
+        kind,
+        message,
+        node: host.into(),
+        pod_node: Some(pod_node.into()),
+    })
 }
 
 /// The fault behind a stall on the Pods' Node, unless the Egress Node's report explains it.
-fn explain_pod_node_stall(stall: &Stall, is_stalled_at_host: bool, is_lost: impl FnOnce() -> bool) -> Option<Fault> {
-    let Stall { pod_node, egress_node: host, .. } = stall;
+fn explain_pod_node_stall(
+    stall: &Stall,
+    is_stalled_at_host: bool,
+    is_lost: impl FnOnce() -> bool,
+) -> Option<Fault> {
+    let Stall {
+        pod_node,
+        egress_node: host,
+        ..
+    } = stall;
     if stall.step() == Step::Sent {
         return Some(describe_filtered(stall));
     } else if is_stalled_at_host || stall.step() == Step::DatagramAnswered {
@@ -200,18 +279,34 @@ fn explain_pod_node_stall(stall: &Stall, is_stalled_at_host: bool, is_lost: impl
     } else {
         (TrafficFault::Unanswered, "get no answer")
     };
-    let message = format!("new connections enter the tunnel from Node {pod_node} to Node {host}, but {outcome}");
-    Some(Fault { kind, message, node: pod_node.into(), pod_node: Some(pod_node.into()) })
+    let message = format!(
+        "new connections enter the tunnel from Node {pod_node} to Node {host}, but {outcome}"
+    );
+    Some(Fault {
+        kind,
+        message,
+        node: pod_node.into(),
+        pod_node: Some(pod_node.into()),
+    })
 }
 
 /// Names a connection that has failed, so that a denied port can be told from an outage.
 fn add_example(fault: Fault, stall: &Stall, routes: &Routes) -> Fault {
-    let (Ok(pod), Ok(destination)) = (stall.pod.parse::<IpAddr>(), stall.destination.parse::<SocketAddr>()) else {
+    let (Ok(pod), Ok(destination)) = (
+        stall.pod.parse::<IpAddr>(),
+        stall.destination.parse::<SocketAddr>(),
+    ) else {
         return fault;
     };
 
     let name = routes.pod_name(pod).unwrap_or_else(|| pod.to_string());
-    Fault { message: format!("{} (such as from Pod {name} to {destination})", fault.message), ..fault }
+    Fault {
+        message: format!(
+            "{} (such as from Pod {name} to {destination})",
+            fault.message
+        ),
+        ..fault
+    }
 }
 
 fn describe_filtered(Stall { pod_node, .. }: &Stall) -> Fault {
@@ -219,23 +314,50 @@ fn describe_filtered(Stall { pod_node, .. }: &Stall) -> Fault {
         "new connections of Pods on Node {pod_node} are steered, but do not leave that Node: a NetworkPolicy, its \
          firewall or a missing route drops them"
     );
-    Fault { kind: TrafficFault::Filtered, message, node: pod_node.into(), pod_node: Some(pod_node.into()) }
+    Fault {
+        kind: TrafficFault::Filtered,
+        message,
+        node: pod_node.into(),
+        pod_node: Some(pod_node.into()),
+    }
 }
 
 fn describe_missing_rules(node: &Name, error: Option<&String>) -> Fault {
     let (kind, cause) = match error {
-        Some(error) => (TrafficFault::NoRules, format!("cannot write its rules: {error}")),
+        Some(error) => (
+            TrafficFault::NoRules,
+            format!("cannot write its rules: {error}"),
+        ),
         None => (TrafficFault::AgentMissing, "is not connected".to_owned()),
     };
-    let message = format!("Pods on Node {node} may leave with the Node's IP, because its agent {cause}");
-    Fault { kind, message, node: node.clone(), pod_node: Some(node.clone()) }
+    let message =
+        format!("Pods on Node {node} may leave with the Node's IP, because its agent {cause}");
+    Fault {
+        kind,
+        message,
+        node: node.clone(),
+        pod_node: Some(node.clone()),
+    }
 }
 
-fn describe_exhaustion(node: &Name, Exhaustion { address, server, pod }: &Exhaustion, routes: &Routes) -> Fault {
+fn describe_exhaustion(
+    node: &Name,
+    Exhaustion {
+        address,
+        server,
+        pod,
+    }: &Exhaustion,
+    routes: &Routes,
+) -> Fault {
     let name = pod.parse().ok().and_then(|it| routes.pod_name(it));
     let message = format!(
         "{address} has no shared source port left for {server}: Pod {} uses the most",
         name.as_ref().unwrap_or(pod)
     );
-    Fault { kind: TrafficFault::PortsExhausted, message, node: node.clone(), pod_node: None }
+    Fault {
+        kind: TrafficFault::PortsExhausted,
+        message,
+        node: node.clone(),
+        pod_node: None,
+    }
 }

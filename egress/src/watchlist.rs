@@ -26,11 +26,17 @@ pub struct Watchlist {
 
 impl Watchlist {
     pub fn new(small_cluster: usize) -> Watchlist {
-        Watchlist { small_cluster, watched: None, last_roll_call: None }
+        Watchlist {
+            small_cluster,
+            watched: None,
+            last_roll_call: None,
+        }
     }
 
     pub fn contains(&self, node: &Name) -> bool {
-        self.watched.as_ref().is_none_or(|watched| watched.contains(node))
+        self.watched
+            .as_ref()
+            .is_none_or(|watched| watched.contains(node))
     }
 
     /// The watched Nodes, unless all are.
@@ -46,8 +52,13 @@ impl Watchlist {
         needed: impl Iterator<Item = &'a Name>,
     ) {
         self.watched = (nodes.max(agents.len()) > self.small_cluster).then(|| {
-            let holders = agents.iter().filter(|(_, it)| it.may_hold.as_ref().is_some_and(|held| !held.is_empty()));
-            needed.chain(holders.map(|(node, _)| node)).cloned().collect()
+            let holders = agents
+                .iter()
+                .filter(|(_, it)| it.may_hold.as_ref().is_some_and(|held| !held.is_empty()));
+            needed
+                .chain(holders.map(|(node, _)| node))
+                .cloned()
+                .collect()
         });
     }
 
@@ -55,17 +66,32 @@ impl Watchlist {
     ///
     /// Then the share of silent agents is known before a lease ends, and no IP is moved from one dead Node to the next.
     /// The failure of a few watched Nodes says nothing about the idle ones, and so costs no work for each of them.
-    pub fn try_begin_roll_call(&mut self, agents: &BTreeMap<Name, Agent>, lease: Duration, now: Instant) -> bool {
-        if self.last_roll_call.is_some_and(|at| now < at + ROLL_CALL_INTERVAL_MIN) {
+    pub fn try_begin_roll_call(
+        &mut self,
+        agents: &BTreeMap<Name, Agent>,
+        lease: Duration,
+        now: Instant,
+    ) -> bool {
+        if self
+            .last_roll_call
+            .is_some_and(|at| now < at + ROLL_CALL_INTERVAL_MIN)
+        {
             return false;
         }
         let is_new_suspect = |it: &&Agent| {
             it.is_active()
                 && it.suspicion_deadline(lease) <= now
-                && self.last_roll_call.is_none_or(|at| it.silent_since(lease) > at)
+                && self
+                    .last_roll_call
+                    .is_none_or(|at| it.silent_since(lease) > at)
         };
-        let suspects: Vec<_> =
-            self.watched.iter().flatten().filter_map(|node| agents.get(node)).filter(is_new_suspect).collect();
+        let suspects: Vec<_> = self
+            .watched
+            .iter()
+            .flatten()
+            .filter_map(|node| agents.get(node))
+            .filter(is_new_suspect)
+            .collect();
         let many = self.watched.as_ref().map_or(0, |all| all.len() / 20).max(2);
         let begins = suspects.len() >= many || suspects.iter().any(|it| !it.is_awake());
         if begins {

@@ -104,16 +104,25 @@ impl WitnessSets {
     }
 
     pub fn is_member(&self, node: &Name) -> bool {
-        self.sets.last().is_some_and(|set| set.members.iter().any(|it| it.node == *node))
+        self.sets
+            .last()
+            .is_some_and(|set| set.members.iter().any(|it| it.node == *node))
     }
 
     pub fn members(&self) -> impl Iterator<Item = &Name> {
-        self.sets.iter().flat_map(|set| &set.members).map(|it| &it.node)
+        self.sets
+            .iter()
+            .flat_map(|set| &set.members)
+            .map(|it| &it.node)
     }
 
     /// Whether a failover may depend on this Node's answer, now or once the pending proposal commits.
     pub fn depends_on(&self, node: &Name) -> bool {
-        self.sets.iter().chain(self.proposed.iter().flatten()).flat_map(|set| &set.members).any(|it| it.node == *node)
+        self.sets
+            .iter()
+            .chain(self.proposed.iter().flatten())
+            .flat_map(|set| &set.members)
+            .any(|it| it.node == *node)
     }
 
     /// Records a running agent's identity, which proves that earlier boots of its machine have ended.
@@ -122,12 +131,16 @@ impl WitnessSets {
     }
 
     pub fn close_stream(&mut self, node: &Name) {
-        self.witness_reports.entry(node.clone()).and_modify(|it| it.is_open = false);
+        self.witness_reports
+            .entry(node.clone())
+            .and_modify(|it| it.is_open = false);
     }
 
     pub fn forget_deleted_nodes(&mut self, placements: &Placements) {
-        self.witness_reports.retain(|node, it| it.is_open || placements.nodes.contains_key(node));
-        self.identities.retain(|node, _| placements.nodes.contains_key(node));
+        self.witness_reports
+            .retain(|node, it| it.is_open || placements.nodes.contains_key(node));
+        self.identities
+            .retain(|node, _| placements.nodes.contains_key(node));
     }
 
     pub fn handle_report(
@@ -137,9 +150,17 @@ impl WitnessSets {
         mut report: Option<v1::WitnessReport>,
         now: Instant,
     ) {
-        let sets = report.as_mut().map(|it| std::mem::take(&mut it.sets)).unwrap_or_default();
+        let sets = report
+            .as_mut()
+            .map(|it| std::mem::take(&mut it.sets))
+            .unwrap_or_default();
         self.learn_sets(node, sets.iter().filter_map(from_message).collect(), now);
-        let longest = self.sets.iter().map(longest_lease).max().unwrap_or_default();
+        let longest = self
+            .sets
+            .iter()
+            .map(longest_lease)
+            .max()
+            .unwrap_or_default();
         let Some(it) = self.witness_reports.get_mut(node).filter(|it| it.is_open) else {
             // A new agent process restarts its count of vouches.
             let witness_state = WitnessState {
@@ -149,7 +170,10 @@ impl WitnessSets {
                 report,
                 quiet_since: now,
                 generation_since: now,
-                last_quiet: self.witness_reports.get(node).map_or(now, |previous| previous.last_quiet),
+                last_quiet: self
+                    .witness_reports
+                    .get(node)
+                    .map_or(now, |previous| previous.last_quiet),
                 answered_roll_call: None,
                 pending_roll_call: None,
                 has_config: false,
@@ -157,26 +181,41 @@ impl WitnessSets {
             self.witness_reports.insert(node.clone(), witness_state);
             return self.record_identity(node, identity);
         };
-        let differs =
-            |field: fn(&v1::WitnessReport) -> u64| it.report.as_ref().map(field) != report.as_ref().map(field);
+        let differs = |field: fn(&v1::WitnessReport) -> u64| {
+            it.report.as_ref().map(field) != report.as_ref().map(field)
+        };
         let (has_vouched, has_moved_on) = (differs(|it| it.vouches), differs(|it| it.generation));
         it.quiet_since = if has_vouched { now } else { it.quiet_since };
-        it.generation_since = if has_moved_on { now } else { it.generation_since };
-        it.last_quiet = if now >= it.quiet_since + longest { now } else { it.last_quiet };
+        it.generation_since = if has_moved_on {
+            now
+        } else {
+            it.generation_since
+        };
+        it.last_quiet = if now >= it.quiet_since + longest {
+            now
+        } else {
+            it.last_quiet
+        };
         let received = report.as_ref().map_or(0, |it| it.received);
-        it.answered_roll_call =
-            it.pending_roll_call.take_if(|(number, _)| received >= *number).map(|(_, at)| at).or(it.answered_roll_call);
+        it.answered_roll_call = it
+            .pending_roll_call
+            .take_if(|(number, _)| received >= *number)
+            .map(|(_, at)| at)
+            .or(it.answered_roll_call);
         (it.report, it.last_heartbeat) = (report, now);
     }
 
     /// Adds the sets that an agent has from before this cluster.
     fn learn_sets(&mut self, node: &Name, reported: Vec<WitnessSet>, now: Instant) {
-        let Some(newest) = reported.iter().map(|it| it.generation).max() else { return };
+        let Some(newest) = reported.iter().map(|it| it.generation).max() else {
+            return;
+        };
         if self.are_own || self.proposed.is_some() {
             return;
         }
         // The members of a backup's set may have left long ago. If it is still in use, agents report it.
-        self.sets.retain(|it| it.key == NO_KEY || it.generation > newest);
+        self.sets
+            .retain(|it| it.key == NO_KEY || it.generation > newest);
         for set in reported {
             if self.sets.iter().all(|it| it.generation != set.generation) {
                 if self.sets.len() + 1 >= Witnesses::SETS_MAX {
@@ -185,7 +224,10 @@ impl WitnessSets {
                 self.sets.push(set.clone());
                 (self.changed_at, self.has_unconfirmed_set) = (now, true);
             }
-            self.reporters.entry(set.generation).or_default().insert(node.clone());
+            self.reporters
+                .entry(set.generation)
+                .or_default()
+                .insert(node.clone());
         }
         self.sets.sort_by_key(|it| it.generation);
     }
@@ -201,25 +243,53 @@ impl WitnessSets {
         now: Instant,
     ) -> bool {
         // The label is the remedy for an agent that reports falsely, so its reports are ignored.
-        let is_excluded = |node: &Name| placements.nodes.get(node).is_some_and(Host::is_excluded_from_witnesses);
+        let is_excluded = |node: &Name| {
+            placements
+                .nodes
+                .get(node)
+                .is_some_and(Host::is_excluded_from_witnesses)
+        };
         if self.has_unconfirmed_set {
-            self.sets.retain(|set| self.reporters.get(&set.generation).is_none_or(|all| !all.iter().all(is_excluded)));
+            self.sets.retain(|set| {
+                self.reporters
+                    .get(&set.generation)
+                    .is_none_or(|all| !all.iter().all(is_excluded))
+            });
         }
         let is_gone = |set: &WitnessSet, member: &Witness| {
             // Another machine may be a clone that runs beside the member. But a reported set may also name machines
             // that were reinstalled since, or never existed.
-            let is_successor =
-                |it: &Identity| it.boot != member.boot && (it.machine == member.machine || set.key == NO_KEY);
+            let is_successor = |it: &Identity| {
+                it.boot != member.boot && (it.machine == member.machine || set.key == NO_KEY)
+            };
             let host = placements.nodes.get(&member.node);
             self.identities.get(&member.node).is_some_and(is_successor)
                 || host.is_none_or(|host| {
-                    host.uid != member.node_uid || host.is_stopped || host.is_excluded_from_witnesses()
+                    host.uid != member.node_uid
+                        || host.is_stopped
+                        || host.is_excluded_from_witnesses()
                 })
         };
-        let members = self.sets.iter().flat_map(|set| set.members.iter().map(move |member| (set, member)));
-        let gone = members.filter(|(set, it)| is_gone(set, it)).map(|(set, it)| (set.generation, it.node.clone()));
-        self.gone_since = gone.map(|key| (key.clone(), self.gone_since.get(&key).copied().unwrap_or(now))).collect();
-        self.excluded = self.members().filter(|node| is_excluded(node)).cloned().collect();
+        let members = self
+            .sets
+            .iter()
+            .flat_map(|set| set.members.iter().map(move |member| (set, member)));
+        let gone = members
+            .filter(|(set, it)| is_gone(set, it))
+            .map(|(set, it)| (set.generation, it.node.clone()));
+        self.gone_since = gone
+            .map(|key| {
+                (
+                    key.clone(),
+                    self.gone_since.get(&key).copied().unwrap_or(now),
+                )
+            })
+            .collect();
+        self.excluded = self
+            .members()
+            .filter(|node| is_excluded(node))
+            .cloned()
+            .collect();
         let earliest_confirmation = self.changed_at.max(granted_end);
         self.earliest_confirmation = earliest_confirmation;
         // Only an agent can report a set that is newer than the backup.
@@ -227,7 +297,8 @@ impl WitnessSets {
             && !self.witness_reports.is_empty()
             && self.have_cleared(earliest_confirmation, now);
         self.has_unconfirmed_set &= !is_cleared;
-        let doubted = (self.has_unconfirmed_set && now >= earliest_confirmation).then_some(earliest_confirmation);
+        let doubted = (self.has_unconfirmed_set && now >= earliest_confirmation)
+            .then_some(earliest_confirmation);
         self.roll_call_needed_for = overdue.max(doubted).map(|it| it.max(self.changed_at));
         is_cleared
     }
@@ -235,27 +306,60 @@ impl WitnessSets {
     /// Whether there was a moment at or after `since` at which no lease renewed by witnesses was valid.
     pub fn have_cleared(&self, since: Instant, now: Instant) -> bool {
         let since = since.max(self.changed_at).max(self.retired_leases_end);
-        let spans = |set: &WitnessSet| set.members.iter().filter_map(|it| self.vouch_free_span(set, it, now)).collect();
+        let spans = |set: &WitnessSet| {
+            set.members
+                .iter()
+                .filter_map(|it| self.vouch_free_span(set, it, now))
+                .collect()
+        };
         let spans: Vec<Vec<_>> = self.sets.iter().map(spans).collect();
         let is_clear = |moment: Instant| {
-            let quiet = |spans: &Vec<RangeInclusive<Instant>>| spans.iter().filter(|it| it.contains(&moment)).count();
-            self.sets.iter().zip(&spans).all(|(set, spans)| quiet(spans) >= blocking_quorum(set))
+            let quiet = |spans: &Vec<RangeInclusive<Instant>>| {
+                spans.iter().filter(|it| it.contains(&moment)).count()
+            };
+            self.sets
+                .iter()
+                .zip(&spans)
+                .all(|(set, spans)| quiet(spans) >= blocking_quorum(set))
         };
-        since <= now && spans.iter().flatten().map(|span| since.max(*span.start())).chain([since]).any(is_clear)
+        since <= now
+            && spans
+                .iter()
+                .flatten()
+                .map(|span| since.max(*span.start()))
+                .chain([since])
+                .any(is_clear)
     }
 
     /// The period in which no lease that this member vouched for was valid.
-    fn vouch_free_span(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<RangeInclusive<Instant>> {
+    fn vouch_free_span(
+        &self,
+        set: &WitnessSet,
+        member: &Witness,
+        now: Instant,
+    ) -> Option<RangeInclusive<Instant>> {
         match self.find_evidence(set, member, now)? {
-            Evidence::Agent(it) if it.report.is_none() => Some(it.quiet_since + longest_lease(set)..=now),
-            Evidence::Agent(it) => Some(it.quiet_since + longest_lease(set)..=it.answered_roll_call?),
+            Evidence::Agent(it) if it.report.is_none() => {
+                Some(it.quiet_since + longest_lease(set)..=now)
+            }
+            Evidence::Agent(it) => {
+                Some(it.quiet_since + longest_lease(set)..=it.answered_roll_call?)
+            }
             Evidence::Gone(since) => Some(since + longest_lease(set)..=now),
         }
     }
 
     /// An agent that still reports overrides an operator's mark that its Node is gone. An open stream alone does not.
-    fn find_evidence(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<Evidence<'_>> {
-        let witness_state = self.witness_reports.get(&member.node).filter(|it| it.identity.boot == member.boot);
+    fn find_evidence(
+        &self,
+        set: &WitnessSet,
+        member: &Witness,
+        now: Instant,
+    ) -> Option<Evidence<'_>> {
+        let witness_state = self
+            .witness_reports
+            .get(&member.node)
+            .filter(|it| it.identity.boot == member.boot);
         let witness_state = witness_state.filter(|_| !self.excluded.contains(&member.node));
         let gone = self.gone_since.get(&(set.generation, member.node.clone()));
         let last_heartbeat = witness_state.map(|it| it.last_heartbeat);
@@ -266,20 +370,29 @@ impl WitnessSets {
 
     /// When the last lease ends that a set has vouched for. `None` while a majority of it may vouch again.
     fn last_lease_end(&self, set: &WitnessSet, now: Instant) -> Option<Instant> {
-        let last_vouches = set.members.iter().filter_map(|member| match self.find_evidence(set, member, now)? {
-            Evidence::Agent(it) => {
-                let has_left = it.report.as_ref().is_none_or(|it| it.generation > set.generation);
-                has_left.then_some(it.generation_since.min(it.quiet_since))
-            }
-            Evidence::Gone(since) => (now >= since + longest_lease(set)).then_some(since),
-        });
+        let last_vouches =
+            set.members
+                .iter()
+                .filter_map(|member| match self.find_evidence(set, member, now)? {
+                    Evidence::Agent(it) => {
+                        let has_left = it
+                            .report
+                            .as_ref()
+                            .is_none_or(|it| it.generation > set.generation);
+                        has_left.then_some(it.generation_since.min(it.quiet_since))
+                    }
+                    Evidence::Gone(since) => (now >= since + longest_lease(set)).then_some(since),
+                });
         let mut ends: Vec<_> = last_vouches.map(|at| at + longest_lease(set)).collect();
         ends.sort_unstable();
-        blocking_quorum(set).checked_sub(1).map_or(Some(now), |last| ends.get(last).copied())
+        blocking_quorum(set)
+            .checked_sub(1)
+            .map_or(Some(now), |last| ends.get(last).copied())
     }
 
     pub fn has_stopping_member(&self, agents: &BTreeMap<Name, Agent>) -> bool {
-        self.members().any(|node| agents.get(node).is_some_and(Agent::is_stopping))
+        self.members()
+            .any(|node| agents.get(node).is_some_and(Agent::is_stopping))
     }
 
     /// The row to propose, if it differs from the ledger's. Call [`WitnessSets::commit_proposal`] before the next proposal.
@@ -305,7 +418,10 @@ impl WitnessSets {
         if !may_add && !self.are_own {
             return None;
         }
-        let (current, earlier) = self.sets.split_last().map_or((None, &[][..]), |(last, rest)| (Some(last), rest));
+        let (current, earlier) = self
+            .sets
+            .split_last()
+            .map_or((None, &[][..]), |(last, rest)| (Some(last), rest));
         // A retired set leaves the ledger at once, because its members may not be there to answer the next leader.
         // That one waits for a whole lease anyway.
         let mut sets = Vec::new();
@@ -320,13 +436,18 @@ impl WitnessSets {
             sets.extend(self.next_set(agents, placements, isolated, blank, now));
         }
         self.proposed = Some(sets).filter(|sets| *sets != self.sets);
-        Some(Witnesses { cluster: self.cluster, sets: self.proposed.clone()? })
+        Some(Witnesses {
+            cluster: self.cluster,
+            sets: self.proposed.clone()?,
+        })
     }
 
     pub fn commit_proposal(&mut self, now: Instant) {
         if let Some(sets) = self.proposed.take() {
             (self.sets, self.are_own, self.changed_at) = (sets, true, now);
-            self.witness_reports.values_mut().for_each(|it| it.has_config = false);
+            self.witness_reports
+                .values_mut()
+                .for_each(|it| it.has_config = false);
         }
     }
 
@@ -336,20 +457,30 @@ impl WitnessSets {
     }
 
     pub fn members_to_poll(&self, now: Instant) -> impl Iterator<Item = &Name> {
-        self.members().filter(move |node| self.needs_poll(node, now))
+        self.members()
+            .filter(move |node| self.needs_poll(node, now))
     }
 
     fn needs_poll(&self, node: &Name, now: Instant) -> bool {
-        self.roll_call_needed_for.zip(self.witness_reports.get(node)).is_some_and(|(needed, it)| {
-            let is_stale = it.answered_roll_call.is_none_or(|at| at < needed || now >= at + ROLL_CALL_INTERVAL_MIN);
-            let is_member = || self.members().any(|it| it == node);
-            it.is_open && it.report.is_some() && it.pending_roll_call.is_none() && is_stale && is_member()
-        })
+        self.roll_call_needed_for
+            .zip(self.witness_reports.get(node))
+            .is_some_and(|(needed, it)| {
+                let is_stale = it
+                    .answered_roll_call
+                    .is_none_or(|at| at < needed || now >= at + ROLL_CALL_INTERVAL_MIN);
+                let is_member = || self.members().any(|it| it == node);
+                it.is_open
+                    && it.report.is_some()
+                    && it.pending_roll_call.is_none()
+                    && is_stale
+                    && is_member()
+            })
     }
 
     pub fn has_unsent(&self, node: &Name, now: Instant) -> bool {
         let lacks_config = |it: &WitnessState| it.is_open && it.report.is_some() && !it.has_config;
-        (self.are_own && self.witness_reports.get(node).is_some_and(lacks_config)) || self.needs_poll(node, now)
+        (self.are_own && self.witness_reports.get(node).is_some_and(lacks_config))
+            || self.needs_poll(node, now)
     }
 
     /// Adds the unsent witness configuration and any roll call to an order.
@@ -357,18 +488,32 @@ impl WitnessSets {
         let is_to_call = self.needs_poll(node, now);
         order.report_now |= is_to_call;
         let is_retiring = self.sets.len() > 1 && self.depends_on(node);
-        let Some(it) = self.witness_reports.get_mut(node).filter(|it| it.is_open) else { return };
-        it.pending_roll_call = it.pending_roll_call.or(is_to_call.then_some((order.number, now)));
-        if let Some(current) = self.sets.last().filter(|_| self.are_own && it.report.is_some())
+        let Some(it) = self.witness_reports.get_mut(node).filter(|it| it.is_open) else {
+            return;
+        };
+        it.pending_roll_call = it
+            .pending_roll_call
+            .or(is_to_call.then_some((order.number, now)));
+        if let Some(current) = self
+            .sets
+            .last()
+            .filter(|_| self.are_own && it.report.is_some())
             && !std::mem::replace(&mut it.has_config, true)
         {
             // Its report of the new generation retires the earlier sets.
             order.report_now |= is_retiring;
             let key_of = |member: &Witness| derive_key(&current.key, &member.node);
-            let own = current.members.iter().find(|member| member.node == *node && member.boot == it.identity.boot);
+            let own = current
+                .members
+                .iter()
+                .find(|member| member.node == *node && member.boot == it.identity.boot);
             order.witnesses = Some(v1::WitnessConfig {
                 sets: self.sets.iter().map(to_message).collect(),
-                keys: current.members.iter().map(|it| (it.node.to_string(), derive_key(&key_of(it), node))).collect(),
+                keys: current
+                    .members
+                    .iter()
+                    .map(|it| (it.node.to_string(), derive_key(&key_of(it), node)))
+                    .collect(),
                 own_key: own.map(key_of).unwrap_or_default(),
             });
         }
@@ -378,17 +523,32 @@ impl WitnessSets {
     pub fn failover_blocker(&self, now: Instant) -> Option<String> {
         let mut unresponsive = BTreeSet::new();
         for set in &self.sets {
-            let failing: Vec<_> = set.members.iter().filter(|it| !self.is_responsive(set, it, now)).collect();
+            let failing: Vec<_> = set
+                .members
+                .iter()
+                .filter(|it| !self.is_responsive(set, it, now))
+                .collect();
             if set.members.len() - failing.len() < blocking_quorum(set) {
                 unresponsive.extend(failing.into_iter().map(|it| &*it.node));
             } else if self.has_unconfirmed_set && now > self.earliest_confirmation + VOUCHING_MAX {
                 // Enough members answer, but the set has a long lease, which only one Node claims.
-                let reporters = self.reporters.get(&set.generation).filter(|all| all.len() == 1);
+                let reporters = self
+                    .reporters
+                    .get(&set.generation)
+                    .filter(|all| all.len() == 1);
                 let is_long = now < self.earliest_confirmation + longest_lease(set);
-                unresponsive.extend(reporters.into_iter().flatten().filter(|_| is_long).map(Name::as_str));
+                unresponsive.extend(
+                    reporters
+                        .into_iter()
+                        .flatten()
+                        .filter(|_| is_long)
+                        .map(Name::as_str),
+                );
             }
         }
-        let nodes = Some(Vec::from_iter(unresponsive)).filter(|it| !it.is_empty())?.join(", ");
+        let nodes = Some(Vec::from_iter(unresponsive))
+            .filter(|it| !it.is_empty())?
+            .join(", ");
         Some(format!(
             "too few witnesses respond: if {nodes} will not return, power off and `holdfast node fence` each; for a \
              Node that stays up, stop its agent and run `kubectl label node NODE {NO_WITNESS_LABEL}=true`"
@@ -404,7 +564,9 @@ impl WitnessSets {
                 it.is_open
                     && now < it.last_heartbeat + longest_lease(set)
                     && now < it.last_quiet + longest_lease(set) + VOUCHING_MAX
-                    && it.pending_roll_call.is_none_or(|(_, at)| now <= at + RESPONSE_TIMEOUT)
+                    && it
+                        .pending_roll_call
+                        .is_none_or(|(_, at)| now <= at + RESPONSE_TIMEOUT)
             }
         }
     }

@@ -13,7 +13,8 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
     // The text is also a name, for the spelling suggestions.
     let known: Vec<&'static str> = annotations::names().collect();
     for name in [&known[..], &[text][..]].concat() {
-        let metadata = json!({"name": "a", "annotations": {annotations::POOLS: "pods", name: text}});
+        let metadata =
+            json!({"name": "a", "annotations": {annotations::POOLS: "pods", name: text}});
         // Each kind takes the fields that it knows.
         let spec = json!({
             "template": {"metadata": metadata},
@@ -24,7 +25,10 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
             "egressIP": "10.0.0.9",
         });
         let value = json!({"metadata": metadata, "spec": spec});
-        for object in Kind::ALL.into_iter().filter_map(|kind| Object::from_value(kind, &value).ok()) {
+        for object in Kind::ALL
+            .into_iter()
+            .filter_map(|kind| Object::from_value(kind, &value).ok())
+        {
             drop(translate::check(&object));
         }
     }

@@ -11,11 +11,22 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
     Dns::default().add(text);
     drop(serde_json::from_str::<Add>(text));
     drop(serde_json::from_str::<Record>(text));
-    let Ok(list) = serde_json::from_str::<Value>(text) else { return };
+    let Ok(list) = serde_json::from_str::<Value>(text) else {
+        return;
+    };
     // The seeds are configuration lists, of which a runtime passes each plugin its own part.
-    for config in list["plugins"].as_array().into_iter().flatten().chain([&list]) {
+    for config in list["plugins"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .chain([&list])
+    {
         drop(Ipam::read(&config["ipam"]));
-        let call = Call { command: Command::Add, version: "1.1.0", config: config.clone() };
+        let call = Call {
+            command: Command::Add,
+            version: "1.1.0",
+            config: config.clone(),
+        };
         drop(call.previous_addresses("eth0"));
     }
 });

@@ -15,15 +15,24 @@ use serde::de::DeserializeOwned;
 static KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
     let lines = include_str!("../../statemachine/tests/golden/key.hex").lines();
     let bytes = |hex: &str| -> Option<Vec<u8>> {
-        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok()).collect()
+        (0..hex.len())
+            .step_by(2)
+            .map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok())
+            .collect()
     };
-    lines.filter_map(|line| decode_key(&bytes(line.split_once(' ')?.1)?)).collect()
+    lines
+        .filter_map(|line| decode_key(&bytes(line.split_once(' ')?.1)?))
+        .collect()
 });
 
 /// The frame with a right length and checksum, which a fuzzer would not find.
 fn sealed(frame: &[u8]) -> Option<Vec<u8>> {
     let payload = frame.get(HEADER_BYTES..)?;
-    let head = [&frame[..2], &u32::try_from(payload.len()).ok()?.to_le_bytes()[..]].concat();
+    let head = [
+        &frame[..2],
+        &u32::try_from(payload.len()).ok()?.to_le_bytes()[..],
+    ]
+    .concat();
     let checksum = crc32fast::hash(&[&head[..], payload].concat());
     Some([&head[..], &checksum.to_le_bytes()[..], payload].concat())
 }
@@ -50,7 +59,9 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     round_trip::<Vec<Result<Outcome, Rejection>>>(Kind::Outcomes, &frame);
     for key in KEYS.iter() {
         if let Ok(row) = key.decode_row(&frame) {
-            let again = row.encode(rules::NEWEST).expect("what is read can be written");
+            let again = row
+                .encode(rules::NEWEST)
+                .expect("what is read can be written");
             assert_eq!(key.decode_row(&again), Ok(row));
         }
     }

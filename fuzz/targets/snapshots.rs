@@ -13,7 +13,10 @@ use xxhash_rust::xxh3::xxh3_128;
 fn sealed(file: &[u8]) -> Option<Vec<u8>> {
     let (magic, mut rest) = file.split_at_checked(12)?;
     let (mut sealed, mut records) = (magic.to_vec(), 0_u64);
-    while let Some((head, body)) = rest.split_first_chunk::<9>().filter(|(head, _)| head[0] != b'T') {
+    while let Some((head, body)) = rest
+        .split_first_chunk::<9>()
+        .filter(|(head, _)| head[0] != b'T')
+    {
         let (payload, next) = body.split_at(number(head, 1)?.min(body.len()));
         records += if head[0] == b'R' { count(payload) } else { 0 };
         push_block(&mut sealed, head[0], payload);
@@ -34,7 +37,13 @@ fn count(records: &[u8]) -> u64 {
 }
 
 fn push_block(file: &mut Vec<u8>, tag: u8, payload: &[u8]) {
-    let head = [&[tag][..], &u32::try_from(payload.len()).expect("inputs are short").to_le_bytes()[..]].concat();
+    let head = [
+        &[tag][..],
+        &u32::try_from(payload.len())
+            .expect("inputs are short")
+            .to_le_bytes()[..],
+    ]
+    .concat();
     let checksum = crc32fast::hash(&[&head[..], payload].concat());
     file.extend([&head[..], &checksum.to_le_bytes()[..], payload].concat());
 }
@@ -47,7 +56,8 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
         snapshot::verify(&path).is_ok()
     };
     if verify(bytes) || sealed(bytes).is_some_and(|sealed| verify(&sealed)) {
-        let opened = Store::open(&directory.path().join("ledger"), Options::default()).expect("an empty store opens");
+        let opened = Store::open(&directory.path().join("ledger"), Options::default())
+            .expect("an empty store opens");
         let store = Arc::new(opened.store);
         if store.install(&path).is_ok() {
             drop(store.check());

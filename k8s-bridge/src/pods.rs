@@ -50,7 +50,11 @@ impl ResolvedPod {
     /// Fails while the leader has not observed the network of a secondary interface. Multus has read that network, and
     /// the Pod would get an IP of its own instead of its ordinal's.
     pub fn check_network(&self, interface: &Name) -> Result<(), Unserved> {
-        let Some(network) = self.unobserved_networks.iter().find(|it| it.interface == *interface) else {
+        let Some(network) = self
+            .unobserved_networks
+            .iter()
+            .find(|it| it.interface == *interface)
+        else {
             return Ok(());
         };
         Err(Unserved::NotYet(format!(
@@ -65,8 +69,17 @@ impl ResolvedPod {
             return Vec::new();
         }
 
-        let mut preferences = self.recorded.iter().take(PREFERENCES_MAX).cloned().collect();
-        limit_to_tenant(ledger, Some(&self.request.namespace_labels), &mut preferences);
+        let mut preferences = self
+            .recorded
+            .iter()
+            .take(PREFERENCES_MAX)
+            .cloned()
+            .collect();
+        limit_to_tenant(
+            ledger,
+            Some(&self.request.namespace_labels),
+            &mut preferences,
+        );
         filter_preferences(ledger, preferences)
     }
 }
@@ -89,19 +102,31 @@ impl PodView {
     }
 
     fn objects(&self) -> Result<Arc<Objects>, Unserved> {
-        self.objects
-            .lock()
-            .upgrade()
-            .ok_or(Unserved::Unknown("the leader is not watching the Kubernetes API".to_owned()))
+        self.objects.lock().upgrade().ok_or(Unserved::Unknown(
+            "the leader is not watching the Kubernetes API".to_owned(),
+        ))
     }
 
     /// The UID of an IPAMClaim, which must be of the CNI network that a Pod of its Namespace joins.
-    pub fn resolve_claim(&self, namespace: &Name, name: &Name, network: &Name) -> Result<Name, Unserved> {
-        let (objects, key) =
-            (self.objects()?, Key { kind: Kind::IpamClaim, namespace: namespace.clone(), name: name.clone() });
+    pub fn resolve_claim(
+        &self,
+        namespace: &Name,
+        name: &Name,
+        network: &Name,
+    ) -> Result<Name, Unserved> {
+        let (objects, key) = (
+            self.objects()?,
+            Key {
+                kind: Kind::IpamClaim,
+                namespace: namespace.clone(),
+                name: name.clone(),
+            },
+        );
         let live = objects.cache.get(&key);
         match live.as_ref().map(|live| (&live.object, &live.uid)) {
-            Some((Ok(Object::IpamClaim(claim)), uid)) if claim.spec.network == *network => Ok(uid.clone()),
+            Some((Ok(Object::IpamClaim(claim)), uid)) if claim.spec.network == *network => {
+                Ok(uid.clone())
+            }
             Some((Ok(Object::IpamClaim(claim)), _)) => {
                 let remedy = if claim.spec.network.is_empty() {
                     "set \"name\" in the network's configuration, and patch the claim's spec.network to that name"
@@ -117,22 +142,30 @@ impl PodView {
             // KubeVirt's controller may make the claim after the Pod.
             _ => {
                 objects.request_probe(Kind::IpamClaim);
-                Err(Unserved::NotYet(format!("{key} does not exist, or the controller may not list it")))
+                Err(Unserved::NotYet(format!(
+                    "{key} does not exist, or the controller may not list it"
+                )))
             }
         }
     }
 
     /// The VM of a Pod. `None` if it runs none, or is deleted.
     pub fn find_launcher(&self, pod: &PodRef) -> Option<Launcher> {
-        let live =
-            self.objects().ok()?.cache.get(&Key::pod(&pod.namespace, &pod.name)).filter(|it| it.uid == pod.uid)?;
+        let live = self
+            .objects()
+            .ok()?
+            .cache
+            .get(&Key::pod(&pod.namespace, &pod.name))
+            .filter(|it| it.uid == pod.uid)?;
         Launcher::from_pod(live.object.as_ref().ok()?.metadata())
     }
 
     /// The Node of a Pod. `None` if it has none, or is deleted.
     pub fn find_node(&self, namespace: &Name, name: &Name) -> Option<Name> {
         let live = self.objects().ok()?.cache.get(&Key::pod(namespace, name))?;
-        let Ok(Object::Pod(pod)) = &live.object else { return None };
+        let Ok(Object::Pod(pod)) = &live.object else {
+            return None;
+        };
         pod.spec.node_name.clone()
     }
 
@@ -151,10 +184,19 @@ impl PodView {
         let sources = self.objects().ok()?.cache.find_pods(namespace, |pod| {
             Launcher::from_pod(&pod.metadata)
                 .filter(|source| pod.has_sandbox() && target.is_migration_target_of(source))?;
-            let reported = pod.reported_addresses().into_iter().filter(|it| it.interface.as_ref() == Some(interface));
-            Some((pod.metadata.name.clone(), reported.map(|it| it.address).collect::<Vec<_>>()))
+            let reported = pod
+                .reported_addresses()
+                .into_iter()
+                .filter(|it| it.interface.as_ref() == Some(interface));
+            Some((
+                pod.metadata.name.clone(),
+                reported.map(|it| it.address).collect::<Vec<_>>(),
+            ))
         });
-        sources.into_iter().map(|(_, source)| source).find(|(_, addresses)| !addresses.is_empty())
+        sources
+            .into_iter()
+            .map(|(_, source)| source)
+            .find(|(_, addresses)| !addresses.is_empty())
     }
 
     /// Like [`PodView::resolve_request`], with what lets the Pod get earlier addresses back.
@@ -163,7 +205,11 @@ impl PodView {
         let key = Key::pod(&pod.namespace, &pod.name);
         let live = match objects.cache.get(&key) {
             // Without a UID, an earlier Pod of this name in the cache could not be detected.
-            Some(live) if !pod.uid.is_empty() && find_mismatch(&key, &live, node, pod).is_none() => live,
+            Some(live)
+                if !pod.uid.is_empty() && find_mismatch(&key, &live, node, pod).is_none() =>
+            {
+                live
+            }
             // The kubelet's watch may be ahead of ours.
             _ => fetch(&objects, &key).await?,
         };
@@ -181,35 +227,60 @@ impl PodView {
             Some(namespace) => namespace,
             None => fetch(&objects, &within).await?,
         };
-        let (Ok(object), Ok(Object::Namespace(namespace))) = (&live.object, &namespace.object) else {
-            return Err(Unserved::Refused(format!("{key} or its Namespace is invalid")));
+        let (Ok(object), Ok(Object::Namespace(namespace))) = (&live.object, &namespace.object)
+        else {
+            return Err(Unserved::Refused(format!(
+                "{key} or its Namespace is invalid"
+            )));
         };
         if objects.cache.sync_state(Kind::Network) == Some(SyncState::Pending)
             && selects_networks(&object.metadata().annotations)
         {
-            return Err(Unserved::NotYet("the leader has not yet listed the NetworkAttachmentDefinitions".to_owned()));
+            return Err(Unserved::NotYet(
+                "the leader has not yet listed the NetworkAttachmentDefinitions".to_owned(),
+            ));
         }
         let refuse = |problems: Vec<FieldProblem>| {
-            Unserved::Refused(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
+            Unserved::Refused(
+                problems
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect::<Vec<_>>()
+                    .join("; "),
+            )
         };
-        let wish = translate::pod_request_with_networks(object, namespace, &*objects).map_err(refuse)?;
+        let wish =
+            translate::pod_request_with_networks(object, namespace, &*objects).map_err(refuse)?;
         if let Some(set) = wish.lacking.as_ref().map(Key::stateful_set) {
             let version = |live: Arc<Live>| (live.uid.clone(), live.generation);
             let seen = objects.cache.get(&set).map(version);
             match fetch(&objects, &set).await.map(version) {
                 Ok(newest) if Some(&newest) != seen.as_ref() => {
-                    return Err(Unserved::NotYet(format!("the leader has not yet observed the newest {set}")));
+                    return Err(Unserved::NotYet(format!(
+                        "the leader has not yet observed the newest {set}"
+                    )));
                 }
                 Err(unknown @ Unserved::Unknown(_)) => return Err(unknown),
                 _ => {}
             }
         }
 
-        let identity =
-            if wish.reservations.is_empty() { translate::parse_identity(object).map_err(refuse)? } else { None };
-        let recorded = record::list_preferences(object, &record::parse(object.metadata()).unwrap_or_default());
+        let identity = if wish.reservations.is_empty() {
+            translate::parse_identity(object).map_err(refuse)?
+        } else {
+            None
+        };
+        let recorded = record::list_preferences(
+            object,
+            &record::parse(object.metadata()).unwrap_or_default(),
+        );
         let unobserved_networks = list_unobserved_networks(&objects, object.metadata());
-        Ok(ResolvedPod { request: wish, identity, recorded, unobserved_networks })
+        Ok(ResolvedPod {
+            request: wish,
+            identity,
+            recorded,
+            unobserved_networks,
+        })
     }
 
     #[doc(hidden)]
@@ -220,14 +291,21 @@ impl PodView {
 }
 
 fn list_unobserved_networks(objects: &Objects, pod: &ObjectMeta) -> Vec<Selection> {
-    let may_list = matches!(objects.cache.sync_state(Kind::Network), Some(SyncState::Synced | SyncState::Missing));
+    let may_list = matches!(
+        objects.cache.sync_state(Kind::Network),
+        Some(SyncState::Synced | SyncState::Missing)
+    );
     if !may_list || translate::find_ordinal(pod).is_none() {
         return Vec::new();
     }
 
     let mut selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
     selected.retain(|it| {
-        let key = Key { kind: Kind::Network, namespace: it.namespace.clone(), name: it.name.clone() };
+        let key = Key {
+            kind: Kind::Network,
+            namespace: it.namespace.clone(),
+            name: it.name.clone(),
+        };
         !it.replaces_default && objects.cache.get(&key).is_none()
     });
     if !selected.is_empty() {
@@ -238,8 +316,11 @@ fn list_unobserved_networks(objects: &Objects, pod: &ObjectMeta) -> Vec<Selectio
 
 async fn fetch(objects: &Objects, key: &Key) -> Result<Arc<Live>, Unserved> {
     let answer = with_timeout(objects.fetch(key)).await;
-    let answer =
-        answer.map_err(|why| Unserved::Unknown(format!("failed to get {key} from the Kubernetes API: {why}")))?;
+    let answer = answer.map_err(|why| {
+        Unserved::Unknown(format!(
+            "failed to get {key} from the Kubernetes API: {why}"
+        ))
+    })?;
     answer.map_err(|_| Unserved::Refused(format!("{key} not found")))
 }
 
@@ -252,7 +333,9 @@ fn find_mismatch(key: &Key, live: &Live, node: &Name, named: &PodRef) -> Option<
         _ if !named.uid.is_empty() && runtime_uid(&live.uid) != &*named.uid => {
             Some(format!("{key} does not have the UID {}", named.uid))
         }
-        Ok(Object::Pod(pod)) if translate::pod_is_gone(pod) => Some(format!("{key} has terminated")),
+        Ok(Object::Pod(pod)) if translate::pod_is_gone(pod) => {
+            Some(format!("{key} has terminated"))
+        }
         Ok(Object::Pod(pod)) if pod.spec.host_network => Some(format!("{key} uses hostNetwork")),
         _ => None,
     }

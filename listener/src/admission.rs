@@ -51,7 +51,10 @@ impl Admission {
             anonymous_full: WarningLimiter::default(),
             authenticated_full: WarningLimiter::default(),
         };
-        Admission { limits, state: Mutex::new(state) }
+        Admission {
+            limits,
+            state: Mutex::new(state),
+        }
     }
 
     /// At the limit, this closes another anonymous connection.
@@ -65,8 +68,18 @@ impl Admission {
         }
         let id = state.last_id + 1;
         state.last_id = id;
-        state.anonymous.insert(id, from.to_canonical(), Connection { accepted: Instant::now(), socket });
-        Ticket { id, admission: self.clone() }
+        state.anonymous.insert(
+            id,
+            from.to_canonical(),
+            Connection {
+                accepted: Instant::now(),
+                socket,
+            },
+        );
+        Ticket {
+            id,
+            admission: self.clone(),
+        }
     }
 
     pub fn is_full(&self) -> bool {
@@ -98,7 +111,10 @@ impl Ticket {
     ///
     /// Beyond the limit, the client with the most connections loses its newest, which may be this one.
     pub fn authenticate(&self, client: impl FnOnce() -> String) -> bool {
-        let (mut state, limit) = (self.admission.state.lock(), self.admission.limits.authenticated);
+        let (mut state, limit) = (
+            self.admission.state.lock(),
+            self.admission.limits.authenticated,
+        );
         if let Some((_, connection)) = state.anonymous.remove(self.id) {
             state.authenticated.insert(self.id, client(), connection);
         }
@@ -106,7 +122,10 @@ impl Ticket {
             && let Some(client) = state.authenticated.close_newest_of_largest()
             && state.authenticated_full.should_log()
         {
-            warn!(client, limit, "too many authenticated connections for the open file limit; closing one");
+            warn!(
+                client,
+                limit, "too many authenticated connections for the open file limit; closing one"
+            );
         }
         state.authenticated.contains(self.id)
     }

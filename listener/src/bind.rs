@@ -12,7 +12,11 @@ use crate::listener::BACKLOG;
 /// Listens on `HOST:PORT`. The host `[::]` stands for all addresses of both families, whatever `net.ipv6.bindv6only`
 /// says, and also on a kernel without IPv6.
 pub async fn bind_tcp(address: &str) -> io::Result<TcpListener> {
-    let Some(wildcard) = address.parse::<SocketAddrV6>().ok().filter(|it| it.ip().is_unspecified()) else {
+    let Some(wildcard) = address
+        .parse::<SocketAddrV6>()
+        .ok()
+        .filter(|it| it.ip().is_unspecified())
+    else {
         return bind_with_backlog(address).await;
     };
     let socket = match TcpSocket::new_v6() {

@@ -18,10 +18,16 @@ use crate::socket::Socket;
 pub async fn serve_http(socket: TcpListener, routes: Router) -> io::Result<()> {
     // With keep-alive, the connection's timeout could fall into a later scrape.
     let close = async |mut response: Response| {
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        response
+            .headers_mut()
+            .insert(CONNECTION, HeaderValue::from_static("close"));
         response
     };
-    axum::serve(Listener::new(socket, Limits::http()), routes.layer(map_response(close))).await
+    axum::serve(
+        Listener::new(socket, Limits::http()),
+        routes.layer(map_response(close)),
+    )
+    .await
 }
 
 impl axum::serve::Listener for Listener<TcpListener> {

@@ -35,7 +35,11 @@ impl Limits {
     fn for_api_with_file_limit(files: usize) -> Limits {
         let all = files - RESERVED_FILES.min(files / 2);
         let anonymous = (all / 4).clamp(1, ANONYMOUS_MAX);
-        Limits { anonymous, timeout: AUTHENTICATION_TIMEOUT, authenticated: all.saturating_sub(anonymous) }
+        Limits {
+            anonymous,
+            timeout: AUTHENTICATION_TIMEOUT,
+            authenticated: all.saturating_sub(anonymous),
+        }
     }
 
     pub(crate) fn http() -> Limits {
@@ -48,13 +52,22 @@ impl Limits {
 }
 
 fn open_file_limit() -> usize {
-    getrlimit(Resource::Nofile).current.and_then(|files| files.try_into().ok()).unwrap_or(usize::MAX)
+    getrlimit(Resource::Nofile)
+        .current
+        .and_then(|files| files.try_into().ok())
+        .unwrap_or(usize::MAX)
 }
 
 /// Raises the limit on open files as far as this process may.
 pub fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+    if let Err(error) = setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: limit.maximum,
+            ..limit
+        },
+    ) {
         tracing::warn!(%error, "failed to raise the open file limit");
     }
 }
@@ -63,9 +76,16 @@ pub fn raise_open_files() {
 fn only_the_open_file_limit_bounds_the_agents() {
     // An agent of 0.2.0 has one connection for IPAM, and one for the egress gateway.
     assert!(Limits::for_api_with_file_limit(16_384).authenticated > 2 * 5_000);
-    assert_eq!(Limits::for_api_with_file_limit(524_288).authenticated, 524_288 - RESERVED_FILES - ANONYMOUS_MAX);
+    assert_eq!(
+        Limits::for_api_with_file_limit(524_288).authenticated,
+        524_288 - RESERVED_FILES - ANONYMOUS_MAX
+    );
     assert_eq!(
         Limits::for_api_with_file_limit(128),
-        Limits { anonymous: 16, timeout: AUTHENTICATION_TIMEOUT, authenticated: 48 }
+        Limits {
+            anonymous: 16,
+            timeout: AUTHENTICATION_TIMEOUT,
+            authenticated: 48
+        }
     );
 }

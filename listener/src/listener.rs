@@ -32,7 +32,8 @@ impl Accept for TcpListener {
     type Stream = TcpStream;
 
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
-        TcpListener::poll_accept(self, cx).map_ok(|(stream, from)| (with_nodelay(stream), unmap_ipv4(from)))
+        TcpListener::poll_accept(self, cx)
+            .map_ok(|(stream, from)| (with_nodelay(stream), unmap_ipv4(from)))
     }
 }
 
@@ -41,7 +42,8 @@ impl Accept for UnixListener {
 
     /// All clients count as one address.
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(UnixStream, SocketAddr)>> {
-        UnixListener::poll_accept(self, cx).map_ok(|(stream, _)| (stream, (Ipv4Addr::LOCALHOST, 0).into()))
+        UnixListener::poll_accept(self, cx)
+            .map_ok(|(stream, _)| (stream, (Ipv4Addr::LOCALHOST, 0).into()))
     }
 }
 
@@ -67,7 +69,11 @@ pub struct Listener<L> {
 impl<L: Accept> Listener<L> {
     /// Wraps a listening socket.
     pub fn new(socket: L, limits: Limits) -> Listener<L> {
-        Listener { socket, admission: Arc::new(Admission::new(limits)), failure: WarningLimiter::default() }
+        Listener {
+            socket,
+            admission: Arc::new(Admission::new(limits)),
+            failure: WarningLimiter::default(),
+        }
     }
 
     /// The next connection, which is anonymous. It retries after every error, and is cancel safe.
@@ -81,7 +87,9 @@ impl<L: Accept> Listener<L> {
                 yield_now().await;
             }
             match timeout_at(next_timeout, poll_fn(|cx| self.socket.poll_accept(cx))).await {
-                Ok(Ok((stream, from))) => return (Socket::new(stream, from.ip(), &self.admission), from),
+                Ok(Ok((stream, from))) => {
+                    return (Socket::new(stream, from.ip(), &self.admission), from);
+                }
                 Ok(Err(error)) => {
                     if self.failure.should_log() {
                         tracing::warn!(%error, "failed to accept a connection; retrying");
@@ -98,11 +106,22 @@ impl Listener<TcpListener> {
     /// Stops listening, and returns the connections in the backlog. Their clients may have sent requests already.
     pub fn close(self) -> Vec<(Socket<TcpStream>, SocketAddr)> {
         // This asks the kernel, because tokio may not have seen the newest connections. It does not block.
-        let Ok(socket) = self.socket.into_std() else { return Vec::new() };
-        let admit = |(stream, from): (std::net::TcpStream, SocketAddr)| {
-            let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)).ok()?;
-            Some((Socket::new(with_nodelay(stream), from.ip(), &self.admission), unmap_ipv4(from)))
+        let Ok(socket) = self.socket.into_std() else {
+            return Vec::new();
         };
-        (0..BACKLOG).map_while(|_| socket.accept().ok()).filter_map(admit).collect()
+        let admit = |(stream, from): (std::net::TcpStream, SocketAddr)| {
+            let stream = stream
+                .set_nonblocking(true)
+                .and_then(|()| TcpStream::from_std(stream))
+                .ok()?;
+            Some((
+                Socket::new(with_nodelay(stream), from.ip(), &self.admission),
+                unmap_ipv4(from),
+            ))
+        };
+        (0..BACKLOG)
+            .map_while(|_| socket.accept().ok())
+            .filter_map(admit)
+            .collect()
     }
 }

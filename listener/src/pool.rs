@@ -28,7 +28,10 @@ pub struct Pool<Client> {
 
 impl<Client: Clone + Ord> Pool<Client> {
     pub fn new() -> Self {
-        Pool { all: BTreeMap::new(), by_client: BTreeMap::new() }
+        Pool {
+            all: BTreeMap::new(),
+            by_client: BTreeMap::new(),
+        }
     }
 
     pub fn len(&self) -> usize {
@@ -62,7 +65,9 @@ impl<Client: Clone + Ord> Pool<Client> {
     }
 
     pub fn oldest(&self) -> Option<(u64, Instant)> {
-        self.all.first_key_value().map(|(id, (_, connection))| (*id, connection.accepted))
+        self.all
+            .first_key_value()
+            .map(|(id, (_, connection))| (*id, connection.accepted))
     }
 
     /// Closes the oldest connection of the client that has the most.
@@ -70,15 +75,23 @@ impl<Client: Clone + Ord> Pool<Client> {
         let (_, id) = self
             .by_client
             .values()
-            .map(|ids| (ids.len().max(SMALL_CLIENT_CONNECTIONS), Reverse(ids.first().copied())))
+            .map(|ids| {
+                (
+                    ids.len().max(SMALL_CLIENT_CONNECTIONS),
+                    Reverse(ids.first().copied()),
+                )
+            })
             .max()?;
         self.close(id.0?)
     }
 
     /// Closes the newest connection of the client that has the most.
     pub fn close_newest_of_largest(&mut self) -> Option<Client> {
-        let (_, id) =
-            self.by_client.values().map(|ids| (ids.len().max(SMALL_CLIENT_CONNECTIONS), ids.last().copied())).max()?;
+        let (_, id) = self
+            .by_client
+            .values()
+            .map(|ids| (ids.len().max(SMALL_CLIENT_CONNECTIONS), ids.last().copied()))
+            .max()?;
         self.close(id?)
     }
 }

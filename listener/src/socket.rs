@@ -38,8 +38,14 @@ impl<S: Send> Close for Mutex<Shared<S>> {
 impl<S: Send + 'static> Socket<S> {
     pub(crate) fn new(stream: S, from: std::net::IpAddr, admission: &Arc<Admission>) -> Socket<S> {
         let wakers = [Waker::noop().clone(), Waker::noop().clone()];
-        let shared = Arc::new(Mutex::new(Shared { stream: Some(stream), wakers }));
-        Socket { ticket: admission.admit_anonymous(from, shared.clone()), shared }
+        let shared = Arc::new(Mutex::new(Shared {
+            stream: Some(stream),
+            wakers,
+        }));
+        Socket {
+            ticket: admission.admit_anonymous(from, shared.clone()),
+            shared,
+        }
     }
 }
 
@@ -56,7 +62,9 @@ impl<S: Unpin> Socket<S> {
         operation: impl FnOnce(Pin<&mut S>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         let mut shared = self.shared.lock();
-        let Some(stream) = &mut shared.stream else { return Poll::Ready(Err(ErrorKind::ConnectionAborted.into())) };
+        let Some(stream) = &mut shared.stream else {
+            return Poll::Ready(Err(ErrorKind::ConnectionAborted.into()));
+        };
         let polled = operation(Pin::new(stream), cx);
         if polled.is_pending() {
             shared.wakers[side].clone_from(cx.waker());
@@ -72,13 +80,21 @@ impl<S> Drop for Socket<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         self.poll(READ, cx, |stream, cx| stream.poll_read(cx, into))
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, from: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        from: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll(WRITE, cx, |stream, cx| stream.poll_write(cx, from))
     }
 
@@ -91,7 +107,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.shared.lock().stream.as_ref().is_some_and(S::is_write_vectored)
+        self.shared
+            .lock()
+            .stream
+            .as_ref()
+            .is_some_and(S::is_write_vectored)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

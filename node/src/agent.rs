@@ -67,28 +67,58 @@ pub fn remove_networks(installation: &Installation, data_dir: &Path) -> io::Resu
 ///
 /// The futures are boxed, so that the agent is compiled in this crate, and not in the caller's.
 #[inline(never)]
-pub fn run(options: Options, stop: Pin<Box<dyn Future<Output = ()>>>) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
+pub fn run(
+    options: Options,
+    stop: Pin<Box<dyn Future<Output = ()>>>,
+) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
     Box::pin(run_until(options, stop))
 }
 
 async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Result<()> {
-    let Options { node, replicas, data_dir, run_dir, add_wait, installation, mut gateway, metrics_listen } = options;
+    let Options {
+        node,
+        replicas,
+        data_dir,
+        run_dir,
+        add_wait,
+        installation,
+        mut gateway,
+        metrics_listen,
+    } = options;
     holdfast_listener::raise_open_files();
-    let (machine, boot) = (DirectoryLock::acquire(&data_dir, "machine")?, DirectoryLock::acquire(&run_dir, "boot")?);
-    let agent = AgentId { node, machine: machine.id.clone() + &read_product_uuid(), boot: boot.id.clone() };
+    let (machine, boot) = (
+        DirectoryLock::acquire(&data_dir, "machine")?,
+        DirectoryLock::acquire(&run_dir, "boot")?,
+    );
+    let agent = AgentId {
+        node,
+        machine: machine.id.clone() + &read_product_uuid(),
+        boot: boot.id.clone(),
+    };
     let (node, directory) = (agent.node.clone(), Directory(data_dir));
     let controller = Arc::new(Controller::new(replicas, agent)?);
     let cold_start = || ColdStart::open(node.clone(), directory.clone());
     if let Some(options) = gateway.take_if(|_| installation.task == Task::Uninstall) {
         let give_up = std::future::ready(Duration::ZERO);
-        egress::run(options, controller.clone(), run_dir.clone(), cold_start()?, Arc::default(), give_up).await?;
+        egress::run(
+            options,
+            controller.clone(),
+            run_dir.clone(),
+            cold_start()?,
+            Arc::default(),
+            give_up,
+        )
+        .await?;
         egress::cleanup(&run_dir)?;
     }
     if gateway.is_none() {
         ColdStart::remove_checkpoint(&directory)?;
     }
     let journal = Arc::new(Journal::open(directory.clone(), boot.id.clone())?);
-    let health = Arc::new(Health::new(journal.clone(), gateway.as_ref().map(|_| Arc::default())));
+    let health = Arc::new(Health::new(
+        journal.clone(),
+        gateway.as_ref().map(|_| Arc::default()),
+    ));
     let (socket, bell) = (journal.directory.socket(), journal.directory.bell());
     files::remove_if_exists(&socket).and(files::remove_if_exists(&bell))?;
     let socket = UnixListener::bind(&socket).map_err(with_path(&socket))?;
@@ -99,10 +129,20 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
     let mut tasks = JoinSet::new();
     if let Some(address) = metrics_listen {
         let unbound = |error| io::Error::other(format!("metrics-listen: {address}: {error}"));
-        tasks.spawn(health.clone().serve(holdfast_listener::bind_tcp(&address).await.map_err(unbound)?));
+        tasks.spawn(
+            health.clone().serve(
+                holdfast_listener::bind_tcp(&address)
+                    .await
+                    .map_err(unbound)?,
+            ),
+        );
     }
-    let adds =
-        AddServer { controller: controller.clone(), journal: journal.clone(), health: health.clone(), wait: add_wait };
+    let adds = AddServer {
+        controller: controller.clone(),
+        journal: journal.clone(),
+        health: health.clone(),
+        wait: add_wait,
+    };
     tasks.spawn(adds.serve(socket));
     let gateway = gateway.zip(health.gateway.clone());
     let until_stopped = async {
@@ -115,11 +155,26 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
             stop.await;
             last_lease
         };
-        egress::run(options, controller.clone(), run_dir, cold_start()?, state, stop).await
+        egress::run(
+            options,
+            controller.clone(),
+            run_dir,
+            cold_start()?,
+            state,
+            stop,
+        )
+        .await
     };
     // The session syncs files. It runs on the caller's thread, so that no ADD waits for that.
     let session = async {
-        JournalSync { controller: controller.clone(), journal, health, installation }.run(bell).await;
+        JournalSync {
+            controller: controller.clone(),
+            journal,
+            health,
+            installation,
+        }
+        .run(bell)
+        .await;
         // A DaemonSet would restart an agent that exits.
         std::future::pending().await
     };

@@ -41,17 +41,31 @@ pub struct Replicas {
 
 impl Replicas {
     pub(crate) fn read_token(&self) -> io::Result<Option<String>> {
-        let read =
-            |file: &PathBuf| std::fs::read_to_string(file).map(|text| text.trim().to_owned()).map_err(with_path(file));
+        let read = |file: &PathBuf| {
+            std::fs::read_to_string(file)
+                .map(|text| text.trim().to_owned())
+                .map_err(with_path(file))
+        };
         self.token_file.as_ref().map(read).transpose()
     }
 
-    pub(crate) fn build_client(&self, token: Option<String>, handshake: Duration) -> io::Result<Arc<Client>> {
+    pub(crate) fn build_client(
+        &self,
+        token: Option<String>,
+        handshake: Duration,
+    ) -> io::Result<Arc<Client>> {
         let (ping_after, handshake_timeout) = (Some(PING_AFTER), Some(handshake));
-        let access = Access { token, ping_after, handshake_timeout, ..self.access.clone() };
+        let access = Access {
+            token,
+            ping_after,
+            handshake_timeout,
+            ..self.access.clone()
+        };
         let client = Client::with_access(&self.endpoints, &access);
         let timeout = self.endpoints.iter().map(|_| RESPONSE_TIMEOUT).sum();
-        Ok(Arc::new(client.map_err(io::Error::other)?.with_timeout(timeout)))
+        Ok(Arc::new(
+            client.map_err(io::Error::other)?.with_timeout(timeout),
+        ))
     }
 }
 
@@ -72,7 +86,9 @@ pub enum ControllerError {
 impl From<ClientError> for ControllerError {
     fn from(error: ClientError) -> ControllerError {
         match error {
-            ClientError::Refused { .. } | ClientError::Invalid { .. } => ControllerError::Refused(error.to_string()),
+            ClientError::Refused { .. } | ClientError::Invalid { .. } => {
+                ControllerError::Refused(error.to_string())
+            }
             // An expired token or a full disk is no rejection of the attachment.
             _ => ControllerError::Unreachable(error.to_string()),
         }
@@ -103,7 +119,10 @@ pub struct Attached {
 impl Controller {
     pub fn new(replicas: Replicas, agent: v1::AgentId) -> io::Result<Controller> {
         let token = replicas.read_token()?;
-        let client = Mutex::new((token.clone(), replicas.build_client(token, HANDSHAKE_TIMEOUT)?));
+        let client = Mutex::new((
+            token.clone(),
+            replicas.build_client(token, HANDSHAKE_TIMEOUT)?,
+        ));
         Ok(Controller {
             replicas,
             agent,
@@ -118,11 +137,15 @@ impl Controller {
     pub fn reload_credentials(&self) -> io::Result<()> {
         let token = self.replicas.read_token()?;
         if self.client.lock().0 != token {
-            let client = Client::clone(&self.client()).with_token(token.clone()).map_err(io::Error::other)?;
+            let client = Client::clone(&self.client())
+                .with_token(token.clone())
+                .map_err(io::Error::other)?;
             *self.client.lock() = (token, Arc::new(client));
         }
         let credentials = self.replicas.access.credentials.as_ref();
-        credentials.map_or(Ok(()), |it| it.refresh().map(drop).map_err(io::Error::other))
+        credentials.map_or(Ok(()), |it| {
+            it.refresh().map(drop).map_err(io::Error::other)
+        })
     }
 
     pub fn heartbeat_interval(&self) -> Duration {
@@ -132,7 +155,9 @@ impl Controller {
     /// Whether a heartbeat with this number of attachments and no problem would tell neither side anything new.
     pub fn is_heartbeat_redundant(&self, attachments: usize) -> bool {
         let pause = Duration::from_millis(self.pause_ms.load(Ordering::Relaxed).into());
-        self.heartbeat_filter.lock().is_redundant(attachments, pause, Instant::now())
+        self.heartbeat_filter
+            .lock()
+            .is_redundant(attachments, pause, Instant::now())
     }
 
     /// Returns the Node's attachments in the ledger, unless their number equals `expected`.
@@ -152,15 +177,28 @@ impl Controller {
 
         // The leader shows a problem until a heartbeat no longer has it.
         if answer.counts_session_heartbeats && problems.is_empty() {
-            let attachments = if answer.listed { answer.attachments.len() } else { expected.unwrap_or_default() };
-            self.heartbeat_filter.lock().confirm(generation, attachments);
+            let attachments = if answer.listed {
+                answer.attachments.len()
+            } else {
+                expected.unwrap_or_default()
+            };
+            self.heartbeat_filter
+                .lock()
+                .confirm(generation, attachments);
         }
 
         let note_name = |(name, record): (String, Record)| {
             self.names.lock().insert(record.add.id.clone(), name);
             record
         };
-        Ok(answer.listed.then(|| answer.attachments.into_iter().filter_map(parse_record).map(note_name).collect()))
+        Ok(answer.listed.then(|| {
+            answer
+                .attachments
+                .into_iter()
+                .filter_map(parse_record)
+                .map(note_name)
+                .collect()
+        }))
     }
 
     /// `in_use`: the sandbox has the requested addresses already.
@@ -168,10 +206,18 @@ impl Controller {
         // If the ledger has lost this agent's row, only a heartbeat restores it.
         self.heartbeat_filter.lock().invalidate();
 
-        let mut answer = self.client().attach(self.build_attach_request(add, in_use)).await?;
+        let mut answer = self
+            .client()
+            .attach(self.build_attach_request(add, in_use))
+            .await?;
         if answer.detached {
-            self.names.lock().insert(add.id.clone(), renamed(add.id.container(), rand::random()));
-            answer = self.client().attach(self.build_attach_request(add, in_use)).await?;
+            self.names
+                .lock()
+                .insert(add.id.clone(), renamed(add.id.container(), rand::random()));
+            answer = self
+                .client()
+                .attach(self.build_attach_request(add, in_use))
+                .await?;
         }
         if answer.addresses.is_empty() {
             return Err(ControllerError::Pending(answer.waits_for));
@@ -179,22 +225,64 @@ impl Controller {
         let addresses = parse_addresses(&answer.addresses)
             .ok_or_else(|| ControllerError::Unreachable(format!("invalid response: {answer:?}")))?;
         // An older leader sends no UID, and accepts no request without one.
-        let pod_uid = if add.pod.uid.is_empty() { answer.pod_uid } else { add.pod.uid.clone() };
-        Ok(Attached { addresses, pod_uid, is_migration_target: answer.is_migration_target })
+        let pod_uid = if add.pod.uid.is_empty() {
+            answer.pod_uid
+        } else {
+            add.pod.uid.clone()
+        };
+        Ok(Attached {
+            addresses,
+            pod_uid,
+            is_migration_target: answer.is_migration_target,
+        })
     }
 
     fn build_attach_request(&self, add: &Add, in_use: bool) -> v1::AttachRequest {
-        let Add { id, pod, network, netns, pools, requested } = add.clone();
-        let Pod { namespace: pod_namespace, name: pod_name, uid: pod_uid } = pod;
-        let sandbox =
-            Some(v1::Sandbox { id: Some(self.sandbox_id(&id)), network, pod_namespace, pod_name, pod_uid, netns });
-        let (agent, asked) = (Some(self.agent.clone()), requested.iter().map(ToString::to_string).collect());
-        v1::AttachRequest { agent, sandbox, pools, addresses: asked, in_use, can_rename: true }
+        let Add {
+            id,
+            pod,
+            network,
+            netns,
+            pools,
+            requested,
+        } = add.clone();
+        let Pod {
+            namespace: pod_namespace,
+            name: pod_name,
+            uid: pod_uid,
+        } = pod;
+        let sandbox = Some(v1::Sandbox {
+            id: Some(self.sandbox_id(&id)),
+            network,
+            pod_namespace,
+            pod_name,
+            pod_uid,
+            netns,
+        });
+        let (agent, asked) = (
+            Some(self.agent.clone()),
+            requested.iter().map(ToString::to_string).collect(),
+        );
+        v1::AttachRequest {
+            agent,
+            sandbox,
+            pools,
+            addresses: asked,
+            in_use,
+            can_rename: true,
+        }
     }
 
     /// `conflicts`: the addresses of these attachments that another host has, each with its MAC address.
-    pub async fn detach(&self, ids: &[AttachmentId], conflicts: Vec<(IpAddr, String)>) -> Result<(), ControllerError> {
-        let conflicts = conflicts.into_iter().map(|(address, mac)| (address.to_string(), mac)).collect();
+    pub async fn detach(
+        &self,
+        ids: &[AttachmentId],
+        conflicts: Vec<(IpAddr, String)>,
+    ) -> Result<(), ControllerError> {
+        let conflicts = conflicts
+            .into_iter()
+            .map(|(address, mac)| (address.to_string(), mac))
+            .collect();
         let request = v1::DetachRequest {
             agent: Some(self.agent.clone()),
             ids: ids.iter().map(|id| self.sandbox_id(id)).collect(),
@@ -206,13 +294,25 @@ impl Controller {
     }
 
     pub async fn leave(&self) -> Result<(), ControllerError> {
-        self.client().leave(v1::LeaveRequest { agent: Some(self.agent.clone()) }).await?;
+        self.client()
+            .leave(v1::LeaveRequest {
+                agent: Some(self.agent.clone()),
+            })
+            .await?;
         Ok(())
     }
 
     fn sandbox_id(&self, id: &AttachmentId) -> v1::SandboxId {
-        let container = self.names.lock().get(id).map_or(id.container(), String::as_str).to_owned();
-        v1::SandboxId { container, interface: id.interface().to_owned() }
+        let container = self
+            .names
+            .lock()
+            .get(id)
+            .map_or(id.container(), String::as_str)
+            .to_owned();
+        v1::SandboxId {
+            container,
+            interface: id.interface().to_owned(),
+        }
     }
 
     pub fn client(&self) -> Arc<Client> {
@@ -222,17 +322,41 @@ impl Controller {
 
 fn parse_addresses(messages: &[v1::InterfaceAddress]) -> Option<Vec<Address>> {
     let read = |it: &v1::InterfaceAddress| {
-        Some(Address { address: it.address.parse().ok()?, gateway: it.gateway.parse().ok()? })
+        Some(Address {
+            address: it.address.parse().ok()?,
+            gateway: it.gateway.parse().ok()?,
+        })
     };
     messages.iter().map(read).collect()
 }
 
 /// Returns the ledger's container name and the record. `None` for a malformed attachment.
 fn parse_record(message: v1::heartbeat_response::Recorded) -> Option<(String, Record)> {
-    let v1::Sandbox { id, network, pod_namespace: namespace, pod_name: name, pod_uid: uid, netns } = message.sandbox?;
-    let v1::SandboxId { container, interface } = id?;
+    let v1::Sandbox {
+        id,
+        network,
+        pod_namespace: namespace,
+        pod_name: name,
+        pod_uid: uid,
+        netns,
+    } = message.sandbox?;
+    let v1::SandboxId {
+        container,
+        interface,
+    } = id?;
     let id = AttachmentId::new(container_id(&container), &interface).ok()?;
-    let add = Add { id, pod: Pod { namespace, name, uid }, network, netns, pools: Vec::new(), requested: Vec::new() };
+    let add = Add {
+        id,
+        pod: Pod {
+            namespace,
+            name,
+            uid,
+        },
+        network,
+        netns,
+        pools: Vec::new(),
+        requested: Vec::new(),
+    };
     let addresses = parse_addresses(&message.addresses)?;
     Some((
         container,

@@ -65,8 +65,16 @@ impl Health {
 
     /// Serves `/metrics`, `/livez` and `/readyz`.
     pub async fn serve(self: Arc<Health>, listener: TcpListener) -> io::Result<()> {
-        let routes = Router::new().route("/metrics", get(handle_metrics)).route("/readyz", get(handle_readyz));
-        holdfast_listener::serve_http(listener, routes.route("/livez", get(async || "ok\n")).with_state(self)).await
+        let routes = Router::new()
+            .route("/metrics", get(handle_metrics))
+            .route("/readyz", get(handle_readyz));
+        holdfast_listener::serve_http(
+            listener,
+            routes
+                .route("/livez", get(async || "ok\n"))
+                .with_state(self),
+        )
+        .await
     }
 }
 
@@ -81,7 +89,10 @@ async fn handle_readyz(State(health): State<Arc<Health>>) -> (StatusCode, String
 
 async fn handle_metrics(State(health): State<Arc<Health>>) -> impl IntoResponse {
     let mut registry = Registry::with_prefix("holdfast_agent");
-    let (counts, spooled) = (health.journal.counts(), health.journal.directory.ended().unwrap_or_default().len());
+    let (counts, spooled) = (
+        health.journal.counts(),
+        health.journal.directory.ended().unwrap_or_default().len(),
+    );
     for (name, help, value) in [
         (
             "session",
@@ -94,18 +105,49 @@ async fn handle_metrics(State(health): State<Arc<Health>>) -> impl IntoResponse 
             "Attachments that the controller has not recorded yet",
             counts.all - counts.recorded,
         ),
-        ("refused_attachments", "Existing attachments that the controller refuses to record", counts.refused),
-        ("adds_in_progress", "CNI ADD calls in progress", counts.adding),
-        ("spooled_ends", "CNI DEL calls not yet reported to the controller", spooled),
+        (
+            "refused_attachments",
+            "Existing attachments that the controller refuses to record",
+            counts.refused,
+        ),
+        (
+            "adds_in_progress",
+            "CNI ADD calls in progress",
+            counts.adding,
+        ),
+        (
+            "spooled_ends",
+            "CNI DEL calls not yet reported to the controller",
+            spooled,
+        ),
     ] {
-        registry.register(name, help, ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)));
+        registry.register(
+            name,
+            help,
+            ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)),
+        );
     }
-    registry.register("adds", "CNI ADD calls by result: group, journal, failed or abandoned", health.adds.clone());
-    registry.register_with_unit("add_duration", "Duration of CNI ADD calls", Unit::Seconds, health.add_seconds.clone());
+    registry.register(
+        "adds",
+        "CNI ADD calls by result: group, journal, failed or abandoned",
+        health.adds.clone(),
+    );
+    registry.register_with_unit(
+        "add_duration",
+        "Duration of CNI ADD calls",
+        Unit::Seconds,
+        health.add_seconds.clone(),
+    );
     if let Some(gateway) = &health.gateway {
         gateway.register_metrics(&mut registry);
     }
     let mut text = String::new();
     encode(&mut text, &registry).expect("writing to a text cannot fail");
-    ([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], escape::exposition(&text))
+    (
+        [(
+            header::CONTENT_TYPE,
+            "application/openmetrics-text; version=1.0.0; charset=utf-8",
+        )],
+        escape::exposition(&text),
+    )
 }

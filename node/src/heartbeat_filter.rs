@@ -20,7 +20,8 @@ impl HeartbeatFilter {
     /// The grant must be younger than the `pause` between two calls. So the leader waits at most two pauses for a sign of
     /// life, and its timeout is longer than three.
     pub fn is_redundant(&self, attachments: usize, pause: Duration, now: Instant) -> bool {
-        self.confirmed_attachments == Some(attachments) && self.last_grant.is_some_and(|at| now < at + pause)
+        self.confirmed_attachments == Some(attachments)
+            && self.last_grant.is_some_and(|at| now < at + pause)
     }
 
     /// Makes the next call necessary. Returns the argument for [`HeartbeatFilter::confirm`].

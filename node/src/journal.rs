@@ -37,9 +37,14 @@ struct State {
 
 impl State {
     /// The existing attachments that are not yet reported to the controller.
-    fn unreported_records<'a>(&'a self, ended: &'a BTreeSet<AttachmentId>) -> impl Iterator<Item = &'a Record> {
+    fn unreported_records<'a>(
+        &'a self,
+        ended: &'a BTreeSet<AttachmentId>,
+    ) -> impl Iterator<Item = &'a Record> {
         let is_due = |id| !ended.contains(id) && !self.refused.contains(id);
-        self.records.values().filter(move |record| !record.recorded && is_due(&record.add.id))
+        self.records
+            .values()
+            .filter(move |record| !record.recorded && is_due(&record.add.id))
     }
 }
 
@@ -66,39 +71,87 @@ impl Journal {
             fs::create_dir_all(directory.spool())?;
             directory.records()
         };
-        let records = read().map_err(with_path(&directory.0))?.into_iter().map(|it| (it.add.id.clone(), it)).collect();
-        Ok(Journal { directory, boot, state: Mutex::new(State { records, ..State::default() }) })
+        let records = read()
+            .map_err(with_path(&directory.0))?
+            .into_iter()
+            .map(|it| (it.add.id.clone(), it))
+            .collect();
+        Ok(Journal {
+            directory,
+            boot,
+            state: Mutex::new(State {
+                records,
+                ..State::default()
+            }),
+        })
     }
 
     pub fn begin_add<'a>(&'a self, add: &'a Add) -> PendingAdd<'a> {
         self.state.lock().adding.push(add.id.clone());
-        PendingAdd { journal: self, add, sees_netns: has_namespace(&add.netns) == Some(true) }
+        PendingAdd {
+            journal: self,
+            add,
+            sees_netns: has_namespace(&add.netns) == Some(true),
+        }
     }
 
     pub fn counts(&self) -> Counts {
         let state = self.state.lock();
-        let recorded = state.records.values().filter(|record| record.recorded).count();
-        Counts { all: state.records.len(), recorded, refused: state.refused.len(), adding: state.adding.len() }
+        let recorded = state
+            .records
+            .values()
+            .filter(|record| record.recorded)
+            .count();
+        Counts {
+            all: state.records.len(),
+            recorded,
+            refused: state.refused.len(),
+            adding: state.adding.len(),
+        }
     }
 
     pub fn recorded_ids(&self) -> BTreeSet<AttachmentId> {
-        self.state.lock().records.iter().filter(|(_, record)| record.recorded).map(|(id, _)| id.clone()).collect()
+        self.state
+            .lock()
+            .records
+            .iter()
+            .filter(|(_, record)| record.recorded)
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     /// The listed attachments whose interface has since been added with other addresses, as in a restored ledger.
     pub fn find_outdated(&self, listed: &[Record]) -> Vec<AttachmentId> {
         let state = self.state.lock();
-        let ips = |record: &Record| record.addresses.iter().map(|it| it.address.addr()).collect::<BTreeSet<_>>();
-        let differs =
-            |it: &&Record| state.records.get(&it.add.id).is_some_and(|own| own.recorded && ips(own) != ips(it));
-        listed.iter().filter(differs).map(|it| it.add.id.clone()).collect()
+        let ips = |record: &Record| {
+            record
+                .addresses
+                .iter()
+                .map(|it| it.address.addr())
+                .collect::<BTreeSet<_>>()
+        };
+        let differs = |it: &&Record| {
+            state
+                .records
+                .get(&it.add.id)
+                .is_some_and(|own| own.recorded && ips(own) != ips(it))
+        };
+        listed
+            .iter()
+            .filter(differs)
+            .map(|it| it.add.id.clone())
+            .collect()
     }
 
     /// `expected` is [`Journal::recorded_ids`] from before the list was requested.
     ///
     /// An attachment that only the ledger has is copied and not ended, because its sandbox may run although the journal
     /// was lost.
-    pub fn merge_ledger_list(&self, mut expected: BTreeSet<AttachmentId>, listed: Vec<Record>) -> io::Result<()> {
+    pub fn merge_ledger_list(
+        &self,
+        mut expected: BTreeSet<AttachmentId>,
+        listed: Vec<Record>,
+    ) -> io::Result<()> {
         let mut state = self.state.lock();
         state.refused.clear();
         for record in listed {
@@ -109,22 +162,35 @@ impl Journal {
                 self.write_record(&mut state, record)?;
             }
         }
-        expected.iter().try_for_each(|id| self.set_recorded(&mut state, id, false))
+        expected
+            .iter()
+            .try_for_each(|id| self.set_recorded(&mut state, id, false))
     }
 
     /// Ends the attachments whose sandboxes are gone, and returns them.
     pub fn end_vanished_sandboxes(&self) -> io::Result<Vec<AttachmentId>> {
         let ended = self.directory.ended()?;
         // An existing namespace overrides the boot ID, whose file may have been deleted.
-        let is_gone = |record: &Record| !has_namespace(&record.add.netns).unwrap_or(record.boot == self.boot);
+        let is_gone =
+            |record: &Record| !has_namespace(&record.add.netns).unwrap_or(record.boot == self.boot);
         let records: Vec<Record> = self.state.lock().records.values().cloned().collect();
-        let gone = records.into_iter().filter(is_gone).map(|record| record.add.id).filter(|id| !ended.contains(id));
-        gone.map(|id| self.directory.end(&id).map(|()| id)).collect()
+        let gone = records
+            .into_iter()
+            .filter(is_gone)
+            .map(|record| record.add.id)
+            .filter(|id| !ended.contains(id));
+        gone.map(|id| self.directory.end(&id).map(|()| id))
+            .collect()
     }
 
     pub fn unreported_records(&self) -> io::Result<Vec<Record>> {
         let ended = self.directory.ended()?;
-        Ok(self.state.lock().unreported_records(&ended).cloned().collect())
+        Ok(self
+            .state
+            .lock()
+            .unreported_records(&ended)
+            .cloned()
+            .collect())
     }
 
     pub fn mark_recorded(&self, id: &AttachmentId) -> io::Result<()> {
@@ -140,8 +206,14 @@ impl Journal {
     pub fn remove_ended_records(&self, limit: usize) -> io::Result<Vec<AttachmentId>> {
         let ended = self.directory.ended()?;
         let mut state = self.state.lock();
-        let has_heir = |record: &Record| state.unreported_records(&ended).any(|heir| heir.add.is_like(&record.add));
-        let is_due = |id: &&AttachmentId| !state.adding.contains(id) && !state.records.get(id).is_some_and(has_heir);
+        let has_heir = |record: &Record| {
+            state
+                .unreported_records(&ended)
+                .any(|heir| heir.add.is_like(&record.add))
+        };
+        let is_due = |id: &&AttachmentId| {
+            !state.adding.contains(id) && !state.records.get(id).is_some_and(has_heir)
+        };
         let due: Vec<AttachmentId> = ended.iter().filter(is_due).take(limit).cloned().collect();
         for id in &due {
             state.records.remove(id);
@@ -158,21 +230,34 @@ impl Journal {
 
     /// Call once the controller has recorded these releases.
     pub fn remove_from_spool(&self, ids: &[AttachmentId]) -> io::Result<()> {
-        ids.iter().try_for_each(|id| files::remove_if_exists(&self.directory.conflicts().join(id.to_string())))?;
-        ids.iter().try_for_each(|id| files::remove_if_exists(&self.directory.spool().join(id.to_string())))
+        ids.iter().try_for_each(|id| {
+            files::remove_if_exists(&self.directory.conflicts().join(id.to_string()))
+        })?;
+        ids.iter().try_for_each(|id| {
+            files::remove_if_exists(&self.directory.spool().join(id.to_string()))
+        })
     }
 
     /// Makes new records durable, so that their Pods can restart after a power cut without the controller.
     pub fn sync(&self) -> io::Result<()> {
-        let (unsynced, folder) = (std::mem::take(&mut self.state.lock().unsynced), self.directory.journal());
+        let (unsynced, folder) = (
+            std::mem::take(&mut self.state.lock().unsynced),
+            self.directory.journal(),
+        );
         for id in &unsynced {
             File::open(folder.join(id.to_string()))?.sync_all()?;
         }
-        if unsynced.is_empty() { Ok(()) } else { File::open(folder)?.sync_all() }
+        if unsynced.is_empty() {
+            Ok(())
+        } else {
+            File::open(folder)?.sync_all()
+        }
     }
 
     fn set_recorded(&self, state: &mut State, id: &AttachmentId, recorded: bool) -> io::Result<()> {
-        let Some(record) = state.records.get_mut(id) else { return Ok(()) };
+        let Some(record) = state.records.get_mut(id) else {
+            return Ok(());
+        };
         record.recorded = recorded;
         let record = record.clone();
         self.write_record(state, record)
@@ -180,7 +265,10 @@ impl Journal {
 
     /// No Pod waits for a sync here. Only a power cut loses the record, and that ends its sandbox too.
     fn write_record(&self, state: &mut State, record: Record) -> io::Result<()> {
-        let (new, file) = (self.directory.journal().join(".new"), record.add.id.to_string());
+        let (new, file) = (
+            self.directory.journal().join(".new"),
+            record.add.id.to_string(),
+        );
         fs::write(&new, serde_json::to_vec(&record)?).map_err(with_path(&new))?;
         fs::rename(&new, self.directory.journal().join(file)).map_err(with_path(&new))?;
         state.unsynced.insert(record.add.id.clone());
@@ -191,7 +279,14 @@ impl Journal {
 
 impl PendingAdd<'_> {
     pub fn build_request(&self) -> Add {
-        Add { netns: if self.sees_netns { self.add.netns.clone() } else { String::new() }, ..self.add.clone() }
+        Add {
+            netns: if self.sees_netns {
+                self.add.netns.clone()
+            } else {
+                String::new()
+            },
+            ..self.add.clone()
+        }
     }
 
     pub fn record_response(&self, attached: &Attached) -> io::Result<()> {
@@ -203,20 +298,37 @@ impl PendingAdd<'_> {
     /// An ADD without a UID matches no record, because it may be for the next Pod of that name.
     pub fn reuse_addresses(&self) -> io::Result<Option<Attached>> {
         let mut state = self.journal.state.lock();
-        let to_attached = |Record { add, addresses, is_migration_target, .. }: &Record| Attached {
+        let to_attached = |Record {
+                               add,
+                               addresses,
+                               is_migration_target,
+                               ..
+                           }: &Record| Attached {
             addresses: addresses.clone(),
             pod_uid: add.pod.uid.clone(),
             is_migration_target: *is_migration_target,
         };
-        let earlier = state.records.values().find(|record| record.recorded && record.add.is_like(self.add));
-        let Some(attached) = earlier.map(to_attached) else { return Ok(None) };
+        let earlier = state
+            .records
+            .values()
+            .find(|record| record.recorded && record.add.is_like(self.add));
+        let Some(attached) = earlier.map(to_attached) else {
+            return Ok(None);
+        };
         match state.records.get(&self.add.id) {
             Some(own) => Ok(own.add.is_like(self.add).then(|| to_attached(own))),
-            None => self.write_record(&mut state, &attached, false).map(|()| Some(attached)),
+            None => self
+                .write_record(&mut state, &attached, false)
+                .map(|()| Some(attached)),
         }
     }
 
-    fn write_record(&self, state: &mut State, attached: &Attached, recorded: bool) -> io::Result<()> {
+    fn write_record(
+        &self,
+        state: &mut State,
+        attached: &Attached,
+        recorded: bool,
+    ) -> io::Result<()> {
         let mut add = self.build_request();
         add.pod.uid.clone_from(&attached.pod_uid);
         let record = Record {

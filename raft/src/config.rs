@@ -90,7 +90,12 @@ pub struct SnapshotPolicy {
 
 impl Default for SnapshotPolicy {
     fn default() -> SnapshotPolicy {
-        SnapshotPolicy { entries: 100_000, log_bytes: 64 << 20, keep_entries: 1_000, keep_files: 2 }
+        SnapshotPolicy {
+            entries: 100_000,
+            log_bytes: 64 << 20,
+            keep_entries: 1_000,
+            keep_files: 2,
+        }
     }
 }
 
@@ -153,7 +158,11 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
 
 impl NodeConfig {
     /// A configuration with the default bounds and timeouts.
-    pub fn new(name: impl Into<String>, data_dir: impl Into<PathBuf>, address: impl Into<String>) -> NodeConfig {
+    pub fn new(
+        name: impl Into<String>,
+        data_dir: impl Into<PathBuf>,
+        address: impl Into<String>,
+    ) -> NodeConfig {
         NodeConfig {
             name: name.into(),
             data_dir: data_dir.into(),
@@ -174,7 +183,12 @@ impl NodeConfig {
 
     /// Checks that the values are within their bounds and consistent with each other.
     pub fn validate(&self) -> Result<(), Error> {
-        let bad = |key, why: &str| Err(Error::Config { key, why: why.to_owned() });
+        let bad = |key, why: &str| {
+            Err(Error::Config {
+                key,
+                why: why.to_owned(),
+            })
+        };
         if self.name.is_empty() {
             return bad("name", "must not be empty");
         }
@@ -182,26 +196,46 @@ impl NodeConfig {
             if name.is_empty() || address.is_empty() {
                 return bad("initial_members", "each member needs a name and an address");
             }
-            if self.initial_members[..i].iter().any(|(n, a)| n == name || a == address) {
+            if self.initial_members[..i]
+                .iter()
+                .any(|(n, a)| n == name || a == address)
+            {
                 return bad("initial_members", "names and addresses must be unique");
             }
         }
         let limits = &self.limits;
-        if limits.entry_commands == 0 || limits.entries_in_flight == 0 || limits.waiting_commands == 0 {
-            return bad("limits", "limits on commands and entries must be at least 1");
+        if limits.entry_commands == 0
+            || limits.entries_in_flight == 0
+            || limits.waiting_commands == 0
+        {
+            return bad(
+                "limits",
+                "limits on commands and entries must be at least 1",
+            );
         }
         if limits.entry_bytes == 0 || limits.entry_bytes > APPEND_BYTES_MAX * 2 / 3 {
             return bad("limits.entry_bytes", "1 to 2097152");
         }
-        if self.snapshots.entries == 0 || self.snapshots.log_bytes == 0 || self.snapshots.keep_files == 0 {
-            return bad("snapshots", "entries, log_bytes and keep_files must be at least 1");
+        if self.snapshots.entries == 0
+            || self.snapshots.log_bytes == 0
+            || self.snapshots.keep_files == 0
+        {
+            return bad(
+                "snapshots",
+                "entries, log_bytes and keep_files must be at least 1",
+            );
         }
         let timings = &self.timings;
         if timings.heartbeat.is_zero() || timings.election_min < timings.heartbeat * 2 {
-            return bad("timings.election_min", "must be at least twice the heartbeat");
+            return bad(
+                "timings.election_min",
+                "must be at least twice the heartbeat",
+            );
         }
         // A replica starts an election no sooner than a heartbeat after the minimum: see `PreVote::run_election_timer`.
-        if timings.election_max < timings.election_min + timings.heartbeat.max(Duration::from_millis(100)) {
+        if timings.election_max
+            < timings.election_min + timings.heartbeat.max(Duration::from_millis(100))
+        {
             return bad(
                 "timings.election_max",
                 "must exceed election_min by at least one heartbeat, and by at least 100 ms",

@@ -246,7 +246,10 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn io(what: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
+    pub(crate) fn io(
+        what: &'static str,
+        path: impl Into<PathBuf>,
+    ) -> impl FnOnce(std::io::Error) -> Error {
         let path = path.into();
         move |source| Error::Io { what, path, source }
     }
@@ -254,23 +257,40 @@ impl Error {
     /// Wraps an error of the ledger's store or of a snapshot. `place` names the data that was read.
     pub(crate) fn from_store_error(place: impl Into<String>, error: StoreError) -> Error {
         match error {
-            StoreError::Rules { found, known } => Error::NewerRules { place: place.into(), found, known },
-            StoreError::Value { source, .. } if source.is_newer() => Error::NewerFormat { place: place.into(), source },
+            StoreError::Rules { found, known } => Error::NewerRules {
+                place: place.into(),
+                found,
+                known,
+            },
+            StoreError::Value { source, .. } if source.is_newer() => Error::NewerFormat {
+                place: place.into(),
+                source,
+            },
             error => Error::Store(error.to_string()),
         }
     }
 
     pub(crate) fn undecodable_entry(index: u64, source: CodecError) -> Error {
         if source.is_newer() {
-            return Error::NewerFormat { place: format!("entry {index}"), source };
+            return Error::NewerFormat {
+                place: format!("entry {index}"),
+                source,
+            };
         }
-        Error::Undecodable { index, why: source.to_string() }
+        Error::Undecodable {
+            index,
+            why: source.to_string(),
+        }
     }
 
     /// The error for an entry that activates a cluster version which this build does not support.
     pub(crate) fn unsupported_entry_version(index: u64, found: Rules) -> Error {
         let place = format!("the Raft cluster from entry {index} on");
-        Error::NewerRules { place, found, known: holdfast_statemachine::rules::NEWEST }
+        Error::NewerRules {
+            place,
+            found,
+            known: holdfast_statemachine::rules::NEWEST,
+        }
     }
 
     /// Whether the data is intact, but only a newer build can read it.

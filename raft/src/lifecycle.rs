@@ -21,7 +21,11 @@ pub(crate) struct Lifecycle {
 
 impl Default for Lifecycle {
     fn default() -> Lifecycle {
-        Lifecycle { stopping: Arc::default(), closed: Arc::default(), failure: watch::Sender::new(None) }
+        Lifecycle {
+            stopping: Arc::default(),
+            closed: Arc::default(),
+            failure: watch::Sender::new(None),
+        }
     }
 }
 
@@ -86,7 +90,10 @@ pub(crate) struct Tasks {
 
 impl Tasks {
     pub(crate) fn new(lifecycle: Lifecycle) -> Tasks {
-        Tasks { running: Mutex::new(JoinSet::new()), lifecycle }
+        Tasks {
+            running: Mutex::new(JoinSet::new()),
+            lifecycle,
+        }
     }
 
     /// Runs a task until the replica stops. Every task is essential, so a panic is fatal.
@@ -101,7 +108,8 @@ impl Tasks {
         if !self.lifecycle.is_stopping() {
             running.spawn(async move {
                 if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-                    lifecycle.report_fatal(&format!("a task panicked: {}", panic_text(panic.as_ref())));
+                    lifecycle
+                        .report_fatal(&format!("a task panicked: {}", panic_text(panic.as_ref())));
                 }
             });
         }
@@ -116,7 +124,8 @@ impl Tasks {
 
 fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".to_owned())
+    text.or_else(|| panic.downcast_ref::<String>().cloned())
+        .unwrap_or_else(|| "no message".to_owned())
 }
 
 #[cfg(test)]

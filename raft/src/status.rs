@@ -136,7 +136,10 @@ pub struct Build {
 
 impl Build {
     pub(crate) fn current() -> Build {
-        Build { rules: NEWEST, version: env!("CARGO_PKG_VERSION").to_owned() }
+        Build {
+            rules: NEWEST,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        }
     }
 }
 

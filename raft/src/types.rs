@@ -81,7 +81,11 @@ pub struct Proposal {
 
 impl From<Bytes> for Proposal {
     fn from(bytes: Bytes) -> Proposal {
-        Proposal { bytes, logged: None, traces: Traces::default() }
+        Proposal {
+            bytes,
+            logged: None,
+            traces: Traces::default(),
+        }
     }
 }
 
@@ -99,7 +103,10 @@ impl From<Proposal> for Vec<u8> {
 
 impl Proposal {
     /// `proposed_at` is the leader's time. The commands are applied in this order.
-    pub(crate) fn encode(proposed_at: Millis, commands: &[&Command]) -> Result<Proposal, CodecError> {
+    pub(crate) fn encode(
+        proposed_at: Millis,
+        commands: &[&Command],
+    ) -> Result<Proposal, CodecError> {
         codec::encode(Kind::LogEntry, &(proposed_at, commands)).map(Proposal::from)
     }
 

@@ -54,11 +54,25 @@ pub struct Bridge {
 impl Bridge {
     /// Creates a bridge to the API server of the current kubeconfig, or of the in-cluster config.
     pub async fn find(options: Options, gateway: Option<GatewayOptions>) -> Result<Bridge, Error> {
-        let (threads, client) = (Threads::start("bridge", THREADS)?, Kubeconfig::default().client().await?);
+        let (threads, client) = (
+            Threads::start("bridge", THREADS)?,
+            Kubeconfig::default().client().await?,
+        );
         let token_client = Kubeconfig::default().client().await?;
         let gateway = gateway.map(|options| Arc::new(Gateway::new(options)));
-        let options = Options { gateway: gateway.as_ref().map(|gateway| gateway.view.clone()), ..options };
-        Ok(Bridge { threads, client, token_client, options, report: Arc::default(), pods: Arc::default(), gateway })
+        let options = Options {
+            gateway: gateway.as_ref().map(|gateway| gateway.view.clone()),
+            ..options
+        };
+        Ok(Bridge {
+            threads,
+            client,
+            token_client,
+            options,
+            report: Arc::default(),
+            pods: Arc::default(),
+            gateway,
+        })
     }
 
     /// A handle to the bridge's state, for the gRPC services and metrics.
@@ -89,8 +103,23 @@ impl Bridge {
     /// Runs whenever this replica is the leader. Returns only if the API server lacks what the mode requires and the
     /// existing allocations were never imported.
     pub async fn run(self, node: Node) -> Unfit {
-        let Bridge { threads, client, options, report, pods, .. } = self;
-        threads.run(Box::pin(session::run(LocalLedger(node), client, options, report, pods))).await
+        let Bridge {
+            threads,
+            client,
+            options,
+            report,
+            pods,
+            ..
+        } = self;
+        threads
+            .run(Box::pin(session::run(
+                LocalLedger(node),
+                client,
+                options,
+                report,
+                pods,
+            )))
+            .await
     }
 }
 
@@ -100,7 +129,11 @@ struct EntryTrace(Traces);
 
 impl Trace for EntryTrace {
     fn status_written(&self, object: &Key, took: Duration) {
-        self.0.record("write status", took, &KeyValue::new("holdfast.object", object.to_string()));
+        self.0.record(
+            "write status",
+            took,
+            &KeyValue::new("holdfast.object", object.to_string()),
+        );
     }
 }
 
@@ -122,12 +155,20 @@ impl Ledger for LocalLedger {
     }
 
     async fn propose(&self, commands: Vec<Command>) -> Result<Outcomes, Unproposed> {
-        match self.0.propose_here(commands, Instant::now() + PROPOSAL_TIMEOUT).await {
+        match self
+            .0
+            .propose_here(commands, Instant::now() + PROPOSAL_TIMEOUT)
+            .await
+        {
             Ok(proposed) => Ok(proposed.outcomes),
-            Err(ProposeError::NotLeader { .. } | ProposeError::NotReady { .. } | ProposeError::Stopping) => {
-                Err(Unproposed::NotLeader)
+            Err(
+                ProposeError::NotLeader { .. }
+                | ProposeError::NotReady { .. }
+                | ProposeError::Stopping,
+            ) => Err(Unproposed::NotLeader),
+            Err(error @ ProposeError::TooLarge { .. }) => {
+                Err(Unproposed::TooLarge(error.to_string()))
             }
-            Err(error @ ProposeError::TooLarge { .. }) => Err(Unproposed::TooLarge(error.to_string())),
             Err(error) => Err(Unproposed::Again(error.to_string())),
         }
     }
@@ -150,24 +191,41 @@ impl Ledger for LocalLedger {
 
     fn held_before(&self, address: IpAddr) -> Option<Holder> {
         // What was released before a restore may have been allocated again in the interval that was lost.
-        let search = Search { is_recent: true, ..Search::page(None, HOLDER_SEARCH_LIMIT) };
-        let intervals = self.0.store().intervals(SearchKey::Address(address), search).unwrap_or_else(|error| {
-            warn!(%error, "cannot read the history of an address");
-            Vec::new()
-        });
-        let ended = intervals.into_iter().filter(|interval| interval.to.is_some());
-        ended.map(|interval| interval.subject).find_map(|subject| match subject {
-            Subject::Held { holder: Holder::Observed { .. }, .. } => None,
-            Subject::Held { holder, .. } => Some(holder),
-            _ => None,
-        })
+        let search = Search {
+            is_recent: true,
+            ..Search::page(None, HOLDER_SEARCH_LIMIT)
+        };
+        let intervals = self
+            .0
+            .store()
+            .intervals(SearchKey::Address(address), search)
+            .unwrap_or_else(|error| {
+                warn!(%error, "cannot read the history of an address");
+                Vec::new()
+            });
+        let ended = intervals
+            .into_iter()
+            .filter(|interval| interval.to.is_some());
+        ended
+            .map(|interval| interval.subject)
+            .find_map(|subject| match subject {
+                Subject::Held {
+                    holder: Holder::Observed { .. },
+                    ..
+                } => None,
+                Subject::Held { holder, .. } => Some(holder),
+                _ => None,
+            })
     }
 
     fn recent_releases(&self, owner: &Holder) -> Vec<(IpAddr, PoolId, Holder)> {
-        self.0.store().recent_releases(&owner_text(owner), RELEASE_SEARCH_LIMIT).unwrap_or_else(|error| {
-            warn!(%error, "cannot read the history of an owner");
-            Vec::new()
-        })
+        self.0
+            .store()
+            .recent_releases(&owner_text(owner), RELEASE_SEARCH_LIMIT)
+            .unwrap_or_else(|error| {
+                warn!(%error, "cannot read the history of an owner");
+                Vec::new()
+            })
     }
 
     fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap> {

@@ -17,7 +17,9 @@ pub enum Error {
 impl From<holdfast_raft::Error> for Error {
     fn from(error: holdfast_raft::Error) -> Error {
         match error {
-            holdfast_raft::Error::Config { key, why } => Error::Config(format!("{}: {why}", key.replace('_', "-"))),
+            holdfast_raft::Error::Config { key, why } => {
+                Error::Config(format!("{}: {why}", key.replace('_', "-")))
+            }
             error => Error::Replica(error.to_string()),
         }
     }

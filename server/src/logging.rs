@@ -22,7 +22,9 @@ pub enum Format {
 /// Initializes logging. `level` is `info`, or directives such as `info,holdfast_raft=debug`.
 pub fn start(format: Format, level: &str) -> Result<(), Error> {
     let filter = crate::log_level::parse_filter(level)?;
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| EscapingStderr);
+    let lines = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(|| EscapingStderr);
     let started = match format {
         Format::Text => lines.with_ansi(false).try_init(),
         Format::Json => lines.json().flatten_event(true).try_init(),
@@ -36,7 +38,9 @@ struct EscapingStderr;
 impl Write for EscapingStderr {
     fn write(&mut self, record: &[u8]) -> io::Result<usize> {
         let line = escape::line(String::from_utf8_lossy(record).trim_end_matches('\n')) + "\n";
-        io::stderr().write_all(line.as_bytes()).map(|()| record.len())
+        io::stderr()
+            .write_all(line.as_bytes())
+            .map(|()| record.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

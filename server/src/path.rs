@@ -33,11 +33,18 @@ fn find_mistake(path: &Path) -> Option<BadPath> {
     let scheme = text.split_once(":/").map(|(scheme, _)| scheme);
     if text.is_empty() {
         Some(BadPath::Empty)
-    } else if text.starts_with(['~', '$']) || ["/$", "$(", "${"].iter().any(|variable| text.contains(variable)) {
+    } else if text.starts_with(['~', '$'])
+        || ["/$", "$(", "${"]
+            .iter()
+            .any(|variable| text.contains(variable))
+    {
         Some(BadPath::Unexpanded)
     } else if scheme.is_some_and(|scheme| scheme.chars().all(|c| c.is_ascii_alphanumeric())) {
         Some(BadPath::Url)
-    } else if text.starts_with(is_stray) || text.ends_with(is_stray) || text.contains(char::is_control) {
+    } else if text.starts_with(is_stray)
+        || text.ends_with(is_stray)
+        || text.contains(char::is_control)
+    {
         Some(BadPath::Stray)
     } else {
         None

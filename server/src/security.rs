@@ -36,14 +36,27 @@ pub struct SecurityConfig {
 
 impl SecurityConfig {
     /// Reads all files.
-    pub fn read(&self, tokens: Option<Tokens>, node_tokens: Option<NodeTokens>) -> Result<Security, Error> {
-        let files = CredentialFiles { authorities: self.authorities.clone(), own: Some(self.own.clone()) };
-        let credentials = Credentials::read(files).map_err(|error| Error::Config(error.to_string()))?;
+    pub fn read(
+        &self,
+        tokens: Option<Tokens>,
+        node_tokens: Option<NodeTokens>,
+    ) -> Result<Security, Error> {
+        let files = CredentialFiles {
+            authorities: self.authorities.clone(),
+            own: Some(self.own.clone()),
+        };
+        let credentials =
+            Credentials::read(files).map_err(|error| Error::Config(error.to_string()))?;
         let faults = self.check_certificate(&credentials);
         // No peer can ever accept these faults. The others may resolve with time, and the files are reloaded.
-        let fatal = faults.iter().find(|fault| self.has_peers && !matches!(fault, CertificateFault::Unverified(_)));
+        let fatal = faults
+            .iter()
+            .find(|fault| self.has_peers && !matches!(fault, CertificateFault::Unverified(_)));
         if let Some(fault) = fatal {
-            return Err(Error::Config(format!("cert-file: {}: {fault}", self.own.certificate.display())));
+            return Err(Error::Config(format!(
+                "cert-file: {}: {fault}",
+                self.own.certificate.display()
+            )));
         }
         let guard = Guard {
             replicas: self.replicas.clone(),
@@ -51,7 +64,10 @@ impl SecurityConfig {
             tokens,
             node_tokens,
         };
-        Ok(Security { credentials: Arc::new(credentials), guard: Arc::new(guard) })
+        Ok(Security {
+            credentials: Arc::new(credentials),
+            guard: Arc::new(guard),
+        })
     }
 
     /// Logs and returns the faults of this replica's certificate.
@@ -65,7 +81,8 @@ impl SecurityConfig {
 
     fn read_bindings(&self) -> Result<Bindings, Error> {
         let read = self.roles.as_deref().map(Bindings::read).transpose();
-        read.map(Option::unwrap_or_default).map_err(|error| Error::Config(error.to_string()))
+        read.map(Option::unwrap_or_default)
+            .map_err(|error| Error::Config(error.to_string()))
     }
 
     /// Reloads the files and the token signing keys when they change, until the future is dropped. After an error, the
@@ -97,17 +114,25 @@ impl SecurityConfig {
                 self.check_certificate(&security.credentials);
             }
             Ok(false) => {}
-            Err(error) => error!(%error, "cannot load the new TLS certificates; the previous ones stay in use"),
+            Err(error) => {
+                error!(%error, "cannot load the new TLS certificates; the previous ones stay in use")
+            }
         }
         match self.read_bindings() {
             Ok(bindings) => {
-                let mut current = security.guard.bindings.write().unwrap_or_else(PoisonError::into_inner);
+                let mut current = security
+                    .guard
+                    .bindings
+                    .write()
+                    .unwrap_or_else(PoisonError::into_inner);
                 if *current != bindings {
                     *current = bindings;
                     info!("reloaded the roles file");
                 }
             }
-            Err(error) => error!(%error, "cannot load the new roles file; the previous roles stay in effect"),
+            Err(error) => {
+                error!(%error, "cannot load the new roles file; the previous roles stay in effect")
+            }
         }
     }
 }
@@ -119,7 +144,10 @@ pub fn tls_peer_connector(security: &Security, below: Connect) -> Connect {
         let (security, below) = (security.clone(), below.clone());
         Box::pin(async move {
             let stream = below.open(address.clone()).await?;
-            let stream = security.credentials.secure(stream, &address, Some(&security.guard.replicas)).await?;
+            let stream = security
+                .credentials
+                .secure(stream, &address, Some(&security.guard.replicas))
+                .await?;
             Ok(Box::new(stream) as Box<dyn Connection>)
         })
     })

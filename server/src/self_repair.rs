@@ -19,10 +19,14 @@ pub async fn run(node: Node, client: Option<kube::Client>) {
         tokio::time::sleep(ROUND_INTERVAL).await;
         let round = members.run_round().await;
 
-        let Some(volumes) = &mut volumes else { continue };
+        let Some(volumes) = &mut volumes else {
+            continue;
+        };
         if let Some((name, id)) = &round.replaced {
             volumes.record_replacement(name, *id).await;
         }
-        volumes.run_round(&round.unreachable, &|| node.leads_now().is_some()).await;
+        volumes
+            .run_round(&round.unreachable, &|| node.leads_now().is_some())
+            .await;
     }
 }

@@ -52,8 +52,13 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     for flag in &config.without_effect {
         warn!("{flag}");
     }
-    let traces = config.otlp_endpoint.as_ref().map(|collector| Exporter::start(collector, &config.node.name));
-    let _traces = traces.transpose().map_err(|error| Error::Config(format!("otlp-endpoint: {error}")))?;
+    let traces = config
+        .otlp_endpoint
+        .as_ref()
+        .map(|collector| Exporter::start(collector, &config.node.name));
+    let _traces = traces
+        .transpose()
+        .map_err(|error| Error::Config(format!("otlp-endpoint: {error}")))?;
     grpc::raise_open_files();
     let mut signals = Signals::listen()?;
     let listener = bind_tcp(config.listen.as_str())
@@ -74,28 +79,58 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     let name = config.node.name.clone();
     let mut node_config = config.node;
     let tokens = bridge.as_ref().map(Bridge::tokens);
-    let node_tokens = bridge.as_ref().map(|bridge| bridge.node_tokens(&node_config.data_dir));
-    let security = config.security.as_ref().map(|files| files.read(tokens, node_tokens)).transpose()?;
+    let node_tokens = bridge
+        .as_ref()
+        .map(|bridge| bridge.node_tokens(&node_config.data_dir));
+    let security = config
+        .security
+        .as_ref()
+        .map(|files| files.read(tokens, node_tokens))
+        .transpose()?;
     if let Some(security) = &security {
         node_config.connect = tls_peer_connector(security, node_config.connect.clone());
     } else if !config.listen.is_loopback() {
         warn!(listen = %config.listen, "TLS is off: anyone who can reach this port has full access");
     }
-    let start = if has_self_repair { Node::start_with_self_repair } else { Node::start };
-    let node = start(node_config).await.map_err(|error| Error::Replica(error.to_string()))?;
+    let start = if has_self_repair {
+        Node::start_with_self_repair
+    } else {
+        Node::start
+    };
+    let node = start(node_config)
+        .await
+        .map_err(|error| Error::Replica(error.to_string()))?;
     info!(replica = %name, listen = %config.listen, version = env!("CARGO_PKG_VERSION"), commit = COMMIT, "started");
     let (stop, mut stopping) = watch::channel(false);
     // An error means that the sender is gone, which also stops the server.
     let stopped = Box::pin(async move { drop(stopping.wait_for(|stop| *stop).await) });
-    let mut serving = tokio::spawn(grpc::serve(node.clone(), kubernetes.clone(), security.clone(), listener, stopped));
-    let credentials = security.as_ref().map(|security| security.credentials.clone());
-    let refreshed =
-        config.security.zip(security).map(|(files, security)| tokio::spawn(files.refresh(security).boxed()));
-    let archive = config.archive.map(|options| Archiver::spawn(node.clone(), options));
-    let observed = MetricsServer { node: node.clone(), kubernetes, credentials, archive };
+    let mut serving = tokio::spawn(grpc::serve(
+        node.clone(),
+        kubernetes.clone(),
+        security.clone(),
+        listener,
+        stopped,
+    ));
+    let credentials = security
+        .as_ref()
+        .map(|security| security.credentials.clone());
+    let refreshed = config
+        .security
+        .zip(security)
+        .map(|(files, security)| tokio::spawn(files.refresh(security).boxed()));
+    let archive = config
+        .archive
+        .map(|options| Archiver::spawn(node.clone(), options));
+    let observed = MetricsServer {
+        node: node.clone(),
+        kubernetes,
+        credentials,
+        archive,
+    };
     let observed = tokio::spawn(serve_metrics(observed, metrics).boxed());
     let repair_client = bridge.as_ref().map(Bridge::replica_client);
-    let repairing = has_self_repair.then(|| tokio::spawn(self_repair::run(node.clone(), repair_client).boxed()));
+    let repairing = has_self_repair
+        .then(|| tokio::spawn(self_repair::run(node.clone(), repair_client).boxed()));
     let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge));
     let seeding = tokio::spawn(seed_when_ready(node.clone(), name, config.seed).boxed());
     let ended = tokio::select! {
@@ -159,7 +194,10 @@ pub struct Signals {
 impl Signals {
     /// Installs the signal handlers.
     pub fn listen() -> Result<Signals, Error> {
-        Ok(Signals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+        Ok(Signals {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
     }
 
     /// Waits for a signal, and returns its name.
@@ -193,13 +231,26 @@ async fn seed_settings(node: Node, seed: Seed) {
     // The leader seeds an untouched ledger; the others wait for the ledger's first change.
     while *revision.borrow_and_update() == 0 {
         if leadership.borrow_and_update().is_some() {
-            let put =
-                PutSettings { policy: seed.policy, default_capacity: seed.default_capacity, ..PutSettings::default() };
-            if !differs_from_seed(&node.read(|ledger| ledger.tables().settings().clone()), seed) {
+            let put = PutSettings {
+                policy: seed.policy,
+                default_capacity: seed.default_capacity,
+                ..PutSettings::default()
+            };
+            if !differs_from_seed(
+                &node.read(|ledger| ledger.tables().settings().clone()),
+                seed,
+            ) {
                 return;
             }
-            let command = Command { source: Source::Api, only_in_term: None, action: Action::PutSettings(put) };
-            match node.propose_here(vec![command], Instant::now() + ATTEMPT_TIMEOUT).await {
+            let command = Command {
+                source: Source::Api,
+                only_in_term: None,
+                action: Action::PutSettings(put),
+            };
+            match node
+                .propose_here(vec![command], Instant::now() + ATTEMPT_TIMEOUT)
+                .await
+            {
                 Ok(_) => return,
                 Err(failed) => warn!(%failed, "failed to apply the initial settings; retrying"),
             }
@@ -224,5 +275,7 @@ async fn seed_settings(node: Node, seed: Seed) {
 
 fn differs_from_seed(settings: &Settings, seed: Seed) -> bool {
     seed.policy.is_some_and(|policy| settings.policy != policy)
-        || seed.default_capacity.is_some_and(|capacity| settings.default_capacity != capacity)
+        || seed
+            .default_capacity
+            .is_some_and(|capacity| settings.default_capacity != capacity)
 }

@@ -18,7 +18,11 @@ pub struct Threads(Option<Runtime>);
 
 impl Threads {
     pub fn start(name: &str, count: usize) -> std::io::Result<Threads> {
-        let runtime = Builder::new_multi_thread().worker_threads(count).thread_name(name).enable_all().build()?;
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(count)
+            .thread_name(name)
+            .enable_all()
+            .build()?;
         Ok(Threads(Some(runtime)))
     }
 
@@ -32,16 +36,25 @@ impl Threads {
     /// place meanwhile (`Builder::enable_eager_driver_handoff` would change that, and is unstable). One long
     /// computation would thus hold up all connections, although the other threads are idle. Spawning an empty task from
     /// outside wakes one of them, which then polls the network.
-    pub async fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T {
+    pub async fn run<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> T {
         let mut running = JoinSet::new();
         running.spawn_on(future, self.handle());
 
         let has_other_threads = self.handle().metrics().num_workers() > 1;
-        let poll_gap = if has_other_threads { POLL_GAP_MAX } else { Duration::MAX };
+        let poll_gap = if has_other_threads {
+            POLL_GAP_MAX
+        } else {
+            Duration::MAX
+        };
         loop {
             match tokio::time::timeout(poll_gap, running.join_next()).await {
                 Ok(ended) => {
-                    return ended.expect("one was spawned").unwrap_or_else(|it| resume_unwind(it.into_panic()));
+                    return ended
+                        .expect("one was spawned")
+                        .unwrap_or_else(|it| resume_unwind(it.into_panic()));
                 }
                 Err(_) => drop(self.handle().spawn(async {})),
             }

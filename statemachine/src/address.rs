@@ -37,7 +37,9 @@ impl Family {
     /// The address of this family with this number, or `None` for a number too large for IPv4.
     pub fn address(self, number: u128) -> Option<IpAddr> {
         match self {
-            Family::V4 => u32::try_from(number).ok().map(|n| IpAddr::V4(Ipv4Addr::from(n))),
+            Family::V4 => u32::try_from(number)
+                .ok()
+                .map(|n| IpAddr::V4(Ipv4Addr::from(n))),
             Family::V6 => Some(IpAddr::V6(Ipv6Addr::from(number))),
         }
     }
@@ -75,7 +77,9 @@ pub enum BadAddress {
 /// Parses an address (R2.11). All external input goes through here, so a text means the same wherever it appears.
 pub fn parse(text: &str) -> Result<IpAddr, BadAddress> {
     match text.parse() {
-        Ok(IpAddr::V6(v6)) => v6.to_ipv4_mapped().map_or(Ok(IpAddr::V6(v6)), |v4| Err(BadAddress::Mapped(v4))),
+        Ok(IpAddr::V6(v6)) => v6
+            .to_ipv4_mapped()
+            .map_or(Ok(IpAddr::V6(v6)), |v4| Err(BadAddress::Mapped(v4))),
         Ok(v4) => Ok(v4),
         Err(_) => Err(classify_parse_error(text)),
     }
@@ -105,7 +109,9 @@ pub fn number(address: IpAddr) -> u128 {
 
 /// The address `n` after this one, or `None` past the end of its family.
 pub fn offset(address: IpAddr, n: u128) -> Option<IpAddr> {
-    number(address).checked_add(n).and_then(|number| Family::of(address).address(number))
+    number(address)
+        .checked_add(n)
+        .and_then(|number| Family::of(address).address(number))
 }
 
 /// An inclusive, non-empty range of addresses of one family.
@@ -181,7 +187,11 @@ impl Range {
 impl Range {
     /// This range without the addresses of any of the others, ascending.
     pub fn without_all(self, others: &[Range]) -> Vec<Range> {
-        others.iter().fold(vec![self], |left, other| left.into_iter().flat_map(|part| part.without(*other)).collect())
+        others.iter().fold(vec![self], |left, other| {
+            left.into_iter()
+                .flat_map(|part| part.without(*other))
+                .collect()
+        })
     }
 }
 
@@ -220,7 +230,14 @@ mod tests {
     /// R2.11
     #[test]
     fn only_plain_ip_addresses_parse() {
-        for text in ["10.0.0.1", "2001:db8::1", "2001:DB8:0::1", "::", "::10.0.0.1", "64:ff9b::10.0.0.1"] {
+        for text in [
+            "10.0.0.1",
+            "2001:db8::1",
+            "2001:DB8:0::1",
+            "::",
+            "::10.0.0.1",
+            "64:ff9b::10.0.0.1",
+        ] {
             assert_eq!(
                 parse(text).map(|address| address.to_string()),
                 Ok(text.parse::<IpAddr>().expect(text).to_string())
@@ -238,28 +255,56 @@ mod tests {
             (" 10.0.0.1", "an IPv4 or IPv6 address, without spaces"),
             ("10.0.0.1\n", "an IPv4 or IPv6 address, without spaces"),
             ("10.0. 0.1", "an IPv4 or IPv6 address, without spaces"),
-            ("10.0.0.1/24", "an address, without a prefix length: write 10.0.0.1"),
-            ("fe80::1%eth0", "an IPv6 address, without a zone: write fe80::1"),
+            (
+                "10.0.0.1/24",
+                "an address, without a prefix length: write 10.0.0.1",
+            ),
+            (
+                "fe80::1%eth0",
+                "an IPv6 address, without a zone: write fe80::1",
+            ),
             ("10.0.0.1%eth0", "an IPv4 or IPv6 address"),
-            ("::ffff:10.0.0.1", "it is an IPv4 address in IPv6 form: write 10.0.0.1"),
-            ("::FFFF:a00:1", "it is an IPv4 address in IPv6 form: write 10.0.0.1"),
-            (" ::ffff:10.0.0.1", "it is an IPv4 address in IPv6 form: write 10.0.0.1"),
+            (
+                "::ffff:10.0.0.1",
+                "it is an IPv4 address in IPv6 form: write 10.0.0.1",
+            ),
+            (
+                "::FFFF:a00:1",
+                "it is an IPv4 address in IPv6 form: write 10.0.0.1",
+            ),
+            (
+                " ::ffff:10.0.0.1",
+                "it is an IPv4 address in IPv6 form: write 10.0.0.1",
+            ),
         ] {
-            assert_eq!(parse(text).map_err(|bad| bad.to_string()), Err(why.to_owned()), "{text:?}");
+            assert_eq!(
+                parse(text).map_err(|bad| bad.to_string()),
+                Err(why.to_owned()),
+                "{text:?}"
+            );
         }
     }
 
     #[test]
     fn a_single_address_range_displays_as_the_address() {
-        let range = |last| Range::new([10, 0, 0, 2].into(), [10, 0, 0, last].into()).expect("ordered").to_string();
-        assert_eq!((range(2), range(9)), ("10.0.0.2".to_owned(), "10.0.0.2-10.0.0.9".to_owned()));
+        let range = |last| {
+            Range::new([10, 0, 0, 2].into(), [10, 0, 0, last].into())
+                .expect("ordered")
+                .to_string()
+        };
+        assert_eq!(
+            (range(2), range(9)),
+            ("10.0.0.2".to_owned(), "10.0.0.2-10.0.0.9".to_owned())
+        );
     }
 
     #[test]
     fn a_brief_range_repeats_only_what_differs() {
         let brief = |first: &str, last: &str| {
             let parse = |text: &str| text.parse().expect("an address");
-            Range::new(parse(first), parse(last)).expect("a range").brief()
+            Range::new(parse(first), parse(last))
+                .expect("a range")
+                .brief()
         };
         assert_eq!(brief("10.2.2.100", "10.2.2.104"), "10.2.2.100-104");
         assert_eq!(brief("10.2.2.250", "10.2.3.4"), "10.2.2.250-10.2.3.4");

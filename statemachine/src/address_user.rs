@@ -23,8 +23,12 @@ pub enum UserKind {
 
 impl UserKind {
     /// In the order of their stored tags.
-    pub(crate) const ALL: [UserKind; 4] =
-        [UserKind::Service, UserKind::CiliumPolicy, UserKind::IpamClaim, UserKind::VmPod];
+    pub(crate) const ALL: [UserKind; 4] = [
+        UserKind::Service,
+        UserKind::CiliumPolicy,
+        UserKind::IpamClaim,
+        UserKind::VmPod,
+    ];
 
     /// The Kubernetes kind.
     pub fn name(self) -> &'static str {
@@ -52,12 +56,20 @@ pub struct AddressUser {
 impl AddressUser {
     /// The object of this kind and name.
     pub fn new(kind: UserKind, namespace: Name, name: Name) -> AddressUser {
-        AddressUser { kind, namespace, name }
+        AddressUser {
+            kind,
+            namespace,
+            name,
+        }
     }
 
     /// `NAMESPACE/NAME`, or the name of a cluster-scoped object.
     pub fn qualified_name(&self) -> String {
-        if self.namespace.is_empty() { self.name.to_string() } else { format!("{}/{}", self.namespace, self.name) }
+        if self.namespace.is_empty() {
+            self.name.to_string()
+        } else {
+            format!("{}/{}", self.namespace, self.name)
+        }
     }
 }
 

@@ -27,13 +27,20 @@ pub struct AttachmentId {
 impl AttachmentId {
     /// The hash under which an agent's row remembers a detached attachment.
     pub fn fingerprint(&self) -> u64 {
-        xxh3_64_with_seed(self.container.as_bytes(), xxh3_64(self.interface.as_bytes()))
+        xxh3_64_with_seed(
+            self.container.as_bytes(),
+            xxh3_64(self.interface.as_bytes()),
+        )
     }
 }
 
 impl fmt::Display for AttachmentId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of container {} on Node {}", self.interface, self.container, self.node)
+        write!(
+            f,
+            "{} of container {} on Node {}",
+            self.interface, self.container, self.node
+        )
     }
 }
 

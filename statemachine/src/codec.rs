@@ -64,7 +64,10 @@ impl Kind {
 /// The format version in which a value is written under the current cluster version. `versions` are the cluster
 /// versions that introduced each version of its kind.
 pub(crate) fn version_at(versions: &[Rules], cluster_version: Rules) -> u8 {
-    let known = versions.iter().take_while(|since| **since <= cluster_version).count();
+    let known = versions
+        .iter()
+        .take_while(|since| **since <= cluster_version)
+        .count();
     u8::try_from(known).expect("no kind has 256 versions")
 }
 
@@ -158,7 +161,11 @@ pub fn encode<T: Serialize + ?Sized>(kind: Kind, value: &T) -> Result<Vec<u8>, C
 }
 
 /// Appends the frame of a value. On an error the buffer is as it was.
-pub fn encode_into<T: Serialize + ?Sized>(kind: Kind, value: &T, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
+pub fn encode_into<T: Serialize + ?Sized>(
+    kind: Kind,
+    value: &T,
+    bytes: &mut Vec<u8>,
+) -> Result<(), CodecError> {
     encode_version_into(kind, kind.version(), value, bytes)
 }
 
@@ -179,8 +186,14 @@ pub(crate) fn encode_version_into<T: Serialize + ?Sized>(
         return unwritable(bytes, error.to_string());
     }
     let length = bytes.len() - start - HEADER_BYTES;
-    let Some(said) = u32::try_from(length).ok().filter(|_| length <= PAYLOAD_BYTES_MAX) else {
-        return unwritable(bytes, format!("{length} bytes exceed the limit of {PAYLOAD_BYTES_MAX}"));
+    let Some(said) = u32::try_from(length)
+        .ok()
+        .filter(|_| length <= PAYLOAD_BYTES_MAX)
+    else {
+        return unwritable(
+            bytes,
+            format!("{length} bytes exceed the limit of {PAYLOAD_BYTES_MAX}"),
+        );
     };
     bytes[start + 2..start + 6].copy_from_slice(&said.to_le_bytes());
     let checksum = checksum(&bytes[start..]);
@@ -194,10 +207,19 @@ pub fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T, CodecE
 }
 
 /// Decodes a frame whose layout has a version of its own.
-pub(crate) fn decode_version<T: DeserializeOwned>(kind: Kind, version: u8, bytes: &[u8]) -> Result<T, CodecError> {
+pub(crate) fn decode_version<T: DeserializeOwned>(
+    kind: Kind,
+    version: u8,
+    bytes: &[u8],
+) -> Result<T, CodecError> {
     let payload = payload_of_version(kind, version, bytes)?;
-    let (value, used) = bincode::serde::decode_from_slice(payload, bincode_config())
-        .map_err(|error| CodecError::Payload { kind, why: error.to_string() })?;
+    let (value, used) =
+        bincode::serde::decode_from_slice(payload, bincode_config()).map_err(|error| {
+            CodecError::Payload {
+                kind,
+                why: error.to_string(),
+            }
+        })?;
     if used != payload.len() {
         let why = format!("{} trailing bytes", payload.len() - used);
         return Err(CodecError::Payload { kind, why });
@@ -216,13 +238,19 @@ pub fn newer(kind: Kind, bytes: &[u8]) -> Option<CodecError> {
     let reads = kind.version();
     // The checksum is expensive, and only needed if the version byte is higher.
     let found = *bytes.get(1).filter(|found| **found > reads)?;
-    verify_frame(kind, bytes).ok().map(|_| CodecError::Version { kind, found, reads })
+    verify_frame(kind, bytes)
+        .ok()
+        .map(|_| CodecError::Version { kind, found, reads })
 }
 
 fn payload_of_version(kind: Kind, version: u8, bytes: &[u8]) -> Result<&[u8], CodecError> {
     let payload = verify_frame(kind, bytes)?;
     if bytes[1] != version {
-        return Err(CodecError::Version { kind, found: bytes[1], reads: version });
+        return Err(CodecError::Version {
+            kind,
+            found: bytes[1],
+            reads: version,
+        });
     }
     Ok(payload)
 }
@@ -235,10 +263,17 @@ fn verify_frame(kind: Kind, bytes: &[u8]) -> Result<&[u8], CodecError> {
         return Err(CodecError::Header { found });
     };
     if bytes[0] != kind as u8 {
-        return Err(CodecError::Kind { expected: kind, found: bytes[0] });
+        return Err(CodecError::Kind {
+            expected: kind,
+            found: bytes[0],
+        });
     }
     if whole != found {
-        return Err(CodecError::Length { kind, said: whole - HEADER_BYTES, found: found - HEADER_BYTES });
+        return Err(CodecError::Length {
+            kind,
+            said: whole - HEADER_BYTES,
+            found: found - HEADER_BYTES,
+        });
     }
     let said = u32::from_le_bytes([sum[0], sum[1], sum[2], sum[3]]);
     let found = checksum(bytes);
@@ -264,7 +299,10 @@ mod tests {
     fn a_value_round_trips() {
         let value = ("name".to_owned(), 7u64, vec![1u8, 2, 3]);
         let bytes = encode(Kind::Row, &value).unwrap();
-        assert_eq!(decode::<(String, u64, Vec<u8>)>(Kind::Row, &bytes), Ok(value));
+        assert_eq!(
+            decode::<(String, u64, Vec<u8>)>(Kind::Row, &bytes),
+            Ok(value)
+        );
     }
 
     #[test]
@@ -273,7 +311,10 @@ mod tests {
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(decode::<(String, u64)>(Kind::Row, &bad).is_err(), "bit {bit}");
+            assert!(
+                decode::<(String, u64)>(Kind::Row, &bad).is_err(),
+                "bit {bit}"
+            );
         }
     }
 
@@ -281,25 +322,50 @@ mod tests {
     fn truncated_frames_and_trailing_bytes_are_rejected() {
         let bytes = encode(Kind::Row, &("name".to_owned(), 7u64)).unwrap();
         for length in 0..bytes.len() {
-            assert!(decode::<(String, u64)>(Kind::Row, &bytes[..length]).is_err(), "{length} bytes");
+            assert!(
+                decode::<(String, u64)>(Kind::Row, &bytes[..length]).is_err(),
+                "{length} bytes"
+            );
         }
         let mut long = bytes;
         long.push(0);
         assert_eq!(
             decode::<(String, u64)>(Kind::Row, &long),
-            Err(CodecError::Length { kind: Kind::Row, said: 20, found: 21 })
+            Err(CodecError::Length {
+                kind: Kind::Row,
+                said: 20,
+                found: 21
+            })
         );
     }
 
     #[test]
     fn decode_errors_name_the_cause() {
         let mut bytes = encode(Kind::Row, &7u64).unwrap();
-        assert_eq!(decode::<u64>(Kind::Row, &bytes[..9]), Err(CodecError::Header { found: 9 }));
-        assert_eq!(decode::<u64>(Kind::Meta, &bytes), Err(CodecError::Kind { expected: Kind::Meta, found: 1 }));
-        assert!(matches!(decode::<u32>(Kind::Row, &bytes), Err(CodecError::Payload { .. })));
-        assert!(matches!(decode::<String>(Kind::Row, &bytes), Err(CodecError::Payload { .. })));
+        assert_eq!(
+            decode::<u64>(Kind::Row, &bytes[..9]),
+            Err(CodecError::Header { found: 9 })
+        );
+        assert_eq!(
+            decode::<u64>(Kind::Meta, &bytes),
+            Err(CodecError::Kind {
+                expected: Kind::Meta,
+                found: 1
+            })
+        );
+        assert!(matches!(
+            decode::<u32>(Kind::Row, &bytes),
+            Err(CodecError::Payload { .. })
+        ));
+        assert!(matches!(
+            decode::<String>(Kind::Row, &bytes),
+            Err(CodecError::Payload { .. })
+        ));
         bytes[12] ^= 1;
-        assert!(matches!(decode::<u64>(Kind::Row, &bytes), Err(CodecError::Checksum { .. })));
+        assert!(matches!(
+            decode::<u64>(Kind::Row, &bytes),
+            Err(CodecError::Checksum { .. })
+        ));
     }
 
     #[test]
@@ -309,29 +375,52 @@ mod tests {
             encode_version_into(Kind::LogEntry, version, &7u64, &mut bytes).unwrap();
             bytes
         };
-        let error = CodecError::Version { kind: Kind::LogEntry, found: 2, reads: 1 };
-        assert_eq!(decode::<u64>(Kind::LogEntry, &version(2)), Err(error.clone()));
-        assert_eq!(error.to_string(), "LogEntry has format version 2; this build reads versions up to 1");
+        let error = CodecError::Version {
+            kind: Kind::LogEntry,
+            found: 2,
+            reads: 1,
+        };
+        assert_eq!(
+            decode::<u64>(Kind::LogEntry, &version(2)),
+            Err(error.clone())
+        );
+        assert_eq!(
+            error.to_string(),
+            "LogEntry has format version 2; this build reads versions up to 1"
+        );
         assert!(error.is_newer());
         assert_eq!(newer(Kind::LogEntry, &version(2)), Some(error));
         assert_eq!(newer(Kind::LogEntry, &version(1)), None);
-        assert!(!decode::<u64>(Kind::LogEntry, &version(0)).unwrap_err().is_newer());
+        assert!(
+            !decode::<u64>(Kind::LogEntry, &version(0))
+                .unwrap_err()
+                .is_newer()
+        );
         let mut damaged = version(1);
         damaged[1] = 2;
-        assert!(matches!(decode::<u64>(Kind::LogEntry, &damaged), Err(CodecError::Checksum { .. })));
+        assert!(matches!(
+            decode::<u64>(Kind::LogEntry, &damaged),
+            Err(CodecError::Checksum { .. })
+        ));
         assert_eq!(newer(Kind::LogEntry, &damaged), None);
     }
 
     #[test]
     fn the_format_version_follows_the_cluster_version() {
-        assert_eq!([1, 2, 3, 4, 5].map(|rules| version_at(&[1, 3, 4], rules)), [1, 1, 2, 3, 3]);
+        assert_eq!(
+            [1, 2, 3, 4, 5].map(|rules| version_at(&[1, 3, 4], rules)),
+            [1, 1, 2, 3, 3]
+        );
     }
 
     #[test]
     fn an_oversized_value_is_not_encoded() {
         let mut bytes = vec![1, 2];
         let long = "x".repeat(PAYLOAD_BYTES_MAX);
-        assert!(matches!(encode_into(Kind::Row, &long, &mut bytes), Err(CodecError::Unwritable { .. })));
+        assert!(matches!(
+            encode_into(Kind::Row, &long, &mut bytes),
+            Err(CodecError::Unwritable { .. })
+        ));
         assert_eq!(bytes, [1, 2]);
     }
 
@@ -340,6 +429,9 @@ mod tests {
         let mut bytes = encode(Kind::Row, &(u64::MAX, 0u64)).unwrap();
         let sum = checksum(&bytes);
         bytes[6..10].copy_from_slice(&sum.to_le_bytes());
-        assert!(matches!(decode::<Vec<u64>>(Kind::Row, &bytes), Err(CodecError::Payload { .. })));
+        assert!(matches!(
+            decode::<Vec<u64>>(Kind::Row, &bytes),
+            Err(CodecError::Payload { .. })
+        ));
     }
 }

@@ -104,7 +104,9 @@ pub enum Operator {
 impl Selector {
     /// Whether these labels satisfy every requirement.
     pub fn matches(&self, labels: &BTreeMap<Name, Name>) -> bool {
-        self.match_labels.iter().all(|(key, value)| labels.get(key) == Some(value))
+        self.match_labels
+            .iter()
+            .all(|(key, value)| labels.get(key) == Some(value))
             && self.match_expressions.iter().all(|requirement| {
                 let value = labels.get(&requirement.key);
                 let listed = value.is_some_and(|v| requirement.values.contains(v));
@@ -197,18 +199,32 @@ impl ReserveSpec {
 
     /// The wanted ordinals: R5.3.
     pub fn wanted(&self) -> std::ops::Range<u32> {
-        if self.pools.is_empty() { 0..0 } else { self.start..self.start.saturating_add(self.replicas) }
+        if self.pools.is_empty() {
+            0..0
+        } else {
+            self.start..self.start.saturating_add(self.replicas)
+        }
     }
 
     /// The fixed address of a family for an ordinal: R5.16.
     pub fn fixed_for(&self, ordinal: u32, family: Family) -> Option<IpAddr> {
         let nth = usize::try_from(ordinal.checked_sub(self.start)?).ok()?;
-        self.fixed.iter().copied().filter(|address| Family::of(*address) == family).nth(nth)
+        self.fixed
+            .iter()
+            .copied()
+            .filter(|address| Family::of(*address) == family)
+            .nth(nth)
     }
 
     /// The pools named, in order: R5.4.
     pub fn named_pools(&self) -> Vec<PoolId> {
-        self.pools.iter().map(|name| PoolId { kind: PoolKind::IpPool, name: name.clone() }).collect()
+        self.pools
+            .iter()
+            .map(|name| PoolId {
+                kind: PoolKind::IpPool,
+                name: name.clone(),
+            })
+            .collect()
     }
 }
 
@@ -257,8 +273,15 @@ impl Owner {
     pub fn holder(&self, source: &Source) -> Holder {
         let source = source.clone();
         match self {
-            Owner::Named { name, uid } => Holder::Named { name: name.clone(), uid: uid.clone(), source },
-            Owner::Pod(pod) => Holder::Pod { pod: pod.to_pod_ref(), source },
+            Owner::Named { name, uid } => Holder::Named {
+                name: name.clone(),
+                uid: uid.clone(),
+                source,
+            },
+            Owner::Pod(pod) => Holder::Pod {
+                pod: pod.to_pod_ref(),
+                source,
+            },
         }
     }
 }

@@ -33,11 +33,22 @@ impl Conflict {
 
 impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Conflict { address, pool, claimed_by, why } = self;
+        let Conflict {
+            address,
+            pool,
+            claimed_by,
+            why,
+        } = self;
         if matches!(why, ConflictReason::Revoked { from } if from == claimed_by) {
-            return write!(f, "the allocation of {address} from {pool} is out of date: {why}");
+            return write!(
+                f,
+                "the allocation of {address} from {pool} is out of date: {why}"
+            );
         }
-        write!(f, "{address} of {pool} is claimed by {claimed_by}, but {why}")
+        write!(
+            f,
+            "{address} of {pool} is claimed by {claimed_by}, but {why}"
+        )
     }
 }
 
@@ -122,16 +133,28 @@ impl fmt::Display for ConflictReason {
             ConflictReason::Held { by } => write!(f, "{by} holds it"),
             ConflictReason::UnknownPool => f.write_str("there is no such pool"),
             ConflictReason::Outside => f.write_str("it is not an allocatable address of the pool"),
-            ConflictReason::OrdinalHolds { address } => write!(f, "the ordinal already has {address}"),
+            ConflictReason::OrdinalHolds { address } => {
+                write!(f, "the ordinal already has {address}")
+            }
             ConflictReason::PodBound { id, ordinal } => {
-                write!(f, "the Pod is bound to ordinal {ordinal} of StatefulSet {id}")
+                write!(
+                    f,
+                    "the Pod is bound to ordinal {ordinal} of StatefulSet {id}"
+                )
             }
             ConflictReason::OrdinalBound { pod } => {
-                write!(f, "Pod {}/{} is bound to the ordinal", pod.namespace, pod.name)
+                write!(
+                    f,
+                    "Pod {}/{} is bound to the ordinal",
+                    pod.namespace, pod.name
+                )
             }
             ConflictReason::OwnerHolds { by, address } => write!(f, "another {by} holds {address}"),
             ConflictReason::Refused { code } => write!(f, "its import was rejected: {code}"),
-            ConflictReason::Revoked { from } => write!(f, "the restored backup allocated it to {from}, which loses it"),
+            ConflictReason::Revoked { from } => write!(
+                f,
+                "the restored backup allocated it to {from}, which loses it"
+            ),
         }
     }
 }

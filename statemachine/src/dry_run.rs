@@ -26,12 +26,20 @@ impl DryRun {
     /// Applies commands as one entry. It has no term, so a command with `only_in_term` is rejected.
     pub fn propose(&mut self, commands: Vec<Command>) -> Applied {
         self.index += 1;
-        self.ledger.apply(&Entry { index: self.index, term: 0, proposed_at: self.now, commands })
+        self.ledger.apply(&Entry {
+            index: self.index,
+            term: 0,
+            proposed_at: self.now,
+            commands,
+        })
     }
 
     /// Applies an empty entry if a leader would: work is left, or a deadline has passed.
     pub fn resume(&mut self) -> Option<Applied> {
         let now = self.now.max(self.ledger.tables().clock().time);
-        self.ledger.next_deadline().is_some_and(|due| due <= now).then(|| self.propose(Vec::new()))
+        self.ledger
+            .next_deadline()
+            .is_some_and(|due| due <= now)
+            .then(|| self.propose(Vec::new()))
     }
 }

@@ -12,9 +12,9 @@ use crate::address_user::Withhold;
 use crate::adopt::Adopt;
 use crate::attachment::{Attach, AttachClaim, Decline, DeleteAgent, Detach, PutAgent};
 use crate::command::{
-    DeleteEgress, DeleteNode, DeletePool, Drain, Extended, Fence, Grant, LosePod, Observe, Pin, PutEgress, PutNode,
-    PutPool, PutSettings, RaiseRules, Rebalance, ReleaseGrant, ReleaseReservation, ReleaseRetained, Reserve, Sweep,
-    Undrain, Unpin,
+    DeleteEgress, DeleteNode, DeletePool, Drain, Extended, Fence, Grant, LosePod, Observe, Pin,
+    PutEgress, PutNode, PutPool, PutSettings, RaiseRules, Rebalance, ReleaseGrant,
+    ReleaseReservation, ReleaseRetained, Reserve, Sweep, Undrain, Unpin,
 };
 use crate::object::Source;
 use crate::session::{PutExclusions, PutSessions};
@@ -135,20 +135,34 @@ pub enum Action {
 impl Action {
     /// Declares a pool. It needs cluster version 2 only if it excludes anything.
     pub fn pool_excluding(put: PutPool, exclude: Vec<Range>) -> Action {
-        if exclude.is_empty() { Action::PutPool(put) } else { Action::Extended(Extended::Pool { put, exclude }) }
+        if exclude.is_empty() {
+            Action::PutPool(put)
+        } else {
+            Action::Extended(Extended::Pool { put, exclude })
+        }
     }
 
     /// Declares a Node. It needs cluster version 2 only if it has addresses.
     pub fn node_at(put: PutNode, addresses: Vec<IpAddr>) -> Action {
-        if addresses.is_empty() { Action::PutNode(put) } else { Action::Extended(Extended::Node { put, addresses }) }
+        if addresses.is_empty() {
+            Action::PutNode(put)
+        } else {
+            Action::Extended(Extended::Node { put, addresses })
+        }
     }
 
     /// The command that an [`Action::Extended`] extends. Any other command is itself.
     pub fn plain(&self) -> Cow<'_, Action> {
         match self {
-            Action::Extended(Extended::Pool { put, .. }) => Cow::Owned(Action::PutPool(put.clone())),
-            Action::Extended(Extended::Node { put, .. }) => Cow::Owned(Action::PutNode(put.clone())),
-            Action::Extended(Extended::ZonalEgress(put)) => Cow::Owned(Action::PutEgress(put.clone())),
+            Action::Extended(Extended::Pool { put, .. }) => {
+                Cow::Owned(Action::PutPool(put.clone()))
+            }
+            Action::Extended(Extended::Node { put, .. }) => {
+                Cow::Owned(Action::PutNode(put.clone()))
+            }
+            Action::Extended(Extended::ZonalEgress(put)) => {
+                Cow::Owned(Action::PutEgress(put.clone()))
+            }
             _ => Cow::Borrowed(self),
         }
     }
@@ -156,25 +170,38 @@ impl Action {
     /// The name of the command's target, for the cause of its changes: R15.4.
     pub(crate) fn object_name(&self) -> String {
         match self {
-            Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) => put.pool.name.to_string(),
+            Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) => {
+                put.pool.name.to_string()
+            }
             Action::DeletePool(delete) => delete.pool.name.to_string(),
             Action::Reserve(reserve) => reserve.id.to_string(),
             Action::ReleaseReservation(release) => release.id.to_string(),
             Action::ReleaseRetained(release) => release.id.to_string(),
             Action::Grant(grant) => grant.owner.reference().to_string(),
             Action::ReleaseGrant(release) => release.owner.to_string(),
-            Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => put.name.to_string(),
+            Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => {
+                put.name.to_string()
+            }
             Action::DeleteEgress(delete) => delete.name.to_string(),
-            Action::PutNode(put) | Action::Extended(Extended::Node { put, .. }) => put.name.to_string(),
+            Action::PutNode(put) | Action::Extended(Extended::Node { put, .. }) => {
+                put.name.to_string()
+            }
             Action::DeleteNode(delete) => delete.name.to_string(),
             Action::Drain(drain) => drain.node.to_string(),
             Action::Undrain(undrain) => undrain.node.to_string(),
             Action::Fence(fence) => fence.node.to_string(),
             Action::LosePod(lose) => format!("{}/{}", lose.namespace, lose.name),
-            Action::PutAgent(PutAgent { node, .. }) | Action::DeleteAgent(DeleteAgent { node, .. }) => node.to_string(),
+            Action::PutAgent(PutAgent { node, .. })
+            | Action::DeleteAgent(DeleteAgent { node, .. }) => node.to_string(),
             Action::Attach(Attach { pod, .. })
-            | Action::AttachClaim(AttachClaim { attach: Attach { pod, .. }, .. })
-            | Action::AttachRetained(AttachRetained { attach: Attach { pod, .. }, .. })
+            | Action::AttachClaim(AttachClaim {
+                attach: Attach { pod, .. },
+                ..
+            })
+            | Action::AttachRetained(AttachRetained {
+                attach: Attach { pod, .. },
+                ..
+            })
             | Action::RetainPod(RetainPod { pod, .. })
             | Action::Decline(Decline { pod, .. }) => {
                 format!("{}/{}", pod.namespace, pod.name)

@@ -53,13 +53,25 @@ impl FreeSpace {
         let spans: Vec<Span> = ranges.iter().map(|&range| Span::new(range)).collect();
         let mut by_address: Vec<u32> = (0..).take(spans.len()).collect();
         by_address.sort_by_key(|&place| spans[place as usize].range);
-        let total = ranges.iter().fold(0u128, |sum, range| sum.saturating_add(range.len()));
-        FreeSpace { spans, by_address, cooling: BTreeSet::new(), closed: BTreeSet::new(), used: 0, total, idle: 0 }
+        let total = ranges
+            .iter()
+            .fold(0u128, |sum, range| sum.saturating_add(range.len()));
+        FreeSpace {
+            spans,
+            by_address,
+            cooling: BTreeSet::new(),
+            closed: BTreeSet::new(),
+            used: 0,
+            total,
+            idle: 0,
+        }
     }
 
     /// Marks an address as held. Returns `false` if it already was, or is outside the pool.
     pub fn hold(&mut self, address: IpAddr) -> bool {
-        let held = self.span_mut(address).is_some_and(|span| span.hold(number(address)));
+        let held = self
+            .span_mut(address)
+            .is_some_and(|span| span.hold(number(address)));
         self.used += u128::from(held);
         self.idle -= u128::from(held && self.is_withheld(address));
         held
@@ -67,7 +79,9 @@ impl FreeSpace {
 
     /// Marks an address as free. Returns `false` if it already was, or is outside the pool.
     pub fn release(&mut self, address: IpAddr) -> bool {
-        let released = self.span_mut(address).is_some_and(|span| span.release(number(address)));
+        let released = self
+            .span_mut(address)
+            .is_some_and(|span| span.release(number(address)));
         self.used -= u128::from(released);
         self.idle += u128::from(released && self.is_withheld(address));
         released
@@ -112,8 +126,12 @@ impl FreeSpace {
     /// Replaces the set of leaving addresses: R3.23. Parts outside the pool's ranges are ignored.
     pub fn set_leaving(&mut self, leaving: &[Range]) {
         for span in &mut self.spans {
-            let parts = leaving.iter().filter_map(|range| span.range.intersection(*range));
-            let parts: Vec<(u128, u128)> = parts.map(|part| (number(part.first()), number(part.last()))).collect();
+            let parts = leaving
+                .iter()
+                .filter_map(|range| span.range.intersection(*range));
+            let parts: Vec<(u128, u128)> = parts
+                .map(|part| (number(part.first()), number(part.last())))
+                .collect();
             span.set_leaving(&parts);
         }
     }
@@ -124,18 +142,26 @@ impl FreeSpace {
         let mut is_changed = false;
         for span in &mut self.spans {
             let mut inside = RunSet::new();
-            for part in withheld.iter().filter_map(|range| span.range.intersection(*range)) {
+            for part in withheld
+                .iter()
+                .filter_map(|range| span.range.intersection(*range))
+            {
                 inside.insert(number(part.first()), number(part.last()));
             }
             is_changed |= span.set_withheld(inside);
         }
-        self.idle = self.spans.iter().fold(0, |sum, span| sum.saturating_add(span.idle.count()));
+        self.idle = self
+            .spans
+            .iter()
+            .fold(0, |sum, span| sum.saturating_add(span.idle.count()));
         is_changed
     }
 
     /// Sets whether one address is withheld. Returns whether that changed.
     pub fn set_address_withheld(&mut self, address: IpAddr, is_withheld: bool) -> bool {
-        let Some(span) = self.span_mut(address) else { return false };
+        let Some(span) = self.span_mut(address) else {
+            return false;
+        };
         let before = span.idle.count();
         let is_changed = span.set_address_withheld(number(address), is_withheld);
         let after = span.idle.count();
@@ -145,7 +171,8 @@ impl FreeSpace {
 
     /// Whether it is an address of the pool, and withheld.
     pub fn is_withheld(&self, address: IpAddr) -> bool {
-        self.span(address).is_some_and(|span| span.withheld.contains(number(address)))
+        self.span(address)
+            .is_some_and(|span| span.withheld.contains(number(address)))
     }
 
     /// The withheld addresses, held or not, ascending.
@@ -159,12 +186,15 @@ impl FreeSpace {
     }
 
     fn list_runs(&self, select: fn(&Span) -> &RunSet) -> impl Iterator<Item = Range> + '_ {
-        self.by_address.iter().map(|&place| &self.spans[place as usize]).flat_map(move |span| {
-            let family = span.range.family();
-            select(span)
-                .runs()
-                .filter_map(move |(first, last)| Range::new(family.address(first)?, family.address(last)?))
-        })
+        self.by_address
+            .iter()
+            .map(|&place| &self.spans[place as usize])
+            .flat_map(move |span| {
+                let family = span.range.family();
+                select(span).runs().filter_map(move |(first, last)| {
+                    Range::new(family.address(first)?, family.address(last)?)
+                })
+            })
     }
 
     /// Addresses that are withheld and not held.
@@ -189,12 +219,14 @@ impl FreeSpace {
     /// Whether it is an address of the pool, and held.
     pub fn is_held(&self, address: IpAddr) -> bool {
         let x = number(address);
-        self.span(address).is_some_and(|span| !span.free.contains(x) && !span.idle.contains(x))
+        self.span(address)
+            .is_some_and(|span| !span.free.contains(x) && !span.idle.contains(x))
     }
 
     /// Whether it is an address of the pool, and neither held nor withheld.
     pub fn is_free(&self, address: IpAddr) -> bool {
-        self.span(address).is_some_and(|span| span.free.contains(number(address)))
+        self.span(address)
+            .is_some_and(|span| span.free.contains(number(address)))
     }
 
     /// Whether it is closed.
@@ -204,12 +236,14 @@ impl FreeSpace {
 
     /// Whether it is marked as cooling.
     pub fn is_cooling(&self, address: IpAddr) -> bool {
-        self.span(address).is_some_and(|span| span.cooling.contains(number(address)))
+        self.span(address)
+            .is_some_and(|span| span.cooling.contains(number(address)))
     }
 
     /// Whether it is leaving.
     pub fn is_leaving(&self, address: IpAddr) -> bool {
-        self.span(address).is_some_and(|span| span.leaving.contains(number(address)))
+        self.span(address)
+            .is_some_and(|span| span.leaving.contains(number(address)))
     }
 
     /// The reservation whose headroom contains the address, if any.
@@ -228,7 +262,8 @@ impl FreeSpace {
     /// Whether the block that ends at `last` can grow by `count` addresses. They must be free, in the same range, and
     /// neither leaving, nor cooling, nor another's headroom.
     pub fn is_open_behind(&self, last: IpAddr, count: u128) -> bool {
-        self.span(last).is_some_and(|span| span.is_available_after(number(last), count))
+        self.span(last)
+            .is_some_and(|span| span.is_available_after(number(last), count))
     }
 
     /// The range that the address lies in.
@@ -268,8 +303,16 @@ impl FreeSpace {
 
     /// Addresses that are held and leaving.
     pub fn held_leaving(&self) -> u128 {
-        let closed = self.closed.iter().filter(|address| self.is_leaving(**address)).count();
-        self.spans.iter().map(Span::count_held_leaving).sum::<u128>() - closed as u128
+        let closed = self
+            .closed
+            .iter()
+            .filter(|address| self.is_leaving(**address))
+            .count();
+        self.spans
+            .iter()
+            .map(Span::count_held_leaving)
+            .sum::<u128>()
+            - closed as u128
     }
 
     /// Addresses that are someone's headroom.
@@ -284,22 +327,38 @@ impl FreeSpace {
 
     /// Addresses that this pass may take. Saturates at `u128::MAX`.
     pub fn open(&self, pass: Pass) -> u128 {
-        self.spans.iter().fold(0u128, |sum, span| sum.saturating_add(span.allocatable_in_pass(pass).count()))
+        self.spans.iter().fold(0u128, |sum, span| {
+            sum.saturating_add(span.allocatable_in_pass(pass).count())
+        })
     }
 
     /// The longest run of addresses that this pass may take, inside one range.
     pub fn largest_open_run(&self, pass: Pass) -> u128 {
-        self.spans.iter().map(|span| span.allocatable_in_pass(pass).longest()).max().unwrap_or(0)
+        self.spans
+            .iter()
+            .map(|span| span.allocatable_in_pass(pass).longest())
+            .max()
+            .unwrap_or(0)
     }
 
     /// Finds `n` addresses in one pass, as R4.14 and R4.25 say, and changes nothing. The runs come in the order of the
     /// ranges, ascending in each.
-    pub fn search(&self, pass: Pass, n: u32, headroom: u32, contiguity: Contiguity, own: Own<'_>) -> Option<Vec<Run>> {
+    pub fn search(
+        &self,
+        pass: Pass,
+        n: u32,
+        headroom: u32,
+        contiguity: Contiguity,
+        own: Own<'_>,
+    ) -> Option<Vec<Run>> {
         if n == 0 {
             return Some(Vec::new());
         }
-        let layers: Vec<(&Span, Cow<'_, RunSet>)> =
-            self.spans.iter().map(|span| (span, span.allocatable_for_owner(pass, own))).collect();
+        let layers: Vec<(&Span, Cow<'_, RunSet>)> = self
+            .spans
+            .iter()
+            .map(|span| (span, span.allocatable_for_owner(pass, own)))
+            .collect();
         let roomy = if pass == Pass::Clear && headroom > 0 {
             find_lowest_block(&layers, u128::from(n) + u128::from(headroom))
         } else {
@@ -329,20 +388,37 @@ impl FreeSpace {
                 warm.remove(first, last);
             }
             let family = span.range.family();
-            let addresses = warm.runs().flat_map(|(first, last)| first..=last).filter_map(|x| family.address(x));
-            found.extend(addresses.take(wanted - found.len()).map(|address| (place, address)));
+            let addresses = warm
+                .runs()
+                .flat_map(|(first, last)| first..=last)
+                .filter_map(|x| family.address(x));
+            found.extend(
+                addresses
+                    .take(wanted - found.len())
+                    .map(|address| (place, address)),
+            );
         }
         let cooled = self.cooling.iter().filter_map(|(_, address)| {
             let place = self.span_index(*address)?;
-            layers[place].1.contains(number(*address)).then_some((place, *address))
+            layers[place]
+                .1
+                .contains(number(*address))
+                .then_some((place, *address))
         });
         found.extend(cooled.take(wanted - found.len()).collect::<Vec<_>>());
-        (found.len() == wanted).then(|| found.into_iter().map(|(_, first)| Run { first, count: 1 }).collect())
+        (found.len() == wanted).then(|| {
+            found
+                .into_iter()
+                .map(|(_, first)| Run { first, count: 1 })
+                .collect()
+        })
     }
 
     /// The position in `spans` of the range in which the address lies.
     fn span_index(&self, address: IpAddr) -> Option<usize> {
-        let after = self.by_address.partition_point(|&place| self.spans[place as usize].range.first() <= address);
+        let after = self
+            .by_address
+            .partition_point(|&place| self.spans[place as usize].range.first() <= address);
         let place = self.by_address[after.checked_sub(1)?] as usize;
         self.spans[place].range.contains(address).then_some(place)
     }
@@ -357,23 +433,31 @@ impl FreeSpace {
 }
 
 fn find_lowest_block(layers: &[(&Span, Cow<'_, RunSet>)], n: u128) -> Option<IpAddr> {
-    layers.iter().find_map(|(span, layer)| span.range.family().address(layer.lowest_run(n, 0)?))
+    layers
+        .iter()
+        .find_map(|(span, layer)| span.range.family().address(layer.lowest_run(n, 0)?))
 }
 
 /// The `n` lowest addresses, in the order of the ranges.
 fn pick_lowest_addresses(layers: &[(&Span, Cow<'_, RunSet>)], n: u32) -> Option<Vec<Run>> {
-    let open = layers.iter().fold(0u128, |sum, (_, layer)| sum.saturating_add(layer.count()));
+    let open = layers
+        .iter()
+        .fold(0u128, |sum, (_, layer)| sum.saturating_add(layer.count()));
     if open < u128::from(n) {
         return None;
     }
     let runs = layers.iter().flat_map(|(span, layer)| {
         let family = span.range.family();
-        layer.runs().filter_map(move |(first, last)| Some((family.address(first)?, last - first)))
+        layer
+            .runs()
+            .filter_map(move |(first, last)| Some((family.address(first)?, last - first)))
     });
     let mut found = Vec::new();
     let mut missing = n;
     for (first, more) in runs {
-        let count = u32::try_from(more.saturating_add(1)).unwrap_or(u32::MAX).min(missing);
+        let count = u32::try_from(more.saturating_add(1))
+            .unwrap_or(u32::MAX)
+            .min(missing);
         found.push(Run { first, count });
         missing -= count;
         if missing == 0 {

@@ -86,7 +86,10 @@ impl KeyBytes for StatefulSetId {
     }
 
     fn decode_from(rest: &mut &[u8]) -> Option<StatefulSetId> {
-        Some(StatefulSetId { namespace: Name::decode_from(rest)?, name: Name::decode_from(rest)? })
+        Some(StatefulSetId {
+            namespace: Name::decode_from(rest)?,
+            name: Name::decode_from(rest)?,
+        })
     }
 }
 
@@ -117,7 +120,11 @@ impl KeyBytes for AddressUser {
     fn decode_from(rest: &mut &[u8]) -> Option<AddressUser> {
         let [tag] = take_bytes(rest)?;
         let kind = *UserKind::ALL.get(usize::from(tag))?;
-        Some(AddressUser::new(kind, Name::decode_from(rest)?, Name::decode_from(rest)?))
+        Some(AddressUser::new(
+            kind,
+            Name::decode_from(rest)?,
+            Name::decode_from(rest)?,
+        ))
     }
 }
 
@@ -137,7 +144,10 @@ impl KeyBytes for PoolId {
             [1] => PoolKind::ExternalIpPool,
             _ => return None,
         };
-        Some(PoolId { kind, name: Name::decode_from(rest)? })
+        Some(PoolId {
+            kind,
+            name: Name::decode_from(rest)?,
+        })
     }
 }
 

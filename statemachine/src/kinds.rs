@@ -17,9 +17,10 @@ use crate::layouts::Layouts;
 use crate::object::{ObjectId, PoolId, Source, StatefulSetId};
 use crate::packed::{Pack, PackedMap};
 use crate::row::{
-    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread, GrantRow,
-    IdentityRow, LostRow, NamedAddresses, NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions, PoolRow,
-    PoolUse, PoolWork, ReservationRow, RetiredRow, RunningRow,
+    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread,
+    GrantRow, IdentityRow, LostRow, NamedAddresses, NodeAddresses, NodeRow, OrdinalRow,
+    PlacementRow, PoolExclusions, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
+    RunningRow,
 };
 use crate::session::{ExclusionRow, Life, Liveness, Session};
 use crate::settings::{Policy, Settings};
@@ -59,7 +60,8 @@ impl<K: Ord + Clone, R: Clone> Table<K, R> for BTreeMap<K, R> {
     }
 
     fn iter_from(&self, from: Bound<K>) -> impl Iterator<Item = (K, R)> {
-        self.range((from, Bound::Unbounded)).map(|(key, row)| (key.clone(), row.clone()))
+        self.range((from, Bound::Unbounded))
+            .map(|(key, row)| (key.clone(), row.clone()))
     }
 }
 
@@ -292,32 +294,56 @@ impl Tables {
     /// Whether a Node counts as live: R22.8, R22.9, R22.12. `None` if it is not declared.
     pub fn life(&self, node: &str) -> Option<Life> {
         let session = self.sessions.get(node).map(|session| &session.state);
-        Some(match self.liveness().node_life(self.nodes.get(node)?.ready, session) {
-            Life::Away if self.settings().policy == Policy::ConsistentHash => Life::Live,
-            life => life,
-        })
+        Some(
+            match self
+                .liveness()
+                .node_life(self.nodes.get(node)?.ready, session)
+            {
+                Life::Away if self.settings().policy == Policy::ConsistentHash => Life::Live,
+                life => life,
+            },
+        )
     }
 
     /// The pools from which a Node is excluded, if it has exclusions and they count: R23.8.
     pub fn excluded(&self, node: &str) -> Option<&BTreeSet<Name>> {
-        self.exclusions.get(node).filter(|_| self.liveness() != Liveness::Kubelet).map(|row| &row.pools)
+        self.exclusions
+            .get(node)
+            .filter(|_| self.liveness() != Liveness::Kubelet)
+            .map(|row| &row.pools)
     }
 
     /// The rest of an Egress's declaration. It is empty if there is none.
     pub fn egress_rest(&self, name: &Name) -> Name {
-        self.egress_rests.get(name).map(|rest| rest.text.clone()).unwrap_or_default()
+        self.egress_rests
+            .get(name)
+            .map(|rest| rest.text.clone())
+            .unwrap_or_default()
     }
 
     /// The attachments of a Node, in the order of their names.
-    pub fn attachments_on<'a>(&'a self, node: &'a Name) -> impl Iterator<Item = (&'a AttachmentId, &'a AttachmentRow)> {
-        let first = AttachmentId { node: node.clone(), ..AttachmentId::default() };
-        self.attachments.range(first..).take_while(move |(id, _)| id.node == *node)
+    pub fn attachments_on<'a>(
+        &'a self,
+        node: &'a Name,
+    ) -> impl Iterator<Item = (&'a AttachmentId, &'a AttachmentRow)> {
+        let first = AttachmentId {
+            node: node.clone(),
+            ..AttachmentId::default()
+        };
+        self.attachments
+            .range(first..)
+            .take_while(move |(id, _)| id.node == *node)
     }
 
     /// Whether a reservation was adopted and never declared, so that its ordinals are kept though nothing wants them.
     pub fn is_adopted(&self, id: &StatefulSetId) -> bool {
-        let told = self.reservations.get(id).is_some_and(|row| row.spec.is_none() && !row.uid.is_empty());
-        let mut ordinals = self.ordinals.range((id.clone(), 0)..=(id.clone(), u32::MAX));
+        let told = self
+            .reservations
+            .get(id)
+            .is_some_and(|row| row.spec.is_none() && !row.uid.is_empty());
+        let mut ordinals = self
+            .ordinals
+            .range((id.clone(), 0)..=(id.clone(), u32::MAX));
         told && ordinals.any(|(_, row)| row.pod.is_none() && row.retained.is_none())
     }
 }
@@ -326,13 +352,24 @@ impl Row {
     /// The object that this row declares, with its UID and its source, if it declares one.
     pub fn declaration<'a>(&'a self, key: &Key) -> Option<(ObjectId, &'a Name, &'a Source)> {
         match (key, self) {
-            (Key::Pool(id), Row::Pool(row)) => Some((ObjectId::Pool(id.clone()), &row.wanted.uid, &row.source)),
+            (Key::Pool(id), Row::Pool(row)) => {
+                Some((ObjectId::Pool(id.clone()), &row.wanted.uid, &row.source))
+            }
             (Key::Reservation(id), Row::Reservation(row)) if row.spec.is_some() => {
                 Some((ObjectId::Reservation(id.clone()), &row.uid, &row.source))
             }
-            (Key::Egress(name), Row::Egress(row)) => Some((ObjectId::Egress(name.clone()), &row.uid, &row.source)),
-            (Key::Node(name), Row::Node(row)) => Some((ObjectId::Node(name.clone()), &row.uid, &row.source)),
-            (Key::Ordinal(..), Row::Ordinal(OrdinalRow { pod: Some(bound), .. })) => Some((
+            (Key::Egress(name), Row::Egress(row)) => {
+                Some((ObjectId::Egress(name.clone()), &row.uid, &row.source))
+            }
+            (Key::Node(name), Row::Node(row)) => {
+                Some((ObjectId::Node(name.clone()), &row.uid, &row.source))
+            }
+            (
+                Key::Ordinal(..),
+                Row::Ordinal(OrdinalRow {
+                    pod: Some(bound), ..
+                }),
+            ) => Some((
                 ObjectId::Pod(bound.pod.namespace.clone(), bound.pod.name.clone()),
                 &bound.pod.uid,
                 &bound.source,

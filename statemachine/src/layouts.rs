@@ -14,9 +14,10 @@ use serde::de::DeserializeOwned;
 use crate::Rules;
 use crate::codec::{self, CodecError, Kind};
 use crate::row::{
-    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread, GrantRow,
-    IdentityRow, LostRow, NamedAddresses, NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions, PoolRow,
-    PoolUse, PoolWork, ReservationRow, RetiredRow, RunningRow,
+    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread,
+    GrantRow, IdentityRow, LostRow, NamedAddresses, NodeAddresses, NodeRow, OrdinalRow,
+    PlacementRow, PoolExclusions, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
+    RunningRow,
 };
 use crate::session::{ExclusionRow, Liveness, Session};
 use crate::settings::Settings;
@@ -144,7 +145,10 @@ mod tests {
     }
     impl From<First> for Third {
         fn from(row: First) -> Third {
-            Third { number: row.0.into(), more: 0 }
+            Third {
+                number: row.0.into(),
+                more: 0,
+            }
         }
     }
     impl From<&Third> for Second {
@@ -154,7 +158,10 @@ mod tests {
     }
     impl From<Second> for Third {
         fn from(row: Second) -> Third {
-            Third { number: row.0.into(), more: row.1 }
+            Third {
+                number: row.0.into(),
+                more: row.1,
+            }
         }
     }
 
@@ -164,14 +171,17 @@ mod tests {
 
     fn written(cluster_version: Rules) -> Vec<u8> {
         let mut bytes = Vec::new();
-        Third { number: 7, more: 9 }.encode(cluster_version, &mut bytes).unwrap();
+        Third { number: 7, more: 9 }
+            .encode(cluster_version, &mut bytes)
+            .unwrap();
         bytes
     }
 
     #[test]
     fn a_row_is_written_in_the_layout_of_the_cluster_version() {
         let header_bytes = codec::HEADER_BYTES;
-        let told = [1, 2, 3, 4, 5].map(|rules| (written(rules)[1], written(rules).len() - header_bytes));
+        let told =
+            [1, 2, 3, 4, 5].map(|rules| (written(rules)[1], written(rules).len() - header_bytes));
         assert_eq!(told, [(1, 4), (1, 4), (2, 5), (3, 9), (3, 9)]);
     }
 
@@ -186,10 +196,20 @@ mod tests {
     fn a_layout_that_is_not_known_is_refused() {
         let mut bytes = Vec::new();
         codec::encode_version_into(Kind::Row, 4, &7u64, &mut bytes).unwrap();
-        assert_eq!(Third::decode(&bytes), Err(CodecError::Version { kind: Kind::Row, found: 4, reads: 3 }));
+        assert_eq!(
+            Third::decode(&bytes),
+            Err(CodecError::Version {
+                kind: Kind::Row,
+                found: 4,
+                reads: 3
+            })
+        );
         let mut damaged = written(4);
         damaged[1] = 1;
-        assert!(matches!(Third::decode(&damaged), Err(CodecError::Checksum { .. })));
+        assert!(matches!(
+            Third::decode(&damaged),
+            Err(CodecError::Checksum { .. })
+        ));
         assert_eq!(Third::decode(&[]), Err(CodecError::Header { found: 0 }));
     }
 }

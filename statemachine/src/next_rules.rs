@@ -22,5 +22,9 @@ pub(crate) fn serialize<S: Serializer>(stamp: &Stamp, serializer: S) -> Result<S
 /// See [`serialize`].
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Stamp, D::Error> {
     let (at, index, revision) = Deserialize::deserialize(deserializer)?;
-    Ok(Stamp { revision, index, at })
+    Ok(Stamp {
+        revision,
+        index,
+        at,
+    })
 }

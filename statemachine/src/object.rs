@@ -54,7 +54,10 @@ pub struct StatefulSetId {
 impl StatefulSetId {
     /// The reservation of an IPAMClaim.
     pub fn for_claim(namespace: &str, claim: &str) -> StatefulSetId {
-        StatefulSetId { namespace: namespace.into(), name: format!("{CLAIM_PREFIX}{claim}").into() }
+        StatefulSetId {
+            namespace: namespace.into(),
+            name: format!("{CLAIM_PREFIX}{claim}").into(),
+        }
     }
 
     /// The kind of the reservation's owner.
@@ -74,8 +77,12 @@ impl StatefulSetId {
     /// The kind of the reservation's owner, and its `NAMESPACE/NAME`.
     pub fn owner_kind_and_name(&self) -> (&'static str, String) {
         match self.owner() {
-            ReservationOwner::IpamClaim(claim) => ("IPAMClaim", format!("{}/{claim}", self.namespace)),
-            ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => ("StatefulSet", self.to_string()),
+            ReservationOwner::IpamClaim(claim) => {
+                ("IPAMClaim", format!("{}/{claim}", self.namespace))
+            }
+            ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
+                ("StatefulSet", self.to_string())
+            }
         }
     }
 
@@ -115,12 +122,16 @@ impl StatefulSetId {
     /// The reservation of the same StatefulSet on a network.
     #[must_use]
     pub fn on_network(&self, network: &str) -> StatefulSetId {
-        StatefulSetId { namespace: self.namespace.clone(), name: format!("{}@{network}", self.set_name()).into() }
+        StatefulSetId {
+            namespace: self.namespace.clone(),
+            name: format!("{}@{network}", self.set_name()).into(),
+        }
     }
 
     /// Whether this is the other reservation, or the StatefulSet that has it.
     pub fn includes(&self, other: &StatefulSetId) -> bool {
-        self.namespace == other.namespace && (self.name == other.name || self.name == other.set_name())
+        self.namespace == other.namespace
+            && (self.name == other.name || self.name == other.set_name())
     }
 
     /// The name that Kubernetes gives to the Pod of an ordinal.

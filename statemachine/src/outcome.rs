@@ -52,8 +52,19 @@ pub struct Granted {
 }
 
 impl Granted {
-    pub(crate) fn single(pool: PoolId, address: IpAddr, ordinal: Option<u32>, revision: Revision) -> Granted {
-        Granted { pool, first: address, count: 1, ordinal, revision }
+    pub(crate) fn single(
+        pool: PoolId,
+        address: IpAddr,
+        ordinal: Option<u32>,
+        revision: Revision,
+    ) -> Granted {
+        Granted {
+            pool,
+            first: address,
+            count: 1,
+            ordinal,
+            revision,
+        }
     }
 
     /// Appends a single address to `runs`, merging it into the last run if it continues that: R15.14.
@@ -170,7 +181,9 @@ pub enum Rejection {
         source_of: Source,
     },
     /// The command was meant for another term.
-    #[error("the leader has changed: the command is for Raft term {meant}, but the current term is {term}")]
+    #[error(
+        "the leader has changed: the command is for Raft term {meant}, but the current term is {term}"
+    )]
     StaleTerm {
         /// The term named.
         meant: u64,
@@ -186,7 +199,9 @@ pub enum Rejection {
         name: Name,
     },
     /// No pool of this family has a free address.
-    #[error("{pool} is exhausted: {needed} needed, {free} free, largest free run {largest_free_run}")]
+    #[error(
+        "{pool} is exhausted: {needed} needed, {free} free, largest free run {largest_free_run}"
+    )]
     PoolExhausted {
         /// The last pool tried.
         pool: PoolId,
@@ -266,7 +281,9 @@ pub enum Rejection {
     #[error("no adoption is in progress")]
     NotAdopting,
     /// The ledger was created in another mode, which cannot change.
-    #[error("the ledger was created in mode {recorded}, which cannot change; mode {asked} needs a new installation")]
+    #[error(
+        "the ledger was created in mode {recorded}, which cannot change; mode {asked} needs a new installation"
+    )]
     OtherMode {
         /// The mode that it began with.
         recorded: Mode,
@@ -395,7 +412,11 @@ pub enum Rejection {
 
 fn format_reasons(waiting: &[Waiting]) -> String {
     let all: Vec<String> = waiting.iter().map(ToString::to_string).collect();
-    if all.is_empty() { String::new() } else { format!(": {}", all.join("; ")) }
+    if all.is_empty() {
+        String::new()
+    } else {
+        format!(": {}", all.join("; "))
+    }
 }
 
 /// Why an ordinal is not spare: R6.24.
@@ -514,15 +535,46 @@ mod tests {
 
     #[test]
     fn a_count_of_one_is_worded_in_the_singular() {
-        let pool = |name: &str| PoolId { kind: PoolKind::IpPool, name: name.into() };
-        let outside = Rejection::AddressOutside { address: [10, 0, 0, 7].into(), pools: vec![pool("a"), pool("b")] };
-        assert_eq!(outside.to_string(), "10.0.0.7 is not an allocatable address of any of IPPool a, IPPool b");
-        let drain = |left, carried| Rejection::NoRoom { node: "n".into(), left, carried }.to_string();
-        assert_eq!(drain(3, 4), "draining Node n would leave 3 of its 4 addresses without a Node");
-        assert_eq!(drain(4, 4), "draining Node n would leave all its 4 addresses without a Node");
-        assert_eq!(drain(1, 1), "draining Node n would leave its only address without a Node");
+        let pool = |name: &str| PoolId {
+            kind: PoolKind::IpPool,
+            name: name.into(),
+        };
+        let outside = Rejection::AddressOutside {
+            address: [10, 0, 0, 7].into(),
+            pools: vec![pool("a"), pool("b")],
+        };
+        assert_eq!(
+            outside.to_string(),
+            "10.0.0.7 is not an allocatable address of any of IPPool a, IPPool b"
+        );
+        let drain = |left, carried| {
+            Rejection::NoRoom {
+                node: "n".into(),
+                left,
+                carried,
+            }
+            .to_string()
+        };
+        assert_eq!(
+            drain(3, 4),
+            "draining Node n would leave 3 of its 4 addresses without a Node"
+        );
+        assert_eq!(
+            drain(4, 4),
+            "draining Node n would leave all its 4 addresses without a Node"
+        );
+        assert_eq!(
+            drain(1, 1),
+            "draining Node n would leave its only address without a Node"
+        );
         let unplaces = |left, placed| Rejection::WouldUnplace { left, placed }.to_string();
-        assert_eq!(unplaces(2, 5), "the change would leave 2 of the 5 assigned egress IPs without a Node");
-        assert_eq!(unplaces(1, 1), "the change would leave the only assigned egress IP without a Node");
+        assert_eq!(
+            unplaces(2, 5),
+            "the change would leave 2 of the 5 assigned egress IPs without a Node"
+        );
+        assert_eq!(
+            unplaces(1, 1),
+            "the change would leave the only assigned egress IP without a Node"
+        );
     }
 }

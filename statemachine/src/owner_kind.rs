@@ -51,7 +51,9 @@ impl<'a> EgressOwner<'a> {
     /// Parses the name of an Egress.
     pub fn parse(name: &'a str) -> EgressOwner<'a> {
         match name.strip_prefix(POLICY_PREFIX) {
-            Some(rest) => EgressOwner::CiliumPolicy(rest.split_once(':').map_or(rest, |(policy, _)| policy)),
+            Some(rest) => {
+                EgressOwner::CiliumPolicy(rest.split_once(':').map_or(rest, |(policy, _)| policy))
+            }
             None => EgressOwner::Egress(name),
         }
     }

@@ -40,8 +40,12 @@ pub fn usable_in(mode: Mode, put: &PutPool) -> Result<Vec<Range>, Rejection> {
             Mode::Antrea => item.antrea_allocatable_range(put.pool.kind, subnet.as_ref()),
         };
         let Some(given) = given else { continue };
-        let excluded = mode == Mode::Standalone || (put.pool.kind == PoolKind::IpPool && item.prefix_length.is_some());
-        match gateway.filter(|_| excluded).and_then(|gateway| Range::new(gateway, gateway)) {
+        let excluded = mode == Mode::Standalone
+            || (put.pool.kind == PoolKind::IpPool && item.prefix_length.is_some());
+        match gateway
+            .filter(|_| excluded)
+            .and_then(|gateway| Range::new(gateway, gateway))
+        {
             Some(gateway) => ranges.extend(given.without(gateway)),
             None => ranges.push(given),
         }
@@ -54,7 +58,10 @@ pub fn usable_in(mode: Mode, put: &PutPool) -> Result<Vec<Range>, Rejection> {
 pub fn family(put: &PutPool) -> Option<Family> {
     put.ranges.iter().find_map(|range| match range {
         RangeSpec::Cidr(text) => parse_cidr(text).ok().map(|cidr| cidr.whole.family()),
-        RangeSpec::StartEnd(start, end) => address::parse(start).or_else(|_| address::parse(end)).ok().map(Family::of),
+        RangeSpec::StartEnd(start, end) => address::parse(start)
+            .or_else(|_| address::parse(end))
+            .ok()
+            .map(Family::of),
     })
 }
 
@@ -65,15 +72,25 @@ pub fn network(cidr: &str) -> Option<Range> {
 
 /// The gateway as an address, if there is one that can be read. Two spellings of one gateway are the same: R2.17.
 pub fn gateway(put: &PutPool) -> Option<IpAddr> {
-    put.subnet.as_ref().and_then(|subnet| address::parse(&subnet.gateway).ok())
+    put.subnet
+        .as_ref()
+        .and_then(|subnet| address::parse(&subnet.gateway).ok())
 }
 
 /// The network address of the pool's subnet, and its broadcast address if it has one: R25.1.
 pub fn network_and_broadcast(put: &PutPool) -> (Option<IpAddr>, Option<IpAddr>) {
-    let subnet = put.subnet.as_ref().and_then(|subnet| parse_subnet(subnet).ok());
+    let subnet = put
+        .subnet
+        .as_ref()
+        .and_then(|subnet| parse_subnet(subnet).ok());
     // Both addresses of a point-to-point link are for hosts: RFC 3021, RFC 6164.
-    let whole = subnet.map(|subnet| subnet.network.whole).filter(|whole| whole.len() > 2);
-    (whole.map(Range::first), whole.map(Range::last).filter(IpAddr::is_ipv4))
+    let whole = subnet
+        .map(|subnet| subnet.network.whole)
+        .filter(|whole| whole.len() > 2);
+    (
+        whole.map(Range::first),
+        whole.map(Range::last).filter(IpAddr::is_ipv4),
+    )
 }
 
 struct ParsedSubnet {
@@ -93,10 +110,15 @@ impl Cidr {
         let family = Family::of(address);
         let host_bits = u32::from(family.bits()).checked_sub(prefix_length)?;
         // `checked_shl` gives `None` for a shift by all 128 bits.
-        let hosts = 1u128.checked_shl(host_bits).map_or(u128::MAX, |size| size - 1);
+        let hosts = 1u128
+            .checked_shl(host_bits)
+            .map_or(u128::MAX, |size| size - 1);
         let first = number(address) & !hosts;
         let whole = Range::new(family.address(first)?, family.address(first | hosts)?)?;
-        Some(Cidr { prefix_length, whole })
+        Some(Cidr {
+            prefix_length,
+            whole,
+        })
     }
 }
 
@@ -111,7 +133,11 @@ struct ParsedRange {
 
 impl ParsedRange {
     fn field_path(&self) -> String {
-        let field = if self.prefix_length.is_some() { ".cidr" } else { "" };
+        let field = if self.prefix_length.is_some() {
+            ".cidr"
+        } else {
+            ""
+        };
         format!("spec.ipRanges[{}]{field}", self.index)
     }
 
@@ -126,7 +152,10 @@ impl ParsedRange {
     /// The allocatable addresses, before the gateway is removed: R2.2 to R2.6.
     fn allocatable_range(&self, kind: PoolKind, subnet: Option<&ParsedSubnet>) -> Option<Range> {
         let family = self.whole.family();
-        if self.prefix_length.is_none_or(|length| length + 1 >= u32::from(family.bits())) {
+        if self
+            .prefix_length
+            .is_none_or(|length| length + 1 >= u32::from(family.bits()))
+        {
             return Some(self.whole);
         }
         let without_last = self.ends_in_broadcast(kind, subnet);
@@ -136,11 +165,16 @@ impl ParsedRange {
     }
 
     /// The addresses that Antrea would allocate: R17.3 to R17.5.
-    fn antrea_allocatable_range(&self, kind: PoolKind, subnet: Option<&ParsedSubnet>) -> Option<Range> {
+    fn antrea_allocatable_range(
+        &self,
+        kind: PoolKind,
+        subnet: Option<&ParsedSubnet>,
+    ) -> Option<Range> {
         let family = self.whole.family();
         let skipped = u128::from(self.prefix_length.is_some());
         let first = number(self.whole.first()).checked_add(skipped)?;
-        let last = number(self.whole.last()).checked_sub(u128::from(self.ends_in_broadcast(kind, subnet)))?;
+        let last = number(self.whole.last())
+            .checked_sub(u128::from(self.ends_in_broadcast(kind, subnet)))?;
         let last = last.min(first.saturating_add(ANTREA_RANGE_MAX - 1));
         if last < first {
             return None;
@@ -150,13 +184,21 @@ impl ParsedRange {
 
     /// Whether it is an IPv4 CIDR whose last address is, or is taken for, a broadcast address: R2.4, R2.5.
     fn ends_in_broadcast(&self, kind: PoolKind, subnet: Option<&ParsedSubnet>) -> bool {
-        let Some(prefix_length) = self.prefix_length else { return false };
-        let as_large_as_subnet = subnet.is_some_and(|subnet| subnet.network.prefix_length == prefix_length);
-        self.whole.family() == Family::V4 && (kind == PoolKind::ExternalIpPool || as_large_as_subnet)
+        let Some(prefix_length) = self.prefix_length else {
+            return false;
+        };
+        let as_large_as_subnet =
+            subnet.is_some_and(|subnet| subnet.network.prefix_length == prefix_length);
+        self.whole.family() == Family::V4
+            && (kind == PoolKind::ExternalIpPool || as_large_as_subnet)
     }
 }
 
-fn malformed(field: impl AsRef<str>, value: impl AsRef<str>, allowed: impl AsRef<str>) -> Rejection {
+fn malformed(
+    field: impl AsRef<str>,
+    value: impl AsRef<str>,
+    allowed: impl AsRef<str>,
+) -> Rejection {
     Rejection::Malformed {
         field: field.as_ref().into(),
         value: value.as_ref().into(),
@@ -175,8 +217,13 @@ enum BadCidr {
 
 fn parse_cidr(text: &str) -> Result<Cidr, BadCidr> {
     let (address, length) = text.split_once('/').ok_or(BadCidr::Syntax)?;
-    let plain = length.bytes().all(|byte| byte.is_ascii_digit()) && (length == "0" || !length.starts_with('0'));
-    let length: u32 = length.parse().ok().filter(|_| plain).ok_or(BadCidr::Syntax)?;
+    let plain = length.bytes().all(|byte| byte.is_ascii_digit())
+        && (length == "0" || !length.starts_with('0'));
+    let length: u32 = length
+        .parse()
+        .ok()
+        .filter(|_| plain)
+        .ok_or(BadCidr::Syntax)?;
     match address::parse(address) {
         Ok(address) => Cidr::containing(address, length).ok_or(BadCidr::Syntax),
         Err(BadAddress::Mapped(v4)) => Err(BadCidr::Mapped { v4, length }),
@@ -188,7 +235,9 @@ fn parse_cidr(text: &str) -> Result<Cidr, BadCidr> {
 fn mapped_network_hint(v4: Ipv4Addr, length: u32) -> String {
     // The first 96 bits say that it is an IPv4 address. A shorter prefix is no IPv4 network.
     let plain = length.checked_sub(96).filter(|length| *length <= 32);
-    let plain = plain.map(|length| format!(": write {v4}/{length}")).unwrap_or_default();
+    let plain = plain
+        .map(|length| format!(": write {v4}/{length}"))
+        .unwrap_or_default();
     format!("it is an IPv4 network in IPv6 form{plain}")
 }
 
@@ -196,9 +245,11 @@ fn check_subnet(put: &PutPool) -> Result<Option<ParsedSubnet>, Rejection> {
     match (&put.subnet, put.pool.kind) {
         (Some(subnet), _) => parse_subnet(subnet).map(Some),
         (None, PoolKind::ExternalIpPool) => Ok(None),
-        (None, PoolKind::IpPool) => {
-            Err(malformed("spec.subnetInfo", "", "an object with gateway and prefixLength (required for an IPPool)"))
-        }
+        (None, PoolKind::IpPool) => Err(malformed(
+            "spec.subnetInfo",
+            "",
+            "an object with gateway and prefixLength (required for an IPPool)",
+        )),
     }
 }
 
@@ -207,15 +258,22 @@ fn parse_subnet(subnet: &Subnet) -> Result<ParsedSubnet, Rejection> {
         .map_err(|bad| malformed("spec.subnetInfo.gateway", &subnet.gateway, bad.to_string()))?;
     let family = Family::of(gateway);
     let length = subnet.prefix_length;
-    let network = Cidr::containing(gateway, length).filter(|_| (1..u32::from(family.bits())).contains(&length));
+    let network = Cidr::containing(gateway, length)
+        .filter(|_| (1..u32::from(family.bits())).contains(&length));
     let Some(network) = network else {
         let allowed = format!("1 to {} for an {family} gateway", family.bits() - 1);
-        return Err(malformed("spec.subnetInfo.prefixLength", length.to_string(), allowed));
+        return Err(malformed(
+            "spec.subnetInfo.prefixLength",
+            length.to_string(),
+            allowed,
+        ));
     };
     match subnet.vlan {
-        Some(vlan) if vlan > MAX_VLAN => {
-            Err(malformed("spec.subnetInfo.vlan", vlan.to_string(), format!("0 to {MAX_VLAN}")))
-        }
+        Some(vlan) if vlan > MAX_VLAN => Err(malformed(
+            "spec.subnetInfo.vlan",
+            vlan.to_string(),
+            format!("0 to {MAX_VLAN}"),
+        )),
         _ => Ok(ParsedSubnet { gateway, network }),
     }
 }
@@ -230,8 +288,13 @@ fn parse_ranges(specs: &[RangeSpec]) -> Result<Vec<ParsedRange>, Rejection> {
         parsed.push(match spec {
             RangeSpec::Cidr(text) => {
                 let field = format!("spec.ipRanges[{index}].cidr");
-                let cidr = parse_cidr(text).map_err(|bad| malformed(field, text, bad.to_string()))?;
-                (cidr.whole.first(), cidr.whole.last(), Some(cidr.prefix_length))
+                let cidr =
+                    parse_cidr(text).map_err(|bad| malformed(field, text, bad.to_string()))?;
+                (
+                    cidr.whole.first(),
+                    cidr.whole.last(),
+                    Some(cidr.prefix_length),
+                )
             }
             RangeSpec::StartEnd(start, end) => {
                 let read = |field: &str, text: &str| {
@@ -245,16 +308,27 @@ fn parse_ranges(specs: &[RangeSpec]) -> Result<Vec<ParsedRange>, Rejection> {
     let end = |index: usize| format!("spec.ipRanges[{index}].end");
     for (index, &(first, last, _)) in parsed.iter().enumerate() {
         if Family::of(first) != Family::of(last) {
-            let allowed = format!("an {} address, like spec.ipRanges[{index}].start", Family::of(first));
+            let allowed = format!(
+                "an {} address, like spec.ipRanges[{index}].start",
+                Family::of(first)
+            );
             return Err(malformed(end(index), last.to_string(), allowed));
         }
     }
     let mut items = Vec::with_capacity(parsed.len());
     for (index, (first, last, prefix_length)) in parsed.into_iter().enumerate() {
         let Some(whole) = Range::new(first, last) else {
-            return Err(malformed(end(index), last.to_string(), format!("{first} (the start) or above")));
+            return Err(malformed(
+                end(index),
+                last.to_string(),
+                format!("{first} (the start) or above"),
+            ));
         };
-        items.push(ParsedRange { index, whole, prefix_length });
+        items.push(ParsedRange {
+            index,
+            whole,
+            prefix_length,
+        });
     }
     Ok(items)
 }
@@ -265,13 +339,19 @@ fn check_ranges(items: &[ParsedRange], subnet: Option<&ParsedSubnet>) -> Result<
         for item in items {
             if item.whole.intersection(network.whole) != Some(item.whole) {
                 let length = network.prefix_length;
-                let allowed = format!("a range inside {}/{length}, the subnet of the gateway", network.whole.first());
+                let allowed = format!(
+                    "a range inside {}/{length}, the subnet of the gateway",
+                    network.whole.first()
+                );
                 return Err(malformed(item.field_path(), item.text(), allowed));
             }
         }
     }
     let family = items.first().map(|item| item.whole.family());
-    if let Some(other) = items.iter().find(|item| Some(item.whole.family()) != family) {
+    if let Some(other) = items
+        .iter()
+        .find(|item| Some(item.whole.family()) != family)
+    {
         let allowed = format!("a range of the same IP family as {}", items[0].field_path());
         return Err(malformed(other.field_path(), other.text(), allowed));
     }
@@ -285,10 +365,16 @@ fn check_overlap(items: &[ParsedRange]) -> Result<(), Rejection> {
     let mut before: BTreeMap<IpAddr, &ParsedRange> = BTreeMap::new();
     for item in items {
         let below = before.range(..=item.whole.last());
-        let overlapping =
-            below.rev().map(|(_, other)| *other).take_while(|other| other.whole.last() >= item.whole.first());
+        let overlapping = below
+            .rev()
+            .map(|(_, other)| *other)
+            .take_while(|other| other.whole.last() >= item.whole.first());
         if let Some(other) = overlapping.min_by_key(|other| other.index) {
-            let allowed = format!("a range that does not overlap with {}, {}", other.field_path(), other.text());
+            let allowed = format!(
+                "a range that does not overlap with {}, {}",
+                other.field_path(),
+                other.text()
+            );
             return Err(malformed(item.field_path(), item.text(), allowed));
         }
         before.insert(item.whole.first(), item);

@@ -38,7 +38,12 @@ pub struct Clock {
 impl Default for Clock {
     /// That of a ledger to which nothing was applied yet.
     fn default() -> Clock {
-        Clock { revision: 0, time: 0, placements: 0, rules: 1 }
+        Clock {
+            revision: 0,
+            time: 0,
+            placements: 0,
+            rules: 1,
+        }
     }
 }
 

@@ -83,8 +83,12 @@ pub fn knows_zones(in_force: Rules) -> bool {
 /// somebody asked for them.
 pub fn fitted(action: Action, in_force: Rules) -> Action {
     match action {
-        Action::Extended(Extended::Node { put, .. }) if !avoids_conflicts(in_force) => Action::PutNode(put),
-        Action::Extended(Extended::ZonalEgress(put)) if !knows_zones(in_force) => Action::PutEgress(put),
+        Action::Extended(Extended::Node { put, .. }) if !avoids_conflicts(in_force) => {
+            Action::PutNode(put)
+        }
+        Action::Extended(Extended::ZonalEgress(put)) if !knows_zones(in_force) => {
+            Action::PutEgress(put)
+        }
         action => action,
     }
 }
@@ -111,14 +115,20 @@ pub fn gate(action: &Action, in_force: Rules) -> Result<(), Rejection> {
         Action::Extended(Extended::ZonalEgress(_)) => "PutEgress with zones",
         _ => action.name(),
     };
-    Err(Rejection::NotYet { what: what.into(), needs, in_force })
+    Err(Rejection::NotYet {
+        what: what.into(),
+        needs,
+        in_force,
+    })
 }
 
 /// The version above [`NEWEST`] that an entry of this term with these commands would activate. This build must not
 /// apply such an entry: R13.10.
 pub fn beyond(term: u64, commands: &[Command]) -> Option<Rules> {
     let raised = commands.iter().filter_map(|command| match &command.action {
-        Action::RaiseRules(raise) if command.only_in_term.is_none_or(|meant| meant == term) => Some(raise.to),
+        Action::RaiseRules(raise) if command.only_in_term.is_none_or(|meant| meant == term) => {
+            Some(raise.to)
+        }
         _ => None,
     });
     raised.max().filter(|to| *to > NEWEST)
@@ -195,24 +205,49 @@ mod tests {
     }
 
     fn raise(to: Rules, only_in_term: Option<u64>) -> Command {
-        Command { source: Source::Api, only_in_term, action: Action::RaiseRules(RaiseRules { to }) }
+        Command {
+            source: Source::Api,
+            only_in_term,
+            action: Action::RaiseRules(RaiseRules { to }),
+        }
     }
 
     #[test]
     fn a_command_is_rejected_below_its_cluster_version() {
         assert_eq!(gate(&undrain(), 1), Ok(()));
         assert_eq!(gate(&undrain(), 7), Ok(()), "what came in stays");
-        let refused = Rejection::NotYet { what: "Undrain".into(), needs: 1, in_force: 0 };
+        let refused = Rejection::NotYet {
+            what: "Undrain".into(),
+            needs: 1,
+            in_force: 0,
+        };
         assert_eq!(gate(&undrain(), 0), Err(refused));
     }
 
     #[test]
     fn only_an_effective_raise_counts_as_an_unsupported_version() {
-        let undrain = Command { source: Source::Api, only_in_term: None, action: undrain() };
+        let undrain = Command {
+            source: Source::Api,
+            only_in_term: None,
+            action: undrain(),
+        };
         assert_eq!(beyond(5, &[]), None);
         assert_eq!(beyond(5, &[undrain.clone(), raise(NEWEST, None)]), None);
-        assert_eq!(beyond(5, &[raise(NEWEST + 1, Some(4))]), None, "it is refused as stale");
-        assert_eq!(beyond(5, &[undrain, raise(NEWEST + 1, Some(5)), raise(NEWEST, None)]), Some(NEWEST + 1));
-        assert_eq!(beyond(5, &[raise(NEWEST + 2, None), raise(NEWEST + 1, None)]), Some(NEWEST + 2));
+        assert_eq!(
+            beyond(5, &[raise(NEWEST + 1, Some(4))]),
+            None,
+            "it is refused as stale"
+        );
+        assert_eq!(
+            beyond(
+                5,
+                &[undrain, raise(NEWEST + 1, Some(5)), raise(NEWEST, None)]
+            ),
+            Some(NEWEST + 1)
+        );
+        assert_eq!(
+            beyond(5, &[raise(NEWEST + 2, None), raise(NEWEST + 1, None)]),
+            Some(NEWEST + 2)
+        );
     }
 }

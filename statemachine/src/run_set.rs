@@ -88,9 +88,18 @@ impl RunSet {
             && run.first <= last
             && first <= last
         {
-            let before = (run.first < first).then(|| Run { first: run.first, last: first - 1 });
-            let after = (run.last > last).then(|| Run { first: last + 1, last: run.last });
-            let cut = Run { first: run.first.max(first), last: run.last.min(last) };
+            let before = (run.first < first).then(|| Run {
+                first: run.first,
+                last: first - 1,
+            });
+            let after = (run.last > last).then(|| Run {
+                first: last + 1,
+                last: run.last,
+            });
+            let cut = Run {
+                first: run.first.max(first),
+                last: run.last.min(last),
+            };
             self.replace(run.first, [before, after]);
             self.count = self.count.wrapping_sub(cut.span()).wrapping_sub(1);
             changed = true;
@@ -123,7 +132,11 @@ impl RunSet {
 
     /// How many numbers are in the set.
     pub fn count(&self) -> u128 {
-        if self.count == 0 && !self.is_empty() { u128::MAX } else { self.count }
+        if self.count == 0 && !self.is_empty() {
+            u128::MAX
+        } else {
+            self.count
+        }
     }
 
     /// Whether nothing is in the set.
@@ -139,13 +152,16 @@ impl RunSet {
 
     /// The runs, ascending, as (first, last).
     pub fn runs(&self) -> impl Iterator<Item = (u128, u128)> + '_ {
-        std::iter::successors(self.run_from(0), |&(_, last)| self.run_from(last.checked_add(1)?))
+        std::iter::successors(self.run_from(0), |&(_, last)| {
+            self.run_from(last.checked_add(1)?)
+        })
     }
 
     /// See [`Node::replace`].
     fn replace(&mut self, at: u128, with: [Option<Run>; 2]) {
         if let Some(right) = self.root.replace(at, with) {
-            let left = Child::new(std::mem::take(&mut self.root)).expect("a node that was split is not empty");
+            let left = Child::new(std::mem::take(&mut self.root))
+                .expect("a node that was split is not empty");
             self.root = Node::Inner(vec![left, right]);
         }
         while let Node::Inner(children) = &mut self.root
@@ -193,7 +209,10 @@ impl Node {
             Node::Inner(children) => {
                 // If the child that could hold x has no such run, the next child begins with it. So there are two
                 // descents at most.
-                children[child_index(children, x)..].iter().take(2).find_map(|child| child.node.run_from(x))
+                children[child_index(children, x)..]
+                    .iter()
+                    .take(2)
+                    .find_map(|child| child.node.run_from(x))
             }
         }
     }
@@ -203,12 +222,17 @@ impl Node {
         match self {
             Node::Leaf(runs) => {
                 let start = runs.partition_point(|run| run.last < from);
-                let mut clipped = runs[start..].iter().map(|run| Run { first: run.first.max(from), last: run.last });
+                let mut clipped = runs[start..].iter().map(|run| Run {
+                    first: run.first.max(from),
+                    last: run.last,
+                });
                 clipped.find(|run| run.span() >= span).map(|run| run.first)
             }
             Node::Inner(children) => {
                 // Only the first child can have a run that `from` makes too short. So there are two descents at most.
-                let mut long = children[child_index(children, from)..].iter().filter(|child| child.span >= span);
+                let mut long = children[child_index(children, from)..]
+                    .iter()
+                    .filter(|child| child.span >= span);
                 long.find_map(|child| child.node.lowest_run(span, from))
             }
         }
@@ -268,7 +292,11 @@ impl Node {
 impl Child {
     /// `None` for an empty node.
     fn new(node: Node) -> Option<Child> {
-        Some(Child { first: node.first()?, span: node.span()?, node })
+        Some(Child {
+            first: node.first()?,
+            span: node.span()?,
+            node,
+        })
     }
 
     /// Brings `first` and `span` up to date; `false` if the node is empty.
@@ -283,7 +311,9 @@ impl Child {
 
 /// The child below which `x` is, or would be put.
 fn child_index(children: &[Child], x: u128) -> usize {
-    children.partition_point(|child| child.first <= x).saturating_sub(1)
+    children
+        .partition_point(|child| child.first <= x)
+        .saturating_sub(1)
 }
 
 /// Splits the upper half off if there are more than [`NODE_CAPACITY`] items, and frees its memory.
@@ -298,7 +328,11 @@ fn split_if_full<T>(items: &mut Vec<T>) -> Option<Vec<T>> {
 
 /// Joins the child with a neighbour if it is less than half full, and both together leave room for growth.
 fn merge_if_underfull(children: &mut Vec<Child>, place: usize) {
-    let len = |place: usize| children.get(place).map_or(NODE_CAPACITY, |child| child.node.len());
+    let len = |place: usize| {
+        children
+            .get(place)
+            .map_or(NODE_CAPACITY, |child| child.node.len())
+    };
     if len(place) >= NODE_CAPACITY / 2 {
         return;
     }

@@ -30,10 +30,23 @@ enum BadRequirement {
 impl fmt::Display for Selector {
     /// Prints kubectl syntax that parses back to an equivalent selector. An empty selector prints nothing.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let labels = self.match_labels.iter().map(|(key, value)| format!("{key}={value}"));
+        let labels = self
+            .match_labels
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"));
         let expressions = self.match_expressions.iter().map(|it| {
-            let Requirement { key, operator, values } = it;
-            let all = || values.iter().map(AsRef::as_ref).collect::<Vec<&str>>().join(",");
+            let Requirement {
+                key,
+                operator,
+                values,
+            } = it;
+            let all = || {
+                values
+                    .iter()
+                    .map(AsRef::as_ref)
+                    .collect::<Vec<&str>>()
+                    .join(",")
+            };
             match (operator, &values[..]) {
                 (Operator::In, [value]) => format!("{key}={value}"),
                 (Operator::NotIn, [value]) => format!("{key}!={value}"),
@@ -55,10 +68,14 @@ impl FromStr for Selector {
         let mut match_expressions = Vec::new();
         if !text.trim().is_empty() {
             for part in split_requirements(text) {
-                match_expressions.push(parse_requirement(part.trim()).map_err(|why| BadSelector { why })?);
+                match_expressions
+                    .push(parse_requirement(part.trim()).map_err(|why| BadSelector { why })?);
             }
         }
-        Ok(Selector { match_expressions, ..Selector::default() })
+        Ok(Selector {
+            match_expressions,
+            ..Selector::default()
+        })
     }
 }
 
@@ -79,15 +96,24 @@ fn parse_requirement(text: &str) -> Result<Requirement, BadRequirement> {
         }
         match values.iter().find(|value| !is_label_value(value)) {
             Some(bad) => Err(BadRequirement::Value((*bad).to_owned())),
-            None => Ok(Requirement { key: key.into(), operator, values: values.into_iter().map(Name::from).collect() }),
+            None => Ok(Requirement {
+                key: key.into(),
+                operator,
+                values: values.into_iter().map(Name::from).collect(),
+            }),
         }
     };
     if let Some(key) = text.strip_prefix('!') {
         return one(key, Operator::DoesNotExist, Vec::new());
     }
     if let Some((key, list)) = text.split_once('(') {
-        let list = list.strip_suffix(')').ok_or_else(|| BadRequirement::Unclosed(text.to_owned()))?;
-        let (key, word) = key.trim().rsplit_once(char::is_whitespace).unwrap_or(("", key.trim()));
+        let list = list
+            .strip_suffix(')')
+            .ok_or_else(|| BadRequirement::Unclosed(text.to_owned()))?;
+        let (key, word) = key
+            .trim()
+            .rsplit_once(char::is_whitespace)
+            .unwrap_or(("", key.trim()));
         let operator = match word {
             "in" => Operator::In,
             "notin" => Operator::NotIn,
@@ -106,9 +132,14 @@ fn parse_requirement(text: &str) -> Result<Requirement, BadRequirement> {
 
 /// The name of a label: at most 63 bytes, after an optional prefix of at most 253 and a slash.
 fn is_label_key(key: &str) -> bool {
-    let (prefix, name) = key.split_once('/').map_or((None, key), |(prefix, name)| (Some(prefix), name));
-    let of_prefix = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.');
-    let is_prefix = |prefix: &str| !prefix.is_empty() && prefix.len() <= 253 && prefix.bytes().all(of_prefix);
+    let (prefix, name) = key
+        .split_once('/')
+        .map_or((None, key), |(prefix, name)| (Some(prefix), name));
+    let of_prefix = |byte: u8| {
+        byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.')
+    };
+    let is_prefix =
+        |prefix: &str| !prefix.is_empty() && prefix.len() <= 253 && prefix.bytes().all(of_prefix);
     !name.is_empty() && is_label_value(name) && prefix.is_none_or(is_prefix)
 }
 
@@ -129,8 +160,13 @@ mod tests {
     use super::*;
 
     fn matches(selector: &str, labels: &[(&str, &str)]) -> bool {
-        let labels: BTreeMap<Name, Name> = labels.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-        let selector: Selector = selector.parse().unwrap_or_else(|bad| panic!("{selector}: {bad}"));
+        let labels: BTreeMap<Name, Name> = labels
+            .iter()
+            .map(|(key, value)| ((*key).into(), (*value).into()))
+            .collect();
+        let selector: Selector = selector
+            .parse()
+            .unwrap_or_else(|bad| panic!("{selector}: {bad}"));
         let again: Selector = selector.to_string().parse().expect("its own text");
         assert_eq!(again, selector, "its text is read as the same");
         selector.matches(&labels)
@@ -155,7 +191,15 @@ mod tests {
         ] {
             assert!(matches(selector, &web), "{selector}");
         }
-        for selector in ["team=db", "team=", "team in (db,)", "!team", "legacy", "team!=web", "team=web,legacy"] {
+        for selector in [
+            "team=db",
+            "team=",
+            "team in (db,)",
+            "!team",
+            "legacy",
+            "team!=web",
+            "team=web,legacy",
+        ] {
             assert!(!matches(selector, &web), "{selector}");
         }
         assert!(matches("team=", &[("team", "")]));
@@ -173,8 +217,14 @@ mod tests {
             ("-team=web", "\"-team\" is not a valid label key"),
             ("Example.com/team", "is not a valid label key"),
         ] {
-            let bad = selector.parse::<Selector>().expect_err(selector).to_string();
-            assert!(bad.contains(why) && bad.contains("such as team=web"), "{selector}: {bad}");
+            let bad = selector
+                .parse::<Selector>()
+                .expect_err(selector)
+                .to_string();
+            assert!(
+                bad.contains(why) && bad.contains("such as team=web"),
+                "{selector}: {bad}"
+            );
         }
     }
 }

@@ -36,19 +36,33 @@ pub struct SetAside {
 impl SetAside {
     /// Sets a free address aside for [`RETURN_PERIOD`]. Others still get it as a last resort.
     pub fn new(address: IpAddr, pool: PoolId, owner: Holder) -> SetAside {
-        SetAside { address, pool, owner, duration: RETURN_PERIOD, strict: false, from: None }
+        SetAside {
+            address,
+            pool,
+            owner,
+            duration: RETURN_PERIOD,
+            strict: false,
+            from: None,
+        }
     }
 
     /// Refuses the address to all others, for this many milliseconds.
     #[must_use]
     pub fn strictly_for(self, duration: Millis) -> SetAside {
-        SetAside { duration, strict: true, ..self }
+        SetAside {
+            duration,
+            strict: true,
+            ..self
+        }
     }
 
     /// Takes the address from its holder, or from its previous holder.
     #[must_use]
     pub fn taken_from(self, holder: Holder) -> SetAside {
-        SetAside { from: Some(holder), ..self }
+        SetAside {
+            from: Some(holder),
+            ..self
+        }
     }
 }
 
@@ -116,7 +130,10 @@ pub struct IdentityRow {
 impl IdentityRow {
     /// The row of an identity in a Namespace.
     pub fn new(namespace: Name, identity: PodIdentity) -> IdentityRow {
-        IdentityRow { namespace, identity }
+        IdentityRow {
+            namespace,
+            identity,
+        }
     }
 
     /// The owner for which an address of this Pod is set aside: the Pod under its identity's name.

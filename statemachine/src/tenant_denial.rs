@@ -9,7 +9,9 @@ use crate::object::PoolId;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Barred {
     /// The pool's selector does not match the labels of the Namespace.
-    #[error("{pool} is restricted to Namespaces that match {selector}, and Namespace {namespace} does not")]
+    #[error(
+        "{pool} is restricted to Namespaces that match {selector}, and Namespace {namespace} does not"
+    )]
     NotForNamespace {
         /// The pool.
         pool: PoolId,
@@ -19,7 +21,9 @@ pub enum Barred {
         selector: Name,
     },
     /// The Namespace would hold more of the pool than its quota.
-    #[error("{pool} has a quota of {quota} for each Namespace: {namespace} holds {held}, and needs {needed} more")]
+    #[error(
+        "{pool} has a quota of {quota} for each Namespace: {namespace} holds {held}, and needs {needed} more"
+    )]
     OverQuota {
         /// The pool.
         pool: PoolId,

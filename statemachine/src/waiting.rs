@@ -133,7 +133,9 @@ impl fmt::Display for Waiting {
             Ok(())
         };
         match self {
-            Waiting::UnknownPool { pools } => write!(f, "there is no {}", join_pool_names(pools, " and no ")),
+            Waiting::UnknownPool { pools } => {
+                write!(f, "there is no {}", join_pool_names(pools, " and no "))
+            }
             Waiting::Exhausted { family, tried } => {
                 write!(f, "no pool has enough {family} addresses")?;
                 rooms(f, tried)
@@ -143,18 +145,45 @@ impl fmt::Display for Waiting {
                 rooms(f, tried)
             }
             Waiting::AddressHeld { address, by } => write!(f, "{address} is held by {by}"),
-            Waiting::AddressOutside { address, pools } => f.write_str(&format_address_outside(*address, pools)),
-            Waiting::FixedAddressMissing { family, first_ordinal, count: 1 } => {
-                write!(f, "there is no fixed {family} address for ordinal {first_ordinal}")
+            Waiting::AddressOutside { address, pools } => {
+                f.write_str(&format_address_outside(*address, pools))
             }
-            Waiting::FixedAddressMissing { family, first_ordinal, count } => {
-                write!(f, "there is no fixed {family} address for {count} ordinals, from ordinal {first_ordinal} on")
+            Waiting::FixedAddressMissing {
+                family,
+                first_ordinal,
+                count: 1,
+            } => {
+                write!(
+                    f,
+                    "there is no fixed {family} address for ordinal {first_ordinal}"
+                )
+            }
+            Waiting::FixedAddressMissing {
+                family,
+                first_ordinal,
+                count,
+            } => {
+                write!(
+                    f,
+                    "there is no fixed {family} address for {count} ordinals, from ordinal {first_ordinal} on"
+                )
             }
             Waiting::PoolOverlap { range, with } => {
-                write!(f, "its ranges overlap with {with}, which also has {}", range.brief())
+                write!(
+                    f,
+                    "its ranges overlap with {with}, which also has {}",
+                    range.brief()
+                )
             }
-            Waiting::RangeStillHeld { address, by, held: 1 } => {
-                write!(f, "{address} is outside the new ranges, and is still held by {by}")
+            Waiting::RangeStillHeld {
+                address,
+                by,
+                held: 1,
+            } => {
+                write!(
+                    f,
+                    "{address} is outside the new ranges, and is still held by {by}"
+                )
             }
             Waiting::RangeStillHeld { address, by, held } => {
                 write!(
@@ -162,26 +191,38 @@ impl fmt::Display for Waiting {
                     "{held} addresses outside the new ranges are still held; the lowest is {address}, held by {by}"
                 )
             }
-            Waiting::NotAdopted => {
-                f.write_str("allocation is paused until existing allocations are imported (adoption)")
-            }
+            Waiting::NotAdopted => f.write_str(
+                "allocation is paused until existing allocations are imported (adoption)",
+            ),
             Waiting::Queued => f.write_str("queued behind other work; it continues automatically"),
             Waiting::Barred(barred) => write!(f, "{barred}"),
-            Waiting::AddressWithheld { address, why } => write!(f, "{address} cannot be allocated: {why}"),
+            Waiting::AddressWithheld { address, why } => {
+                write!(f, "{address} cannot be allocated: {why}")
+            }
         }
     }
 }
 
 fn join_pool_names(pools: &[PoolId], separator: &str) -> String {
-    pools.iter().map(PoolId::to_string).collect::<Vec<_>>().join(separator)
+    pools
+        .iter()
+        .map(PoolId::to_string)
+        .collect::<Vec<_>>()
+        .join(separator)
 }
 
 /// Why an address cannot come from the pools named: those of its family, or none.
 pub(crate) fn format_address_outside(address: IpAddr, pools: &[PoolId]) -> String {
     match pools {
-        [] => format!("{address} needs an {} pool, but none is specified", Family::of(address)),
+        [] => format!(
+            "{address} needs an {} pool, but none is specified",
+            Family::of(address)
+        ),
         [pool] => format!("{address} is not an allocatable address of {pool}"),
-        pools => format!("{address} is not an allocatable address of any of {}", join_pool_names(pools, ", ")),
+        pools => format!(
+            "{address} is not an allocatable address of any of {}",
+            join_pool_names(pools, ", ")
+        ),
     }
 }
 
@@ -192,36 +233,71 @@ mod tests {
 
     #[test]
     fn a_count_of_one_is_worded_in_the_singular() {
-        let pool = |name: &str| PoolId { kind: PoolKind::IpPool, name: name.into() };
+        let pool = |name: &str| PoolId {
+            kind: PoolKind::IpPool,
+            name: name.into(),
+        };
         let address = IpAddr::from([10, 0, 0, 7]);
         let outside = |address, pools| Waiting::AddressOutside { address, pools }.to_string();
         let v6 = IpAddr::V6("2001:db8::7".parse().expect("an address"));
-        assert_eq!(outside(v6, vec![]), "2001:db8::7 needs an IPv6 pool, but none is specified");
-        assert_eq!(outside(address, vec![pool("a")]), "10.0.0.7 is not an allocatable address of IPPool a");
+        assert_eq!(
+            outside(v6, vec![]),
+            "2001:db8::7 needs an IPv6 pool, but none is specified"
+        );
+        assert_eq!(
+            outside(address, vec![pool("a")]),
+            "10.0.0.7 is not an allocatable address of IPPool a"
+        );
         assert_eq!(
             outside(address, vec![pool("a"), pool("b")]),
             "10.0.0.7 is not an allocatable address of any of IPPool a, IPPool b"
         );
         let unknown = |pools| Waiting::UnknownPool { pools }.to_string();
         assert_eq!(unknown(vec![pool("a")]), "there is no IPPool a");
-        assert_eq!(unknown(vec![pool("a"), pool("b")]), "there is no IPPool a and no IPPool b");
-        let fixed = |count| Waiting::FixedAddressMissing { family: Family::V4, first_ordinal: 4, count }.to_string();
+        assert_eq!(
+            unknown(vec![pool("a"), pool("b")]),
+            "there is no IPPool a and no IPPool b"
+        );
+        let fixed = |count| {
+            Waiting::FixedAddressMissing {
+                family: Family::V4,
+                first_ordinal: 4,
+                count,
+            }
+            .to_string()
+        };
         assert_eq!(fixed(1), "there is no fixed IPv4 address for ordinal 4");
-        assert_eq!(fixed(2), "there is no fixed IPv4 address for 2 ordinals, from ordinal 4 on");
+        assert_eq!(
+            fixed(2),
+            "there is no fixed IPv4 address for 2 ordinals, from ordinal 4 on"
+        );
         let held = |held| {
             let by = Holder::Egress { name: "web".into() };
             Waiting::RangeStillHeld { address, by, held }.to_string()
         };
-        assert_eq!(held(1), "10.0.0.7 is outside the new ranges, and is still held by Egress web");
+        assert_eq!(
+            held(1),
+            "10.0.0.7 is outside the new ranges, and is still held by Egress web"
+        );
         assert_eq!(
             held(2),
             "2 addresses outside the new ranges are still held; the lowest is 10.0.0.7, held by Egress web"
         );
         let overlap = |last: u8| {
             let range = Range::new(address, [10, 0, 0, last].into()).expect("ordered");
-            Waiting::PoolOverlap { range, with: pool("b") }.to_string()
+            Waiting::PoolOverlap {
+                range,
+                with: pool("b"),
+            }
+            .to_string()
         };
-        assert_eq!(overlap(7), "its ranges overlap with IPPool b, which also has 10.0.0.7");
-        assert_eq!(overlap(9), "its ranges overlap with IPPool b, which also has 10.0.0.7-9");
+        assert_eq!(
+            overlap(7),
+            "its ranges overlap with IPPool b, which also has 10.0.0.7"
+        );
+        assert_eq!(
+            overlap(9),
+            "its ranges overlap with IPPool b, which also has 10.0.0.7-9"
+        );
     }
 }

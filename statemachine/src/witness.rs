@@ -42,7 +42,12 @@ impl WitnessSet {
 
 /// An export writes rows as JSON, and readers may call it. The log and the store use a binary format.
 fn redact_in_text<S: Serializer>(key: &[u8; 32], serializer: S) -> Result<S::Ok, S::Error> {
-    if serializer.is_human_readable() { [0; 32] } else { *key }.serialize(serializer)
+    if serializer.is_human_readable() {
+        [0; 32]
+    } else {
+        *key
+    }
+    .serialize(serializer)
 }
 
 impl fmt::Debug for WitnessSet {

@@ -30,37 +30,66 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn bytes(hex: &str) -> Vec<u8> {
-    (0..hex.len() / 2).map(|n| u8::from_str_radix(&hex[2 * n..2 * n + 2], 16).unwrap()).collect()
+    (0..hex.len() / 2)
+        .map(|n| u8::from_str_radix(&hex[2 * n..2 * n + 2], 16).unwrap())
+        .collect()
 }
 
 /// The lines of a file, after adding those missing if that is asked for.
 fn golden(file: &str, samples: &[(String, Vec<u8>)]) -> Vec<(String, Vec<u8>)> {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(file);
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/golden")
+        .join(file);
     let mut text = fs::read_to_string(&path).unwrap_or_default();
     if std::env::var_os("HOLDFAST_BLESS").is_some() {
         for (name, bytes) in samples {
-            if !text.lines().any(|line| line.split(' ').next() == Some(name)) {
+            if !text
+                .lines()
+                .any(|line| line.split(' ').next() == Some(name))
+            {
                 writeln!(text, "{name} {}", hex(bytes)).unwrap();
             }
         }
         fs::write(&path, &text).unwrap();
     }
     let lines = text.lines().map(|line| {
-        let (name, hex) = line.split_once(' ').unwrap_or_else(|| panic!("{file}: {line}"));
+        let (name, hex) = line
+            .split_once(' ')
+            .unwrap_or_else(|| panic!("{file}: {line}"));
         (name.to_owned(), bytes(hex))
     });
     lines.collect()
 }
 
 /// Compares samples with their lines, both ways.
-fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(file: &str, kind: Kind, samples: &[(String, T)]) {
-    let written: Vec<_> = samples.iter().map(|(name, value)| (name.clone(), encode(kind, value).unwrap())).collect();
+fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(
+    file: &str,
+    kind: Kind,
+    samples: &[(String, T)],
+) {
+    let written: Vec<_> = samples
+        .iter()
+        .map(|(name, value)| (name.clone(), encode(kind, value).unwrap()))
+        .collect();
     let golden = golden(file, &written);
-    assert_eq!(golden.len(), samples.len(), "{file} has other lines than there are samples");
-    for (((name, value), (_, written)), (line, bytes)) in samples.iter().zip(&written).zip(&golden) {
+    assert_eq!(
+        golden.len(),
+        samples.len(),
+        "{file} has other lines than there are samples"
+    );
+    for (((name, value), (_, written)), (line, bytes)) in samples.iter().zip(&written).zip(&golden)
+    {
         assert_eq!(name, line, "{file}");
-        assert_eq!(hex(written), hex(bytes), "{file}: {name} is written otherwise");
-        assert_eq!(&decode::<T>(kind, bytes).unwrap(), value, "{file}: {name} is read otherwise");
+        assert_eq!(
+            hex(written),
+            hex(bytes),
+            "{file}: {name} is written otherwise"
+        );
+        assert_eq!(
+            &decode::<T>(kind, bytes).unwrap(),
+            value,
+            "{file}: {name} is read otherwise"
+        );
     }
 }
 
@@ -69,7 +98,10 @@ fn named<T: Debug>(samples: Vec<T>) -> Vec<(String, T)> {
     let mut seen = BTreeSet::new();
     let names = samples.into_iter().map(|sample| {
         let text = format!("{sample:?}");
-        let variant: String = text.chars().take_while(char::is_ascii_alphanumeric).collect();
+        let variant: String = text
+            .chars()
+            .take_while(char::is_ascii_alphanumeric)
+            .collect();
         let mut name = variant.clone();
         let mut nth = 1;
         while !seen.insert(name.clone()) {
@@ -101,7 +133,10 @@ fn keys() {
         encode_key(key, &mut bytes);
         bytes
     };
-    let written: Vec<_> = samples.iter().map(|(name, key)| (name.clone(), key_bytes(key))).collect();
+    let written: Vec<_> = samples
+        .iter()
+        .map(|(name, key)| (name.clone(), key_bytes(key)))
+        .collect();
     let golden = golden("key.hex", &written);
     assert_eq!(golden, written);
     for ((_, bytes), (_, key)) in golden.iter().zip(&samples) {
@@ -112,15 +147,24 @@ fn keys() {
 #[test]
 fn rows() {
     covers(&samples::rows(), samples::ROWS);
-    let reasons: Vec<_> = samples::conflicts().into_iter().map(|conflict| conflict.why).collect();
+    let reasons: Vec<_> = samples::conflicts()
+        .into_iter()
+        .map(|conflict| conflict.why)
+        .collect();
     covers(&reasons, samples::CONFLICTS);
     let samples = named(samples::rows());
-    let written: Vec<_> = samples.iter().map(|(name, row)| (name.clone(), row.encode(NEWEST).unwrap())).collect();
+    let written: Vec<_> = samples
+        .iter()
+        .map(|(name, row)| (name.clone(), row.encode(NEWEST).unwrap()))
+        .collect();
     let golden = golden("row.hex", &written);
     assert_eq!(golden, written);
     let keys = samples::keys();
     for ((_, bytes), (_, row)) in golden.iter().zip(&samples) {
-        let key = keys.iter().find(|key| key.kind() == row.kind()).expect("a key of each kind");
+        let key = keys
+            .iter()
+            .find(|key| key.kind() == row.kind())
+            .expect("a key of each kind");
         assert_eq!(key.decode_row(bytes).as_ref(), Ok(row));
     }
 }
@@ -135,7 +179,9 @@ fn holders() {
 fn entries() {
     let actions = samples::actions();
     covers(&actions, samples::ACTIONS);
-    let entries = named(actions).into_iter().map(|(name, action)| (name, samples::entry(&action)));
+    let entries = named(actions)
+        .into_iter()
+        .map(|(name, action)| (name, samples::entry(&action)));
     check("entry.hex", Kind::LogEntry, &entries.collect::<Vec<_>>());
 }
 
@@ -143,7 +189,9 @@ fn entries() {
 fn changes() {
     let events = samples::events();
     covers(&events, samples::EVENTS);
-    let changes = named(events).into_iter().map(|(name, event)| (name, samples::changes(&event)));
+    let changes = named(events)
+        .into_iter()
+        .map(|(name, event)| (name, samples::changes(&event)));
     check("changes.hex", Kind::Changes, &changes.collect::<Vec<_>>());
 }
 
@@ -160,9 +208,23 @@ fn outcomes() {
     covers(&samples::needs(), samples::NEEDS);
     covers(&samples::ineligible(), samples::INELIGIBLE);
     let notes = named(samples::notes()).into_iter();
-    check("outcome.hex", Kind::Outcomes, &notes.map(|(name, note)| (name, samples::outcome(note))).collect::<Vec<_>>());
-    check("rejection.hex", Kind::Outcomes, &named(samples::rejections()));
-    check("ineligible.hex", Kind::Outcomes, &named(samples::ineligible()));
+    check(
+        "outcome.hex",
+        Kind::Outcomes,
+        &notes
+            .map(|(name, note)| (name, samples::outcome(note)))
+            .collect::<Vec<_>>(),
+    );
+    check(
+        "rejection.hex",
+        Kind::Outcomes,
+        &named(samples::rejections()),
+    );
+    check(
+        "ineligible.hex",
+        Kind::Outcomes,
+        &named(samples::ineligible()),
+    );
 }
 
 #[test]
@@ -178,19 +240,44 @@ fn the_stores_own_records() {
         position: Some(vec![1, 2, 3]),
         digest: 0x0123_4567_89ab_cdef_0011_2233_4455_6677,
         rows: 7,
-        history: Extent { first: 5, next: 2_000 },
+        history: Extent {
+            first: 5,
+            next: 2_000,
+        },
         indexed: 1_025,
         rules: 3,
     };
     check(
         "snapshot-header.hex",
         Kind::SnapshotHeader,
-        &[("SnapshotInfo".to_owned(), SnapshotInfo { meta: meta.clone(), revision: 1_999 })],
+        &[(
+            "SnapshotInfo".to_owned(),
+            SnapshotInfo {
+                meta: meta.clone(),
+                revision: 1_999,
+            },
+        )],
     );
     check(
         "meta.hex",
         Kind::Meta,
-        &[("Meta".to_owned(), meta.clone()), ("Meta-2".to_owned(), Meta { position: None, ..meta })],
+        &[
+            ("Meta".to_owned(), meta.clone()),
+            (
+                "Meta-2".to_owned(),
+                Meta {
+                    position: None,
+                    ..meta
+                },
+            ),
+        ],
     );
-    check("index.hex", Kind::Index, &[("Index".to_owned(), vec![(0x0123_4567_u32, 7u32), (u32::MAX, 1)])]);
+    check(
+        "index.hex",
+        Kind::Index,
+        &[(
+            "Index".to_owned(),
+            vec![(0x0123_4567_u32, 7u32), (u32::MAX, 1)],
+        )],
+    );
 }

@@ -17,8 +17,23 @@ async fn apply_warns_that_kubectl_will_not_show_the_objects() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let store = std::sync::Arc::new(Store::default());
     let mut serve = command();
-    serve.env("KUBECONFIG", store.serve(&addresses[0], directory.path()).await.expect("the address is free"));
-    serve.args(["serve", "--kubernetes", "--name", "a", "--listen", &addresses[1], "--disk-watermark", "0"]);
+    serve.env(
+        "KUBECONFIG",
+        store
+            .serve(&addresses[0], directory.path())
+            .await
+            .expect("the address is free"),
+    );
+    serve.args([
+        "serve",
+        "--kubernetes",
+        "--name",
+        "a",
+        "--listen",
+        &addresses[1],
+        "--disk-watermark",
+        "0",
+    ]);
     serve.args(["--initial-members", &format!("a={}", addresses[1])]);
     serve.arg("--data-dir").arg(directory.path().join("data"));
     let files = manifests(POOL);
@@ -34,6 +49,10 @@ async fn apply_warns_that_kubectl_will_not_show_the_objects() {
         changes.line(|line| line.contains("\"AdoptionEnded\""));
         let ran = run(client(&["apply", "-f"]).arg(files.path())).expect(0);
         assert_eq!(ran.out, "ExternalIPPool unseen created\n");
-        assert!(ran.err.contains("watches the Kubernetes API (mode standalone)"), "{ran:#?}");
+        assert!(
+            ran.err
+                .contains("watches the Kubernetes API (mode standalone)"),
+            "{ran:#?}"
+        );
     });
 }

@@ -6,28 +6,49 @@ use holdfast_test_support::{Ran, command, examples, manifests, run};
 use serde_json::Value;
 
 fn dev_once(more: &[&str]) -> Ran {
-    run(command().arg("dev").arg(examples()).arg("--once").args(more))
+    run(command()
+        .arg("dev")
+        .arg(examples())
+        .arg("--once")
+        .args(more))
 }
 
 #[test]
 fn the_examples_show_blocks_waits_and_egresses_without_a_node() {
     let ran = dev_once(&[]).expect(0);
     let postgres = ran.line("shop/postgres");
-    assert!(postgres.contains("Granted") && postgres.contains("10.20.0.10-12, fd00:20::2-4"), "{postgres}");
+    assert!(
+        postgres.contains("Granted") && postgres.contains("10.20.0.10-12, fd00:20::2-4"),
+        "{postgres}"
+    );
     let kafka = ran.line("shop/kafka");
     assert!(
         kafka.contains(" 10.20.0.13-16 ") && kafka.contains(" 10.20.0.17-18 "),
         "a block and its headroom: {kafka}"
     );
     let redis = ran.line("cache/redis");
-    assert!(redis.contains("Pending") && redis.contains("12 needed, 16 free, largest free run 8"), "{redis}");
+    assert!(
+        redis.contains("Pending") && redis.contains("12 needed, 16 free, largest free run 8"),
+        "{redis}"
+    );
     let lab = ran.line("lab-tests");
-    assert!(lab.contains("192.0.2.10") && lab.contains("Unplaced   1 NotReady, 4 SelectorMismatch"), "{lab}");
+    assert!(
+        lab.contains("192.0.2.10") && lab.contains("Unplaced   1 NotReady, 4 SelectorMismatch"),
+        "{lab}"
+    );
     for (node, why) in [("gateway-1", "SelectorMismatch"), ("worker-3", "NotReady")] {
-        assert!(ran.out.lines().any(|line| line.starts_with(&format!("  {node}")) && line.ends_with(why)), "{ran:#?}");
+        assert!(
+            ran.out
+                .lines()
+                .any(|line| line.starts_with(&format!("  {node}")) && line.ends_with(why)),
+            "{ran:#?}"
+        );
     }
     let gateway = ran.line("gateway-1");
-    assert!(gateway.contains("Ready      2            2"), "full: {gateway}");
+    assert!(
+        gateway.contains("Ready      2            2"),
+        "full: {gateway}"
+    );
 }
 
 /// Three replicas stop at the end. That is no error, and none is logged.
@@ -36,7 +57,10 @@ fn dev_once_exits_without_logging_an_error() {
     // openraft's own lines are off by default, because it calls every slow answer an error.
     for args in [&[][..], &["--log-level", "info,openraft=off"]] {
         let ran = dev_once(args).expect(0);
-        assert!(!ran.err.contains("ERROR") && !ran.err.contains("transferring leadership"), "{ran:#?}");
+        assert!(
+            !ran.err.contains("ERROR") && !ran.err.contains("transferring leadership"),
+            "{ran:#?}"
+        );
     }
 }
 
@@ -44,33 +68,60 @@ fn objects(list: &Value) -> Vec<(&str, &str)> {
     let items = list["items"].as_array().expect("a list");
     items
         .iter()
-        .map(|item| (item["kind"].as_str().expect("a kind"), item["metadata"]["name"].as_str().expect("a name")))
+        .map(|item| {
+            (
+                item["kind"].as_str().expect("a kind"),
+                item["metadata"]["name"].as_str().expect("a name"),
+            )
+        })
         .collect()
 }
 
 #[test]
 fn json_is_what_kubernetes_will_hold_sorted_by_kind_and_name() {
     let list = dev_once(&["-o", "json"]).expect(0).json();
-    assert_eq!((list["apiVersion"].as_str(), list["kind"].as_str()), (Some("v1"), Some("List")));
+    assert_eq!(
+        (list["apiVersion"].as_str(), list["kind"].as_str()),
+        (Some("v1"), Some("List"))
+    );
     let objects = objects(&list);
     assert!(objects.is_sorted(), "{objects:?}");
     let kinds: BTreeSet<&str> = objects.iter().map(|(kind, _)| *kind).collect();
-    assert_eq!(kinds, BTreeSet::from(["Egress", "ExternalIPPool", "IPPool"]));
+    assert_eq!(
+        kinds,
+        BTreeSet::from(["Egress", "ExternalIPPool", "IPPool"])
+    );
     let find = |name: &str| {
-        list["items"].as_array().into_iter().flatten().find(|item| item["metadata"]["name"] == name).expect("is there")
+        list["items"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(|item| item["metadata"]["name"] == name)
+            .expect("is there")
     };
     let web = find("web");
-    assert_eq!(web["spec"]["egressIP"], web["status"]["egressIP"], "what was chosen is in the spec");
+    assert_eq!(
+        web["spec"]["egressIP"], web["status"]["egressIP"],
+        "what was chosen is in the spec"
+    );
     assert!(web["status"]["egressNode"].is_string());
-    let reserved = find("pods-v6")["status"]["ipAddresses"].as_array().expect("entries").clone();
+    let reserved = find("pods-v6")["status"]["ipAddresses"]
+        .as_array()
+        .expect("entries")
+        .clone();
     let entries: Vec<(&str, u64)> = reserved
         .iter()
         .map(|entry| {
-            let index = entry["owner"]["statefulSet"]["index"].as_u64().expect("an index");
+            let index = entry["owner"]["statefulSet"]["index"]
+                .as_u64()
+                .expect("an index");
             (entry["ipAddress"].as_str().expect("an address"), index)
         })
         .collect();
-    assert_eq!(entries, [("fd00:20::2", 0), ("fd00:20::3", 1), ("fd00:20::4", 2)]);
+    assert_eq!(
+        entries,
+        [("fd00:20::2", 0), ("fd00:20::3", 1), ("fd00:20::4", 2)]
+    );
 }
 
 #[test]
@@ -85,7 +136,13 @@ fn yaml_output_has_the_same_objects_and_can_be_reapplied() {
 
 #[test]
 fn the_policy_is_chosen() {
-    let ran = run(command().arg("dev").arg(examples()).args(["--once", "--policy", "consistent-hash", "-o", "json"]));
+    let ran = run(command().arg("dev").arg(examples()).args([
+        "--once",
+        "--policy",
+        "consistent-hash",
+        "-o",
+        "json",
+    ]));
     assert_eq!(objects(&ran.expect(0).json()).len(), 12);
 }
 
@@ -93,9 +150,14 @@ fn the_policy_is_chosen() {
 fn the_built_in_example_needs_no_checkout_and_leaves_nothing() {
     let empty = tempfile::tempdir().expect("a temporary directory");
     let mut dev = holdfast_test_support::command();
-    dev.args(["dev", "--example", "--once"]).current_dir(&empty).env("TMPDIR", empty.path());
+    dev.args(["dev", "--example", "--once"])
+        .current_dir(&empty)
+        .env("TMPDIR", empty.path());
     let ran = holdfast_test_support::run(&mut dev).expect(0);
-    assert_eq!(ran.line("24 objects"), "24 objects applied to three replicas");
+    assert_eq!(
+        ran.line("24 objects"),
+        "24 objects applied to three replicas"
+    );
     assert!(ran.line("shop/kafka").contains("10.20.0.13-16"), "{ran:#?}");
     assert_eq!(empty.path().read_dir().expect("a directory").count(), 0);
     assert!(

@@ -22,15 +22,33 @@ fn stateful_set(name: &str, replicas: u32) -> Value {
 }
 
 fn objects(last: u32, replicas: u32, ready: bool) -> Vec<Value> {
-    let ranges = |net: u32| json!([{"start": format!("10.0.{net}.2"), "end": format!("10.0.{net}.{last}")}]);
+    let ranges =
+        |net: u32| json!([{"start": format!("10.0.{net}.2"), "end": format!("10.0.{net}.{last}")}]);
     let subnet = json!({"gateway": "10.0.0.1", "prefixLength": 24});
-    let egress = |name| antrea("Egress", name, &json!({"appliedTo": {}, "externalIPPool": "out"}));
+    let egress = |name| {
+        antrea(
+            "Egress",
+            name,
+            &json!({"appliedTo": {}, "externalIPPool": "out"}),
+        )
+    };
     let pools = [
-        antrea("IPPool", "pods", &json!({"ipRanges": ranges(0), "subnetInfo": subnet})),
-        antrea("ExternalIPPool", "out", &json!({"ipRanges": ranges(1), "nodeSelector": {}})),
+        antrea(
+            "IPPool",
+            "pods",
+            &json!({"ipRanges": ranges(0), "subnetInfo": subnet}),
+        ),
+        antrea(
+            "ExternalIPPool",
+            "out",
+            &json!({"ipRanges": ranges(1), "nodeSelector": {}}),
+        ),
     ];
     let nodes = [node("a", true), node("b", ready), node("c", true)];
-    let sets = [stateful_set("db", replicas), stateful_set("web", 12 - replicas)];
+    let sets = [
+        stateful_set("db", replicas),
+        stateful_set("web", 12 - replicas),
+    ];
     [&pools[..], &nodes, &sets, &["e1", "e2", "e3"].map(egress)].concat()
 }
 
@@ -40,9 +58,20 @@ fn text(objects: &[Value]) -> String {
 
 /// A command line, and the manifests for an `apply`.
 fn command() -> impl Strategy<Value = (String, String)> {
-    let files = (3..20_u32, 0..12_u32, any::<bool>())
-        .prop_flat_map(|(last, replicas, ready)| subsequence(objects(last, replicas, ready), 6..=10));
-    let apply = (select(&["apply", "apply --prune", "apply --prune", "apply --set other"][..]), files);
+    let files = (3..20_u32, 0..12_u32, any::<bool>()).prop_flat_map(|(last, replicas, ready)| {
+        subsequence(objects(last, replicas, ready), 6..=10)
+    });
+    let apply = (
+        select(
+            &[
+                "apply",
+                "apply --prune",
+                "apply --prune",
+                "apply --set other",
+            ][..],
+        ),
+        files,
+    );
     let others = [
         "drain a",
         "drain b",
@@ -65,13 +94,20 @@ fn command() -> impl Strategy<Value = (String, String)> {
 }
 
 fn revision(dev: &Dev) -> u64 {
-    dev.holdfast(&["settings", "get", "-o", "json"]).expect(0).json()["header"]["revision"].as_u64().expect("a number")
+    dev.holdfast(&["settings", "get", "-o", "json"])
+        .expect(0)
+        .json()["header"]["revision"]
+        .as_u64()
+        .expect("a number")
 }
 
 /// Changes without what depends on when they are made.
 fn timeless(mut changes: Vec<Value>) -> Vec<Value> {
     for change in &mut changes {
-        change.as_object_mut().expect("an object").retain(|field, _| !["index", "at", "text"].contains(&&**field));
+        change
+            .as_object_mut()
+            .expect("an object")
+            .retain(|field, _| !["index", "at", "text"].contains(&&**field));
     }
     changes
 }
@@ -84,15 +120,31 @@ fn equals_the_real_run(dev: &Dev, line: &str, text: &str) {
     }
     let dry = dev.holdfast(&[&line[..], &["--dry-run"]].concat());
     let (foreseen, before) = (dry.json(), revision(dev));
-    assert_eq!((&foreseen["dryRun"], &foreseen["header"]["revision"]), (&true.into(), &before.into()));
+    assert_eq!(
+        (&foreseen["dryRun"], &foreseen["header"]["revision"]),
+        (&true.into(), &before.into())
+    );
     let real = dev.holdfast(&line);
-    assert_eq!((dry.code, &dry.err, &foreseen["results"]), (real.code, &real.err, &real.json()["results"]));
+    assert_eq!(
+        (dry.code, &dry.err, &foreseen["results"]),
+        (real.code, &real.err, &real.json()["results"])
+    );
     let changes = foreseen["changes"].as_array().expect("a list");
     let (after, limit) = (before.to_string(), changes.len().to_string());
-    let watched = dev.holdfast(&["watch", "-o", "json", "--after", &after, "--limit", &limit]).expect(0).out;
-    let watched = watched.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    let watched = dev
+        .holdfast(&["watch", "-o", "json", "--after", &after, "--limit", &limit])
+        .expect(0)
+        .out;
+    let watched = watched
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("JSON"))
+        .collect();
     assert_eq!(timeless(changes.clone()), timeless(watched));
-    assert_eq!(revision(dev), before + changes.len() as u64, "the real run did more");
+    assert_eq!(
+        revision(dev),
+        before + changes.len() as u64,
+        "the real run did more"
+    );
 }
 
 /// A controller with `objects` in the default set. Its entries are small, so that most work takes several.
@@ -108,7 +160,12 @@ fn start() -> Dev {
 fn a_dry_run_equals_the_real_run() {
     let dev = start();
     // Each case begins where the one before it ended, so none can be shrunk or replayed alone.
-    let config = Config { cases: 24, max_shrink_iters: 0, failure_persistence: None, ..Config::default() };
+    let config = Config {
+        cases: 24,
+        max_shrink_iters: 0,
+        failure_persistence: None,
+        ..Config::default()
+    };
     let ran = TestRunner::new(config).run(&command(), |(line, text)| {
         equals_the_real_run(&dev, &line, &text);
         Ok(())
@@ -121,14 +178,44 @@ fn a_dry_run_names_addresses_moves_and_reasons() {
     let dev = start();
     let before = revision(&dev);
     let files = manifests(&text(&[stateful_set("new", 2), stateful_set("big", 99)]));
-    let apply = dev.holdfast(&["apply", "--dry-run", "--prune", "-f", files.path().to_str().expect("text")]).expect(0);
-    for text in ["allocated to StatefulSet default/new ordinal 1", "released by Egress e1", "99 needed"] {
+    let apply = dev
+        .holdfast(&[
+            "apply",
+            "--dry-run",
+            "--prune",
+            "-f",
+            files.path().to_str().expect("text"),
+        ])
+        .expect(0);
+    for text in [
+        "allocated to StatefulSet default/new ordinal 1",
+        "released by Egress e1",
+        "99 needed",
+    ] {
         assert!(apply.out.contains(text), "{text:?} is not in {}", apply.out);
     }
     let drain = dev.holdfast(&["drain", "a", "--dry-run"]).expect(0);
-    assert!(drain.line("dry run at revision").contains(&before.to_string()), "{drain:#?}");
-    let policy = dev.holdfast(&["settings", "set", "--default-capacity", "0", "--force", "--dry-run"]).expect(0);
-    assert_eq!(policy.out.matches("unassigned from Node").count(), 3, "{policy:#?}");
+    assert!(
+        drain
+            .line("dry run at revision")
+            .contains(&before.to_string()),
+        "{drain:#?}"
+    );
+    let policy = dev
+        .holdfast(&[
+            "settings",
+            "set",
+            "--default-capacity",
+            "0",
+            "--force",
+            "--dry-run",
+        ])
+        .expect(0);
+    assert_eq!(
+        policy.out.matches("unassigned from Node").count(),
+        3,
+        "{policy:#?}"
+    );
     assert_eq!(revision(&dev), before);
 }
 
@@ -136,12 +223,28 @@ fn a_dry_run_names_addresses_moves_and_reasons() {
 async fn writes_go_on_during_a_dry_run_and_neither_sees_the_other() {
     let dev = Dev::start(&examples());
     let client = holdfast_api::Client::new(&dev.endpoints).expect("endpoints");
-    let grant = |owner: &str, address: &str| requests::propose([requests::grant(owner, "pods-v4", Some(address))]);
+    let grant = |owner: &str, address: &str| {
+        requests::propose([requests::grant(owner, "pods-v4", Some(address))])
+    };
     let mut dry = client.dry_run().await.expect("it begins");
-    let first = dry.propose(grant("dry-1", "10.20.0.30")).await.expect("an answer");
-    let second = client.propose(grant("real-1", "10.20.0.30")).await.expect("an answer").results;
-    let third = client.propose(grant("real-2", "10.20.0.31")).await.expect("an answer").results;
-    let fourth = dry.propose(grant("dry-2", "10.20.0.31")).await.expect("an answer");
+    let first = dry
+        .propose(grant("dry-1", "10.20.0.30"))
+        .await
+        .expect("an answer");
+    let second = client
+        .propose(grant("real-1", "10.20.0.30"))
+        .await
+        .expect("an answer")
+        .results;
+    let third = client
+        .propose(grant("real-2", "10.20.0.31"))
+        .await
+        .expect("an answer")
+        .results;
+    let fourth = dry
+        .propose(grant("dry-2", "10.20.0.31"))
+        .await
+        .expect("an answer");
     for results in [first, second, third, fourth] {
         assert!(results[0].refusal.is_none(), "{results:?}");
     }

@@ -10,14 +10,36 @@ fn success_exits_with_0_and_a_refusal_with_1() {
     let dev = Dev::start(&examples());
     dev.holdfast(&["drain", "worker-1"]).expect(0);
     let refused = dev.holdfast(&["pin", "web", "worker-1"]).expect(1);
-    assert!(refused.err.contains("worker-1") && refused.err.contains("SelectorMismatch"), "{refused:#?}");
-    let held = dev.holdfast(&["grant", "vm", "--pool", "pods-v4", "--address", "10.20.0.10"]).expect(1);
-    assert!(held.err.contains("10.20.0.10 is held by StatefulSet shop/postgres ordinal 0"), "{held:#?}");
+    assert!(
+        refused.err.contains("worker-1") && refused.err.contains("SelectorMismatch"),
+        "{refused:#?}"
+    );
+    let held = dev
+        .holdfast(&[
+            "grant",
+            "vm",
+            "--pool",
+            "pods-v4",
+            "--address",
+            "10.20.0.10",
+        ])
+        .expect(1);
+    assert!(
+        held.err
+            .contains("10.20.0.10 is held by StatefulSet shop/postgres ordinal 0"),
+        "{held:#?}"
+    );
     let unknown = dev.holdfast(&["egress", "get", "nobody"]).expect(1);
     assert!(unknown.err.contains("nobody"), "{unknown:#?}");
-    let json = dev.holdfast(&["pin", "web", "nowhere", "-o", "json"]).expect(1).json();
+    let json = dev
+        .holdfast(&["pin", "web", "nowhere", "-o", "json"])
+        .expect(1)
+        .json();
     assert_eq!(
-        (json["results"][0]["result"].as_str(), json["results"][0]["refusal"]["code"].as_str()),
+        (
+            json["results"][0]["result"].as_str(),
+            json["results"][0]["refusal"]["code"].as_str()
+        ),
         (Some("refused"), Some("Unknown"))
     );
 }
@@ -41,9 +63,15 @@ fn wrong_use_exits_with_2() {
         &["preflight"],
     ] {
         let ran = holdfast(args).expect(2);
-        assert!(!ran.err.is_empty() && ran.out.is_empty(), "{args:?}: {ran:#?}");
+        assert!(
+            !ran.err.is_empty() && ran.out.is_empty(),
+            "{args:?}: {ran:#?}"
+        );
     }
-    for (listen, given) in [("127.0.0.1:1", "1 address given"), ("127.0.0.1:1,127.0.0.1:2", "2 addresses given")] {
+    for (listen, given) in [
+        ("127.0.0.1:1", "1 address given"),
+        ("127.0.0.1:1,127.0.0.1:2", "2 addresses given"),
+    ] {
         let ran = holdfast(&["dev", "x", "--listen", listen]).expect(2);
         assert!(ran.err.contains(given), "{ran:#?}");
     }
@@ -52,10 +80,17 @@ fn wrong_use_exits_with_2() {
 #[test]
 fn unreachable_replicas_exit_with_3() {
     let nobody = free_addresses(2).join(",");
-    for args in [&["pool", "list"][..], &["status"], &["grant", "vm", "--pool", "p"], &["watch", "--timeout", "200ms"]]
-    {
+    for args in [
+        &["pool", "list"][..],
+        &["status"],
+        &["grant", "vm", "--pool", "p"],
+        &["watch", "--timeout", "200ms"],
+    ] {
         let ran = holdfast(&[args, &["--endpoints", &nobody]].concat()).expect(3);
-        assert!(nobody.split(',').any(|endpoint| ran.err.contains(endpoint)), "{ran:#?}");
+        assert!(
+            nobody.split(',').any(|endpoint| ran.err.contains(endpoint)),
+            "{ran:#?}"
+        );
     }
 }
 
@@ -91,10 +126,27 @@ fn a_write_without_an_answer_exits_with_4() {
             }
         }
     });
-    let write = ["grant", "vm", "--pool", "p", "--endpoints", &endpoint, "--timeout", "5s"];
+    let write = [
+        "grant",
+        "vm",
+        "--pool",
+        "p",
+        "--endpoints",
+        &endpoint,
+        "--timeout",
+        "5s",
+    ];
     let ran = holdfast(&write).expect(4);
     assert!(ran.err.contains("safe to retry"), "{ran:#?}");
-    holdfast(&["pool", "list", "--endpoints", &endpoint, "--timeout", "200ms"]).expect(3);
+    holdfast(&[
+        "pool",
+        "list",
+        "--endpoints",
+        &endpoint,
+        "--timeout",
+        "200ms",
+    ])
+    .expect(3);
 }
 
 #[test]
@@ -106,9 +158,28 @@ fn one_dead_endpoint_of_three_is_skipped() {
         endpoints[at].clone_from(&dead);
         let endpoints = endpoints.join(",");
         let owner = format!("vm-{at}");
-        let granted = holdfast(&["grant", &owner, "--pool", "pods-v4", "--endpoints", &endpoints]).expect(0);
+        let granted = holdfast(&[
+            "grant",
+            &owner,
+            "--pool",
+            "pods-v4",
+            "--endpoints",
+            &endpoints,
+        ])
+        .expect(0);
         assert!(granted.err.is_empty(), "{granted:#?}");
-        let listed = holdfast(&["grant", "list", "--owner", &owner, "--endpoints", &endpoints]).expect(0);
-        assert!(listed.err.is_empty() && listed.out.contains("10.20.0."), "{listed:#?}");
+        let listed = holdfast(&[
+            "grant",
+            "list",
+            "--owner",
+            &owner,
+            "--endpoints",
+            &endpoints,
+        ])
+        .expect(0);
+        assert!(
+            listed.err.is_empty() && listed.out.contains("10.20.0."),
+            "{listed:#?}"
+        );
     }
 }

@@ -11,24 +11,48 @@ fn kubectl_and_etcdctl_syntax_works_or_gets_a_tip() {
     for (habit, plain) in [
         (before.as_str(), "pool list"),
         ("grant ls --pool pods-v4", "grant list --pool pods-v4"),
-        ("grant --pool pods-v4 --timeout 1m30s list", "grant list --pool pods-v4"),
-        ("-n shop reservation get kafka", "reservation get shop/kafka"),
+        (
+            "grant --pool pods-v4 --timeout 1m30s list",
+            "grant list --pool pods-v4",
+        ),
+        (
+            "-n shop reservation get kafka",
+            "reservation get shop/kafka",
+        ),
         ("reservation ls -A", "reservation list"),
         ("explain egress/web", "explain egress web"),
-        ("explain sts/kafka -n shop", "explain statefulset shop/kafka"),
+        (
+            "explain sts/kafka -n shop",
+            "explain statefulset shop/kafka",
+        ),
         ("explain pools uplink", "explain pool uplink"),
         ("explain 10.20.0.10 -n shop", "explain 10.20.0.10"),
         ("version", "--version"),
     ] {
-        assert_eq!(holdfast(habit).expect(0).out, holdfast(plain).expect(0).out, "{habit}");
+        assert_eq!(
+            holdfast(habit).expect(0).out,
+            holdfast(plain).expect(0).out,
+            "{habit}"
+        );
     }
-    assert_eq!(holdfast("grant list --no-headers").expect(0).out, grants.split_once('\n').expect("a header").1);
+    assert_eq!(
+        holdfast("grant list --no-headers").expect(0).out,
+        grants.split_once('\n').expect("a header").1
+    );
     for (habit, code, said) in [
         ("get pools", 2, "`holdfast pool list`"),
         ("endpoint health", 2, "`holdfast status`"),
         ("status -n holdfast", 2, "--kubernetes=NAMESPACE/holdfast"),
-        ("status --cacert missing.crt", 2, "missing.crt: No such file"),
-        ("reservation get shop/kafka -n lab", 2, "is not in --namespace lab"),
+        (
+            "status --cacert missing.crt",
+            2,
+            "missing.crt: No such file",
+        ),
+        (
+            "reservation get shop/kafka -n lab",
+            2,
+            "is not in --namespace lab",
+        ),
         ("grant delete --pool pods-v4", 2, "--pool POOL -- delete"),
         ("release 10.20.0.10", 2, "held by StatefulSet shop/postgres"),
         ("grant list --pool pods-v5", 1, "pods-v5"),
@@ -38,11 +62,22 @@ fn kubectl_and_etcdctl_syntax_works_or_gets_a_tip() {
         let ran = holdfast(habit).expect(code);
         assert!(ran.err.contains(said), "{habit}: {ran:#?}");
     }
-    assert_eq!(holdfast("grant list").expect(0).out, grants, "nothing was allocated or released");
+    assert_eq!(
+        holdfast("grant list").expect(0).out,
+        grants,
+        "nothing was allocated or released"
+    );
 
     for owner in ["delete", "ls", "192.0.2.1", "my vm"] {
-        dev.holdfast(&["grant", "--pool", "pods-v4", "--", owner]).expect(0);
-        assert!(dev.holdfast(&["release", owner]).expect(0).out.contains("released"), "{owner}");
+        dev.holdfast(&["grant", "--pool", "pods-v4", "--", owner])
+            .expect(0);
+        assert!(
+            dev.holdfast(&["release", owner])
+                .expect(0)
+                .out
+                .contains("released"),
+            "{owner}"
+        );
     }
     dev.holdfast(&["release", "my vm"]).expect(0);
 }
@@ -57,5 +92,14 @@ fn the_size_of_a_large_pool_is_exact() {
     dev.holdfast(&["grant", "vm", "--pool", "p"]).expect(0);
     let listed = dev.holdfast(&["pool", "list"]).expect(0);
     let cells: Vec<&str> = listed.line("ExternalIPPool").split_whitespace().collect();
-    assert_eq!(cells[2..7], [&u64::MAX.to_string(), "1", "0", &(u64::MAX - 1).to_string(), "2^53+"]);
+    assert_eq!(
+        cells[2..7],
+        [
+            &u64::MAX.to_string(),
+            "1",
+            "0",
+            &(u64::MAX - 1).to_string(),
+            "2^53+"
+        ]
+    );
 }

@@ -7,9 +7,13 @@ use holdfast_test_support::{holdfast, run};
 #[test]
 fn the_command_without_arguments_prints_its_help() {
     let ran = holdfast(&[]).expect(0);
-    for text in
-        ["egress IPs", "holdfast dev --example", "Exit codes:", "safe to retry", "Manage egress IPs:\n  egress "]
-    {
+    for text in [
+        "egress IPs",
+        "holdfast dev --example",
+        "Exit codes:",
+        "safe to retry",
+        "Manage egress IPs:\n  egress ",
+    ] {
         assert!(ran.out.contains(text), "{text:?} is not in {}", ran.out);
     }
     assert_eq!(holdfast(&["--help"]).expect(0).out.trim(), ran.out.trim());
@@ -18,8 +22,13 @@ fn the_command_without_arguments_prints_its_help() {
 /// The subcommands that the help lists.
 fn verbs() -> Vec<String> {
     let help = holdfast(&["-h"]).expect(0).out;
-    let listed = help.lines().take_while(|line| *line != "Options:").filter(|line| line.starts_with("  "));
-    listed.filter_map(|line| line.split_whitespace().next().map(str::to_owned)).collect()
+    let listed = help
+        .lines()
+        .take_while(|line| *line != "Options:")
+        .filter(|line| line.starts_with("  "));
+    listed
+        .filter_map(|line| line.split_whitespace().next().map(str::to_owned))
+        .collect()
 }
 
 #[test]
@@ -31,7 +40,10 @@ fn every_verb_has_help_and_is_documented() {
     for verb in verbs.iter().filter(|verb| *verb != "help") {
         let ran = holdfast(&[verb, "--help"]).expect(0);
         assert!(ran.out.contains("Usage: holdfast "), "{ran:#?}");
-        assert!(reference.contains(&format!("`holdfast {verb}")), "the CLI reference lacks {verb}");
+        assert!(
+            reference.contains(&format!("`holdfast {verb}")),
+            "the CLI reference lacks {verb}"
+        );
     }
 }
 
@@ -41,33 +53,81 @@ fn the_kubectl_plugin_uses_its_own_name_in_help() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let plugin = directory.path().join("kubectl-holdfast");
     std::os::unix::fs::symlink(holdfast_test_support::binary(), &plugin).expect("a link");
-    let help = |args: &[&str]| run(Command::new(&plugin).args(args).arg("--help")).expect(0).out;
-    for args in [&[][..], &["explain"], &["grant"], &["pool", "list"], &["preflight"]] {
+    let help = |args: &[&str]| {
+        run(Command::new(&plugin).args(args).arg("--help"))
+            .expect(0)
+            .out
+    };
+    for args in [
+        &[][..],
+        &["explain"],
+        &["grant"],
+        &["pool", "list"],
+        &["preflight"],
+    ] {
         let text = help(args);
-        assert!(text.contains(["Usage: kubectl holdfast", &args.join(" ")].join(" ").trim_end()), "{text}");
-        assert!(!text.replace("kubectl holdfast ", "").contains(" holdfast "), "{args:?}: {text}");
+        assert!(
+            text.contains(
+                ["Usage: kubectl holdfast", &args.join(" ")]
+                    .join(" ")
+                    .trim_end()
+            ),
+            "{text}"
+        );
+        assert!(
+            !text.replace("kubectl holdfast ", "").contains(" holdfast "),
+            "{args:?}: {text}"
+        );
     }
     let top = help(&[]);
-    assert!(top.contains("\n  status ") && top.contains("Exit codes:") && !top.contains("\n  serve "), "{top}");
+    assert!(
+        top.contains("\n  status ") && top.contains("Exit codes:") && !top.contains("\n  serve "),
+        "{top}"
+    );
 }
 
 #[test]
 fn the_help_of_each_setting_has_its_initial_value() {
     let dev = holdfast_test_support::Dev::start(&holdfast_test_support::examples());
     let command = holdfast_cli::command();
-    let set = command.find_subcommand("settings").and_then(|it| it.find_subcommand("set")).expect("a subcommand");
-    for row in dev.holdfast(&["settings", "get"]).expect(0).out.lines().skip(1) {
+    let set = command
+        .find_subcommand("settings")
+        .and_then(|it| it.find_subcommand("set"))
+        .expect("a subcommand");
+    for row in dev
+        .holdfast(&["settings", "get"])
+        .expect(0)
+        .out
+        .lines()
+        .skip(1)
+    {
         let (name, value) = row.split_once(' ').expect("two columns");
         let flag = set.get_arguments().find(|it| it.get_long() == Some(name));
-        let help = flag.and_then(|it| it.get_help()).expect("a flag with help").to_string();
-        assert!(help.ends_with(&format!("[initially: {}]", value.trim().trim_end_matches('%'))), "{row}: {help}");
+        let help = flag
+            .and_then(|it| it.get_help())
+            .expect("a flag with help")
+            .to_string();
+        assert!(
+            help.ends_with(&format!(
+                "[initially: {}]",
+                value.trim().trim_end_matches('%')
+            )),
+            "{row}: {help}"
+        );
     }
 }
 
 #[test]
 fn completion_is_generated_for_each_shell() {
-    for (shell, sign) in [("bash", "_holdfast()"), ("zsh", "#compdef holdfast"), ("fish", "complete -c holdfast")] {
+    for (shell, sign) in [
+        ("bash", "_holdfast()"),
+        ("zsh", "#compdef holdfast"),
+        ("fish", "complete -c holdfast"),
+    ] {
         let script = holdfast(&["completion", shell]).expect(0).out;
-        assert!(script.contains(sign) && script.contains("rebalance"), "{shell}");
+        assert!(
+            script.contains(sign) && script.contains("rebalance"),
+            "{shell}"
+        );
     }
 }

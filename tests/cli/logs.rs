@@ -10,10 +10,14 @@ fn no_key_and_no_token_is_logged_at_any_level() {
         command.args(line.split(' ')).current_dir(&directory);
         command
     };
-    let read = |name: &str| std::fs::read_to_string(directory.path().join(name)).expect("it was made");
+    let read =
+        |name: &str| std::fs::read_to_string(directory.path().join(name)).expect("it was made");
     let addresses = free_addresses(2);
     let (host, _) = addresses[0].split_once(':').expect("host:port");
-    run(&mut holdfast(&format!("certs --dir . --replica all={host}"))).expect(0);
+    run(&mut holdfast(&format!(
+        "certs --dir . --replica all={host}"
+    )))
+    .expect(0);
     let (token, key) = (read("cluster-token/token"), read("all/tls.key"));
     let mut replicas = [0, 1].map(|at| {
         Process::start(&mut holdfast(&format!(
@@ -24,13 +28,23 @@ fn no_key_and_no_token_is_logged_at_any_level() {
     });
     replicas[0].line(|line| line.contains("this replica is a Raft cluster member"));
     // The same text stands for a client's token.
-    let ask = "pool list --certificate-authority all/ca.crt --token-file cluster-token/token --endpoints";
+    let ask =
+        "pool list --certificate-authority all/ca.crt --token-file cluster-token/token --endpoints";
     run(holdfast(ask).arg(&addresses[0])).expect(1);
-    let secrets = [token.as_str(), key.lines().nth(2).expect("a key has several lines")];
+    let secrets = [
+        token.as_str(),
+        key.lines().nth(2).expect("a key has several lines"),
+    ];
     for replica in &mut replicas {
         replica.kill();
         replica.end();
-        assert_eq!(replica.seen().iter().find(|line| secrets.iter().any(|secret| line.contains(secret))), None);
+        assert_eq!(
+            replica
+                .seen()
+                .iter()
+                .find(|line| secrets.iter().any(|secret| line.contains(secret))),
+            None
+        );
     }
 }
 
@@ -38,10 +52,24 @@ fn no_key_and_no_token_is_logged_at_any_level() {
 fn plain_text_beyond_loopback_needs_a_flag_and_is_warned_of() {
     let directory = tempfile::tempdir().expect("a directory");
     let address = free_addresses(1).remove(0);
-    let free = std::net::TcpListener::bind("0.0.0.0:0").and_then(|it| it.local_addr()).expect("a free port");
+    let free = std::net::TcpListener::bind("0.0.0.0:0")
+        .and_then(|it| it.local_addr())
+        .expect("a free port");
     let mut serve = command();
-    serve.args(["serve", "--name", "a", "--listen", &free.to_string(), "--advertise", &address]);
+    serve.args([
+        "serve",
+        "--name",
+        "a",
+        "--listen",
+        &free.to_string(),
+        "--advertise",
+        &address,
+    ]);
     let refused = run(serve.arg("--data-dir").arg(directory.path()));
-    assert!(refused.code != 0 && refused.err.contains("plaintext"), "{refused:#?}");
-    Process::start(serve.arg("--plaintext")).line(|line| line.contains("WARN") && line.contains("TLS is off"));
+    assert!(
+        refused.code != 0 && refused.err.contains("plaintext"),
+        "{refused:#?}"
+    );
+    Process::start(serve.arg("--plaintext"))
+        .line(|line| line.contains("WARN") && line.contains("TLS is off"));
 }

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_test_support::{LocalCluster, ROOT, command, free_addresses, http_get, http_until, run};
+use holdfast_test_support::{
+    LocalCluster, ROOT, command, free_addresses, http_get, http_until, run,
+};
 
 /// How long a test waits for anything. Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -23,7 +25,9 @@ fn a_stopping_replica_transfers_leadership_and_exits_with_0() {
         "apiVersion: crd.antrea.io/v1beta1\nkind: IPPool\nmetadata: {name: p}\nspec:\n  \
          ipRanges: [{cidr: 10.1.0.0/24}]\n  subnetInfo: {gateway: 10.1.0.1, prefixLength: 24}\n",
     );
-    group.holdfast(&["apply", "-f", pool.path().to_str().expect("text")]).expect(0);
+    group
+        .holdfast(&["apply", "-f", pool.path().to_str().expect("text")])
+        .expect(0);
     group.holdfast(&["grant", "vm", "--pool", "p"]).expect(0);
     let before = group.holdfast(&["grant", "list"]).expect(0).out;
     let leader = group.leader();
@@ -43,7 +47,9 @@ fn acknowledged_writes_survive_a_killed_leader_and_a_lost_directory() {
         "apiVersion: crd.antrea.io/v1beta1\nkind: IPPool\nmetadata: {name: p}\nspec:\n  \
          ipRanges: [{cidr: 10.1.0.0/24}]\n  subnetInfo: {gateway: 10.1.0.1, prefixLength: 24}\n",
     );
-    group.holdfast(&["apply", "-f", pool.path().to_str().expect("text")]).expect(0);
+    group
+        .holdfast(&["apply", "-f", pool.path().to_str().expect("text")])
+        .expect(0);
     group.holdfast(&["grant", "vm", "--pool", "p"]).expect(0);
     let before = group.holdfast(&["grant", "list"]).expect(0).out;
     let lost = group.leader();
@@ -53,9 +59,15 @@ fn acknowledged_writes_survive_a_killed_leader_and_a_lost_directory() {
     group.start_replica(lost);
     let name = LocalCluster::name(lost);
     let command = format!("holdfast member replace {name}");
-    group.replicas[lost].as_mut().expect("runs").line(|line| line.contains(&command));
+    group.replicas[lost]
+        .as_mut()
+        .expect("runs")
+        .line(|line| line.contains(&command));
     group.holdfast(&["member", "replace", name]).expect(0);
-    group.replicas[lost].as_mut().expect("runs").line(|line| line.contains("\"ready\""));
+    group.replicas[lost]
+        .as_mut()
+        .expect("runs")
+        .line(|line| line.contains("\"ready\""));
     let own = ["grant", "list", "--endpoints", &group.endpoints[lost]];
     assert_eq!(group.holdfast(&own).expect(0).out, before);
     let check = group.holdfast(&["check", "-o", "json"]).expect(0).json();
@@ -65,19 +77,31 @@ fn acknowledged_writes_survive_a_killed_leader_and_a_lost_directory() {
 #[test]
 fn with_self_repair_a_replica_rejoins_from_an_empty_disk_and_from_that_of_a_replaced_member() {
     let mut group = LocalCluster::start(3, &["--self-repair"]);
-    group.holdfast(&["apply", "-f", &format!("{ROOT}/deploy/examples")]).expect(0);
+    group
+        .holdfast(&["apply", "-f", &format!("{ROOT}/deploy/examples")])
+        .expect(0);
     let before = group.holdfast(&["reservation", "list"]).expect(0).out;
     let shelf = tempfile::tempdir().expect("a temporary directory");
     let old_disk = shelf.path().join("disk");
     let rejoin = |group: &mut LocalCluster, replica: usize| {
         group.start_replica(replica);
         let leader = group.leader();
-        group.replicas[leader].as_mut().expect("runs").line(|line| line.contains("replaced a member"));
+        group.replicas[leader]
+            .as_mut()
+            .expect("runs")
+            .line(|line| line.contains("replaced a member"));
 
-        let own = ["reservation", "list", "--endpoints", &group.endpoints[replica]];
+        let own = [
+            "reservation",
+            "list",
+            "--endpoints",
+            &group.endpoints[replica],
+        ];
         assert_eq!(group.holdfast(&own).expect(0).out, before);
         // A script that repeats this until it succeeds must end.
-        group.holdfast(&["member", "replace", LocalCluster::name(replica)]).expect(0);
+        group
+            .holdfast(&["member", "replace", LocalCluster::name(replica)])
+            .expect(0);
     };
     let first = (group.leader() + 1) % 3;
     let second = (group.leader() + 2) % 3;
@@ -91,8 +115,15 @@ fn with_self_repair_a_replica_rejoins_from_an_empty_disk_and_from_that_of_a_repl
     std::fs::rename(&old_disk, group.data(second)).expect("its data is there");
     rejoin(&mut group, second);
 
-    let mut entries = group.data(second).read_dir().expect("a directory").flatten();
-    assert!(entries.any(|entry| entry.path().join("identity").exists()), "the old data is kept");
+    let mut entries = group
+        .data(second)
+        .read_dir()
+        .expect("a directory")
+        .flatten();
+    assert!(
+        entries.any(|entry| entry.path().join("identity").exists()),
+        "the old data is kept"
+    );
     group.holdfast(&["check"]).expect(0);
 }
 
@@ -103,11 +134,16 @@ fn the_log_line_of_a_change_has_its_index_and_revision() {
         "apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: p}\nspec:\n  \
          ipRanges: [{cidr: 10.1.0.0/24}]\n  nodeSelector: {}\n",
     );
-    group.holdfast(&["apply", "-f", pool.path().to_str().expect("text")]).expect(0);
+    group
+        .holdfast(&["apply", "-f", pool.path().to_str().expect("text")])
+        .expect(0);
     let process = group.replicas[0].as_mut().expect("runs");
     let line = process.line(|line| line.contains("\"revision\""));
     let json: serde_json::Value = serde_json::from_str(&line).expect("a line of JSON");
-    assert!(json["index"].is_u64() && json["revision"].is_u64(), "{line}");
+    assert!(
+        json["index"].is_u64() && json["revision"].is_u64(),
+        "{line}"
+    );
 }
 
 #[test]
@@ -116,9 +152,16 @@ fn metrics_and_health_are_served_over_http() {
     let group = LocalCluster::start(1, &["--metrics-listen", &at]);
     let get = |path: &str| http_get(&at, path);
     assert!(get("/livez").starts_with("HTTP/1.1 200 "));
-    http_until(&at, "/readyz?verbose", &["HTTP/1.1 200 ", "[+] up-to-date", "[+] read-index"]);
+    http_until(
+        &at,
+        "/readyz?verbose",
+        &["HTTP/1.1 200 ", "[+] up-to-date", "[+] read-index"],
+    );
     let metrics = get("/metrics");
-    assert!(metrics.lines().any(|line| line == "holdfast_leader 1.0") && metrics.contains("# EOF"), "{metrics}");
+    assert!(
+        metrics.lines().any(|line| line == "holdfast_leader 1.0") && metrics.contains("# EOF"),
+        "{metrics}"
+    );
     drop(group);
 }
 
@@ -126,14 +169,40 @@ fn metrics_and_health_are_served_over_http() {
 fn an_invalid_configuration_names_its_key() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("holdfast.toml");
-    std::fs::write(&file, "name = \"a\"\ndata-dir = \"/nowhere\"\nlisten = \"here\"\n").expect("writes");
+    std::fs::write(
+        &file,
+        "name = \"a\"\ndata-dir = \"/nowhere\"\nlisten = \"here\"\n",
+    )
+    .expect("writes");
     let ran = run(command().arg("serve").arg("--config").arg(&file)).expect(2);
-    assert!(ran.err.contains("listen: \"here\" is not allowed: HOST:PORT"), "{ran:#?}");
-    let ran = run(command().arg("serve").arg("--config").arg(&file).env("HOLDFAST_LISTEN", "there")).expect(2);
-    assert!(ran.err.contains("listen: \"there\""), "the environment wins over the file: {ran:#?}");
+    assert!(
+        ran.err
+            .contains("listen: \"here\" is not allowed: HOST:PORT"),
+        "{ran:#?}"
+    );
+    let ran = run(command()
+        .arg("serve")
+        .arg("--config")
+        .arg(&file)
+        .env("HOLDFAST_LISTEN", "there"))
+    .expect(2);
+    assert!(
+        ran.err.contains("listen: \"there\""),
+        "the environment wins over the file: {ran:#?}"
+    );
     let mut flag = command();
-    flag.arg("serve").arg("--config").arg(&file).env("HOLDFAST_LISTEN", "there").args(["--listen", "everywhere"]);
-    assert!(run(&mut flag).expect(2).err.contains("listen: \"everywhere\""), "flags win over both");
+    flag.arg("serve")
+        .arg("--config")
+        .arg(&file)
+        .env("HOLDFAST_LISTEN", "there")
+        .args(["--listen", "everywhere"]);
+    assert!(
+        run(&mut flag)
+            .expect(2)
+            .err
+            .contains("listen: \"everywhere\""),
+        "flags win over both"
+    );
     std::fs::write(&file, "nmae = \"a\"\n").expect("writes");
     let ran = run(command().arg("serve").arg("--config").arg(&file)).expect(2);
     assert!(ran.err.contains("nmae"), "{ran:#?}");
@@ -146,19 +215,41 @@ fn a_restore_replaces_data_only_when_it_succeeds_and_deletes_none() {
     let [backup, truncated] = ["backup", "truncated"].map(|name| files.path().join(name));
     let policy = |group: &LocalCluster| group.holdfast(&["settings", "get"]).expect(0).out;
     group.leader();
-    group.holdfast(&["settings", "set", "--policy", "spread"]).expect(0);
-    group.holdfast(&["snapshot", "save", backup.to_str().expect("text")]).expect(0);
-    group.holdfast(&["settings", "set", "--policy", "consistent-hash"]).expect(0);
+    group
+        .holdfast(&["settings", "set", "--policy", "spread"])
+        .expect(0);
+    group
+        .holdfast(&["snapshot", "save", backup.to_str().expect("text")])
+        .expect(0);
+    group
+        .holdfast(&["settings", "set", "--policy", "consistent-hash"])
+        .expect(0);
     let bytes = std::fs::read(&backup).expect("reads");
     std::fs::write(&truncated, &bytes[..bytes.len() - 1]).expect("writes");
     let restore = |file| {
         let input = std::fs::File::open(file).expect("it is there");
-        run(command().args(["snapshot", "restore", "-", "--replace", "--data-dir"]).arg(&data).stdin(input))
+        run(command()
+            .args(["snapshot", "restore", "-", "--replace", "--data-dir"])
+            .arg(&data)
+            .stdin(input))
     };
-    let set_aside = || run(command().args(["snapshot", "set-aside", "--data-dir"]).arg(&data));
-    let kept = || data.read_dir().expect("reads").flatten().filter(|it| it.path().join("identity").exists()).count();
+    let set_aside = || {
+        run(command()
+            .args(["snapshot", "set-aside", "--data-dir"])
+            .arg(&data))
+    };
+    let kept = || {
+        data.read_dir()
+            .expect("reads")
+            .flatten()
+            .filter(|it| it.path().join("identity").exists())
+            .count()
+    };
 
-    assert!(restore(&backup).code != 0 && set_aside().code != 0, "the replica runs");
+    assert!(
+        restore(&backup).code != 0 && set_aside().code != 0,
+        "the replica runs"
+    );
     group.kill(0);
     assert_ne!(restore(&truncated).code, 0);
     group.start_replica(0);
@@ -178,14 +269,28 @@ fn a_restore_replaces_data_only_when_it_succeeds_and_deletes_none() {
 fn a_restore_on_kubernetes_checks_its_arguments_before_it_needs_a_cluster() {
     for (words, why) in [
         ("snapshot restore file", "--data-dir"),
-        ("snapshot restore file --kubernetes --data-dir d", "cannot be used with"),
-        ("snapshot restore file --force --data-dir d", "cannot be used with"),
+        (
+            "snapshot restore file --kubernetes --data-dir d",
+            "cannot be used with",
+        ),
+        (
+            "snapshot restore file --force --data-dir d",
+            "cannot be used with",
+        ),
         ("snapshot restore - --kubernetes", "name a file"),
-        ("snapshot restore missing.snapshot --kubernetes", "missing.snapshot"),
+        (
+            "snapshot restore missing.snapshot --kubernetes",
+            "missing.snapshot",
+        ),
         ("recover --kubernetes --force-new-group", "--survivor"),
-        ("recover --kubernetes --survivor holdfast-0", "nothing was changed"),
+        (
+            "recover --kubernetes --survivor holdfast-0",
+            "nothing was changed",
+        ),
     ] {
-        let ran = run(command().args(words.split(' ')).env("KUBECONFIG", "/dev/null"));
+        let ran = run(command()
+            .args(words.split(' '))
+            .env("KUBECONFIG", "/dev/null"));
         assert!(ran.code != 0 && ran.err.contains(why), "{words}: {ran:#?}");
     }
 }
@@ -201,7 +306,17 @@ fn a_new_cluster_has_no_rollback_window_and_shows_its_commit() {
         }
         assert!(Instant::now() < deadline, "{status}");
     };
-    let build = format!("{} (commit {})", env!("CARGO_PKG_VERSION"), status["commit"].as_str().expect("text"));
-    assert_eq!(run(command().arg("--version")).expect(0).out.trim(), format!("holdfast {build}"));
-    group.holdfast(&["status"]).expect(0).line(&format!("version {build}: a, b, c"));
+    let build = format!(
+        "{} (commit {})",
+        env!("CARGO_PKG_VERSION"),
+        status["commit"].as_str().expect("text")
+    );
+    assert_eq!(
+        run(command().arg("--version")).expect(0).out.trim(),
+        format!("holdfast {build}")
+    );
+    group
+        .holdfast(&["status"])
+        .expect(0)
+        .line(&format!("version {build}: a, b, c"));
 }

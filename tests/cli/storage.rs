@@ -4,21 +4,32 @@ use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
 use holdfast_api::Client;
-use holdfast_test_support::{LocalCluster, Process, command, eventually, free_addresses, requests, run};
+use holdfast_test_support::{
+    LocalCluster, Process, command, eventually, free_addresses, requests, run,
+};
 
 #[test]
 fn data_on_tmpfs_is_not_created_if_it_must_persist_and_else_causes_a_warning() {
-    let (memory, address) = (tempfile::tempdir_in("/dev/shm").expect("Linux has it"), free_addresses(1).remove(0));
+    let (memory, address) = (
+        tempfile::tempdir_in("/dev/shm").expect("Linux has it"),
+        free_addresses(1).remove(0),
+    );
     let holdfast = |words: &str| -> Command {
         let mut holdfast = command();
-        holdfast.args(words.split(' ')).current_dir(&memory).env("HOLDFAST_ENDPOINTS", &address);
+        holdfast
+            .args(words.split(' '))
+            .current_dir(&memory)
+            .env("HOLDFAST_ENDPOINTS", &address);
         holdfast.env("HOLDFAST_REQUIRE_PERSISTENT_STORAGE", "true");
         holdfast
     };
     let serve = format!(
         "serve --name=a --data-dir=new/a --listen={address} --initial-members=a={address} --disk-watermark=1MiB"
     );
-    for words in [&*serve, "snapshot restore backup --data-dir=new/a --replace"] {
+    for words in [
+        &*serve,
+        "snapshot restore backup --data-dir=new/a --replace",
+    ] {
         let refused = run(&mut holdfast(words)).expect(1).err;
         assert!(refused.contains("new/a is on tmpfs"), "{refused}");
         assert!(!memory.path().join("new").exists());
@@ -27,7 +38,9 @@ fn data_on_tmpfs_is_not_created_if_it_must_persist_and_else_causes_a_warning() {
         let mut replica = Process::start(&mut holdfast(&words));
         replica.line(|line| line.contains("can erase the data directory"));
         replica.line(|line| line.contains(": ready"));
-        run(&mut holdfast("status")).expect(0).line("warning from a: this replica's data is on tmpfs");
+        run(&mut holdfast("status"))
+            .expect(0)
+            .line("warning from a: this replica's data is on tmpfs");
         replica.terminate();
         assert_eq!(replica.end(), 0);
     }
@@ -42,9 +55,20 @@ fn init_volume_opens_only_an_empty_directory_or_a_replicas_to_the_group() {
         }
         let metadata = || directory.path().metadata().expect("it exists");
         let group = format!("--group={}", metadata().gid());
-        run(command().args(["init-volume", &group, "--data-dir"]).arg(directory.path())).expect(code);
+        run(command()
+            .args(["init-volume", &group, "--data-dir"])
+            .arg(directory.path()))
+        .expect(code);
         assert_eq!(metadata().mode() & 0o7777 == 0o2770, code == 0, "{file:?}");
-        let file_mode = file.map(|name| directory.path().join(name).metadata().expect("it exists").mode() & 0o777);
+        let file_mode = file.map(|name| {
+            directory
+                .path()
+                .join(name)
+                .metadata()
+                .expect("it exists")
+                .mode()
+                & 0o777
+        });
         assert_eq!(file_mode == Some(0o660), file == Some("identity"));
     }
 }
@@ -53,16 +77,25 @@ fn init_volume_opens_only_an_empty_directory_or_a_replicas_to_the_group() {
 async fn the_history_can_be_shortened_on_a_full_disk_and_shrinks_at_rest() {
     let mut cluster = LocalCluster::start(1, &[]);
     let client = Client::new(&cluster.endpoints).expect("endpoints");
-    client.propose(requests::propose([requests::put_pool("p", "10.0.0.0/16")])).await.expect("an answer");
+    client
+        .propose(requests::propose([requests::put_pool("p", "10.0.0.0/16")]))
+        .await
+        .expect("an answer");
     for batch in 0..20 {
-        let grants = (0..250).map(|number| requests::grant(&format!("vm-{batch}-{number}"), "p", None));
-        client.propose(requests::propose(grants)).await.expect("an answer");
+        let grants =
+            (0..250).map(|number| requests::grant(&format!("vm-{batch}-{number}"), "p", None));
+        client
+            .propose(requests::propose(grants))
+            .await
+            .expect("an answer");
     }
     cluster.kill(0);
     cluster.start_replica_with(0, &["--disk-watermark", &fill_disk(&cluster.data(0))]);
     let refused = cluster.holdfast(&["settings", "set", "--history-rows=1000", "--policy=spread"]);
     assert!(refused.err.contains("disk space"), "{refused:#?}");
-    cluster.holdfast(&["settings", "set", "--history-rows=1000"]).expect(0);
+    cluster
+        .holdfast(&["settings", "set", "--history-rows=1000"])
+        .expect(0);
     eventually("the history has 1,000 rows", async || {
         let ran = cluster.holdfast(&["watch", "--after=3900", "--limit=1"]);
         ran.err.contains("compacted").then_some(())
@@ -72,6 +105,15 @@ async fn the_history_can_be_shortened_on_a_full_disk_and_shrinks_at_rest() {
 
 /// A watermark of twice the free space. Below a quarter of it, nothing would be written.
 fn fill_disk(path: &std::path::Path) -> String {
-    let free = run(Command::new("df").args(["--output=avail", "--block-size=1"]).arg(path)).expect(0).out;
-    (2 * free.lines().nth(1).and_then(|it| it.trim().parse::<u64>().ok()).expect("a number")).to_string()
+    let free = run(Command::new("df")
+        .args(["--output=avail", "--block-size=1"])
+        .arg(path))
+    .expect(0)
+    .out;
+    (2 * free
+        .lines()
+        .nth(1)
+        .and_then(|it| it.trim().parse::<u64>().ok())
+        .expect("a number"))
+    .to_string()
 }

@@ -34,8 +34,13 @@ impl<M: Clone> UnaryService<()> for Fixed<M> {
     }
 }
 
-async fn answer<M: Message + Clone + 'static>(request: http::Request<Body>, message: M) -> http::Response<Body> {
-    Grpc::new(ProstCodec::<M, ()>::default()).unary(Fixed(message), request).await
+async fn answer<M: Message + Clone + 'static>(
+    request: http::Request<Body>,
+    message: M,
+) -> http::Response<Body> {
+    Grpc::new(ProstCodec::<M, ()>::default())
+        .unary(Fixed(message), request)
+        .await
 }
 
 /// A leader whose one Node hosts the one Egress.
@@ -56,13 +61,39 @@ impl Service<http::Request<Body>> for MockLeader {
             let header = Some(v1::Header::default());
             Ok(match request.uri().path() {
                 "/holdfast.v1.Ledger/ListNodes" => {
-                    let items = vec![v1::Node { name: "a".into(), ..Default::default() }];
-                    answer(request, v1::ListNodesResponse { header, items, ..Default::default() }).await
+                    let items = vec![v1::Node {
+                        name: "a".into(),
+                        ..Default::default()
+                    }];
+                    answer(
+                        request,
+                        v1::ListNodesResponse {
+                            header,
+                            items,
+                            ..Default::default()
+                        },
+                    )
+                    .await
                 }
                 "/holdfast.v1.Ledger/ListEgresses" => {
-                    let addresses = vec![v1::EgressAddress { address: Some(ADDRESS.into()), ..Default::default() }];
-                    let items = vec![v1::Egress { name: "web".into(), addresses, ..Default::default() }];
-                    answer(request, v1::ListEgressesResponse { header, items, ..Default::default() }).await
+                    let addresses = vec![v1::EgressAddress {
+                        address: Some(ADDRESS.into()),
+                        ..Default::default()
+                    }];
+                    let items = vec![v1::Egress {
+                        name: "web".into(),
+                        addresses,
+                        ..Default::default()
+                    }];
+                    answer(
+                        request,
+                        v1::ListEgressesResponse {
+                            header,
+                            items,
+                            ..Default::default()
+                        },
+                    )
+                    .await
                 }
                 "/holdfast.v1.Gateway/Describe" => answer(request, description()).await,
                 path => Status::unimplemented(path).into_http(),
@@ -89,7 +120,12 @@ fn description() -> v1::DescribeResponse {
         bytes: 700,
         ..Default::default()
     };
-    v1::DescribeResponse { enabled: true, sessions: vec![session], addresses: vec![address], ..Default::default() }
+    v1::DescribeResponse {
+        enabled: true,
+        sessions: vec![session],
+        addresses: vec![address],
+        ..Default::default()
+    }
 }
 
 /// Asserts that the one item of `holdfast NOUN list -o json` has all that 9f02e8c printed.
@@ -99,8 +135,15 @@ fn assert_lists(noun: &str, released: &Value) {
     let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).expect("a free port");
     let endpoint = incoming.local_addr().expect("it is bound").to_string();
     runtime.spawn(Server::builder().serve_with_incoming(MockLeader, incoming));
-    let printed = run(command().args([noun, "list", "--endpoints", &endpoint, "-o", "json"])).expect(0).json();
-    assert_has(&printed["items"], &json!([released]), &format!("{noun} list"), true);
+    let printed = run(command().args([noun, "list", "--endpoints", &endpoint, "-o", "json"]))
+        .expect(0)
+        .json();
+    assert_has(
+        &printed["items"],
+        &json!([released]),
+        &format!("{noun} list"),
+        true,
+    );
 }
 
 #[test]

@@ -42,9 +42,14 @@ const FIRST_FORMAT: &str = "19a7e00";
 
 /// The directory of each release.
 fn releases() -> Vec<PathBuf> {
-    let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/releases").read_dir().expect("a directory");
-    let all: Vec<PathBuf> =
-        all.map(|entry| entry.expect("an entry").path()).filter(|path| !path.ends_with(FIRST_FORMAT)).collect();
+    let all = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/compat/releases")
+        .read_dir()
+        .expect("a directory");
+    let all: Vec<PathBuf> = all
+        .map(|entry| entry.expect("an entry").path())
+        .filter(|path| !path.ends_with(FIRST_FORMAT))
+        .collect();
     assert!(!all.is_empty(), "no release is recorded");
     all
 }

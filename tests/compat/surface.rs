@@ -18,17 +18,46 @@ fn command_line(command: &clap::Command, path: &str, lines: &mut Lines) {
             (Some(long), _) => format!("{path} --{long}"),
             (None, index) => format!("{path} #{}", index.unwrap_or_default()),
         };
-        lines.extend(argument.get_short().map(|short| format!("flag {name} -{short}")));
-        lines.extend(argument.get_all_aliases().into_iter().flatten().map(|alias| format!("flag {path} --{alias}")));
-        lines.extend(argument.get_possible_values().iter().map(|it| format!("value {name} {}", it.get_name())));
-        lines.extend(argument.get_env().map(|variable| format!("variable {path} {}", variable.display())));
+        lines.extend(
+            argument
+                .get_short()
+                .map(|short| format!("flag {name} -{short}")),
+        );
+        lines.extend(
+            argument
+                .get_all_aliases()
+                .into_iter()
+                .flatten()
+                .map(|alias| format!("flag {path} --{alias}")),
+        );
+        lines.extend(
+            argument
+                .get_possible_values()
+                .iter()
+                .map(|it| format!("value {name} {}", it.get_name())),
+        );
+        lines.extend(
+            argument
+                .get_env()
+                .map(|variable| format!("variable {path} {}", variable.display())),
+        );
         // Clap does not know the variables that a subcommand reads by itself, but the help names them.
-        let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+        let help = argument
+            .get_help()
+            .map(ToString::to_string)
+            .unwrap_or_default();
         let words = help.split(|c: char| !c.is_ascii_uppercase() && c != '_');
-        lines.extend(words.filter(|word| word.starts_with("HOLDFAST_")).map(|word| format!("variable {path} {word}")));
+        lines.extend(
+            words
+                .filter(|word| word.starts_with("HOLDFAST_"))
+                .map(|word| format!("variable {path} {word}")),
+        );
         lines.insert(format!("flag {name}"));
     }
-    for below in command.get_subcommands().filter(|it| it.get_name() != "help") {
+    for below in command
+        .get_subcommands()
+        .filter(|it| it.get_name() != "help")
+    {
         for name in below.get_all_aliases().chain([below.get_name()]) {
             command_line(below, &format!("{path} {name}"), lines);
         }
@@ -38,20 +67,41 @@ fn command_line(command: &clap::Command, path: &str, lines: &mut Lines) {
 /// `-o json` prints the messages with their fields' JSON names, so these are part of each line.
 fn protobuf(lines: &mut Lines) {
     let pool = DescriptorPool::decode(holdfast_api::FILE_DESCRIPTOR_SET).expect("descriptors");
-    for message in pool.all_messages().filter(|it| it.package_name().starts_with("holdfast")) {
+    for message in pool
+        .all_messages()
+        .filter(|it| it.package_name().starts_with("holdfast"))
+    {
         lines.extend(message.fields().map(|field| {
             let (name, number, json) = (field.full_name(), field.number(), field.json_name());
-            format!("field {name} = {number} {:?} {:?} {json}", field.cardinality(), field.kind())
+            format!(
+                "field {name} = {number} {:?} {:?} {json}",
+                field.cardinality(),
+                field.kind()
+            )
         }));
     }
-    for kind in pool.all_enums().filter(|it| it.package_name().starts_with("holdfast")) {
-        lines.extend(kind.values().map(|value| format!("enum {} = {}", value.full_name(), value.number())));
+    for kind in pool
+        .all_enums()
+        .filter(|it| it.package_name().starts_with("holdfast"))
+    {
+        lines.extend(
+            kind.values()
+                .map(|value| format!("enum {} = {}", value.full_name(), value.number())),
+        );
     }
     for service in pool.services() {
         lines.extend(service.methods().map(|it| {
             let stream = |streams| if streams { "stream " } else { "" };
-            let (input, output) = (stream(it.is_client_streaming()), stream(it.is_server_streaming()));
-            format!("rpc {}({input}{}) {output}{}", it.full_name(), it.input().name(), it.output().name())
+            let (input, output) = (
+                stream(it.is_client_streaming()),
+                stream(it.is_server_streaming()),
+            );
+            format!(
+                "rpc {}({input}{}) {output}{}",
+                it.full_name(),
+                it.input().name(),
+                it.output().name()
+            )
         }));
     }
 }
@@ -62,7 +112,11 @@ fn metrics(lines: &mut Lines) {
         lines.insert(format!("metric {name} {}", metric.kind()));
         for (label, values) in &metric.labels {
             lines.insert(format!("label {name} {label}"));
-            lines.extend(values.iter().map(|value| format!("label {name} {label}={value}")));
+            lines.extend(
+                values
+                    .iter()
+                    .map(|value| format!("label {name} {label}={value}")),
+            );
         }
     }
     lines.extend(list::alerts().map(|alert| format!("alert {}", alert.name)));
@@ -71,7 +125,13 @@ fn metrics(lines: &mut Lines) {
 /// The fields of a schema.
 fn schema(path: &str, node: &Value, lines: &mut Lines) {
     lines.insert(format!("{path} {}", node["type"].as_str().unwrap_or("any")));
-    lines.extend(node["enum"].as_array().into_iter().flatten().map(|value| format!("{path} = {value}")));
+    lines.extend(
+        node["enum"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|value| format!("{path} = {value}")),
+    );
     for (name, below) in node["properties"].as_object().into_iter().flatten() {
         schema(&format!("{path}.{name}"), below, lines);
     }
@@ -84,7 +144,10 @@ fn crds(lines: &mut Lines) {
     let yaml = holdfast_bridge::crds::yaml(None).expect("they can be written");
     for crd in serde_saphyr::from_multiple::<Value>(&yaml).expect("YAML") {
         let name = crd["metadata"]["name"].as_str().expect("a name");
-        let short_names = crd["spec"]["names"]["shortNames"].as_array().into_iter().flatten();
+        let short_names = crd["spec"]["names"]["shortNames"]
+            .as_array()
+            .into_iter()
+            .flatten();
         lines.extend(short_names.map(|short| format!("crd {name} short name {short}")));
         for version in crd["spec"]["versions"].as_array().expect("versions") {
             let path = format!("crd {name}/{} ", version["name"].as_str().expect("a name"));
@@ -95,11 +158,21 @@ fn crds(lines: &mut Lines) {
 
 /// The documented reasons. The tests of `k8s/objects` check that they are exactly those of the code.
 fn events_and_conditions(lines: &mut Lines) {
-    let text = fs::read_to_string(Path::new(ROOT).join("k8s/objects/src/reasons/list.yaml")).expect("reads");
+    let text = fs::read_to_string(Path::new(ROOT).join("k8s/objects/src/reasons/list.yaml"))
+        .expect("reads");
     let list: Value = serde_saphyr::from_str(&text).expect("YAML");
-    for row in list.as_object().expect("sections").values().flat_map(|rows| rows.as_array().expect("rows")) {
+    for row in list
+        .as_object()
+        .expect("sections")
+        .values()
+        .flat_map(|rows| rows.as_array().expect("rows"))
+    {
         let reason = row["reason"].as_str().expect("a reason");
-        lines.extend(row["condition"].as_str().map(|condition| format!("condition {condition}")));
+        lines.extend(
+            row["condition"]
+                .as_str()
+                .map(|condition| format!("condition {condition}")),
+        );
         if let Some(kind) = row["type"].as_str() {
             lines.insert(format!("event {reason} {kind}"));
         } else if !reason.contains(' ') {
@@ -118,8 +191,11 @@ fn qualified_names(path: &Path, lines: &mut Lines) {
         }
     } else if path.extension().is_some_and(|it| it == "rs") {
         let source = fs::read_to_string(path).expect("text");
-        let names =
-            source.lines().filter_map(|line| line.split_once(": &str = \"holdfast.dev/")?.1.strip_suffix("\";"));
+        let names = source.lines().filter_map(|line| {
+            line.split_once(": &str = \"holdfast.dev/")?
+                .1
+                .strip_suffix("\";")
+        });
         lines.extend(names.map(|name| format!("name holdfast.dev/{name}")));
     }
 }
@@ -136,7 +212,10 @@ fn files(path: &str, lines: &mut Lines) {
     lines.insert(format!("path {path}"));
     if here.is_dir() && !here.is_symlink() {
         for entry in here.read_dir().expect("a directory") {
-            files(&format!("{path}/{}", entry.expect("an entry").file_name().display()), lines);
+            files(
+                &format!("{path}/{}", entry.expect("an entry").file_name().display()),
+                lines,
+            );
         }
     }
 }
@@ -149,13 +228,20 @@ fn surface() -> Lines {
     protobuf(&mut lines);
     metrics(&mut lines);
     crds(&mut lines);
-    lines.extend(holdfast_bridge::translate::annotations::names().map(|name| format!("annotation {name}")));
+    lines.extend(
+        holdfast_bridge::translate::annotations::names().map(|name| format!("annotation {name}")),
+    );
     for folder in ["k8s", "k8s-bridge/src"] {
         qualified_names(&Path::new(ROOT).join(folder), &mut lines);
     }
     events_and_conditions(&mut lines);
-    let values = fs::read_to_string(Path::new(ROOT).join("deploy/chart/values.yaml")).expect("the chart's values");
-    chart_values("chart ", &serde_saphyr::from_str(&values).expect("YAML"), &mut lines);
+    let values = fs::read_to_string(Path::new(ROOT).join("deploy/chart/values.yaml"))
+        .expect("the chart's values");
+    chart_values(
+        "chart ",
+        &serde_saphyr::from_str(&values).expect("YAML"),
+        &mut lines,
+    );
     files("deploy", &mut lines);
     lines
 }
@@ -165,12 +251,24 @@ fn no_released_name_is_gone() {
     let now = surface();
     // `cargo xtask record` sets this.
     if let Some(new) = std::env::var_os("HOLDFAST_RECORD") {
-        fs::write(Path::new(&new).join("surface.txt"), Vec::from_iter(now.clone()).join("\n") + "\n").expect("writes");
+        fs::write(
+            Path::new(&new).join("surface.txt"),
+            Vec::from_iter(now.clone()).join("\n") + "\n",
+        )
+        .expect("writes");
     }
     for release in crate::releases() {
-        let released = fs::read_to_string(release.join("surface.txt")).expect("each release has one");
-        let gone: Vec<&str> = released.lines().filter(|line| !now.contains(*line)).collect();
-        assert!(gone.is_empty(), "{} has these, so they must stay: {gone:#?}", release.display());
+        let released =
+            fs::read_to_string(release.join("surface.txt")).expect("each release has one");
+        let gone: Vec<&str> = released
+            .lines()
+            .filter(|line| !now.contains(*line))
+            .collect();
+        assert!(
+            gone.is_empty(),
+            "{} has these, so they must stay: {gone:#?}",
+            release.display()
+        );
     }
 }
 

@@ -12,7 +12,11 @@ const SLACK: Duration = Duration::from_millis(20);
 
 /// How many commands were applied, according to the replies to their callers.
 pub fn done(calls: &Calls) -> usize {
-    calls.writes.values().filter(|write| matches!(write.answer, Some((_, Fate::Done(_))))).count()
+    calls
+        .writes
+        .values()
+        .filter(|write| matches!(write.answer, Some((_, Fate::Done(_)))))
+        .count()
 }
 
 /// Whether the client of each replica has had a command applied that began after this event.
@@ -33,15 +37,22 @@ pub fn all_serve(calls: &Calls, names: &[String], event: u64) -> bool {
 /// - A read that was not confirmed is not older than its replica said.
 /// - The order of the log is one in which a single server could have done all calls (linearizability).
 pub fn check(clients: &[Client], calls: &Calls) -> Result<(), String> {
-    let digests: Vec<u128> = clients.iter().map(|client| client.node.store().digest()).collect();
+    let digests: Vec<u128> = clients
+        .iter()
+        .map(|client| client.node.store().digest())
+        .collect();
     if digests.iter().any(|digest| *digest != digests[0]) {
         return Err(format!("the digests differ: {digests:x?}"));
     }
     let mut in_log = BTreeMap::new();
     for client in clients {
         let store = client.node.store();
-        store.check().map_err(|error| format!("a ledger is not sound: {error}"))?;
-        let changes = store.changes(0, usize::MAX).map_err(|error| error.to_string())?;
+        store
+            .check()
+            .map_err(|error| format!("a ledger is not sound: {error}"))?;
+        let changes = store
+            .changes(0, usize::MAX)
+            .map_err(|error| error.to_string())?;
         for change in changes {
             if let Cause::Command { object, .. } = &change.cause {
                 in_log.insert(object.to_string(), change.index);
@@ -53,10 +64,14 @@ pub fn check(clients: &[Client], calls: &Calls) -> Result<(), String> {
         match (&write.answer, found) {
             (Some((_, Fate::Done(index))), Some(found)) if index == found => {}
             (Some((_, Fate::Done(index))), found) => {
-                return Err(format!("{name} was said to be in entry {index}, and is in {found:?}"));
+                return Err(format!(
+                    "{name} was said to be in entry {index}, and is in {found:?}"
+                ));
             }
             (Some((_, Fate::NotDone)), Some(found)) => {
-                return Err(format!("{name} was said not to be applied, and is in entry {found}"));
+                return Err(format!(
+                    "{name} was said not to be applied, and is in entry {found}"
+                ));
             }
             _ => {}
         }
@@ -112,12 +127,15 @@ fn order(calls: &Calls, in_log: &BTreeMap<String, u64>) -> Result<(), String> {
             highest.push((event, index, name));
         }
     }
-    let before = |began: u64| highest[..highest.partition_point(|(event, _, _)| *event < began)].last();
+    let before =
+        |began: u64| highest[..highest.partition_point(|(event, _, _)| *event < began)].last();
     for (name, write) in &calls.writes {
         if let (Some(index), Some((_, most, other))) = (in_log.get(name), before(write.began))
             && index <= most
         {
-            return Err(format!("{name} began after {other} had ended in entry {most}, and is in entry {index}"));
+            return Err(format!(
+                "{name} began after {other} had ended in entry {most}, and is in entry {index}"
+            ));
         }
     }
     for read in &calls.reads {
@@ -145,7 +163,9 @@ fn order(calls: &Calls, in_log: &BTreeMap<String, u64>) -> Result<(), String> {
         }
     }
     for (name, write) in &calls.writes {
-        let Some(index) = in_log.get(name) else { continue };
+        let Some(index) = in_log.get(name) else {
+            continue;
+        };
         let later = write.deadline + SLACK;
         let after = least[..least.partition_point(|(at, _, _)| *at >= later)].last();
         if let Some((_, lowest, other)) = after

@@ -98,14 +98,24 @@ impl Disk {
     /// Restarts in this directory, which is empty or as the last process left it. The last process's writes that were
     /// not synced may still be lost, unless a power cut has decided that already. `lost` says so.
     pub fn begin(&mut self, dir: &Path, lost: bool) {
-        let unsynced = if lost { BTreeMap::new() } else { std::mem::take(&mut self.unsynced) };
-        *self = Disk { dir: dir.to_owned(), unsynced, steps: self.steps, ..Disk::default() };
+        let unsynced = if lost {
+            BTreeMap::new()
+        } else {
+            std::mem::take(&mut self.unsynced)
+        };
+        *self = Disk {
+            dir: dir.to_owned(),
+            unsynced,
+            steps: self.steps,
+            ..Disk::default()
+        };
         measure(dir, &mut self.sizes);
     }
 
     /// Lets trouble come after so many more steps of this kind.
     pub fn cause(&mut self, trouble: Trouble, steps: u32, counted: Steps) {
-        (self.next_trouble, self.last_trouble, self.counted) = (Some((steps, trouble)), None, counted);
+        (self.next_trouble, self.last_trouble, self.counted) =
+            (Some((steps, trouble)), None, counted);
     }
 
     /// Whether a write failed that a replica cannot do without.
@@ -144,8 +154,8 @@ impl Disk {
         if self.died.is_some() {
             return Ok(false);
         }
-        let counts =
-            self.counted != Steps::WithoutLedger || !path.components().any(|part| part.as_os_str() == "ledger");
+        let counts = self.counted != Steps::WithoutLedger
+            || !path.components().any(|part| part.as_os_str() == "ledger");
         if counts && self.count(&mut random) {
             return Ok(true);
         }
@@ -191,16 +201,29 @@ impl Disk {
     }
 
     fn note(&mut self, path: &Path, at: Option<u64>, length: usize) {
-        let Ok(file) = fs::File::open(path) else { return };
+        let Ok(file) = fs::File::open(path) else {
+            return;
+        };
         let size = file.metadata().map_or(0, |file| file.len());
         let known = self.sizes.entry(path.to_owned()).or_default();
-        assert!(size <= *known, "{} was written to by a call that is not taken over", path.display());
+        assert!(
+            size <= *known,
+            "{} was written to by a call that is not taken over",
+            path.display()
+        );
         let at = at.unwrap_or(size);
         *known = (*known).max(at + length as u64);
-        let replaced = usize::try_from(size.saturating_sub(at)).unwrap_or(usize::MAX).min(length);
+        let replaced = usize::try_from(size.saturating_sub(at))
+            .unwrap_or(usize::MAX)
+            .min(length);
         let mut before = vec![0; replaced];
         if file.read_exact_at(&mut before, at).is_ok() {
-            let undo = Undo { at, length: length as u64, before, size };
+            let undo = Undo {
+                at,
+                length: length as u64,
+                before,
+                size,
+            };
             self.unsynced.entry(path.to_owned()).or_default().push(undo);
         }
     }
@@ -254,21 +277,38 @@ impl Disk {
             return;
         }
         for (path, writes) in &self.unsynced {
-            let Ok(inside) = path.strip_prefix(&self.dir) else { continue };
-            let Ok(file) = fs::OpenOptions::new().write(true).open(remains.join(inside)) else { continue };
+            let Ok(inside) = path.strip_prefix(&self.dir) else {
+                continue;
+            };
+            let Ok(file) = fs::OpenOptions::new()
+                .write(true)
+                .open(remains.join(inside))
+            else {
+                continue;
+            };
             // Of the writes to a file the first few are there, and some bytes of the next one.
-            let there = usize::try_from(random() % (writes.len() as u64 + 1)).expect("the number is small");
+            let there =
+                usize::try_from(random() % (writes.len() as u64 + 1)).expect("the number is small");
             for (i, undo) in writes.iter().enumerate().skip(there).rev() {
-                let kept = if i == there { random() % (undo.length + 1) } else { 0 };
-                let from = usize::try_from(kept).expect("the number is small").min(undo.before.len());
-                file.write_all_at(&undo.before[from..], undo.at + from as u64).expect("the disk has room");
-                file.set_len(undo.size.max(undo.at + kept)).expect("the disk has room");
+                let kept = if i == there {
+                    random() % (undo.length + 1)
+                } else {
+                    0
+                };
+                let from = usize::try_from(kept)
+                    .expect("the number is small")
+                    .min(undo.before.len());
+                file.write_all_at(&undo.before[from..], undo.at + from as u64)
+                    .expect("the disk has room");
+                file.set_len(undo.size.max(undo.at + kept))
+                    .expect("the disk has room");
             }
             // A file system may have extended the file before it wrote the bytes.
             if random().is_multiple_of(3)
                 && let Some(undo) = writes.get(there)
             {
-                file.set_len(undo.size.max(undo.at + undo.length)).expect("the disk has room");
+                file.set_len(undo.size.max(undo.at + undo.length))
+                    .expect("the disk has room");
             }
         }
     }
@@ -292,7 +332,9 @@ fn measure(dir: &Path, sizes: &mut BTreeMap<PathBuf, u64>) {
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("the directory can be created");
-    let Ok(items) = fs::read_dir(from) else { return };
+    let Ok(items) = fs::read_dir(from) else {
+        return;
+    };
     for item in items.flatten() {
         let (path, target) = (item.path(), to.join(item.file_name()));
         if item.file_type().is_ok_and(|kind| kind.is_dir()) {

@@ -118,7 +118,10 @@ impl Operation {
 impl Crash {
     /// Runs the operation with this crash. Then the cluster recovers, and is checked.
     fn run(self) -> Result<Run, String> {
-        let result = Mutex::new(Run { steps: 0, crashed: false });
+        let result = Mutex::new(Run {
+            steps: 0,
+            crashed: false,
+        });
         let report = crate::report(SEED, 3, |schedule| {
             schedule.report(|schedule| {
                 let (leader, follower) = self.operation.prepare(schedule)?;
@@ -130,12 +133,27 @@ impl Crash {
                 };
                 self.operation.begin(schedule, leader, follower);
                 let before = schedule.steps(host);
-                schedule.cause(Trouble::Dies(self.death), host, self.step, Steps::DiskAndMessages);
-                schedule.until("the machine dies or the operation is complete", |schedule| {
-                    schedule.has_had_trouble(host) || self.operation.is_complete(schedule, leader, follower, wanted)
-                })?;
-                let steps = u32::try_from(schedule.steps(host) - before).expect("the number is small");
-                *result.lock() = Run { steps, crashed: schedule.has_had_trouble(host) };
+                schedule.cause(
+                    Trouble::Dies(self.death),
+                    host,
+                    self.step,
+                    Steps::DiskAndMessages,
+                );
+                schedule.until(
+                    "the machine dies or the operation is complete",
+                    |schedule| {
+                        schedule.has_had_trouble(host)
+                            || self
+                                .operation
+                                .is_complete(schedule, leader, follower, wanted)
+                    },
+                )?;
+                let steps =
+                    u32::try_from(schedule.steps(host) - before).expect("the number is small");
+                *result.lock() = Run {
+                    steps,
+                    crashed: schedule.has_had_trouble(host),
+                };
                 schedule.recover()?;
                 schedule.check()
             })
@@ -167,28 +185,67 @@ fn all<T: Copy + Send + Sync, R: Send>(work: &[T], each: impl Fn(T) -> R + Sync)
 #[test]
 fn a_crash_at_any_step_of_a_change_is_harmless() {
     let tries_all = crate::number("HOLDFAST_SOAK", 0) > 0;
-    let never = |(operation, part)| Crash { operation, part, step: u32::MAX, death: Death::Kill };
-    let whole: Vec<_> =
-        OPERATIONS.into_iter().flat_map(|operation| PARTS.map(|part| never((operation, part)))).collect();
+    let never = |(operation, part)| Crash {
+        operation,
+        part,
+        step: u32::MAX,
+        death: Death::Kill,
+    };
+    let whole: Vec<_> = OPERATIONS
+        .into_iter()
+        .flat_map(|operation| PARTS.map(|part| never((operation, part))))
+        .collect();
     let mut crashes = Vec::new();
     for (whole, run) in all(&whole, Crash::run) {
         let steps = run.unwrap_or_else(|violation| panic!("{violation}")).steps;
-        println!("{:?}: {:?} takes {steps} steps", whole.operation, whole.part);
+        println!(
+            "{:?}: {:?} takes {steps} steps",
+            whole.operation, whole.part
+        );
         let sample = (0..SAMPLE).map(|nth| steps * (2 * nth + 1) / (2 * SAMPLE));
-        let chosen: Vec<u32> = if tries_all { (0..steps).collect() } else { sample.collect() };
+        let chosen: Vec<u32> = if tries_all {
+            (0..steps).collect()
+        } else {
+            sample.collect()
+        };
         for step in chosen {
-            let by_turns = if step.is_multiple_of(2) { [Death::Kill].as_slice() } else { &[Death::PowerCut] };
-            let deaths = if tries_all { &[Death::Kill, Death::PowerCut] } else { by_turns };
-            crashes.extend(deaths.iter().map(|death| Crash { step, death: *death, ..whole }));
+            let by_turns = if step.is_multiple_of(2) {
+                [Death::Kill].as_slice()
+            } else {
+                &[Death::PowerCut]
+            };
+            let deaths = if tries_all {
+                &[Death::Kill, Death::PowerCut]
+            } else {
+                by_turns
+            };
+            crashes.extend(deaths.iter().map(|death| Crash {
+                step,
+                death: *death,
+                ..whole
+            }));
         }
     }
     let runs = all(&crashes, Crash::run);
-    let failed: Vec<_> = runs.iter().filter_map(|(_, run)| run.as_ref().err()).collect();
-    let in_time = runs.iter().filter(|(_, run)| run.as_ref().is_ok_and(|run| run.crashed)).count();
-    println!("{} runs, {in_time} with a crash before the end of the operation, {} failed", runs.len(), failed.len());
+    let failed: Vec<_> = runs
+        .iter()
+        .filter_map(|(_, run)| run.as_ref().err())
+        .collect();
+    let in_time = runs
+        .iter()
+        .filter(|(_, run)| run.as_ref().is_ok_and(|run| run.crashed))
+        .count();
+    println!(
+        "{} runs, {in_time} with a crash before the end of the operation, {} failed",
+        runs.len(),
+        failed.len()
+    );
     if let Some(violation) = failed.first() {
         panic!("{violation}");
     }
     // Threads outside of the simulation's control make some runs shorter than the one that was counted.
-    assert!(in_time * 10 > runs.len() * 8, "too few crashes to show anything");
+    assert!(
+        in_time * 10 > runs.len() * 8,
+        "too few crashes to show anything"
+    );
 }

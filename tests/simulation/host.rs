@@ -8,7 +8,10 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use holdfast_api::connection::WINDOW_BYTES;
-use holdfast_raft::{Connect, Connection, FreeSpace, LogWrites, MemberRepair, Node, NodeConfig, NodeId, Role, Timings};
+use holdfast_raft::{
+    Connect, Connection, FreeSpace, LogWrites, MemberRepair, Node, NodeConfig, NodeId, Role,
+    Timings,
+};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Builder, Runtime};
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -96,7 +99,11 @@ pub fn address(name: &str) -> String {
 impl World {
     fn config(&self, host: &Host) -> NodeConfig {
         let mut config = NodeConfig::new(&host.name, &host.dir, address(&host.name));
-        config.initial_members = self.names.iter().map(|name| (name.clone(), address(name))).collect();
+        config.initial_members = self
+            .names
+            .iter()
+            .map(|name| (name.clone(), address(name)))
+            .collect();
         "token".clone_into(&mut config.cluster_token);
         let ms = Duration::from_millis;
         config.timings = Timings {
@@ -114,12 +121,22 @@ impl World {
         config.snapshots.keep_files = 1;
         config.disk_watermark = 1;
         config.free_space = FreeSpace::new(|_| Ok(1 << 40));
-        config.log_writes = LogWrites::Awaited { leader_delay: self.leader_delay };
-        let (network, names, index, machine) = (self.network.clone(), self.names.clone(), host.index, host.machine);
+        config.log_writes = LogWrites::Awaited {
+            leader_delay: self.leader_delay,
+        };
+        let (network, names, index, machine) = (
+            self.network.clone(),
+            self.names.clone(),
+            host.index,
+            host.machine,
+        );
         config.connect = Connect::new(move |to| {
             let (network, names) = (network.clone(), names.clone());
             async move {
-                let to = names.iter().position(|name| address(name) == to).expect("the address is a replica's");
+                let to = names
+                    .iter()
+                    .position(|name| address(name) == to)
+                    .expect("the address is a replica's");
                 let stream = network.connect(index, machine, to).await?;
                 Ok(Box::new(stream) as Box<dyn Connection>)
             }
@@ -171,27 +188,43 @@ impl Host {
         let runtime = machine.enter(|| {
             let mut builder = Builder::new_current_thread();
             builder.enable_time().start_paused(true);
-            builder.on_thread_start(move || machine.adopt_thread()).on_thread_unpark(move || machine.follow_runtime());
+            builder
+                .on_thread_start(move || machine.adopt_thread())
+                .on_thread_unpark(move || machine.follow_runtime());
             builder.build().expect("the runtime starts")
         });
-        let (config, view, history) = (world.config(self), self.view.clone(), world.history.clone());
+        let (config, view, history) =
+            (world.config(self), self.view.clone(), world.history.clone());
         let incoming = world.network.listen(self.index);
         let has_self_repair = world.has_self_repair;
         let disk_owner = self.disk_owner.clone();
         let name = format!("{}{}", self.name, self.starts);
-        let seed = world.seed.wrapping_mul(31).wrapping_add(self.starts * 8 + self.index as u64);
+        let seed = world
+            .seed
+            .wrapping_mul(31)
+            .wrapping_add(self.starts * 8 + self.index as u64);
         machine.enter(|| {
             runtime.spawn(async move {
                 let set = |change: &dyn Fn(&mut View)| change(&mut view.lock());
-                let start = if has_self_repair { Node::start_with_self_repair } else { Node::start };
+                let start = if has_self_repair {
+                    Node::start_with_self_repair
+                } else {
+                    Node::start
+                };
                 let node = match start(config).await {
                     Ok(node) => node,
                     Err(error) => {
-                        return set(&|view| view.ended = Some(format!("the replica does not start: {error}")));
+                        return set(&|view| {
+                            view.ended = Some(format!("the replica does not start: {error}"))
+                        });
                     }
                 };
                 *disk_owner.lock() = node.id();
-                let client = Client { node: node.clone(), machine, history };
+                let client = Client {
+                    node: node.clone(),
+                    machine,
+                    history,
+                };
                 set(&|view| view.client = Some(client.clone()));
                 let server = Server::builder()
                     .initial_stream_window_size(WINDOW_BYTES)
@@ -218,7 +251,8 @@ impl Host {
         // After a pause, every timer that expired meanwhile fires at once.
         let missed = step.saturating_sub(Duration::from_millis(10));
         if !missed.is_zero() {
-            self.machine.set_elapsed(now.saturating_sub(Duration::from_millis(10)));
+            self.machine
+                .set_elapsed(now.saturating_sub(Duration::from_millis(10)));
         }
         self.machine.enter(|| {
             runtime.block_on(async {
@@ -237,8 +271,14 @@ impl Host {
         request: Request,
         what: impl FnOnce(Node) -> F,
     ) {
-        let node = self.view().client.as_ref().map(|client| client.node.clone());
-        let (Some(runtime), Some(node)) = (&self.runtime, node) else { return };
+        let node = self
+            .view()
+            .client
+            .as_ref()
+            .map(|client| client.node.clone());
+        let (Some(runtime), Some(node)) = (&self.runtime, node) else {
+            return;
+        };
         let (view, doing) = (self.view.clone(), self.machine.enter(|| what(node)));
         self.machine.enter(|| {
             runtime.spawn(async move {
@@ -253,7 +293,9 @@ impl Host {
         if !self.machine.is_dead() {
             self.machine.set_dead(true);
             let mut dice = Dice::new(world.seed ^ self.starts);
-            self.machine.disk().die(death, || dice.below(1 << 30) as u64);
+            self.machine
+                .disk()
+                .die(death, || dice.below(1 << 30) as u64);
         }
         let is_power_cut = self.machine.disk().died() == Some(Death::PowerCut);
         self.turn_off(world, !is_power_cut);
@@ -320,8 +362,13 @@ async fn watch(node: Node, view: Arc<Mutex<View>>) {
         {
             let mut view = view.lock();
             (view.term, view.is_leader) = (status.term, status.role == Role::Leader);
-            (view.purged, view.last_log) = (status.purged.unwrap_or(0), status.last_log.unwrap_or(0));
-            view.members = status.members.iter().map(|member| (member.id.node, member.voter)).collect();
+            (view.purged, view.last_log) =
+                (status.purged.unwrap_or(0), status.last_log.unwrap_or(0));
+            view.members = status
+                .members
+                .iter()
+                .map(|member| (member.id.node, member.voter))
+                .collect();
         }
         tokio::time::sleep_until((Instant::now() + Duration::from_millis(50)).into()).await;
     }

@@ -5,7 +5,10 @@
 //! the kernel returns.
 
 #![allow(unsafe_code, reason = "this file replaces functions of libc")]
-#![allow(clippy::cast_possible_truncation, reason = "libc's functions return what the system call does")]
+#![allow(
+    clippy::cast_possible_truncation,
+    reason = "libc's functions return what the system call does"
+)]
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -87,8 +90,10 @@ impl Machine {
 
     /// Sets the time since its clock began.
     pub fn set_elapsed(&self, elapsed: Duration) {
-        self.elapsed
-            .store(u64::try_from(elapsed.as_nanos()).expect("a run takes less than centuries"), Ordering::Release);
+        self.elapsed.store(
+            u64::try_from(elapsed.as_nanos()).expect("a run takes less than centuries"),
+            Ordering::Release,
+        );
     }
 
     /// Sets by how many milliseconds its wall clock is ahead.
@@ -126,7 +131,10 @@ impl Machine {
 
     /// The next random number, from a mixed Weyl sequence. Threads may call this at the same time.
     fn random(&self) -> u64 {
-        mixed(self.random.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed))
+        mixed(
+            self.random
+                .fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed),
+        )
     }
 
     /// Sets its time to that of the tokio runtime on this thread. That time moves on only when no task is ready.
@@ -144,7 +152,11 @@ impl Machine {
         let ahead = WALL + Duration::from_nanos(self.elapsed.load(Ordering::Acquire));
         let skew = self.skew.load(Ordering::Acquire);
         let by = Duration::from_millis(skew.unsigned_abs());
-        if skew < 0 { ahead.saturating_sub(by) } else { ahead + by }
+        if skew < 0 {
+            ahead.saturating_sub(by)
+        } else {
+            ahead + by
+        }
     }
 }
 
@@ -195,7 +207,13 @@ fn file(fd: c_int) -> Option<(&'static Machine, PathBuf)> {
     let mut buffer = [0_u8; 512];
     let link = format!("/proc/self/fd/{fd}\0");
     // SAFETY: both pointers are valid for the call, which writes at most the length that it is given.
-    let length = unsafe { libc::readlink(link.as_ptr().cast(), buffer.as_mut_ptr().cast(), buffer.len()) };
+    let length = unsafe {
+        libc::readlink(
+            link.as_ptr().cast(),
+            buffer.as_mut_ptr().cast(),
+            buffer.len(),
+        )
+    };
     let bytes = buffer.get(..usize::try_from(length).ok()?)?;
     if !bytes.starts_with(b"/") {
         return None;
@@ -229,12 +247,21 @@ fn step(machine: &'static Machine, path: &Path, write: Option<Write>) -> Result<
 }
 
 fn write_at(fd: c_int, offset: Option<off_t>, length: size_t) -> Result<(), c_int> {
-    let Some((machine, path)) = file(fd) else { return Ok(()) };
+    let Some((machine, path)) = file(fd) else {
+        return Ok(());
+    };
     // SAFETY: both calls only read the state of the file descriptor.
     let (at, appends) = unsafe {
-        (offset.unwrap_or_else(|| libc::lseek(fd, 0, libc::SEEK_CUR)), libc::fcntl(fd, libc::F_GETFL) & libc::O_APPEND)
+        (
+            offset.unwrap_or_else(|| libc::lseek(fd, 0, libc::SEEK_CUR)),
+            libc::fcntl(fd, libc::F_GETFL) & libc::O_APPEND,
+        )
     };
-    let at = if appends == 0 { u64::try_from(at).ok() } else { None };
+    let at = if appends == 0 {
+        u64::try_from(at).ok()
+    } else {
+        None
+    };
     step(machine, &path, Some(Write { at, length }))
 }
 
@@ -246,7 +273,10 @@ pub extern "C" fn clock_gettime(clock: libc::clockid_t, out: *mut timespec) -> c
         (Some(machine), libc::CLOCK_MONOTONIC) => machine.monotonic(),
         (Some(machine), libc::CLOCK_REALTIME) => machine.wall(),
         // SAFETY: this is the system call that libc's function makes, with the caller's arguments.
-        _ => return unsafe { libc::syscall(libc::SYS_clock_gettime, c_long::from(clock), out) } as c_int,
+        _ => {
+            return unsafe { libc::syscall(libc::SYS_clock_gettime, c_long::from(clock), out) }
+                as c_int;
+        }
     };
     // SAFETY: libc's contract demands a valid pointer.
     unsafe {
@@ -283,10 +313,17 @@ pub extern "C" fn write(fd: c_int, buffer: *const c_void, length: size_t) -> ssi
 
 /// Replaces libc's function.
 #[unsafe(no_mangle)]
-pub extern "C" fn pwrite64(fd: c_int, buffer: *const c_void, length: size_t, offset: off_t) -> ssize_t {
+pub extern "C" fn pwrite64(
+    fd: c_int,
+    buffer: *const c_void,
+    length: size_t,
+    offset: off_t,
+) -> ssize_t {
     match write_at(fd, Some(offset), length) {
         // SAFETY: this is the system call that libc's function makes, with the caller's arguments.
-        Ok(()) => unsafe { libc::syscall(libc::SYS_pwrite64, fd, buffer, length, offset) as ssize_t },
+        Ok(()) => unsafe {
+            libc::syscall(libc::SYS_pwrite64, fd, buffer, length, offset) as ssize_t
+        },
         Err(errno) => failed(errno) as ssize_t,
     }
 }
@@ -338,7 +375,9 @@ pub extern "C" fn ftruncate64(fd: c_int, length: off_t) -> c_int {
         if let Err(errno) = step(machine, &path, None) {
             return failed(errno);
         }
-        machine.disk().cut(&path, u64::try_from(length).unwrap_or(0));
+        machine
+            .disk()
+            .cut(&path, u64::try_from(length).unwrap_or(0));
     }
     // SAFETY: this is the system call that libc's function makes, with the caller's arguments.
     unsafe { libc::syscall(libc::SYS_ftruncate, fd, length) as c_int }

@@ -33,7 +33,11 @@ pub struct Link {
 
 impl Default for Link {
     fn default() -> Link {
-        Link { cut: false, latency: Duration::from_millis(1), rate: 1 << 30 }
+        Link {
+            cut: false,
+            latency: Duration::from_millis(1),
+            rate: 1 << 30,
+        }
     }
 }
 
@@ -105,14 +109,21 @@ impl Network {
             let mut pipe = pipe.lock();
             if (pipe.from, pipe.to) == (from, to) {
                 pipe.busy = inner.now;
-                pipe.sent.iter_mut().for_each(|(due, _)| *due = (*due).min(inner.now + link.latency));
+                pipe.sent
+                    .iter_mut()
+                    .for_each(|(due, _)| *due = (*due).min(inner.now + link.latency));
             }
         }
     }
 
     /// The state of a link.
     pub fn link(&self, from: usize, to: usize) -> Link {
-        self.0.lock().links.get(&(from, to)).copied().unwrap_or_default()
+        self.0
+            .lock()
+            .links
+            .get(&(from, to))
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Loses all connections between two machines without a word to either. This is what a firewall does that forgets
@@ -144,12 +155,23 @@ impl Network {
     }
 
     /// Connects to a machine. Waits while the link is cut.
-    pub async fn connect(&self, from: usize, machine: &'static Machine, to: usize) -> io::Result<Stream> {
+    pub async fn connect(
+        &self,
+        from: usize,
+        machine: &'static Machine,
+        to: usize,
+    ) -> io::Result<Stream> {
         let (answer, answered) = oneshot::channel();
         {
             let mut inner = self.0.lock();
             let due = inner.now + inner.link(from, to).latency + inner.link(to, from).latency;
-            inner.calls.push(Call { from, to, machine, due, answer });
+            inner.calls.push(Call {
+                from,
+                to,
+                machine,
+                due,
+                answer,
+            });
         }
         answered.await.map_err(|_| reset())?
     }
@@ -180,17 +202,22 @@ impl Network {
         let is_cut = |links: &BTreeMap<(usize, usize), Link>, from, to| {
             links.get(&(from, to)).is_some_and(|link: &Link| link.cut)
         };
-        let (due, later): (Vec<_>, Vec<_>) = std::mem::take(&mut inner.calls).into_iter().partition(|call| {
-            let cut = is_cut(&inner.links, call.from, call.to) || is_cut(&inner.links, call.to, call.from);
-            call.due <= now && !cut
-        });
+        let (due, later): (Vec<_>, Vec<_>) = std::mem::take(&mut inner.calls)
+            .into_iter()
+            .partition(|call| {
+                let cut = is_cut(&inner.links, call.from, call.to)
+                    || is_cut(&inner.links, call.to, call.from);
+                call.due <= now && !cut
+            });
         inner.calls = later;
         let mut answers = Vec::new();
         for call in due {
             let answer = inner.open(self, &call, machines[call.to]);
             answers.push((call.answer, answer));
         }
-        inner.pipes.retain(|pipe| Arc::strong_count(pipe) > 1 || !pipe.lock().sent.is_empty());
+        inner
+            .pipes
+            .retain(|pipe| Arc::strong_count(pipe) > 1 || !pipe.lock().sent.is_empty());
         for pipe in &inner.pipes {
             let mut pipe = pipe.lock();
             if !is_cut(&inner.links, pipe.from, pipe.to) {
@@ -210,7 +237,12 @@ impl Inner {
         self.links.get(&(from, to)).copied().unwrap_or_default()
     }
 
-    fn open(&mut self, network: &Network, call: &Call, there: &'static Machine) -> io::Result<Stream> {
+    fn open(
+        &mut self,
+        network: &Network,
+        call: &Call,
+        there: &'static Machine,
+    ) -> io::Result<Stream> {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let listener = self
             .listeners
@@ -239,7 +271,10 @@ impl Inner {
             incoming: Arc::clone(incoming),
             outgoing: Arc::clone(outgoing),
         };
-        assert!(listener.send(Ok(end(there, &out, &back))).is_ok(), "the listener was just open");
+        assert!(
+            listener.send(Ok(end(there, &out, &back))).is_ok(),
+            "the listener was just open"
+        );
         self.pipes.extend([out.clone(), back.clone()]);
         Ok(end(call.machine, &back, &out))
     }
@@ -248,7 +283,8 @@ impl Inner {
 impl Pipe {
     /// When something that is sent now arrives.
     fn due(&mut self, now: Duration, link: Link, bytes: usize) -> Duration {
-        self.busy = self.busy.max(now) + Duration::from_nanos(bytes as u64 * 1_000_000_000 / link.rate);
+        self.busy =
+            self.busy.max(now) + Duration::from_nanos(bytes as u64 * 1_000_000_000 / link.rate);
         self.busy + link.latency
     }
 
@@ -279,7 +315,11 @@ impl Pipe {
 }
 
 impl AsyncRead for Stream {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let mut pipe = self.incoming.lock();
         let length = buf.remaining().min(pipe.arrived.len());
         if length > 0 {
@@ -303,7 +343,11 @@ impl AsyncRead for Stream {
 }
 
 impl AsyncWrite for Stream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.machine.sends();
         if self.machine.is_dead() {
             // The simulation turns the machine off before anything waits for this.

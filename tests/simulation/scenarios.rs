@@ -17,8 +17,17 @@ use crate::workload::Fate;
 /// By default every third step is tried. `cargo xtask soak` tries all of them.
 #[test]
 fn the_installation_of_a_snapshot_may_end_at_any_step() {
-    let troubles = [Trouble::Dies(Death::Kill), Trouble::Dies(Death::PowerCut), Trouble::DiskFull, Trouble::ToldToStop];
-    let stride = if crate::number("HOLDFAST_SOAK", 0) > 0 { 1 } else { 3 };
+    let troubles = [
+        Trouble::Dies(Death::Kill),
+        Trouble::Dies(Death::PowerCut),
+        Trouble::DiskFull,
+        Trouble::ToldToStop,
+    ];
+    let stride = if crate::number("HOLDFAST_SOAK", 0) > 0 {
+        1
+    } else {
+        3
+    };
     let (next, steps) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
@@ -35,7 +44,10 @@ fn the_installation_of_a_snapshot_may_end_at_any_step() {
     });
     let steps = steps.into_inner();
     println!("{steps:?}");
-    assert!(steps.iter().all(|(_, count)| *count > 10), "too few steps to show anything: {steps:?}");
+    assert!(
+        steps.iter().all(|(_, count)| *count > 10),
+        "too few steps to show anything: {steps:?}"
+    );
 }
 
 /// Runs a cluster in which this fault occurs at this step of a follower's disk while it installs a snapshot. Returns
@@ -52,7 +64,9 @@ fn ends_at(trouble: Trouble, step: u32) -> bool {
             schedule.has_had_trouble(follower) || schedule.applied(follower) >= wanted
         })?;
         has_come.store(schedule.has_had_trouble(follower).into(), Ordering::Release);
-        schedule.until("the snapshot arrives", |schedule| schedule.applied(follower) >= wanted)?;
+        schedule.until("the snapshot arrives", |schedule| {
+            schedule.applied(follower) >= wanted
+        })?;
         schedule.recover()?;
         schedule.check()
     });
@@ -65,13 +79,23 @@ fn ends_at(trouble: Trouble, step: u32) -> bool {
 fn a_follower_behind_a_slow_link_catches_up_while_the_log_moves_on() {
     crate::run(1, |schedule: &mut Schedule| {
         let (leader, follower) = schedule.follower_that_needs_a_snapshot()?;
-        schedule.until("there is much to send", |schedule| schedule.applied(leader) > 400)?;
+        schedule.until("there is much to send", |schedule| {
+            schedule.applied(leader) > 400
+        })?;
         let term = schedule.term();
-        schedule.set_all_links(follower, Link { cut: false, latency: Duration::from_millis(20), rate: 50_000 });
+        schedule.set_all_links(
+            follower,
+            Link {
+                cut: false,
+                latency: Duration::from_millis(20),
+                rate: 50_000,
+            },
+        );
         let began = schedule.purged(leader);
         // No snapshot brings it this close: one is taken every 40 entries, and sending it takes longer than that.
-        schedule
-            .until("the follower catches up", |schedule| schedule.applied(follower) + 20 > schedule.applied(leader))?;
+        schedule.until("the follower catches up", |schedule| {
+            schedule.applied(follower) + 20 > schedule.applied(leader)
+        })?;
         if schedule.purged(leader) < began + 80 {
             return Err("the log did not move on".to_owned());
         }
@@ -89,7 +113,10 @@ fn a_follower_behind_a_slow_link_catches_up_while_the_log_moves_on() {
 /// not applied it.
 #[test]
 fn an_entry_that_the_leader_has_not_synced_does_not_count_it() {
-    let cut = Link { cut: true, ..Link::default() };
+    let cut = Link {
+        cut: true,
+        ..Link::default()
+    };
     crate::run(8, |schedule: &mut Schedule| {
         schedule.delay_leader_syncs(Duration::from_millis(300));
         let mut lost = 0;
@@ -98,20 +125,30 @@ fn an_entry_that_the_leader_has_not_synced_does_not_count_it() {
             let third = 3 - leader - follower;
             schedule.set_links_between(leader, third, cut);
             let had = schedule.last_log(follower);
-            schedule.until("the follower has new entries", |schedule| schedule.last_log(follower) > had + 1)?;
+            schedule.until("the follower has new entries", |schedule| {
+                schedule.last_log(follower) > had + 1
+            })?;
             schedule.pass(Duration::from_millis(100))?;
             schedule.die(leader, Death::PowerCut);
             schedule.set_all_links(follower, cut);
-            schedule.until("the former leader runs again", |schedule| schedule.last_log(leader) > 0)?;
+            schedule.until("the former leader runs again", |schedule| {
+                schedule.last_log(leader) > 0
+            })?;
             lost += usize::from(schedule.last_log(leader) < schedule.last_log(follower));
             schedule.set_links_between(leader, third, Link::default());
             let replaced = schedule.last_log(follower);
-            schedule.until("the other two go on", |schedule| schedule.applied(third) > replaced)?;
+            schedule.until("the other two go on", |schedule| {
+                schedule.applied(third) > replaced
+            })?;
             schedule.set_all_links(follower, Link::default());
             schedule.recover()?;
         }
         schedule.check()?;
-        if lost == 0 { Err("the leader never lost an entry".to_owned()) } else { Ok(()) }
+        if lost == 0 {
+            Err("the leader never lost an entry".to_owned())
+        } else {
+            Ok(())
+        }
     });
 }
 
@@ -125,7 +162,9 @@ fn followers_learn_of_the_last_commit_before_the_next_heartbeat() {
         for number in 0..10 {
             let before = schedule.applied(leader);
             schedule.write_on(leader, &format!("last-{number}"), 1, Duration::from_secs(5));
-            schedule.until("the leader applies it", |schedule| schedule.applied(leader) > before)?;
+            schedule.until("the leader applies it", |schedule| {
+                schedule.applied(leader) > before
+            })?;
             let committed = schedule.applied(leader);
             schedule.pass(Duration::from_millis(60))?;
             if schedule.applied(follower) < committed {
@@ -147,13 +186,23 @@ fn a_restarted_voter_elects_nobody_beside_its_leader() {
         for _ in 0..5 {
             let (leader, follower) = schedule.formed()?;
             let third = 3 - leader - follower;
-            schedule.set_links_between(leader, third, Link { cut: true, ..Link::default() });
+            schedule.set_links_between(
+                leader,
+                third,
+                Link {
+                    cut: true,
+                    ..Link::default()
+                },
+            );
             schedule.pass(Duration::from_secs(3))?;
             // The third replica reaches the restarted one before the leader does.
             schedule.set_links_between(
                 leader,
                 follower,
-                Link { latency: Duration::from_millis(40), ..Link::default() },
+                Link {
+                    latency: Duration::from_millis(40),
+                    ..Link::default()
+                },
             );
             schedule.restart(follower);
             // Every step checks that no two replicas lead.
@@ -172,13 +221,29 @@ fn a_leader_that_too_few_replicas_follow_makes_way() {
     crate::run_with(7, 5, |schedule: &mut Schedule| {
         let (leader, _) = schedule.formed()?;
         let [_, cut_off, another, down] = [1, 2, 3, 4].map(|places| (leader + places) % 5);
-        schedule.set_all_links(down, Link { cut: true, ..Link::default() });
+        schedule.set_all_links(
+            down,
+            Link {
+                cut: true,
+                ..Link::default()
+            },
+        );
         for other in [cut_off, another] {
-            schedule.set_links_between(leader, other, Link { cut: true, ..Link::default() });
+            schedule.set_links_between(
+                leader,
+                other,
+                Link {
+                    cut: true,
+                    ..Link::default()
+                },
+            );
         }
-        schedule.until("the leader stops leading", |schedule| !schedule.leads(leader))?;
-        schedule
-            .until("another replica leads", |schedule| (0..5).any(|host| host != leader && schedule.leads(host)))?;
+        schedule.until("the leader stops leading", |schedule| {
+            !schedule.leads(leader)
+        })?;
+        schedule.until("another replica leads", |schedule| {
+            (0..5).any(|host| host != leader && schedule.leads(host))
+        })?;
         schedule.set_all_links(down, Link::default());
         schedule.set_all_links(leader, Link::default());
         schedule.recover()?;
@@ -194,12 +259,24 @@ fn a_long_snapshot_in_an_idle_group_does_not_depose_the_leader() {
         schedule.stop_clients();
         schedule.pass(Duration::from_secs(4))?;
         let (term, wanted) = (schedule.term(), schedule.applied(leader));
-        schedule.set_all_links(follower, Link { cut: false, latency: Duration::from_millis(20), rate: 8_000 });
+        schedule.set_all_links(
+            follower,
+            Link {
+                cut: false,
+                latency: Duration::from_millis(20),
+                rate: 8_000,
+            },
+        );
         let began = schedule.now();
-        schedule.until("the snapshot arrives", |schedule| schedule.applied(follower) >= wanted)?;
+        schedule.until("the snapshot arrives", |schedule| {
+            schedule.applied(follower) >= wanted
+        })?;
         let took = schedule.now().saturating_sub(began);
         if took < Duration::from_secs(4) || schedule.term() != term {
-            return Err(format!("it took {took:?}, and the term is {}, which was {term}", schedule.term()));
+            return Err(format!(
+                "it took {took:?}, and the term is {}, which was {term}",
+                schedule.term()
+            ));
         }
         schedule.set_all_links(follower, Link::default());
         schedule.check()
@@ -211,16 +288,28 @@ fn a_long_snapshot_in_an_idle_group_does_not_depose_the_leader() {
 fn a_follower_counts_for_the_quorum_while_it_is_sent_a_snapshot() {
     crate::run(5, |schedule: &mut Schedule| {
         let (leader, follower) = schedule.follower_that_needs_a_snapshot()?;
-        schedule.until("there is much to send", |schedule| schedule.applied(leader) > 200)?;
+        schedule.until("there is much to send", |schedule| {
+            schedule.applied(leader) > 200
+        })?;
         schedule.stop_clients();
         schedule.pass(Duration::from_secs(4))?;
         let wanted = schedule.applied(leader);
         let third = 3 - leader - follower;
-        schedule.set_all_links(third, Link { cut: true, ..Link::default() });
+        schedule.set_all_links(
+            third,
+            Link {
+                cut: true,
+                ..Link::default()
+            },
+        );
         schedule.set_links_between(
             leader,
             follower,
-            Link { cut: false, latency: Duration::from_millis(20), rate: 20_000 },
+            Link {
+                cut: false,
+                latency: Duration::from_millis(20),
+                rate: 20_000,
+            },
         );
         schedule.until("the leader leads again", |schedule| schedule.leads(leader))?;
         let began = schedule.now();
@@ -245,11 +334,19 @@ fn a_leader_behind_slow_links_leads() {
     crate::run(8, |schedule: &mut Schedule| {
         let (leader, _) = schedule.formed()?;
         let term = schedule.term();
-        schedule.set_all_links(leader, Link { latency: Duration::from_millis(60), ..Link::default() });
+        schedule.set_all_links(
+            leader,
+            Link {
+                latency: Duration::from_millis(60),
+                ..Link::default()
+            },
+        );
         schedule.pass(Duration::from_secs(5))?;
         for _ in 0..10 {
             let before = schedule.applied(leader);
-            schedule.until("more is committed", |schedule| schedule.applied(leader) > before + 5)?;
+            schedule.until("more is committed", |schedule| {
+                schedule.applied(leader) > before + 5
+            })?;
             if !schedule.leads(leader) || schedule.term() != term {
                 return Err("the leader was deposed".to_owned());
             }
@@ -265,19 +362,31 @@ fn a_leader_behind_slow_links_leads() {
 fn the_leader_knows_how_far_a_slow_follower_is() {
     crate::run(9, |schedule: &mut Schedule| {
         let (leader, follower) = schedule.formed()?;
-        schedule.set_all_links(follower, Link { latency: Duration::from_millis(75), ..Link::default() });
+        schedule.set_all_links(
+            follower,
+            Link {
+                latency: Duration::from_millis(75),
+                ..Link::default()
+            },
+        );
         schedule.pass(Duration::from_secs(5))?;
         let (name, wanted) = (schedule.name(follower), schedule.applied(leader));
         schedule.run_on(leader, move |node| async move {
             for _ in 0..200 {
                 let members = node.members().await;
-                let matched = members.iter().find(|member| member.id.name == name).and_then(|member| member.matched);
+                let matched = members
+                    .iter()
+                    .find(|member| member.id.name == name)
+                    .and_then(|member| member.matched);
                 if matched >= Some(wanted) {
                     return Ok(());
                 }
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
-            Err(format!("{name} has {wanted}, and the leader does not know: {:?}", node.members().await))
+            Err(format!(
+                "{name} has {wanted}, and the leader does not know: {:?}",
+                node.members().await
+            ))
         })?;
         schedule.set_all_links(follower, Link::default());
         schedule.recover()?;
@@ -291,7 +400,13 @@ fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
     crate::run(3, |schedule: &mut Schedule| {
         let (_, follower) = schedule.formed()?;
         let term = schedule.term();
-        schedule.set_all_links(follower, Link { cut: true, ..Link::default() });
+        schedule.set_all_links(
+            follower,
+            Link {
+                cut: true,
+                ..Link::default()
+            },
+        );
         schedule.pass(Duration::from_mins(1))?;
         schedule.set_all_links(follower, Link::default());
         schedule.recover()?;
@@ -310,12 +425,23 @@ fn a_repeated_promotion_is_complete_when_it_is_answered() {
         let (leader, follower) = schedule.formed()?;
         let (name, third) = (schedule.name(follower), 3 - leader - follower);
         schedule.lose(follower);
-        schedule.set_all_links(leader, Link { latency: Duration::from_millis(20), ..Link::default() });
+        schedule.set_all_links(
+            leader,
+            Link {
+                latency: Duration::from_millis(20),
+                ..Link::default()
+            },
+        );
         schedule.pass(Duration::from_secs(5))?;
         schedule.run_on(leader, move |node| async move {
             let soon = || Instant::now() + Duration::from_secs(5);
             let votes = async {
-                while !node.members().await.iter().any(|member| member.id.name == name && member.voter) {
+                while !node
+                    .members()
+                    .await
+                    .iter()
+                    .any(|member| member.id.name == name && member.voter)
+                {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
             };
@@ -342,21 +468,38 @@ fn a_repeated_promotion_is_complete_when_it_is_answered() {
 fn a_repeated_replacement_waits_for_the_new_replica() {
     crate::run(4, |schedule: &mut Schedule| {
         let (leader, follower) = schedule.formed()?;
-        schedule.until("there is much to send", |schedule| schedule.applied(leader) > 200)?;
+        schedule.until("there is much to send", |schedule| {
+            schedule.applied(leader) > 200
+        })?;
         schedule.lose(follower);
-        schedule.set_all_links(follower, Link { cut: false, latency: Duration::from_millis(20), rate: 8_000 });
+        schedule.set_all_links(
+            follower,
+            Link {
+                cut: false,
+                latency: Duration::from_millis(20),
+                rate: 8_000,
+            },
+        );
         schedule.pass(Duration::from_secs(5))?;
         let name = schedule.name(follower);
         schedule.run_on(leader, move |node| async move {
             let voter = async || {
                 let members = node.members().await;
-                members.into_iter().find(|member| member.id.name == name && member.voter).map(|member| member.id.node)
+                members
+                    .into_iter()
+                    .find(|member| member.id.name == name && member.voter)
+                    .map(|member| member.id.node)
             };
             let former = voter().await;
             for _ in 0..6 {
-                let replaced = node.replace(&name, None, Instant::now() + Duration::from_secs(1)).await;
+                let replaced = node
+                    .replace(&name, None, Instant::now() + Duration::from_secs(1))
+                    .await;
                 if replaced.is_ok() || former.is_none() || voter().await != former {
-                    return Err(format!("{replaced:?}, and {former:?} is {:?} now", voter().await));
+                    return Err(format!(
+                        "{replaced:?}, and {former:?} is {:?} now",
+                        voter().await
+                    ));
                 }
             }
             Ok(())
@@ -378,13 +521,24 @@ fn a_large_entry_is_sent_again_if_its_connection_is_lost() {
         schedule.stop_clients();
         schedule.pass(Duration::from_secs(4))?;
         let third = 3 - leader - follower;
-        schedule.set_all_links(third, Link { cut: true, ..Link::default() });
-        let slow = Link { rate: 100_000, ..Link::default() };
+        schedule.set_all_links(
+            third,
+            Link {
+                cut: true,
+                ..Link::default()
+            },
+        );
+        let slow = Link {
+            rate: 100_000,
+            ..Link::default()
+        };
         schedule.set_links_between(leader, follower, slow);
         schedule.write_on(leader, "large", 200_000, Duration::from_secs(30));
         schedule.pass(Duration::from_millis(500))?;
         schedule.lose_connections(leader, follower);
-        schedule.until("the large entry is committed or given up", |schedule| schedule.fate("large").is_some())?;
+        schedule.until("the large entry is committed or given up", |schedule| {
+            schedule.fate("large").is_some()
+        })?;
         match schedule.fate("large") {
             Some(Fate::Done(_)) => {}
             fate => return Err(format!("the large entry: {fate:?}")),
@@ -451,8 +605,22 @@ fn a_leader_resigns_before_its_successor_stands() {
         let (leader, successor) = schedule.formed()?;
         schedule.stop_clients();
         schedule.pass(Duration::from_secs(4))?;
-        schedule.set_links_between(leader, 3 - leader - successor, Link { cut: true, ..Link::default() });
-        schedule.set_links_between(leader, successor, Link { latency: Duration::from_millis(150), ..Link::default() });
+        schedule.set_links_between(
+            leader,
+            3 - leader - successor,
+            Link {
+                cut: true,
+                ..Link::default()
+            },
+        );
+        schedule.set_links_between(
+            leader,
+            successor,
+            Link {
+                latency: Duration::from_millis(150),
+                ..Link::default()
+            },
+        );
         schedule.pass(Duration::from_secs(2))?;
         schedule.transfer_leadership(leader, successor);
         // Every step checks that no two replicas lead.

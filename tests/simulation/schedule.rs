@@ -90,7 +90,11 @@ impl Schedule {
             has_self_repair: false,
         };
         let outside = Machine::new(0, seed, None);
-        let hosts: Vec<Host> = outside.enter(|| (0..replicas).map(|index| Host::new(index, &world, root)).collect());
+        let hosts: Vec<Host> = outside.enter(|| {
+            (0..replicas)
+                .map(|index| Host::new(index, &world, root))
+                .collect()
+        });
         Schedule {
             hosts,
             root: root.to_owned(),
@@ -135,7 +139,11 @@ impl Schedule {
             let calls = self.world.history.calls();
             let done = checks::done(&calls);
             drop(calls);
-            Report { violation, log: std::mem::take(&mut self.log), done }
+            Report {
+                violation,
+                log: std::mem::take(&mut self.log),
+                done,
+            }
         })
     }
 
@@ -144,7 +152,10 @@ impl Schedule {
         for host in &self.hosts {
             let view = host.view();
             let node = view.client.as_ref().map(|client| &client.node);
-            let (applied, phase) = (node.map(Node::applied_index), node.map(|node| node.phase().borrow().clone()));
+            let (applied, phase) = (
+                node.map(Node::applied_index),
+                node.map(|node| node.phase().borrow().clone()),
+            );
             let (name, is_on) = (&host.name, host.is_on());
             let (term, leads, ended) = (view.term, view.is_leader, &view.ended);
             write!(
@@ -157,12 +168,17 @@ impl Schedule {
     }
 
     fn note(&mut self, what: impl std::fmt::Display) {
-        writeln!(self.log, "{:7.3} {what}", self.now.as_secs_f64()).expect("writing to a string cannot fail");
+        writeln!(self.log, "{:7.3} {what}", self.now.as_secs_f64())
+            .expect("writing to a string cannot fail");
     }
 
     fn trouble(&mut self) -> Result<(), String> {
         // Half of the clusters are left in peace while they form.
-        let mut next = if self.dice.one_in(2) { Duration::from_secs(2) } else { Duration::ZERO };
+        let mut next = if self.dice.one_in(2) {
+            Duration::from_secs(2)
+        } else {
+            Duration::ZERO
+        };
         while self.now < TROUBLE {
             if self.now >= next {
                 self.make_trouble();
@@ -182,7 +198,10 @@ impl Schedule {
     /// A host dies, and starts again within three seconds.
     pub fn die(&mut self, host: usize, death: Death) {
         let again = self.now + self.dice.millis(100, 3_000);
-        self.note(format!("{} dies: {death:?}; starts again at {again:?}", self.name(host)));
+        self.note(format!(
+            "{} dies: {death:?}; starts again at {again:?}",
+            self.name(host)
+        ));
         self.hosts[host].die(&self.world, death);
         self.note_turned_off(host, again);
     }
@@ -209,7 +228,11 @@ impl Schedule {
 
     /// Loses all connections between two hosts without a word to either. New ones can be opened.
     pub fn lose_connections(&mut self, one: usize, other: usize) {
-        self.note(format!("the connections between {} and {} are lost", self.name(one), self.name(other)));
+        self.note(format!(
+            "the connections between {} and {} are lost",
+            self.name(one),
+            self.name(other)
+        ));
         self.world.network.lose_connections(one, other);
     }
 
@@ -246,7 +269,9 @@ impl Schedule {
         self.world.history.calls().now = self.now;
         self.outside.set_elapsed(self.now);
         let now = self.now;
-        let (due, later) = std::mem::take(&mut self.mends).into_iter().partition(|(until, _, _)| *until <= now);
+        let (due, later) = std::mem::take(&mut self.mends)
+            .into_iter()
+            .partition(|(until, _, _)| *until <= now);
         self.mends = later;
         for (_, from, to) in due {
             self.world.network.set(from, to, Link::default());
@@ -284,7 +309,10 @@ impl Schedule {
 
         let trouble = self.hosts[host].machine.disk().take_trouble();
         if let Some(trouble) = trouble {
-            self.note(format!("at a step of {}'s disk: {trouble:?}", self.name(host)));
+            self.note(format!(
+                "at a step of {}'s disk: {trouble:?}",
+                self.name(host)
+            ));
             self.disk_trouble[host] = Some(trouble);
             match trouble {
                 Trouble::Dies(death) => return self.die(host, death),
@@ -300,10 +328,13 @@ impl Schedule {
         if let Some(ended) = ended {
             self.note(format!("{} ended: {ended}", self.name(host)));
             // A returning disk may be that of a member that was replaced meanwhile.
-            let is_replaced = self.world.has_self_repair && ended.contains("was removed from Raft cluster");
+            let is_replaced =
+                self.world.has_self_repair && ended.contains("was removed from Raft cluster");
             if !is_replaced && !self.hosts[host].machine.disk().has_refused() {
-                self.unexplained_end =
-                    Some(format!("{} ended, and its disk took all writes: {ended}", self.name(host)));
+                self.unexplained_end = Some(format!(
+                    "{} ended, and its disk took all writes: {ended}",
+                    self.name(host)
+                ));
             }
             self.die(host, Death::Kill);
         } else if let Some(latest) = self.stopping[host]
@@ -327,7 +358,10 @@ impl Schedule {
                 return Err(format!("{} panicked: {panic}", host.name));
             }
             let view = host.view();
-            if let Some(client) = view.client.as_ref().filter(|_| self.paused[index].is_none())
+            if let Some(client) = view
+                .client
+                .as_ref()
+                .filter(|_| self.paused[index].is_none())
                 && let Some(term) = *client.node.leadership().borrow()
             {
                 leaders.push((index, term));
@@ -342,7 +376,12 @@ impl Schedule {
 
     /// A leader that has a quorum and no trouble must not be deposed.
     fn check_terms(&mut self, leader: Option<(usize, u64)>) -> Result<(), String> {
-        let (term, of) = self.hosts.iter().map(|host| (host.view().term, host.index)).max().unwrap_or_default();
+        let (term, of) = self
+            .hosts
+            .iter()
+            .map(|host| (host.view().term, host.index))
+            .max()
+            .unwrap_or_default();
         if term > self.highest_term {
             self.highest_term = term;
             self.note(format!("{} begins term {term}", self.name(of)));
@@ -358,12 +397,15 @@ impl Schedule {
         }
         // A leader of an earlier term has yet to hear of the newest one, and will be deposed rightly.
         let is_newest = |term: u64| term == self.highest_term;
-        let calm = leader.filter(|(host, term)| is_newest(*term) && self.is_well(*host) && self.has_quorum(*host));
+        let calm = leader.filter(|(host, term)| {
+            is_newest(*term) && self.is_well(*host) && self.has_quorum(*host)
+        });
         match (calm, self.calm) {
             (Some((host, term)), Some((_, before, led))) if (host, term) == (before, led) => {}
             (Some((host, term)), _) => self.calm = Some((self.now, host, term)),
             // The leader may have been deposed just now, which is still to be reported.
-            (None, Some((_, host, _))) if leader.is_none() && self.is_well(host) && self.has_quorum(host) => {}
+            (None, Some((_, host, _)))
+                if leader.is_none() && self.is_well(host) && self.has_quorum(host) => {}
             (None, _) => self.calm = None,
         }
         Ok(())
@@ -381,13 +423,22 @@ impl Schedule {
 
     fn is_voter(&self, host: usize) -> bool {
         let views = self.hosts.iter().map(|other| other.view().members.clone());
-        self.node(host).is_some_and(|node| views.filter(|it| !it.is_empty()).all(|it| it.get(&node) == Some(&true)))
+        self.node(host).is_some_and(|node| {
+            views
+                .filter(|it| !it.is_empty())
+                .all(|it| it.get(&node) == Some(&true))
+        })
     }
 
     fn has_quorum(&self, host: usize) -> bool {
         let usual = |from, to| self.world.network.link(from, to) == Link::default();
-        let is_followed_by = |other: &usize| self.is_well(*other) && usual(host, *other) && usual(*other, host);
-        (0..self.hosts.len()).filter(|other| *other != host).filter(is_followed_by).count() >= self.hosts.len() / 2
+        let is_followed_by =
+            |other: &usize| self.is_well(*other) && usual(host, *other) && usual(*other, host);
+        (0..self.hosts.len())
+            .filter(|other| *other != host)
+            .filter(is_followed_by)
+            .count()
+            >= self.hosts.len() / 2
     }
 
     /// Runs until a condition holds.
@@ -410,8 +461,11 @@ impl Schedule {
 
     /// Waits until the cluster is formed. Returns its leader and a follower.
     pub fn formed(&mut self) -> Result<(usize, usize), String> {
-        let leader = |schedule: &Schedule| schedule.hosts.iter().position(|host| host.view().is_leader);
-        self.until("it is formed", |schedule| schedule.is_formed() && leader(schedule).is_some())?;
+        let leader =
+            |schedule: &Schedule| schedule.hosts.iter().position(|host| host.view().is_leader);
+        self.until("it is formed", |schedule| {
+            schedule.is_formed() && leader(schedule).is_some()
+        })?;
         let leader = leader(self).expect("the leader was just found");
         Ok((leader, (leader + 1) % self.hosts.len()))
     }
@@ -420,12 +474,22 @@ impl Schedule {
     /// leader and that follower.
     pub fn follower_that_needs_a_snapshot(&mut self) -> Result<(usize, usize), String> {
         let (leader, follower) = self.formed()?;
-        self.set_all_links(follower, Link { cut: true, ..Link::default() });
+        self.set_all_links(
+            follower,
+            Link {
+                cut: true,
+                ..Link::default()
+            },
+        );
         let has = self.applied(follower);
-        self.until("the log is purged", |schedule| schedule.purged(leader) > has + 20)?;
+        self.until("the log is purged", |schedule| {
+            schedule.purged(leader) > has + 20
+        })?;
         // The entries that the leader has sent until now arrive as soon as the link is mended.
         let will_have = self.applied(leader);
-        self.until("the log is purged again", |schedule| schedule.purged(leader) > will_have + 20)?;
+        self.until("the log is purged again", |schedule| {
+            schedule.purged(leader) > will_have + 20
+        })?;
         Ok((leader, follower))
     }
 
@@ -440,7 +504,11 @@ impl Schedule {
 
     /// Changes the links between two hosts from now on.
     pub fn set_links_between(&mut self, one: usize, other: usize, link: Link) {
-        self.note(format!("between {} and {}: {link:?}", self.name(one), self.name(other)));
+        self.note(format!(
+            "between {} and {}: {link:?}",
+            self.name(one),
+            self.name(other)
+        ));
         self.world.network.set(one, other, link);
         self.world.network.set(other, one, link);
     }
@@ -448,12 +516,19 @@ impl Schedule {
     /// Whether a replica leads.
     pub fn leads(&self, host: usize) -> bool {
         let view = self.hosts[host].view();
-        view.client.as_ref().is_some_and(|client| client.node.leadership().borrow().is_some())
+        view.client
+            .as_ref()
+            .is_some_and(|client| client.node.leadership().borrow().is_some())
     }
 
     /// The last entry that a replica has applied.
     pub fn applied(&self, host: usize) -> u64 {
-        self.hosts[host].view().client.as_ref().and_then(|client| client.node.applied_index()).unwrap_or(0)
+        self.hosts[host]
+            .view()
+            .client
+            .as_ref()
+            .and_then(|client| client.node.applied_index())
+            .unwrap_or(0)
     }
 
     /// The last index that was purged from a replica's log.
@@ -488,9 +563,15 @@ impl Schedule {
 
     /// Lets trouble come after so many steps of a host.
     pub fn cause(&mut self, trouble: Trouble, host: usize, steps: u32, counted: Steps) {
-        self.note(format!("{} will have trouble in {steps} steps ({counted:?}): {trouble:?}", self.name(host)));
+        self.note(format!(
+            "{} will have trouble in {steps} steps ({counted:?}): {trouble:?}",
+            self.name(host)
+        ));
         self.disk_trouble[host] = None;
-        self.hosts[host].machine.disk().cause(trouble, steps, counted);
+        self.hosts[host]
+            .machine
+            .disk()
+            .cause(trouble, steps, counted);
     }
 
     /// How many steps of a host were counted so far.
@@ -519,7 +600,8 @@ impl Schedule {
         let mut last = None;
         while self.now < give_up {
             self.step()?;
-            let all_run = (0..self.hosts.len()).all(|host| self.is_well(host)) && self.lost.is_none();
+            let all_run =
+                (0..self.hosts.len()).all(|host| self.is_well(host)) && self.lost.is_none();
             if !all_run {
                 last = None;
                 continue;
@@ -546,16 +628,29 @@ impl Schedule {
             let applied: Vec<_> = self
                 .hosts
                 .iter()
-                .map(|host| host.view().client.as_ref().and_then(|client| client.node.applied_index()))
+                .map(|host| {
+                    host.view()
+                        .client
+                        .as_ref()
+                        .and_then(|client| client.node.applied_index())
+                })
                 .collect();
-            if self.now > quiet && applied.iter().all(|index| index.is_some() && *index == applied[0]) {
+            if self.now > quiet
+                && applied
+                    .iter()
+                    .all(|index| index.is_some() && *index == applied[0])
+            {
                 break;
             }
             if self.now > give_up {
                 return Err(format!("the replicas do not come to rest: {applied:?}"));
             }
         }
-        let clients: Vec<_> = self.hosts.iter().filter_map(|host| host.view().client.clone()).collect();
+        let clients: Vec<_> = self
+            .hosts
+            .iter()
+            .filter_map(|host| host.view().client.clone())
+            .collect();
         let calls = self.world.history.calls();
         checks::check(&clients, &calls)
     }

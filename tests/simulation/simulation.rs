@@ -19,7 +19,10 @@
 //! | `every_step` | crashes at every step of bootstrap, snapshots and membership changes |
 //! | `scenarios`, `log` | tests of particular faults, and of the log alone |
 
-#![cfg_attr(not(feature = "scenarios"), allow(dead_code, reason = "the scenarios use the rest"))]
+#![cfg_attr(
+    not(feature = "scenarios"),
+    allow(dead_code, reason = "the scenarios use the rest")
+)]
 
 mod checks;
 mod dice;
@@ -43,22 +46,35 @@ use schedule::{Report, Schedule};
 
 fn number(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
-        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is {text}, and should be a number")),
+        Ok(text) => text
+            .parse()
+            .unwrap_or_else(|_| panic!("{name} is {text}, and should be a number")),
         Err(_) => default,
     }
 }
 
 /// Prints the replicas' log messages if `RUST_LOG` is set.
 fn start_logging() {
-    let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() else { return };
+    let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() else {
+        return;
+    };
     // This fails if another test has done it already.
-    drop(tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init());
+    drop(
+        tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            .with_writer(std::io::stderr)
+            .try_init(),
+    );
 }
 
 /// A directory in memory, if there is one. The files need not survive this process.
 fn fast_dir() -> PathBuf {
     let memory = Path::new("/dev/shm");
-    if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() }
+    if memory.is_dir() {
+        memory.to_owned()
+    } else {
+        std::env::temp_dir()
+    }
 }
 
 /// Makes one run on a thread of its own, with a freshly seeded random number generator.
@@ -66,12 +82,16 @@ fn report(seed: u64, replicas: usize, run: impl FnOnce(Schedule) -> Report + Sen
     start_logging();
     machine::note_panics();
     let run = move || {
-        let dir =
-            tempfile::Builder::new().prefix("holdfast-simulation").tempdir_in(fast_dir()).expect("the disk has room");
+        let dir = tempfile::Builder::new()
+            .prefix("holdfast-simulation")
+            .tempdir_in(fast_dir())
+            .expect("the disk has room");
         run(Schedule::new(seed, dir.path(), replicas))
     };
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name(format!("seed {seed}")).stack_size(16 << 20);
+        let thread = std::thread::Builder::new()
+            .name(format!("seed {seed}"))
+            .stack_size(16 << 20);
         thread
             .spawn_scoped(scope, run)
             .expect("the thread starts")
@@ -86,7 +106,11 @@ fn run(seed: u64, scenario: impl FnOnce(&mut Schedule) -> Result<(), String> + S
 }
 
 /// Makes one run of a scenario with so many replicas, and panics if it finds a violation.
-fn run_with(seed: u64, replicas: usize, scenario: impl FnOnce(&mut Schedule) -> Result<(), String> + Send) {
+fn run_with(
+    seed: u64,
+    replicas: usize,
+    scenario: impl FnOnce(&mut Schedule) -> Result<(), String> + Send,
+) {
     let report = report(seed, replicas, |schedule| schedule.report(scenario));
     if let Some(violation) = report.violation {
         panic!("seed {seed}: {violation}\n{}", report.log);
@@ -110,7 +134,9 @@ fn run_seeds(run: fn(Schedule) -> Report) {
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
-                while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < first + count) {
+                while let Some(seed) =
+                    Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < first + count)
+                {
                     let report = report(seed, 3, run);
                     done.fetch_add(report.done, Ordering::Relaxed);
                     if let Some(violation) = report.violation {

@@ -108,7 +108,11 @@ impl Client {
     pub async fn run(self, name: String, seed: u64) {
         let mut dice = Dice::new(seed);
         for number in 0.. {
-            let pause = if dice.one_in(20) { dice.millis(100, 2_000) } else { dice.millis(5, 300) };
+            let pause = if dice.one_in(20) {
+                dice.millis(100, 2_000)
+            } else {
+                dice.millis(5, 300)
+            };
             tokio::time::sleep(pause).await;
             if self.history.calls().closed {
                 return;
@@ -117,15 +121,26 @@ impl Client {
             if dice.one_in(4) {
                 self.read(dice.millis(200, 3_000)).await;
             } else {
-                let bytes = if dice.one_in(15) { dice.below(60_000) } else { dice.below(1_000) };
-                self.write(format!("{name}-{number}"), bytes, dice.millis(50, 3_000)).await;
+                let bytes = if dice.one_in(15) {
+                    dice.below(60_000)
+                } else {
+                    dice.below(1_000)
+                };
+                self.write(format!("{name}-{number}"), bytes, dice.millis(50, 3_000))
+                    .await;
             }
         }
     }
 
     async fn read(&self, patience: Duration) {
         let began = self.history.calls().event();
-        if self.node.read_index(Instant::now() + patience).await.is_ok() && !self.machine.is_dead() {
+        if self
+            .node
+            .read_index(Instant::now() + patience)
+            .await
+            .is_ok()
+            && !self.machine.is_dead()
+        {
             let applied = self.node.applied_index().unwrap_or(0);
             self.history.calls().reads.push(Read { began, applied });
         }
@@ -138,7 +153,10 @@ impl Client {
         if let Some(age) = age.filter(|_| !self.machine.is_dead()) {
             let mut calls = self.history.calls();
             let up_to_date = calls.now.saturating_sub(age);
-            calls.stale_reads.push(StaleRead { up_to_date, applied });
+            calls.stale_reads.push(StaleRead {
+                up_to_date,
+                applied,
+            });
         }
     }
 
@@ -147,16 +165,41 @@ impl Client {
         {
             let mut calls = self.history.calls();
             let (began, began_at) = (calls.event(), calls.now);
-            let write = Write { began, began_at, deadline: began_at + patience, answer: None, answered_at: None };
+            let write = Write {
+                began,
+                began_at,
+                deadline: began_at + patience,
+                answer: None,
+                answered_at: None,
+            };
             calls.writes.insert(name.clone(), write);
         }
         let labels = BTreeMap::from([("weight".into(), "x".repeat(bytes).into())]);
         let (node, kubelet) = (name.as_str().into(), Kubelet::Ready);
-        let put = PutNode { name: node, uid: "1".into(), labels, ready: true, capacity: None, kubelet };
-        let command = Command { source: Source::Api, only_in_term: None, action: Action::PutNode(put) };
-        let fate = match self.node.propose(vec![command], Instant::now() + patience).await {
+        let put = PutNode {
+            name: node,
+            uid: "1".into(),
+            labels,
+            ready: true,
+            capacity: None,
+            kubelet,
+        };
+        let command = Command {
+            source: Source::Api,
+            only_in_term: None,
+            action: Action::PutNode(put),
+        };
+        let fate = match self
+            .node
+            .propose(vec![command], Instant::now() + patience)
+            .await
+        {
             Ok(proposed) => {
-                assert!(proposed.outcomes.iter().all(Result::is_ok), "{:?}", proposed.outcomes);
+                assert!(
+                    proposed.outcomes.iter().all(Result::is_ok),
+                    "{:?}",
+                    proposed.outcomes
+                );
                 Fate::Done(proposed.index)
             }
             Err(ProposeError::Unknown { .. }) => Fate::Unknown,

@@ -31,21 +31,34 @@ pub struct Bench {
 
 impl Bench {
     pub fn run(&self, sh: &Shell) -> Result<()> {
-        let Some(name) = self.name.as_deref() else { return self.print_table(sh) };
+        let Some(name) = self.name.as_deref() else {
+            return self.print_table(sh);
+        };
         self.prepare(sh, &[name])?;
         self.measure(sh, name, &self.args)
     }
 
     /// If a benchmark fails, the rows of the others are still printed.
     fn print_table(&self, sh: &Shell) -> Result<()> {
-        ensure!(self.args.is_empty(), "`{}`: name the benchmark before its arguments", self.args.join(" "));
+        ensure!(
+            self.args.is_empty(),
+            "`{}`: name the benchmark before its arguments",
+            self.args.join(" ")
+        );
         self.prepare(sh, &TABLE)?;
         let rows = build::target_dir().join("tmp/performance-table.txt");
         sh.write_file(&rows, "| case | result |\n|---|---|\n")?;
         let args = ["--rows".to_owned(), rows.display().to_string()];
-        let failed: Vec<&str> = TABLE.into_iter().filter(|name| self.measure(sh, name, &args).is_err()).collect();
+        let failed: Vec<&str> = TABLE
+            .into_iter()
+            .filter(|name| self.measure(sh, name, &args).is_err())
+            .collect();
         println!("\n{}", sh.read_file(&rows)?);
-        ensure!(failed.is_empty(), "the table is incomplete, because these have failed: {}", failed.join(", "));
+        ensure!(
+            failed.is_empty(),
+            "the table is incomplete, because these have failed: {}",
+            failed.join(", ")
+        );
         Ok(())
     }
 
@@ -80,6 +93,10 @@ impl Bench {
 
     fn measure(&self, sh: &Shell, name: &str, args: &[String]) -> Result<()> {
         let quick = self.quick.then_some("--quick");
-        Ok(cmd!(sh, "cargo bench --workspace --locked --bench {name} -- {quick...} {args...}").run()?)
+        Ok(cmd!(
+            sh,
+            "cargo bench --workspace --locked --bench {name} -- {quick...} {args...}"
+        )
+        .run()?)
     }
 }

@@ -14,7 +14,11 @@ use xshell::{Shell, cmd};
 /// Cargo's target directory, however it is configured. xtask itself runs from its `debug` directory.
 pub fn target_dir() -> PathBuf {
     let xtask = std::env::current_exe().expect("Linux knows the path of a process");
-    xtask.ancestors().nth(2).expect("cargo has built xtask").to_owned()
+    xtask
+        .ancestors()
+        .nth(2)
+        .expect("cargo has built xtask")
+        .to_owned()
 }
 
 /// The directory of a profile's binaries.
@@ -27,17 +31,35 @@ pub fn profile_dir(profile: &str) -> PathBuf {
 /// Tests look for the CNI plugins, `holdfast-next` and the image beside that path. So the link gets a directory of its
 /// own, in which the debug build supplies the programs that the other build lacks.
 pub fn binary_under_test(sh: &Shell) -> Result<PathBuf> {
-    let Some(other) = sh.var_os("HOLDFAST_TEST_BINARY") else { return Ok(profile_dir("debug").join("holdfast")) };
+    let Some(other) = sh.var_os("HOLDFAST_TEST_BINARY") else {
+        return Ok(profile_dir("debug").join("holdfast"));
+    };
     let other = std::path::absolute(other).context("HOLDFAST_TEST_BINARY")?;
-    ensure!(other.is_file(), "HOLDFAST_TEST_BINARY: {} is not a file", other.display());
+    ensure!(
+        other.is_file(),
+        "HOLDFAST_TEST_BINARY: {} is not a file",
+        other.display()
+    );
     let mut hasher = DefaultHasher::new();
     other.hash(&mut hasher);
     let links = sh.create_dir(target_dir().join(format!("under-test/{:016x}", hasher.finish())))?;
-    let link = |name: &str, to: &Path| cmd!(sh, "ln --symbolic --force {to}").arg(links.join(name)).quiet().run();
+    let link = |name: &str, to: &Path| {
+        cmd!(sh, "ln --symbolic --force {to}")
+            .arg(links.join(name))
+            .quiet()
+            .run()
+    };
     link("holdfast", &other)?;
     for name in ["holdfast-ipam", "holdfast-announce", "holdfast-next"] {
         let own = other.with_file_name(name);
-        link(name, &if own.is_file() { own } else { profile_dir("debug").join(name) })?;
+        link(
+            name,
+            &if own.is_file() {
+                own
+            } else {
+                profile_dir("debug").join(name)
+            },
+        )?;
     }
     Ok(links.join("holdfast"))
 }
@@ -49,19 +71,27 @@ pub fn build_binaries(sh: &Shell) -> Result<()> {
 
 /// Builds `holdfast-next`, which simulates a future release.
 pub fn build_next_release(sh: &Shell) -> Result<()> {
-    Ok(cmd!(sh, "cargo build --workspace --locked --bin holdfast-next --features next-rules").run()?)
+    Ok(cmd!(
+        sh,
+        "cargo build --workspace --locked --bin holdfast-next --features next-rules"
+    )
+    .run()?)
 }
 
 /// Builds these binaries and benchmarks with the release profile. `cargo bench --workspace` then compiles nothing.
 pub fn build_release(sh: &Shell, binaries: &[&str], benchmarks: &[&str]) -> Result<()> {
     let binaries = binaries.iter().flat_map(|name| ["--bin", *name]);
     let benchmarks = benchmarks.iter().flat_map(|name| ["--bench", *name]);
-    Ok(cmd!(sh, "cargo build --release --workspace --locked").args(binaries.chain(benchmarks)).run()?)
+    Ok(cmd!(sh, "cargo build --release --workspace --locked")
+        .args(binaries.chain(benchmarks))
+        .run()?)
 }
 
 /// Builds the image of a binary, as `holdfast.tar` beside it.
 pub fn build_image(sh: &Shell, binary: &Path) -> Result<()> {
-    Ok(cmd!(sh, "deploy/image {binary}").arg(binary.with_file_name("holdfast.tar")).run()?)
+    Ok(cmd!(sh, "deploy/image {binary}")
+        .arg(binary.with_file_name("holdfast.tar"))
+        .run()?)
 }
 
 /// Builds the image of the binary under test. The debug build gets plugins that are not optimised either.
@@ -78,9 +108,15 @@ pub fn build_test_image(sh: &Shell) -> Result<()> {
 pub fn build_static_plugins(sh: &Shell, target_dir: &Path) -> Result<PathBuf> {
     // With `--target`, the flags do not apply to procedural macros, which cannot be static.
     let host = cmd!(sh, "rustc --print host-tuple").read()?;
-    cmd!(sh, "cargo build --locked --target {host} --package holdfast-cni --package holdfast-announce")
-        .env("CARGO_ENCODED_RUSTFLAGS", "-Ctarget-feature=+crt-static\x1f-Cstrip=symbols")
-        .run()?;
+    cmd!(
+        sh,
+        "cargo build --locked --target {host} --package holdfast-cni --package holdfast-announce"
+    )
+    .env(
+        "CARGO_ENCODED_RUSTFLAGS",
+        "-Ctarget-feature=+crt-static\x1f-Cstrip=symbols",
+    )
+    .run()?;
     Ok(target_dir.join(host).join("debug"))
 }
 

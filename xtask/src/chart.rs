@@ -25,11 +25,19 @@ const SOURCES: [&str; 13] = [
 
 /// The path and the text of each copy.
 fn render_copies(sh: &Shell) -> Result<Vec<(String, String)>> {
-    let sources = cmd!(sh, "git -C deploy ls-files --cached --others --exclude-standard").args(SOURCES).read()?;
+    let sources = cmd!(
+        sh,
+        "git -C deploy ls-files --cached --others --exclude-standard"
+    )
+    .args(SOURCES)
+    .read()?;
     let render = |source: &str| {
         let text = sh.read_file(format!("deploy/{source}"))?;
         let path = format!("{FILES}/{}", source.replace("/rbac.yaml", ".yaml"));
-        Ok((path, format!("# `cargo xtask generate` copies this from deploy/{source}.\n{text}")))
+        Ok((
+            path,
+            format!("# `cargo xtask generate` copies this from deploy/{source}.\n{text}"),
+        ))
     };
     sources.lines().map(render).collect()
 }
@@ -38,7 +46,9 @@ fn render_copies(sh: &Shell) -> Result<Vec<(String, String)>> {
 pub fn copy_manifests(sh: &Shell) -> Result<()> {
     let copies = render_copies(sh)?;
     sh.remove_path(FILES)?;
-    Ok(copies.iter().try_for_each(|(path, text)| sh.write_file(path, text))?)
+    Ok(copies
+        .iter()
+        .try_for_each(|(path, text)| sh.write_file(path, text))?)
 }
 
 /// Fails if a copy is stale, missing or left over, or if `deploy` has a symlink.
@@ -48,8 +58,14 @@ pub fn check_copies(sh: &Shell) -> Result<()> {
     let found = cmd!(sh, "find {FILES} -type f").read()?;
     let mut found: BTreeSet<&str> = found.lines().collect();
     for (path, text) in render_copies(sh)? {
-        ensure!(found.remove(&*path) && sh.read_file(&path)? == text, "{path} is stale: run `cargo xtask generate`");
+        ensure!(
+            found.remove(&*path) && sh.read_file(&path)? == text,
+            "{path} is stale: run `cargo xtask generate`"
+        );
     }
-    ensure!(found.is_empty(), "{found:?} have no source: run `cargo xtask generate`");
+    ensure!(
+        found.is_empty(),
+        "{found:?} have no source: run `cargo xtask generate`"
+    );
     Ok(())
 }

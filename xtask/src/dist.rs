@@ -27,7 +27,10 @@ pub struct Dist {
 
 impl Default for Dist {
     fn default() -> Dist {
-        Dist { repository: REPOSITORY.to_owned(), binaries: None }
+        Dist {
+            repository: REPOSITORY.to_owned(),
+            binaries: None,
+        }
     }
 }
 
@@ -38,15 +41,23 @@ pub fn artifacts_dir() -> PathBuf {
 
 impl Dist {
     pub fn run(self, sh: &Shell) -> Result<()> {
-        let Dist { repository, binaries } = self;
+        let Dist {
+            repository,
+            binaries,
+        } = self;
         let name = repository.rsplit('/').next().unwrap_or_default();
         ensure!(
-            !name.is_empty() && !name.contains([':', '@']) && !repository.contains(char::is_whitespace),
+            !name.is_empty()
+                && !name.contains([':', '@'])
+                && !repository.contains(char::is_whitespace),
             "--repository: {repository:?} is invalid: expected an image name without a tag or a digest"
         );
         prerequisites::check(&[READELF])?;
         tools::install(sh, &[Tool::Packaging])?;
-        let (tools, work) = (tools::cache_dir()?.join("packaging"), build::target_dir().join("artifacts.new"));
+        let (tools, work) = (
+            tools::cache_dir()?.join("packaging"),
+            build::target_dir().join("artifacts.new"),
+        );
         sh.remove_path(artifacts_dir())?;
         sh.remove_path(&work)?;
         let out = sh.create_dir(work.join("out"))?;
@@ -55,7 +66,10 @@ impl Dist {
         package_chart(sh, &tools.join("helm"), &repository, &work, &out)?;
         let built = binaries.map_or_else(|| build_static(sh), |it| Ok(std::path::absolute(it)?))?;
         // `deploy/image` refuses plugins of another architecture.
-        let platform = format!("holdfast-{VERSION}-linux-{}", read_architecture(sh, &built.join("holdfast"))?);
+        let platform = format!(
+            "holdfast-{VERSION}-linux-{}",
+            read_architecture(sh, &built.join("holdfast"))?
+        );
         let staged = sh.create_dir(work.join(&platform))?;
         for name in BINARIES {
             require_static(sh, &built.join(name))?;
@@ -66,11 +80,17 @@ impl Dist {
         cmd!(sh, "tar --create --gzip --sort=name --owner=0 --group=0 --file {tarball} --directory {work} {platform}")
             .run()?;
 
-        let (binary, image) = (staged.join("holdfast"), out.join(format!("{platform}.oci.tar")));
+        let (binary, image) = (
+            staged.join("holdfast"),
+            out.join(format!("{platform}.oci.tar")),
+        );
         // The build host's CA bundle may include a proxy's or a company's CA.
-        cmd!(sh, "deploy/image {binary} {image} {repository}:{VERSION} oci")
-            .env("SSL_CERT_FILE", tools.join("cacert.pem"))
-            .run()?;
+        cmd!(
+            sh,
+            "deploy/image {binary} {image} {repository}:{VERSION} oci"
+        )
+        .env("SSL_CERT_FILE", tools.join("cacert.pem"))
+        .run()?;
 
         write_checksums(sh, &out)?;
         std::fs::rename(&out, artifacts_dir())?;
@@ -84,8 +104,14 @@ impl Dist {
 
 /// A binary's architecture, as OCI images name it.
 fn read_architecture(sh: &Shell, binary: &Path) -> Result<&'static str> {
-    let header = cmd!(sh, "readelf --file-header {binary}").env("LC_ALL", "C").read()?;
-    match header.lines().find_map(|line| line.trim().strip_prefix("Machine:")).map(str::trim) {
+    let header = cmd!(sh, "readelf --file-header {binary}")
+        .env("LC_ALL", "C")
+        .read()?;
+    match header
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("Machine:"))
+        .map(str::trim)
+    {
         Some("Advanced Micro Devices X86-64") => Ok("amd64"),
         Some("AArch64") => Ok("arm64"),
         _ => bail!("{} is not a binary for amd64 or arm64", binary.display()),
@@ -96,16 +122,26 @@ fn read_architecture(sh: &Shell, binary: &Path) -> Result<&'static str> {
 pub fn build_static(sh: &Shell) -> Result<PathBuf> {
     let target = cmd!(sh, "rustc --print host-tuple").read()?;
     // With `--target`, the flags do not apply to build scripts and procedural macros, which cannot be static.
-    let packages = ["holdfast", "holdfast-cni", "holdfast-announce"].map(|name| format!("--package={name}"));
-    cmd!(sh, "cargo build --profile dist --locked --target {target} {packages...}")
-        .env("CARGO_ENCODED_RUSTFLAGS", "-Ctarget-feature=+crt-static")
-        .run()?;
+    let packages =
+        ["holdfast", "holdfast-cni", "holdfast-announce"].map(|name| format!("--package={name}"));
+    cmd!(
+        sh,
+        "cargo build --profile dist --locked --target {target} {packages...}"
+    )
+    .env("CARGO_ENCODED_RUSTFLAGS", "-Ctarget-feature=+crt-static")
+    .run()?;
     Ok(build::target_dir().join(target).join("dist"))
 }
 
 fn require_static(sh: &Shell, binary: &Path) -> Result<()> {
-    let dynamic = cmd!(sh, "readelf --dynamic {binary}").read().with_context(|| binary.display().to_string())?;
-    ensure!(!dynamic.contains("(NEEDED)"), "{} needs shared libraries: a static binary is required", binary.display());
+    let dynamic = cmd!(sh, "readelf --dynamic {binary}")
+        .read()
+        .with_context(|| binary.display().to_string())?;
+    ensure!(
+        !dynamic.contains("(NEEDED)"),
+        "{} needs shared libraries: a static binary is required",
+        binary.display()
+    );
     Ok(())
 }
 
@@ -120,8 +156,15 @@ fn package_chart(sh: &Shell, helm: &Path, repository: &str, work: &Path, out: &P
         values.contains(&line),
         "deploy/chart/values.yaml: image is not {REPOSITORY}:{VERSION}, as Cargo.toml requires"
     );
-    sh.write_file(chart.join("values.yaml"), values.replace(&line, &format!("\nimage: {repository}:{VERSION}\n")))?;
-    Ok(cmd!(sh, "{helm} package {chart} --version {VERSION} --app-version {VERSION} --destination {out}").run()?)
+    sh.write_file(
+        chart.join("values.yaml"),
+        values.replace(&line, &format!("\nimage: {repository}:{VERSION}\n")),
+    )?;
+    Ok(cmd!(
+        sh,
+        "{helm} package {chart} --version {VERSION} --app-version {VERSION} --destination {out}"
+    )
+    .run()?)
 }
 
 fn write_checksums(sh: &Shell, out: &Path) -> Result<()> {
@@ -136,12 +179,27 @@ fn write_checksums(sh: &Shell, out: &Path) -> Result<()> {
 mod tests {
     #[test]
     fn the_artifacts_optimise_every_crate_that_cargo_install_does_not() {
-        let manifest: toml::Table = crate::open_checkout().unwrap().read_file("Cargo.toml").unwrap().parse().unwrap();
+        let manifest: toml::Table = crate::open_checkout()
+            .unwrap()
+            .read_file("Cargo.toml")
+            .unwrap()
+            .parse()
+            .unwrap();
         let dist = &manifest["profile"]["dist"];
 
-        for name in manifest["profile"]["release"]["package"].as_table().unwrap().keys() {
-            let level = dist["package"].get(name).map(|package| &package["opt-level"]);
-            assert_eq!(level, Some(&dist["opt-level"]), "[profile.dist.package]: {name}");
+        for name in manifest["profile"]["release"]["package"]
+            .as_table()
+            .unwrap()
+            .keys()
+        {
+            let level = dist["package"]
+                .get(name)
+                .map(|package| &package["opt-level"]);
+            assert_eq!(
+                level,
+                Some(&dist["opt-level"]),
+                "[profile.dist.package]: {name}"
+            );
         }
     }
 }

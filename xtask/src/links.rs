@@ -16,18 +16,31 @@ pub fn check(sh: &Shell, lychee: &Path) -> Result<()> {
     let references = build::target_dir().join("references.md");
     sh.write_file(&references, references_as_links(sh, &pages)?)?;
     let root = sh.current_dir();
-    let lychee = cmd!(sh, "{lychee} --offline --include-fragments --no-progress --root-dir {root} {references}");
+    let lychee = cmd!(
+        sh,
+        "{lychee} --offline --include-fragments --no-progress --root-dir {root} {references}"
+    );
     Ok(lychee.args(pages.lines()).run()?)
 }
 
 /// Lists the references as Markdown links. Fails if one matches none of the pages.
 fn references_as_links(sh: &Shell, pages: &str) -> Result<String> {
     // The links of a template are checked in the page that it generates.
-    let sources = [":!*.md", ":!*.md.in", ":!tests/compat/releases", ":!xtask/src/links.rs"];
-    let found = cmd!(sh, "git grep -I --line-number --only-matching --extended-regexp {REFERENCE} -- {sources...}");
+    let sources = [
+        ":!*.md",
+        ":!*.md.in",
+        ":!tests/compat/releases",
+        ":!xtask/src/links.rs",
+    ];
+    let found = cmd!(
+        sh,
+        "git grep -I --line-number --only-matching --extended-regexp {REFERENCE} -- {sources...}"
+    );
     let (mut links, mut missing) = (Vec::new(), Vec::new());
     for line in found.read()?.lines() {
-        let (_, reference) = line.rsplit_once(':').context("git grep prints FILE:LINE:MATCH")?;
+        let (_, reference) = line
+            .rsplit_once(':')
+            .context("git grep prints FILE:LINE:MATCH")?;
         let (path, anchor) = reference.split_at(reference.find('#').unwrap_or(reference.len()));
         if path.starts_with("//") || path.contains(".md.in") {
             continue;
@@ -40,6 +53,10 @@ fn references_as_links(sh: &Shell, pages: &str) -> Result<String> {
             None => missing.push(line.to_owned()),
         }
     }
-    ensure!(missing.is_empty(), "these Markdown files do not exist:\n{}", missing.join("\n"));
+    ensure!(
+        missing.is_empty(),
+        "these Markdown files do not exist:\n{}",
+        missing.join("\n")
+    );
     Ok(links.join("\n"))
 }

@@ -25,22 +25,37 @@ pub fn run_quick_lints(sh: &Shell) -> Result<()> {
     let tools = tools::cache_dir()?;
     links::check(sh, &tools.join("lychee"))?;
 
-    let scripts =
-        cmd!(sh, "git grep --files-with-matches --extended-regexp '^#!/(usr/bin/env bash|bin/sh)' -- :!*.md").read()?;
+    let scripts = cmd!(
+        sh,
+        "git grep --files-with-matches --extended-regexp '^#!/(usr/bin/env bash|bin/sh)' -- :!*.md"
+    )
+    .read()?;
     cmd!(sh, "{tools}/shellcheck").args(scripts.lines()).run()?;
     cmd!(sh, "{tools}/actionlint -shellcheck {tools}/shellcheck").run()?;
 
     // cargo-deny reads the crates of all platforms. The advisories would need a database from the network.
     cmd!(sh, "cargo fetch --locked").run()?;
-    Ok(cmd!(sh, "{tools}/cargo-deny --offline check bans licenses sources").run()?)
+    Ok(cmd!(
+        sh,
+        "{tools}/cargo-deny --offline check bans licenses sources"
+    )
+    .run()?)
 }
 
 pub fn run_clippy(sh: &Shell) -> Result<()> {
     // `--all-targets` would leave out the tests that have `test = false`.
     cmd!(sh, "cargo clippy --workspace --lib --bins --benches --test * {FEATURES} --locked -- -D warnings").run()?;
-    Ok(cmd!(sh, "cargo clippy --locked --package holdfast-statemachine --features next-rules -- -D warnings").run()?)
+    Ok(cmd!(
+        sh,
+        "cargo clippy --locked --package holdfast-statemachine --features next-rules -- -D warnings"
+    )
+    .run()?)
 }
 
 pub fn run_rustdoc(sh: &Shell) -> Result<()> {
-    Ok(cmd!(sh, "cargo doc --workspace --no-deps {FEATURES} --locked").env("RUSTDOCFLAGS", "-D warnings").run()?)
+    Ok(
+        cmd!(sh, "cargo doc --workspace --no-deps {FEATURES} --locked")
+            .env("RUSTDOCFLAGS", "-D warnings")
+            .run()?,
+    )
 }

@@ -30,7 +30,10 @@ use tools::Tool;
 const OUTAGE: &str = "600";
 
 #[derive(Parser)]
-#[command(bin_name = "cargo xtask", about = "Holdfast's development tasks. CONTRIBUTING.md describes the test tiers.")]
+#[command(
+    bin_name = "cargo xtask",
+    about = "Holdfast's development tasks. CONTRIBUTING.md describes the test tiers."
+)]
 struct Xtask {
     #[command(subcommand)]
     task: Option<Task>,
@@ -119,16 +122,22 @@ struct TestArgs {
 }
 
 fn main() -> ExitCode {
-    let Err(error) = run() else { return ExitCode::SUCCESS };
+    let Err(error) = run() else {
+        return ExitCode::SUCCESS;
+    };
     eprintln!("error: {error:#}");
     ExitCode::FAILURE
 }
 
 fn run() -> Result<()> {
-    let Some(task) = Xtask::parse().task else { return Ok(Xtask::command().print_help()?) };
+    let Some(task) = Xtask::parse().task else {
+        return Ok(Xtask::command().print_help()?);
+    };
     let sh = &open_checkout()?;
     // `cargo run` has set these for xtask. Some build scripts watch them, and would run again.
-    let cargo_variables = std::env::vars().map(|(name, _)| name).filter(|name| build::is_cargo_run_variable(name));
+    let cargo_variables = std::env::vars()
+        .map(|(name, _)| name)
+        .filter(|name| build::is_cargo_run_variable(name));
     let cargo_variables: Vec<String> = cargo_variables.collect();
     if !cargo_variables.is_empty() {
         return build::exec_without(&cargo_variables);
@@ -146,7 +155,11 @@ fn run() -> Result<()> {
         Task::Registry(it) => tiers::REGISTRY.run(sh, &it.args),
         Task::Simulation { seeds, test } => {
             sh.set_var("HOLDFAST_SCHEDULES", seeds.to_string());
-            sh.set_var("HOLDFAST_HISTORIES", sh.var("HOLDFAST_HISTORIES").unwrap_or_else(|_| (10 * seeds).to_string()));
+            sh.set_var(
+                "HOLDFAST_HISTORIES",
+                sh.var("HOLDFAST_HISTORIES")
+                    .unwrap_or_else(|_| (10 * seeds).to_string()),
+            );
             tiers::SIMULATION.run(sh, &test.args)
         }
         Task::Soak { tier, test } => soak(sh, tier.as_deref(), &test.args),
@@ -154,7 +167,14 @@ fn run() -> Result<()> {
         Task::Ci(it) => it.run(sh),
         Task::ReleasedCrates { commit } => released_crates::check(sh, &commit),
         Task::Lint => lint::run(sh),
-        Task::Tools { tools } => tools::install(sh, if tools.is_empty() { Tool::all() } else { &tools }),
+        Task::Tools { tools } => tools::install(
+            sh,
+            if tools.is_empty() {
+                Tool::all()
+            } else {
+                &tools
+            },
+        ),
         Task::Packages => prerequisites::install(sh, &prerequisites::INSTALLABLE),
         Task::Generate => generate(sh),
         Task::Screenshot => screenshot::run(sh),
@@ -162,13 +182,21 @@ fn run() -> Result<()> {
         Task::Dist(it) => it.run(sh),
         Task::Image { archive, name } => {
             prerequisites::check(&[prerequisites::READELF])?;
-            let archive = std::path::absolute(archive.unwrap_or_else(|| build::target_dir().join("holdfast.tar")))?;
-            Ok(cmd!(sh, "deploy/image").arg(dist::build_static(sh)?.join("holdfast")).arg(archive).args(name).run()?)
+            let archive = std::path::absolute(
+                archive.unwrap_or_else(|| build::target_dir().join("holdfast.tar")),
+            )?;
+            Ok(cmd!(sh, "deploy/image")
+                .arg(dist::build_static(sh)?.join("holdfast"))
+                .arg(archive)
+                .args(name)
+                .run()?)
         }
         Task::Bench(it) => it.run(sh),
         Task::Cluster => {
             tiers::KUBELET.prepare(sh)?;
-            Ok(sh.cmd(build::profile_dir("debug").join("playground")).run()?)
+            Ok(sh
+                .cmd(build::profile_dir("debug").join("playground"))
+                .run()?)
         }
     }
 }
@@ -176,7 +204,11 @@ fn run() -> Result<()> {
 /// Returns a shell in the workspace's root.
 fn open_checkout() -> Result<Shell> {
     let sh = Shell::new()?;
-    sh.change_dir(Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace"));
+    sh.change_dir(
+        Path::new(env!("CARGO_MANIFEST_DIR"))
+            .parent()
+            .expect("xtask is in the workspace"),
+    );
     Ok(sh)
 }
 
@@ -190,47 +222,91 @@ fn soak(sh: &Shell, only: Option<&str>, args: &[String]) -> Result<()> {
     seed::export(sh, seed::read_requested(sh)?.unwrap_or_else(seed::generate));
 
     let mut has_run = false;
-    for tier in tiers::SOAKED.iter().filter(|tier| only.is_none_or(|name| name == tier.name)) {
+    for tier in tiers::SOAKED
+        .iter()
+        .filter(|tier| only.is_none_or(|name| name == tier.name))
+    {
         tier.prepare(sh)?;
         if args.is_empty() {
             // The long outage is a case of the Egress tier, and must not drop out of the soak unnoticed.
-            tier.require_match(sh, (tier.name == tiers::EGRESS.name).then(|| "outage".to_owned()).as_slice())?;
+            tier.require_match(
+                sh,
+                (tier.name == tiers::EGRESS.name)
+                    .then(|| "outage".to_owned())
+                    .as_slice(),
+            )?;
         } else if !tier.has_match(sh, args)? {
             continue;
         }
         tier.test(sh, args)?;
         has_run = true;
     }
-    ensure!(has_run, "no test matches `{}`: `cargo xtask TIER --list` lists the tests", args.join(" "));
+    ensure!(
+        has_run,
+        "no test matches `{}`: `cargo xtask TIER --list` lists the tests",
+        args.join(" ")
+    );
     Ok(())
 }
 
 fn generate(sh: &Shell) -> Result<()> {
-    for (group, file) in [("crd.antrea.io", "crd.antrea.io.yaml"), ("holdfast.dev", "holdfast.dev/reservations.yaml")] {
+    for (group, file) in [
+        ("crd.antrea.io", "crd.antrea.io.yaml"),
+        ("holdfast.dev", "holdfast.dev/reservations.yaml"),
+    ] {
         let crds = cmd!(sh, "cargo run --locked -- crds {group}").read()?;
         sh.write_file(Path::new("deploy/crds").join(file), crds + "\n")?;
     }
     // With this variable, the tests that compare a generated file write it first. Golden bytes are only ever added.
     let _bless = sh.push_env("HOLDFAST_BLESS", "1");
     // A filter applies to all targets of a command, and the tests of the target `golden` have other names.
-    cmd!(sh, "cargo test --workspace --locked --no-fail-fast --test golden").run()?;
-    cmd!(sh, "cargo test --workspace --locked --no-fail-fast --lib -- generated golden").run()?;
-    cmd!(sh, "cargo test --workspace --locked --no-fail-fast --test cli -- reference::").run()?;
+    cmd!(
+        sh,
+        "cargo test --workspace --locked --no-fail-fast --test golden"
+    )
+    .run()?;
+    cmd!(
+        sh,
+        "cargo test --workspace --locked --no-fail-fast --lib -- generated golden"
+    )
+    .run()?;
+    cmd!(
+        sh,
+        "cargo test --workspace --locked --no-fail-fast --test cli -- reference::"
+    )
+    .run()?;
     chart::copy_manifests(sh)
 }
 
 fn record_release(sh: &Shell, directory: &Path) -> Result<()> {
     let directory = std::path::absolute(directory)?;
-    ensure!(!directory.exists(), "{} already exists: a recorded release must not be overwritten", directory.display());
+    ensure!(
+        !directory.exists(),
+        "{} already exists: a recorded release must not be overwritten",
+        directory.display()
+    );
     prerequisites::check(tiers::UPGRADE.prerequisites)?;
     tools::install(sh, tiers::KUBELET.tools)?;
     build::build_binaries(sh)?;
     // The compatibility tests treat every directory as a release, so move it into place only when complete.
     let draft = build::target_dir().join("record");
     sh.remove_path(&draft)?;
-    sh.cmd(build::profile_dir("debug").join("record")).arg(&draft).run()?;
-    cmd!(sh, "cargo test --workspace --locked --test compat -- surface::").env("HOLDFAST_RECORD", &draft).run()?;
-    ensure!(draft.join("surface.txt").exists(), "no test has written surface.txt");
-    directory.parent().map(|parent| sh.create_dir(parent)).transpose()?;
+    sh.cmd(build::profile_dir("debug").join("record"))
+        .arg(&draft)
+        .run()?;
+    cmd!(
+        sh,
+        "cargo test --workspace --locked --test compat -- surface::"
+    )
+    .env("HOLDFAST_RECORD", &draft)
+    .run()?;
+    ensure!(
+        draft.join("surface.txt").exists(),
+        "no test has written surface.txt"
+    );
+    directory
+        .parent()
+        .map(|parent| sh.create_dir(parent))
+        .transpose()?;
     Ok(cmd!(sh, "mv --no-target-directory {draft} {directory}").run()?)
 }

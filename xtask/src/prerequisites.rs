@@ -37,15 +37,32 @@ pub const QEMU: Prerequisite = Program("qemu-system-x86_64", "qemu-system-x86");
 pub const READELF: Prerequisite = Program("readelf", "binutils");
 pub const RUNC: Prerequisite = Program("runc", "runc");
 pub const XZ: Prerequisite = Program("xz", "xz-utils");
-pub const INSTALLABLE: [Prerequisite; 15] =
-    [BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ, Faketime, BridgeNetfilter];
+pub const INSTALLABLE: [Prerequisite; 15] = [
+    BIRD,
+    BUILDAH,
+    FRR,
+    IP,
+    IPTABLES,
+    JQ,
+    MKFS,
+    NFT,
+    PKILL,
+    QEMU,
+    READELF,
+    RUNC,
+    XZ,
+    Faketime,
+    BridgeNetfilter,
+];
 
 impl Prerequisite {
     fn is_met(self) -> bool {
         match self {
             Root => {
                 let mut unshare = Command::new("unshare");
-                unshare.args(["--net", "--pid", "--mount", "--fork", "true"]).stderr(Stdio::null());
+                unshare
+                    .args(["--net", "--pid", "--mount", "--fork", "true"])
+                    .stderr(Stdio::null());
                 unshare.status().is_ok_and(|status| status.success())
             }
             Program(name, _) => which(name).is_some(),
@@ -65,26 +82,42 @@ impl Prerequisite {
 
 /// The path of a program in `PATH`.
 pub fn which(program: &str) -> Option<PathBuf> {
-    std::env::split_paths(&std::env::var_os("PATH")?).map(|directory| directory.join(program)).find(|it| it.is_file())
+    std::env::split_paths(&std::env::var_os("PATH")?)
+        .map(|directory| directory.join(program))
+        .find(|it| it.is_file())
 }
 
 /// The path of libfaketime. Distributions put it into different directories.
 pub fn find_libfaketime() -> Option<PathBuf> {
     let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-    let places = [multiarch.as_str(), "/usr/lib64", "/usr/lib", "/usr/local/lib"];
-    places.iter().map(|lib| Path::new(lib).join("faketime/libfaketimeMT.so.1")).find(|it| it.exists())
+    let places = [
+        multiarch.as_str(),
+        "/usr/lib64",
+        "/usr/lib",
+        "/usr/local/lib",
+    ];
+    places
+        .iter()
+        .map(|lib| Path::new(lib).join("faketime/libfaketimeMT.so.1"))
+        .find(|it| it.exists())
 }
 
 /// Fails with a remedy for each prerequisite that is missing.
 pub fn check(prerequisites: &[Prerequisite]) -> Result<()> {
-    let remedy = |missing: &Prerequisite| match missing.package() {
+    let remedy = |missing: &Prerequisite| {
+        match missing.package() {
         Some(package) => format!("\n  {package}: install this package (`cargo xtask packages` does so with apt-get)"),
         None if matches!(missing, BridgeNetfilter) => {
             "\n  br_netfilter: load this kernel module (`cargo xtask packages` does so with modprobe)".to_owned()
         }
         None => "\n  root: this task mounts file systems or creates namespaces, so run it as root".to_owned(),
+    }
     };
-    let remedies: String = prerequisites.iter().filter(|it| !it.is_met()).map(remedy).collect();
+    let remedies: String = prerequisites
+        .iter()
+        .filter(|it| !it.is_met())
+        .map(remedy)
+        .collect();
     if !remedies.is_empty() {
         bail!("prerequisites are missing:{remedies}");
     }
@@ -93,11 +126,15 @@ pub fn check(prerequisites: &[Prerequisite]) -> Result<()> {
 
 /// Installs the missing packages of these prerequisites, and loads their kernel module.
 pub fn install(sh: &Shell, prerequisites: &[Prerequisite]) -> Result<()> {
-    let missing: BTreeSet<&str> =
-        prerequisites.iter().filter(|it| !it.is_met()).filter_map(|it| it.package()).collect();
+    let missing: BTreeSet<&str> = prerequisites
+        .iter()
+        .filter(|it| !it.is_met())
+        .filter_map(|it| it.package())
+        .collect();
     if !missing.is_empty() {
         cmd!(sh, "apt-get update --quiet").run()?;
-        let install = cmd!(sh, "apt-get install --yes --quiet --no-install-recommends").args(&missing);
+        let install =
+            cmd!(sh, "apt-get install --yes --quiet --no-install-recommends").args(&missing);
         without_services(sh, || Ok(install.run()?))?;
         // The tests start routers in their own namespaces. The machine must not become one at its next boot.
         for (package, service) in [("bird2", "bird"), ("frr", "frr")] {
@@ -106,7 +143,10 @@ pub fn install(sh: &Shell, prerequisites: &[Prerequisite]) -> Result<()> {
             }
         }
     }
-    if prerequisites.iter().any(|it| matches!(it, BridgeNetfilter) && !it.is_met()) {
+    if prerequisites
+        .iter()
+        .any(|it| matches!(it, BridgeNetfilter) && !it.is_met())
+    {
         cmd!(sh, "modprobe br_netfilter").run()?;
     }
     Ok(())
@@ -119,7 +159,8 @@ fn without_services(sh: &Shell, install: impl FnOnce() -> Result<()>) -> Result<
         return install();
     }
     sh.write_file(POLICY, "#!/bin/sh\nexit 101\n")?;
-    let installed = std::fs::set_permissions(POLICY, Permissions::from_mode(0o755)).map_err(anyhow::Error::from);
+    let installed = std::fs::set_permissions(POLICY, Permissions::from_mode(0o755))
+        .map_err(anyhow::Error::from);
     let installed = installed.and_then(|()| install());
     sh.remove_path(POLICY)?;
     installed

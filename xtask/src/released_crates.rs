@@ -32,7 +32,9 @@ pub fn check(sh: &Shell, commit: &str) -> Result<()> {
     redirect_dependencies(&release, &sh.current_dir())?;
     let errors = collect_errors(&release)?;
 
-    let (listed, breaks): (Vec<_>, Vec<_>) = errors.iter().partition(|error| error.is_allowed(&extended_types));
+    let (listed, breaks): (Vec<_>, Vec<_>) = errors
+        .iter()
+        .partition(|error| error.is_allowed(&extended_types));
     for error in &breaks {
         eprintln!("{}", error.rendered);
     }
@@ -42,15 +44,27 @@ pub fn check(sh: &Shell, commit: &str) -> Result<()> {
          wire or stored format needs a new field, variant or RPC, list its type under `{HEADING}` in CHANGELOG.md",
         breaks.len()
     );
-    println!("the crates of {commit} compile, except for {} uses of types that CHANGELOG.md lists", listed.len());
+    println!(
+        "the crates of {commit} compile, except for {} uses of types that CHANGELOG.md lists",
+        listed.len()
+    );
     Ok(())
 }
 
 /// Returns the path with which each item of the list begins.
 fn parse_extended_types(changelog: &str) -> Result<Vec<&str>> {
-    let unreleased = changelog.split("\n## ").nth(1).context("CHANGELOG.md has no release")?;
-    let list = unreleased.lines().skip_while(|line| *line != HEADING).skip(1).take_while(|line| !line.starts_with('#'));
-    let paths: Vec<&str> = list.filter_map(|line| line.strip_prefix("- `")?.split('`').next()).collect();
+    let unreleased = changelog
+        .split("\n## ")
+        .nth(1)
+        .context("CHANGELOG.md has no release")?;
+    let list = unreleased
+        .lines()
+        .skip_while(|line| *line != HEADING)
+        .skip(1)
+        .take_while(|line| !line.starts_with('#'));
+    let paths: Vec<&str> = list
+        .filter_map(|line| line.strip_prefix("- `")?.split('`').next())
+        .collect();
 
     for path in &paths {
         ensure!(
@@ -67,11 +81,18 @@ fn redirect_dependencies(release: &Shell, checkout: &Path) -> Result<()> {
     let current: Table = release.read_file(checkout.join("Cargo.toml"))?.parse()?;
     let mut manifest: Table = release.read_file("Cargo.toml")?.parse()?;
 
-    let dependencies = manifest["workspace"]["dependencies"].as_table_mut().context("it has no dependencies")?;
+    let dependencies = manifest["workspace"]["dependencies"]
+        .as_table_mut()
+        .context("it has no dependencies")?;
     for (name, dependency) in dependencies.iter_mut() {
-        let Some(path) = dependency.get_mut("path") else { continue };
-        let folder = current["workspace"]["dependencies"].get(name).and_then(|it| it.get("path")?.as_str());
-        let folder = folder.with_context(|| format!("the released crate {name} is no longer in Cargo.toml"))?;
+        let Some(path) = dependency.get_mut("path") else {
+            continue;
+        };
+        let folder = current["workspace"]["dependencies"]
+            .get(name)
+            .and_then(|it| it.get("path")?.as_str());
+        let folder = folder
+            .with_context(|| format!("the released crate {name} is no longer in Cargo.toml"))?;
         *path = checkout.join(folder).display().to_string().into();
     }
     // A lock file cannot hold two packages with one name and version.
@@ -82,17 +103,29 @@ fn redirect_dependencies(release: &Shell, checkout: &Path) -> Result<()> {
 }
 
 fn collect_errors(release: &Shell) -> Result<Vec<Diagnostic>> {
-    let check = cmd!(release, "cargo check --workspace --lib --keep-going --message-format=json");
+    let check = cmd!(
+        release,
+        "cargo check --workspace --lib --keep-going --message-format=json"
+    );
     eprintln!("$ {check}");
     let output = check.ignore_status().output()?;
     let log = String::from_utf8_lossy(&output.stderr);
 
     let mut errors = Vec::new();
     for line in String::from_utf8(output.stdout)?.lines() {
-        let Line { manifest_path, message } = serde_json::from_str(line)?;
-        let Some(mut error) = message.filter(|message| message.level.starts_with("error")) else { continue };
+        let Line {
+            manifest_path,
+            message,
+        } = serde_json::from_str(line)?;
+        let Some(mut error) = message.filter(|message| message.level.starts_with("error")) else {
+            continue;
+        };
         let is_released = Path::new(&manifest_path).starts_with(release.current_dir());
-        ensure!(is_released, "{manifest_path} does not compile:\n{}", error.rendered);
+        ensure!(
+            is_released,
+            "{manifest_path} does not compile:\n{}",
+            error.rendered
+        );
 
         for span in error.spans.iter_mut().filter(|span| span.is_primary) {
             let file = release.read_file(&span.file_name).unwrap_or_default();
@@ -104,16 +137,28 @@ fn collect_errors(release: &Shell) -> Result<Vec<Diagnostic>> {
     }
 
     // A build script that fails, or a compiler that is killed, leaves crates unchecked without any diagnostic.
-    let is_explained = log.lines().filter(|line| line.starts_with("error")).all(|line| line.contains("previous error"));
-    ensure!(output.status.success() || (is_explained && !errors.is_empty()), "cargo check failed:\n{log}");
+    let is_explained = log
+        .lines()
+        .filter(|line| line.starts_with("error"))
+        .all(|line| line.contains("previous error"));
+    ensure!(
+        output.status.success() || (is_explained && !errors.is_empty()),
+        "cargo check failed:\n{log}"
+    );
     Ok(errors)
 }
 
 /// Replaces the trait in `impl Alias for Type` with the path that the file imports under that alias.
 fn resolve_trait_alias(file: &str, line: &str) -> String {
-    let aliases = file.lines().filter_map(|import| import.strip_prefix("use ")?.strip_suffix(';')?.split_once(" as "));
-    aliases
-        .fold(line.to_owned(), |line, (path, alias)| line.replace(&format!(" {alias} for "), &format!(" {path} for ")))
+    let aliases = file.lines().filter_map(|import| {
+        import
+            .strip_prefix("use ")?
+            .strip_suffix(';')?
+            .split_once(" as ")
+    });
+    aliases.fold(line.to_owned(), |line, (path, alias)| {
+        line.replace(&format!(" {alias} for "), &format!(" {path} for "))
+    })
 }
 
 /// A line of cargo's JSON output.
@@ -161,23 +206,38 @@ impl Diagnostic {
 
         match self.code.as_ref().map(|code| code.code.as_str()) {
             // missing field `b` in initializer of `Type`
-            Some("E0063") => quoted.last().and_then(|name| split_paths(name).next()).is_some_and(is_listed),
+            Some("E0063") => quoted
+                .last()
+                .and_then(|name| split_paths(name).next())
+                .is_some_and(is_listed),
             // non-exhaustive patterns: `Some(Type::B(_))` and `Some(Type::C)` not covered
             Some("E0004") => {
-                !quoted.is_empty() && quoted.iter().all(|it| split_paths(it).last().is_some_and(is_listed))
+                !quoted.is_empty()
+                    && quoted
+                        .iter()
+                        .all(|it| split_paths(it).last().is_some_and(is_listed))
             }
             // The pattern `Type { a }` lacks a field.
             Some("E0027") => split_paths(&source).next().is_some_and(is_listed),
             // `impl Type for Service` lacks a method.
-            Some("E0046") => source.split(" for ").next().and_then(|it| split_paths(it).last()).is_some_and(is_listed),
+            Some("E0046") => source
+                .split(" for ")
+                .next()
+                .and_then(|it| split_paths(it).last())
+                .is_some_and(is_listed),
             _ => false,
         }
     }
 
     /// The source from where the error begins to the end of that line.
     fn read_source(&self) -> String {
-        let line = self.spans.iter().find(|span| span.is_primary).and_then(|span| span.text.first());
-        line.map(|line| line.text.chars().skip(line.highlight_start - 1).collect()).unwrap_or_default()
+        let line = self
+            .spans
+            .iter()
+            .find(|span| span.is_primary)
+            .and_then(|span| span.text.first());
+        line.map(|line| line.text.chars().skip(line.highlight_start - 1).collect())
+            .unwrap_or_default()
     }
 }
 
@@ -189,9 +249,13 @@ fn split_paths(code: &str) -> impl Iterator<Item = &str> {
 
 /// Whether a path names the listed type or one of its variants. rustc prints the crate only if the name is ambiguous.
 fn refers_to(path: &str, listed: &str) -> bool {
-    let name = path.split("::").find(|segment| segment.starts_with(char::is_uppercase));
+    let name = path
+        .split("::")
+        .find(|segment| segment.starts_with(char::is_uppercase));
     // A path through a re-export names two crates.
-    let defining_crate = path.rsplit("::").find(|segment| segment.starts_with("holdfast_"));
+    let defining_crate = path
+        .rsplit("::")
+        .find(|segment| segment.starts_with("holdfast_"));
     let is_other_crate = defining_crate.is_some() && defining_crate != listed.split("::").next();
     !is_other_crate && name == listed.rsplit("::").next()
 }

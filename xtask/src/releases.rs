@@ -20,7 +20,9 @@ pub fn unpack(sh: &Shell, commit: &str, directory: &Path) -> Result<Shell> {
     sh.remove_path(directory)?;
     let archive = sh.create_dir(directory)?.join("source.tar");
     let exported = cmd!(sh, "git archive --output {archive} {commit}").run();
-    exported.with_context(|| format!("cannot read {commit}: `git fetch --unshallow` completes a shallow clone"))?;
+    exported.with_context(|| {
+        format!("cannot read {commit}: `git fetch --unshallow` completes a shallow clone")
+    })?;
 
     let release = sh.clone();
     release.change_dir(directory);
@@ -52,7 +54,10 @@ pub fn install(sh: &Shell, commit: &str, work: &Path, tools: &Path) -> Result<()
     }
 
     let values = release.read_file("deploy/chart/values.yaml")?;
-    let name = values.lines().find_map(|line| line.strip_prefix("image: ")).context("the chart names no image")?;
+    let name = values
+        .lines()
+        .find_map(|line| line.strip_prefix("image: "))
+        .context("the chart names no image")?;
     cmd!(sh, "deploy/image {out}/holdfast {out}/holdfast.tar {name}").run()?;
     Ok(cmd!(release, "cp --recursive --dereference deploy {out}").run()?)
 }

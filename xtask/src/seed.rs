@@ -7,8 +7,12 @@ use xshell::Shell;
 
 /// Reads `HOLDFAST_SEED`.
 pub fn read_requested(sh: &Shell) -> Result<Option<u64>> {
-    let Ok(text) = sh.var("HOLDFAST_SEED") else { return Ok(None) };
-    text.parse().map(Some).with_context(|| format!("HOLDFAST_SEED: {text:?} is invalid: expected a whole number"))
+    let Ok(text) = sh.var("HOLDFAST_SEED") else {
+        return Ok(None);
+    };
+    text.parse()
+        .map(Some)
+        .with_context(|| format!("HOLDFAST_SEED: {text:?} is invalid: expected a whole number"))
 }
 
 /// Returns a random seed. The simulations count up from it, so it is far from overflow.

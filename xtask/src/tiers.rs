@@ -4,7 +4,9 @@ use anyhow::{Result, ensure};
 use xshell::{Cmd, Shell, cmd};
 
 use crate::prerequisites::Prerequisite::{self, BridgeNetfilter, Faketime, Root};
-use crate::prerequisites::{self, BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ};
+use crate::prerequisites::{
+    self, BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ,
+};
 use crate::tools::{self, Tool};
 use crate::{build, dist};
 
@@ -14,8 +16,17 @@ pub const LINUX_6_12: &str = "linux-image-6.12-amd64";
 /// How many seeds of Raft's simulation its tier runs. The first tier runs three.
 pub const SEEDS: u32 = 100;
 /// The prerequisites of the tiers that run real kubelets.
-pub const CLUSTER_PREREQUISITES: &[Prerequisite] =
-    &[Root, BridgeNetfilter, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC];
+pub const CLUSTER_PREREQUISITES: &[Prerequisite] = &[
+    Root,
+    BridgeNetfilter,
+    IP,
+    IPTABLES,
+    JQ,
+    NFT,
+    PKILL,
+    READELF,
+    RUNC,
+];
 
 /// Test targets with the same prerequisites.
 pub struct Tier {
@@ -44,7 +55,14 @@ pub const APISERVER: Tier = Tier {
     selection: "--test apiserver",
     sources: &["tests/e2e/tests/apiserver"],
     prerequisites: &[Faketime],
-    tools: &[Tool::Kubernetes, Tool::Helm4, Tool::OldestHelm, Tool::Etcd, Tool::Promtool, Tool::DebianPlugins],
+    tools: &[
+        Tool::Kubernetes,
+        Tool::Helm4,
+        Tool::OldestHelm,
+        Tool::Etcd,
+        Tool::Promtool,
+        Tool::DebianPlugins,
+    ],
     build: |_| Ok(()),
 };
 
@@ -52,7 +70,16 @@ pub const EGRESS: Tier = Tier {
     name: "egress",
     selection: "--test egress",
     sources: &["tests/e2e/tests/egress"],
-    prerequisites: &[Root, BridgeNetfilter, Faketime, BIRD, FRR, IP, IPTABLES, NFT],
+    prerequisites: &[
+        Root,
+        BridgeNetfilter,
+        Faketime,
+        BIRD,
+        FRR,
+        IP,
+        IPTABLES,
+        NFT,
+    ],
     tools: &[Tool::Kubernetes, Tool::Etcd],
     build: |_| Ok(()),
 };
@@ -64,7 +91,9 @@ pub const KERNEL: Tier = Tier {
     prerequisites: &[Root, BridgeNetfilter, IP, NFT, PKILL, QEMU, XZ],
     tools: &[Tool::Kubernetes, Tool::Etcd],
     build: |sh| {
-        let package = sh.var("HOLDFAST_KERNEL_PACKAGE").unwrap_or_else(|_| LINUX_6_1.to_owned());
+        let package = sh
+            .var("HOLDFAST_KERNEL_PACKAGE")
+            .unwrap_or_else(|_| LINUX_6_1.to_owned());
         let directory = tools::cache_dir()?.join(&package);
         sh.set_var("HOLDFAST_KERNEL", &directory);
         Ok(cmd!(sh, "tests/e2e/vm/unpack {package} {directory}").run()?)
@@ -75,8 +104,26 @@ pub const KUBELET: Tier = Tier {
     name: "kubelet",
     selection: "--test kubelet",
     sources: &["tests/e2e/tests/kubelet"],
-    prerequisites: &[Root, BridgeNetfilter, BIRD, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC],
-    tools: &[Tool::Kubernetes, Tool::Helm4, Tool::Etcd, Tool::Containerd, Tool::DebianPlugins, Tool::Rclone],
+    prerequisites: &[
+        Root,
+        BridgeNetfilter,
+        BIRD,
+        IP,
+        IPTABLES,
+        JQ,
+        NFT,
+        PKILL,
+        READELF,
+        RUNC,
+    ],
+    tools: &[
+        Tool::Kubernetes,
+        Tool::Helm4,
+        Tool::Etcd,
+        Tool::Containerd,
+        Tool::DebianPlugins,
+        Tool::Rclone,
+    ],
     build: build::build_test_image,
 };
 
@@ -85,11 +132,29 @@ pub const REGISTRY: Tier = Tier {
     name: "registry",
     selection: "--test registry",
     sources: &["tests/e2e/tests/registry.rs"],
-    prerequisites: &[Root, BridgeNetfilter, BUILDAH, IP, IPTABLES, NFT, READELF, RUNC],
-    tools: &[Tool::Kubernetes, Tool::Etcd, Tool::Containerd, Tool::Registry],
+    prerequisites: &[
+        Root,
+        BridgeNetfilter,
+        BUILDAH,
+        IP,
+        IPTABLES,
+        NFT,
+        READELF,
+        RUNC,
+    ],
+    tools: &[
+        Tool::Kubernetes,
+        Tool::Etcd,
+        Tool::Containerd,
+        Tool::Registry,
+    ],
     build: |sh| {
         let artifacts = dist::artifacts_dir();
-        ensure!(artifacts.exists(), "{} is missing: run `cargo xtask dist` first", artifacts.display());
+        ensure!(
+            artifacts.exists(),
+            "{} is missing: run `cargo xtask dist` first",
+            artifacts.display()
+        );
         sh.set_var("HOLDFAST_ARTIFACTS", artifacts);
         // Only here does `deploy/image` build the plugins itself.
         build::build_image(sh, sh.var("HOLDFAST_TEST_BINARY")?.as_ref())
@@ -99,7 +164,11 @@ pub const REGISTRY: Tier = Tier {
 pub const UPGRADE: Tier = Tier {
     name: "upgrade",
     selection: "--test upgrade --test upgrade_agents --test upgrade_chart",
-    sources: &["tests/e2e/tests/upgrade", "tests/e2e/tests/upgrade_agents", "tests/e2e/tests/upgrade_chart.rs"],
+    sources: &[
+        "tests/e2e/tests/upgrade",
+        "tests/e2e/tests/upgrade_agents",
+        "tests/e2e/tests/upgrade_chart.rs",
+    ],
     prerequisites: CLUSTER_PREREQUISITES,
     tools: &[
         Tool::Kubernetes,
@@ -129,7 +198,11 @@ pub const SIMULATION: Tier = Tier {
     prerequisites: &[],
     tools: &[],
     build: |sh| {
-        for (name, default) in [("HOLDFAST_SCHEDULES", SEEDS), ("HOLDFAST_HISTORIES", 1000), ("PROPTEST_CASES", 256)] {
+        for (name, default) in [
+            ("HOLDFAST_SCHEDULES", SEEDS),
+            ("HOLDFAST_HISTORIES", 1000),
+            ("PROPTEST_CASES", 256),
+        ] {
             sh.set_var(name, sh.var(name).unwrap_or_else(|_| default.to_string()));
         }
         Ok(())
@@ -147,9 +220,27 @@ pub const FLEET: Tier = Tier {
 };
 
 /// All tiers, in the order of the full run.
-pub const ALL: [&Tier; 9] = [&SIMULATION, &FLEET, &FAULTS, &APISERVER, &EGRESS, &KUBELET, &UPGRADE, &KERNEL, &REGISTRY];
+pub const ALL: [&Tier; 9] = [
+    &SIMULATION,
+    &FLEET,
+    &FAULTS,
+    &APISERVER,
+    &EGRESS,
+    &KUBELET,
+    &UPGRADE,
+    &KERNEL,
+    &REGISTRY,
+];
 /// The tiers that `cargo xtask soak` runs.
-pub const SOAKED: [&Tier; 7] = [&SIMULATION, &FAULTS, &APISERVER, &EGRESS, &KERNEL, &KUBELET, &UPGRADE];
+pub const SOAKED: [&Tier; 7] = [
+    &SIMULATION,
+    &FAULTS,
+    &APISERVER,
+    &EGRESS,
+    &KERNEL,
+    &KUBELET,
+    &UPGRADE,
+];
 
 impl Tier {
     /// Checks the prerequisites, installs the tools, and builds everything.
@@ -186,20 +277,34 @@ impl Tier {
     /// The names of a prepared tier's tests that the arguments select.
     pub fn list_tests(&self, sh: &Shell, args: &[String]) -> Result<Vec<String>> {
         let args = args.iter().filter(|arg| *arg != "--list");
-        let list = self.cargo_test(sh).args(["--", "--list"]).args(args).read()?;
-        Ok(list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+        let list = self
+            .cargo_test(sh)
+            .args(["--", "--list"])
+            .args(args)
+            .read()?;
+        Ok(list
+            .lines()
+            .filter_map(|line| line.strip_suffix(": test"))
+            .map(str::to_owned)
+            .collect())
     }
 
     /// Fails unless the arguments select a test of a prepared tier.
     pub fn require_match(&self, sh: &Shell, args: &[String]) -> Result<()> {
         let (name, filter) = (self.name, args.join(" "));
-        ensure!(self.has_match(sh, args)?, "no test matches `{filter}`: `cargo xtask {name} --list` lists the tests");
+        ensure!(
+            self.has_match(sh, args)?,
+            "no test matches `{filter}`: `cargo xtask {name} --list` lists the tests"
+        );
         Ok(())
     }
 
     /// The command that runs the tests of a prepared tier.
     pub fn cargo_test<'a>(&self, sh: &'a Shell) -> Cmd<'a> {
         let selection = self.selection.split(' ');
-        cmd!(sh, "cargo test --workspace --locked --no-fail-fast {selection...}")
+        cmd!(
+            sh,
+            "cargo test --workspace --locked --no-fail-fast {selection...}"
+        )
     }
 }

@@ -78,33 +78,70 @@ impl Tool {
         match self {
             Tool::Kubernetes => {
                 let servers = "kube-apiserver kube-controller-manager kube-scheduler kube-proxy kubelet coredns";
-                install_from_conda(sh, self.pin(), &format!("{servers} kubectl helm"), work, out)
+                install_from_conda(
+                    sh,
+                    self.pin(),
+                    &format!("{servers} kubectl helm"),
+                    work,
+                    out,
+                )
             }
-            Tool::Helm4 => install_from_conda(sh, self.pin(), "helm", work, &sh.create_dir(out.join("helm4"))?),
-            Tool::OldestHelm => {
-                install_from_conda(sh, self.pin(), "helm", work, &sh.create_dir(out.join("oldest-helm"))?)
-            }
+            Tool::Helm4 => install_from_conda(
+                sh,
+                self.pin(),
+                "helm",
+                work,
+                &sh.create_dir(out.join("helm4"))?,
+            ),
+            Tool::OldestHelm => install_from_conda(
+                sh,
+                self.pin(),
+                "helm",
+                work,
+                &sh.create_dir(out.join("oldest-helm"))?,
+            ),
             Tool::DebianPlugins => {
                 let out = sh.create_dir(out.join("debian-plugins"))?;
                 let plugins = ["/usr/lib/cni/bridge", "/usr/lib/cni/host-local"];
-                plugins
-                    .iter()
-                    .try_for_each(|it| install_from_debian(sh, it, &["containernetworking-plugins"], work, &out))
+                plugins.iter().try_for_each(|it| {
+                    install_from_debian(sh, it, &["containernetworking-plugins"], work, &out)
+                })
             }
             Tool::Rclone => install_from_conda(sh, self.pin(), "rclone", work, out),
-            Tool::Linters => install_from_conda(sh, self.pin(), "cargo-deny shellcheck actionlint lychee", work, out),
-            Tool::Etcd => go_build(sh, Path::new("xtask/go"), &["go.etcd.io/etcd/server/v3"], &out.join("etcd")),
+            Tool::Linters => install_from_conda(
+                sh,
+                self.pin(),
+                "cargo-deny shellcheck actionlint lychee",
+                work,
+                out,
+            ),
+            Tool::Etcd => go_build(
+                sh,
+                Path::new("xtask/go"),
+                &["go.etcd.io/etcd/server/v3"],
+                &out.join("etcd"),
+            ),
             Tool::Containerd => {
                 let containerd = ["containerd", "containerd-shim-runc-v2", "ctr"];
-                let containerd = containerd.map(|it| format!("github.com/containerd/containerd/v2/cmd/{it}"));
+                let containerd =
+                    containerd.map(|it| format!("github.com/containerd/containerd/v2/cmd/{it}"));
                 let plugins = ["ipam/host-local", "main/bridge", "main/macvlan", "main/ptp"];
-                let plugins = plugins.map(|it| format!("github.com/containernetworking/plugins/plugins/{it}"));
-                let packages: Vec<&str> = containerd.iter().chain(&plugins).map(String::as_str).collect();
+                let plugins = plugins
+                    .map(|it| format!("github.com/containernetworking/plugins/plugins/{it}"));
+                let packages: Vec<&str> = containerd
+                    .iter()
+                    .chain(&plugins)
+                    .map(String::as_str)
+                    .collect();
                 go_build(sh, Path::new("xtask/go"), &packages, out)
             }
             // conda-forge's Prometheus has no promtool. Newer distributions have a package for it alone.
-            Tool::Promtool => install_from_debian(sh, "promtool", &["promtool", "prometheus"], work, out),
-            Tool::Registry => install_from_debian(sh, "docker-registry", &["docker-registry"], work, out),
+            Tool::Promtool => {
+                install_from_debian(sh, "promtool", &["promtool", "prometheus"], work, out)
+            }
+            Tool::Registry => {
+                install_from_debian(sh, "docker-registry", &["docker-registry"], work, out)
+            }
             Tool::Packaging => {
                 let out = sh.create_dir(out.join("packaging"))?;
                 install_from_conda(sh, self.pin(), "helm", work, &out)?;
@@ -112,22 +149,34 @@ impl Tool {
             }
             Tool::Whereabouts => build_whereabouts(sh, &out.join("whereabouts")),
             Tool::CargoFuzz => {
-                cmd!(sh, "cargo install --locked --debug --root {work}").arg(self.pin()).run()?;
-                Ok(fs::rename(work.join("bin/cargo-fuzz"), out.join("cargo-fuzz"))?)
+                cmd!(sh, "cargo install --locked --debug --root {work}")
+                    .arg(self.pin())
+                    .run()?;
+                Ok(fs::rename(
+                    work.join("bin/cargo-fuzz"),
+                    out.join("cargo-fuzz"),
+                )?)
             }
-            Tool::LastRelease | Tool::OlderReleases => {
-                self.pin().split(' ').try_for_each(|commit| releases::install(sh, commit, work, out))
-            }
+            Tool::LastRelease | Tool::OlderReleases => self
+                .pin()
+                .split(' ')
+                .try_for_each(|commit| releases::install(sh, commit, work, out)),
         }
     }
 }
 
 /// The directory with all programs: `HOLDFAST_TOOLS`, or else one in the user's cache.
 pub fn cache_dir() -> Result<PathBuf> {
-    let variable = |name: &str| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    let variable = |name: &str| {
+        std::env::var_os(name)
+            .filter(|it| !it.is_empty())
+            .map(PathBuf::from)
+    };
     let cache = variable("XDG_CACHE_HOME").or_else(|| Some(std::env::home_dir()?.join(".cache")));
     let directory = variable("HOLDFAST_TOOLS").or_else(|| Some(cache?.join("holdfast/tools")));
-    Ok(std::path::absolute(directory.context("there is no home directory: set HOLDFAST_TOOLS")?)?)
+    Ok(std::path::absolute(directory.context(
+        "there is no home directory: set HOLDFAST_TOOLS",
+    )?)?)
 }
 
 /// Installs each tool whose pinned version is not in the cache.
@@ -143,7 +192,10 @@ pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
             // This script packs their images.
             include_str!("../../deploy/image").hash(&mut hasher);
         }
-        let (stamp, version) = (stamps.join(format!("{tool:?}")), hasher.finish().to_string());
+        let (stamp, version) = (
+            stamps.join(format!("{tool:?}")),
+            hasher.finish().to_string(),
+        );
         if fs::read_to_string(&stamp).is_ok_and(|installed| installed == version) {
             continue;
         }
@@ -152,7 +204,8 @@ pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
         let work = out.join(".work");
         sh.remove_path(&stamp)?;
         sh.remove_path(&work)?;
-        tool.install(sh, &sh.create_dir(&work)?, &out).with_context(|| format!("cannot install {tool:?}"))?;
+        tool.install(sh, &sh.create_dir(&work)?, &out)
+            .with_context(|| format!("cannot install {tool:?}"))?;
         sh.remove_path(&work)?;
         sh.write_file(stamp, version)?;
     }
@@ -160,19 +213,33 @@ pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
 }
 
 /// Installs conda packages and moves these binaries out of the environment, whose libraries they do not need.
-fn install_from_conda(sh: &Shell, packages: &str, programs: &str, work: &Path, out: &Path) -> Result<()> {
-    ensure!(which("micromamba").is_some(), "micromamba is missing: install it (https://mamba.readthedocs.io)");
+fn install_from_conda(
+    sh: &Shell,
+    packages: &str,
+    programs: &str,
+    work: &Path,
+    out: &Path,
+) -> Result<()> {
+    ensure!(
+        which("micromamba").is_some(),
+        "micromamba is missing: install it (https://mamba.readthedocs.io)"
+    );
     let (prefix, packages) = (work.join("conda"), packages.split(' '));
     cmd!(
         sh,
         "micromamba create --yes --quiet --prefix {prefix} --override-channels --channel conda-forge {packages...}"
     )
     .run()?;
-    Ok(programs.split(' ').try_for_each(|it| fs::rename(prefix.join("bin").join(it), out.join(it)))?)
+    Ok(programs
+        .split(' ')
+        .try_for_each(|it| fs::rename(prefix.join("bin").join(it), out.join(it)))?)
 }
 
 fn require_go() -> Result<()> {
-    ensure!(which("go").is_some(), "go is missing: install Go 1.26 (https://go.dev/dl)");
+    ensure!(
+        which("go").is_some(),
+        "go is missing: install Go 1.26 (https://go.dev/dl)"
+    );
     Ok(())
 }
 
@@ -180,23 +247,48 @@ fn go_build(sh: &Shell, module: &Path, packages: &[&str], out: &Path) -> Result<
     require_go()?;
     let _module = sh.push_dir(module);
     // Debug information and the compiler's frequent garbage collection would only cost time.
-    let environment =
-        [("CGO_ENABLED", "0"), ("GOFLAGS", "-buildvcs=false -trimpath -gcflags=all=-dwarf=false"), ("GOGC", "400")];
-    let build = cmd!(sh, "go build -ldflags '-s -w' -tags no_btrfs,no_devmapper,no_zfs -o {out} {packages...}");
+    let environment = [
+        ("CGO_ENABLED", "0"),
+        (
+            "GOFLAGS",
+            "-buildvcs=false -trimpath -gcflags=all=-dwarf=false",
+        ),
+        ("GOGC", "400"),
+    ];
+    let build = cmd!(
+        sh,
+        "go build -ldflags '-s -w' -tags no_btrfs,no_devmapper,no_zfs -o {out} {packages...}"
+    );
     Ok(build.envs(environment).run()?)
 }
 
 /// Takes a program from `PATH` or its absolute path, or else from the first of these packages that exists. The package
 /// is not installed, because that would start a server.
-fn install_from_debian(sh: &Shell, program: &str, packages: &[&str], work: &Path, out: &Path) -> Result<()> {
+fn install_from_debian(
+    sh: &Shell,
+    program: &str,
+    packages: &[&str],
+    work: &Path,
+    out: &Path,
+) -> Result<()> {
     if let Some(installed) = which(program) {
         return Ok(sh.copy_file(installed, out)?);
     }
-    ensure!(which("apt-get").is_some(), "{program} is missing: install it into PATH");
+    ensure!(
+        which("apt-get").is_some(),
+        "{program} is missing: install it into PATH"
+    );
     let _work = sh.push_dir(sh.create_dir(work.join(program.replace('/', "-")))?);
-    let download = || packages.iter().any(|it| cmd!(sh, "apt-get download {it}").run().is_ok());
+    let download = || {
+        packages
+            .iter()
+            .any(|it| cmd!(sh, "apt-get download {it}").run().is_ok())
+    };
     let is_there = download() || (cmd!(sh, "apt-get update --quiet").run().is_ok() && download());
-    ensure!(is_there, "no apt package provides {program}: install it into PATH");
+    ensure!(
+        is_there,
+        "no apt package provides {program}: install it into PATH"
+    );
     let package = sh.read_dir(".")?;
     cmd!(sh, "dpkg-deb --extract {package...} .").run()?;
     Ok(sh.copy_file(Path::new("/usr/bin").join(program).strip_prefix("/")?, out)?)
@@ -210,7 +302,10 @@ fn build_whereabouts(sh: &Shell, out: &Path) -> Result<()> {
     sh.remove_path(out)?;
     let crds = sh.create_dir(out.join("crds"))?;
     for file in sh.read_dir(module.join("doc/crds"))? {
-        if file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("whereabouts.")) {
+        if file
+            .file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with("whereabouts."))
+        {
             sh.copy_file(file, &crds)?;
         }
     }

@@ -11,19 +11,47 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub fn check(sh: &Shell) -> Result<()> {
     let changelog = sh.read_file("CHANGELOG.md")?;
-    let headings: Vec<&str> = changelog.lines().filter_map(|line| line.strip_prefix("## ")).collect();
-    let released: Vec<(&str, &str)> = headings.iter().filter_map(|it| it.split_once(" (commit ")).collect();
+    let headings: Vec<&str> = changelog
+        .lines()
+        .filter_map(|line| line.strip_prefix("## "))
+        .collect();
+    let released: Vec<(&str, &str)> = headings
+        .iter()
+        .filter_map(|it| it.split_once(" (commit "))
+        .collect();
     for commit in releases::OLDER.split(' ').chain([releases::LAST]) {
-        let is_listed = released.iter().any(|(_, listed)| listed.starts_with(commit));
-        ensure!(is_listed, "CHANGELOG.md lacks a heading `## VERSION (commit {commit})` for that release");
+        let is_listed = released
+            .iter()
+            .any(|(_, listed)| listed.starts_with(commit));
+        ensure!(
+            is_listed,
+            "CHANGELOG.md lacks a heading `## VERSION (commit {commit})` for that release"
+        );
     }
     let is_new = released.iter().all(|(version, _)| *version != VERSION);
-    ensure!(is_new, "Cargo.toml: version {VERSION} is already released, as CHANGELOG.md says: raise it");
-    let newest = headings.first().and_then(|heading| heading.split(' ').next());
-    ensure!(newest == Some(VERSION), "CHANGELOG.md must begin with the heading `## {VERSION} (unreleased)`");
+    ensure!(
+        is_new,
+        "Cargo.toml: version {VERSION} is already released, as CHANGELOG.md says: raise it"
+    );
+    let newest = headings
+        .first()
+        .and_then(|heading| heading.split(' ').next());
+    ensure!(
+        newest == Some(VERSION),
+        "CHANGELOG.md must begin with the heading `## {VERSION} (unreleased)`"
+    );
     let pattern = "image: (.*/)?holdfast:|^(version|appVersion):";
-    for line in cmd!(sh, "git grep --line-number --extended-regexp {pattern} -- deploy").read()?.lines() {
-        ensure!(line.rsplit([' ', ':']).next() == Some(VERSION), "{line}: Cargo.toml has version {VERSION}");
+    for line in cmd!(
+        sh,
+        "git grep --line-number --extended-regexp {pattern} -- deploy"
+    )
+    .read()?
+    .lines()
+    {
+        ensure!(
+            line.rsplit([' ', ':']).next() == Some(VERSION),
+            "{line}: Cargo.toml has version {VERSION}"
+        );
     }
     Ok(())
 }

@@ -37,7 +37,10 @@ pub struct Access {
 impl fmt::Debug for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (tls, token) = (self.credentials.is_some(), self.token.is_some());
-        f.debug_struct("Access").field("tls", &tls).field("token", &token).finish_non_exhaustive()
+        f.debug_struct("Access")
+            .field("tls", &tls)
+            .field("token", &token)
+            .finish_non_exhaustive()
     }
 }
 
@@ -49,16 +52,21 @@ impl Access {
 
     /// How long opening a connection may take, with its TLS handshake.
     pub(super) fn open_timeout(&self) -> Duration {
-        let handshake = self.handshake_timeout.filter(|_| self.credentials.is_some());
+        let handshake = self
+            .handshake_timeout
+            .filter(|_| self.credentials.is_some());
         self.connect_timeout.unwrap_or(CONNECT_TIMEOUT) + handshake.unwrap_or_default()
     }
 
     /// Opens connections, with TLS if there are credentials.
     pub(super) fn dialer(&self) -> Connect {
-        let Some(credentials) = self.credentials.clone() else { return self.connect.clone() };
+        let Some(credentials) = self.credentials.clone() else {
+            return self.connect.clone();
+        };
         let below = self.connect.clone();
-        let tcp_timeout =
-            self.handshake_timeout.map_or(Duration::MAX, |_| self.connect_timeout.unwrap_or(CONNECT_TIMEOUT));
+        let tcp_timeout = self.handshake_timeout.map_or(Duration::MAX, |_| {
+            self.connect_timeout.unwrap_or(CONNECT_TIMEOUT)
+        });
         Connect::new(move |address| {
             let (credentials, below) = (credentials.clone(), below.clone());
             Box::pin(async move {
@@ -71,17 +79,22 @@ impl Access {
 
     /// The `authorization` header. A token is never sent in plaintext.
     pub(super) fn authorization_header(&self) -> Result<Option<MetadataValue<Ascii>>, ClientError> {
-        let Some(token) = &self.token else { return Ok(None) };
+        let Some(token) = &self.token else {
+            return Ok(None);
+        };
         let refused = |allowed: &str| ClientError::Invalid {
             field: "token".to_owned(),
             value: "(hidden)".to_owned(),
             allowed: allowed.to_owned(),
         };
         if self.credentials.is_none() {
-            return Err(refused("only with TLS, because a plaintext token can be stolen"));
+            return Err(refused(
+                "only with TLS, because a plaintext token can be stolen",
+            ));
         }
-        let mut header: MetadataValue<Ascii> =
-            format!("Bearer {token}").parse().map_err(|_| refused("visible ASCII characters"))?;
+        let mut header: MetadataValue<Ascii> = format!("Bearer {token}")
+            .parse()
+            .map_err(|_| refused("visible ASCII characters"))?;
         header.set_sensitive(true);
         Ok(Some(header))
     }
@@ -89,8 +102,13 @@ impl Access {
 
 #[test]
 fn a_token_is_redacted_in_debug_output_and_errors() {
-    let access = Access { token: Some("secret".to_owned()), ..Access::default() };
+    let access = Access {
+        token: Some("secret".to_owned()),
+        ..Access::default()
+    };
     assert!(!format!("{access:?}").contains("secret"));
-    let refused = access.authorization_header().expect_err("the connection is in plain text");
+    let refused = access
+        .authorization_header()
+        .expect_err("the connection is in plain text");
     assert!(!refused.to_string().contains("secret"), "{refused}");
 }

@@ -27,24 +27,47 @@ impl Client {
             }
         }
         if clusters.len() > 1 {
-            let names = |all: Vec<usize>| all.into_iter().map(|at| self.endpoints[at].name.clone()).collect();
-            let clusters = clusters.into_iter().map(|(id, all)| (id, names(all))).collect();
+            let names = |all: Vec<usize>| {
+                all.into_iter()
+                    .map(|at| self.endpoints[at].name.clone())
+                    .collect()
+            };
+            let clusters = clusters
+                .into_iter()
+                .map(|(id, all)| (id, names(all)))
+                .collect();
             return Err(ClientError::SeveralClusters { clusters });
         }
         let is_any_silent = self.endpoints.len() > 1 && answers.len() < self.endpoints.len();
-        let is_any_rejected = answers.values().any(|answer| matches!(answer, Err(AttemptError::ProtocolMismatch(_))));
-        let Some(answered) = answers.iter().find_map(|(at, answer)| answer.is_ok().then_some(*at)) else {
+        let is_any_rejected = answers
+            .values()
+            .any(|answer| matches!(answer, Err(AttemptError::ProtocolMismatch(_))));
+        let Some(answered) = answers
+            .iter()
+            .find_map(|(at, answer)| answer.is_ok().then_some(*at))
+        else {
             if !is_any_silent && !is_any_rejected {
                 return Ok(self);
             }
             let tried = self.endpoints.iter().enumerate().map(|(at, endpoint)| {
-                let why = answers.remove(&at).and_then(Result::err).map(AttemptError::into_message);
-                (endpoint.name.clone(), why.unwrap_or_else(|| format!("no response within {:?}", self.timeout)))
+                let why = answers
+                    .remove(&at)
+                    .and_then(Result::err)
+                    .map(AttemptError::into_message);
+                (
+                    endpoint.name.clone(),
+                    why.unwrap_or_else(|| format!("no response within {:?}", self.timeout)),
+                )
             });
-            return Err(ClientError::Unreachable { tried: tried.collect() });
+            return Err(ClientError::Unreachable {
+                tried: tried.collect(),
+            });
         };
         let cluster = clusters.pop_first();
-        self.preferred.store(cluster.as_ref().map_or(answered, |(_, all)| all[0]), Ordering::Relaxed);
+        self.preferred.store(
+            cluster.as_ref().map_or(answered, |(_, all)| all[0]),
+            Ordering::Relaxed,
+        );
         self.cluster = cluster.and_then(|(id, _)| id.parse().ok());
         self.leader_may_hang.store(is_any_silent, Ordering::Relaxed);
         Ok(self)
@@ -59,10 +82,19 @@ impl Client {
     /// The responses by endpoint index. An endpoint that did not respond is missing.
     async fn fetch_all_cluster_ids(&self) -> BTreeMap<usize, Result<Option<String>, AttemptError>> {
         // A sole endpoint is used whatever it answers here, so the wait for it is short.
-        let wait = if self.endpoints.len() == 1 { SLOW_ENDPOINT_GRACE.min(self.timeout) } else { self.timeout };
+        let wait = if self.endpoints.len() == 1 {
+            SLOW_ENDPOINT_GRACE.min(self.timeout)
+        } else {
+            self.timeout
+        };
         let mut deadline = Instant::now() + wait;
-        let ask =
-            |(at, endpoint)| async move { (at, self.fetch_cluster_id(endpoint, wait + SLOW_ENDPOINT_GRACE).await) };
+        let ask = |(at, endpoint)| async move {
+            (
+                at,
+                self.fetch_cluster_id(endpoint, wait + SLOW_ENDPOINT_GRACE)
+                    .await,
+            )
+        };
         let mut pending: FuturesUnordered<_> = self.endpoints.iter().enumerate().map(ask).collect();
         let mut answers = BTreeMap::new();
         while let Ok(Some((at, answer))) = timeout_at(deadline, pending.next()).await {

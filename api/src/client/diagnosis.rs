@@ -14,7 +14,8 @@ use crate::tls;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// The diagnosis of a plain HTTP server.
-pub(super) const NOT_GRPC: &str = "it serves HTTP, but not gRPC: use the replica's --listen port, not its metrics port";
+pub(super) const NOT_GRPC: &str =
+    "it serves HTTP, but not gRPC: use the replica's --listen port, not its metrics port";
 
 /// Opens one more connection and reads the server's first bytes. `None` if they show nothing wrong.
 pub(super) async fn diagnose(access: &Access, address: &str) -> Option<String> {

@@ -29,15 +29,26 @@ impl Client {
             let responses = ledger(channel).dry_run(request.map(|()| sent)).await?;
             Ok(responses.map(|responses| (requests, responses)))
         };
-        let (requests, responses) =
-            self.call_with_failover(RetryPolicy::Read, (), open).await.map_err(|error| match error {
-                ClientError::Other { code: Code::Unimplemented, .. } => {
-                    ClientError::Refused { why: "a dry run needs a newer release of the controller".to_owned() }
-                }
+        let (requests, responses) = self
+            .call_with_failover(RetryPolicy::Read, (), open)
+            .await
+            .map_err(|error| match error {
+                ClientError::Other {
+                    code: Code::Unimplemented,
+                    ..
+                } => ClientError::Refused {
+                    why: "a dry run needs a newer release of the controller".to_owned(),
+                },
                 error => error,
             })?;
         let (header, changes) = Default::default();
-        let mut run = DryRun { header, changes, requests, responses, timeout: self.timeout };
+        let mut run = DryRun {
+            header,
+            changes,
+            requests,
+            responses,
+            timeout: self.timeout,
+        };
         run.header = run.next_response().await?.header.unwrap_or_default();
         Ok(run)
     }
@@ -45,19 +56,35 @@ impl Client {
 
 impl DryRun {
     /// The results that [`Client::propose`] would return.
-    pub async fn propose(&mut self, request: v1::ProposeRequest) -> Result<Vec<v1::CommandResult>, ClientError> {
-        Ok(self.send_call(Call::Propose(request)).await?.into_iter().flat_map(|part| part.results).collect())
+    pub async fn propose(
+        &mut self,
+        request: v1::ProposeRequest,
+    ) -> Result<Vec<v1::CommandResult>, ClientError> {
+        Ok(self
+            .send_call(Call::Propose(request))
+            .await?
+            .into_iter()
+            .flat_map(|part| part.results)
+            .collect())
     }
 
     /// The result that [`Client::declarations`] would return after the proposals so far.
     pub async fn declarations(&mut self) -> Result<Vec<v1::DeclarationsResponse>, ClientError> {
-        let parts = self.send_call(Call::Declarations(v1::DeclarationsRequest {})).await?;
-        Ok(parts.into_iter().filter_map(|part| part.declarations).collect())
+        let parts = self
+            .send_call(Call::Declarations(v1::DeclarationsRequest {}))
+            .await?;
+        Ok(parts
+            .into_iter()
+            .filter_map(|part| part.declarations)
+            .collect())
     }
 
     async fn send_call(&mut self, call: Call) -> Result<Vec<v1::DryRunResponse>, ClientError> {
         // If the stream has ended, the response says why.
-        drop(self.requests.unbounded_send(v1::DryRunRequest { call: Some(call) }));
+        drop(
+            self.requests
+                .unbounded_send(v1::DryRunRequest { call: Some(call) }),
+        );
         let mut parts: Vec<v1::DryRunResponse> = Vec::new();
         while parts.last().is_none_or(|part| part.more) {
             let mut part = self.next_response().await?;
@@ -68,15 +95,19 @@ impl DryRun {
     }
 
     async fn next_response(&mut self) -> Result<v1::DryRunResponse, ClientError> {
-        let ended =
-            |code, why: &str| ClientError::Other { code, message: format!("the dry run did not finish: {why}") };
+        let ended = |code, why: &str| ClientError::Other {
+            code,
+            message: format!("the dry run did not finish: {why}"),
+        };
         match tokio::time::timeout(self.timeout, self.responses.message()).await {
             Ok(Ok(Some(response))) => Ok(response),
             Ok(Ok(None)) => Err(ended(Code::Unavailable, "the replica ended it")),
-            Ok(Err(status)) => {
-                Err(ClientError::from_status(&status).unwrap_or_else(|| ended(status.code(), &with_causes(&status))))
-            }
-            Err(_) => Err(ended(Code::DeadlineExceeded, "no response within the timeout")),
+            Ok(Err(status)) => Err(ClientError::from_status(&status)
+                .unwrap_or_else(|| ended(status.code(), &with_causes(&status)))),
+            Err(_) => Err(ended(
+                Code::DeadlineExceeded,
+                "no response within the timeout",
+            )),
         }
     }
 }

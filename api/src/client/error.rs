@@ -75,7 +75,9 @@ pub enum ClientError {
         why: String,
     },
     /// The requested revision has been compacted.
-    #[error("history after revision {asked} has been compacted; the oldest revision to resume from is {oldest}")]
+    #[error(
+        "history after revision {asked} has been compacted; the oldest revision to resume from is {oldest}"
+    )]
     TooOld {
         /// The revision that was asked for.
         asked: u64,
@@ -99,7 +101,11 @@ pub enum ClientError {
 }
 
 fn format_clusters(clusters: &[(String, Vec<String>)]) -> String {
-    clusters.iter().map(|(id, at)| format!("cluster {id} at {}", at.join(", "))).collect::<Vec<_>>().join(" and ")
+    clusters
+        .iter()
+        .map(|(id, at)| format!("cluster {id} at {}", at.join(", ")))
+        .collect::<Vec<_>>()
+        .join(" and ")
 }
 
 struct Tried<'a>(&'a [(String, String)]);
@@ -107,7 +113,11 @@ struct Tried<'a>(&'a [(String, String)]);
 impl fmt::Display for Tried<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Endpoints often fail for the same reason.
-        for (at, same) in self.0.chunk_by(|(_, one), (_, other)| one == other).enumerate() {
+        for (at, same) in self
+            .0
+            .chunk_by(|(_, one), (_, other)| one == other)
+            .enumerate()
+        {
             let between = if at == 0 { "" } else { "; " };
             let endpoints: Vec<&str> = same.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
             write!(f, "{between}{}: {}", endpoints.join(", "), same[0].1)?;
@@ -125,9 +135,14 @@ impl ClientError {
             | ClientError::TooOld { .. }
             | ClientError::SeveralClusters { .. }
             | ClientError::Refused { .. }
-            | ClientError::Other { code: Code::PermissionDenied | Code::Unauthenticated, .. } => 1,
+            | ClientError::Other {
+                code: Code::PermissionDenied | Code::Unauthenticated,
+                ..
+            } => 1,
             ClientError::Endpoint { .. } | ClientError::Invalid { .. } => 2,
-            ClientError::Unreachable { .. } | ClientError::Overloaded { .. } | ClientError::Other { .. } => 3,
+            ClientError::Unreachable { .. }
+            | ClientError::Overloaded { .. }
+            | ClientError::Other { .. } => 3,
             ClientError::FateUnknown { .. } => 4,
         }
     }
@@ -135,12 +150,28 @@ impl ClientError {
     /// `None` if another replica may still serve the call.
     pub(super) fn from_status(status: &Status) -> Option<ClientError> {
         Some(match failure(status)? {
-            Reason::Invalid(it) => ClientError::Invalid { field: it.field, value: it.value, allowed: it.allowed },
-            Reason::NotFound(it) => ClientError::NotFound { kind: it.kind, name: it.name },
-            Reason::Overloaded(it) => ClientError::Overloaded { what: it.what, limit: it.limit },
-            Reason::DiskFull(it) => ClientError::DiskFull { voters_with_room: it.voters_with_room, quorum: it.quorum },
+            Reason::Invalid(it) => ClientError::Invalid {
+                field: it.field,
+                value: it.value,
+                allowed: it.allowed,
+            },
+            Reason::NotFound(it) => ClientError::NotFound {
+                kind: it.kind,
+                name: it.name,
+            },
+            Reason::Overloaded(it) => ClientError::Overloaded {
+                what: it.what,
+                limit: it.limit,
+            },
+            Reason::DiskFull(it) => ClientError::DiskFull {
+                voters_with_room: it.voters_with_room,
+                quorum: it.quorum,
+            },
             Reason::FateUnknown(it) => ClientError::FateUnknown { why: it.why },
-            Reason::TooOld(it) => ClientError::TooOld { asked: it.asked, oldest: it.oldest },
+            Reason::TooOld(it) => ClientError::TooOld {
+                asked: it.asked,
+                oldest: it.oldest,
+            },
             Reason::Refused(it) => ClientError::Refused { why: it.why },
             Reason::NoLeader(_) | Reason::Expired(_) => return None,
         })
@@ -154,8 +185,13 @@ mod tests {
     #[test]
     fn endpoints_that_fail_alike_share_a_reason() {
         let tried = [("a:1", "refused"), ("b:1", "refused"), ("c:1", "timed out")];
-        let tried = tried.map(|(endpoint, why)| (endpoint.to_owned(), why.to_owned())).to_vec();
+        let tried = tried
+            .map(|(endpoint, why)| (endpoint.to_owned(), why.to_owned()))
+            .to_vec();
         let text = ClientError::Unreachable { tried }.to_string();
-        assert_eq!(text, "no replica is reachable: a:1, b:1: refused; c:1: timed out");
+        assert_eq!(
+            text,
+            "no replica is reachable: a:1, b:1: refused; c:1: timed out"
+        );
     }
 }

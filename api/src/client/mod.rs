@@ -43,8 +43,11 @@ pub const ANY_SNAPSHOT_HEADER: &str = "holdfast-any-snapshot";
 /// The pause between two rounds over all endpoints.
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The same for a background call.
-const BACKGROUND_BACKOFF: ExponentialBackoff =
-    ExponentialBackoff { min: BACKOFF, max: Duration::from_millis(1_600), jitter: 0.5 };
+const BACKGROUND_BACKOFF: ExponentialBackoff = ExponentialBackoff {
+    min: BACKOFF,
+    max: Duration::from_millis(1_600),
+    jitter: 0.5,
+};
 /// The timeout per endpoint in the first round, so that a hanging replica costs little. Later rounds allow more.
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pages are far smaller than this, but an explanation names every Node.
@@ -108,7 +111,10 @@ impl RetryPolicy {
             RetryPolicy::Read | RetryPolicy::Idempotent | RetryPolicy::Background if round == 0 => {
                 share.min(FIRST_ROUND_TIMEOUT)
             }
-            RetryPolicy::Never | RetryPolicy::Read | RetryPolicy::Idempotent | RetryPolicy::Background => share,
+            RetryPolicy::Never
+            | RetryPolicy::Read
+            | RetryPolicy::Idempotent
+            | RetryPolicy::Background => share,
         }
     }
 
@@ -149,7 +155,9 @@ impl AttemptError {
 
 impl Client {
     /// A plaintext client of the replicas at these endpoints, each `host:port` or a URL. It connects on first use.
-    pub fn new<E: AsRef<str>>(endpoints: impl IntoIterator<Item = E>) -> Result<Client, ClientError> {
+    pub fn new<E: AsRef<str>>(
+        endpoints: impl IntoIterator<Item = E>,
+    ) -> Result<Client, ClientError> {
         Client::with_access(endpoints, &Access::default())
     }
 
@@ -159,10 +167,14 @@ impl Client {
         access: &Access,
     ) -> Result<Client, ClientError> {
         let authorization = access.authorization_header()?;
-        let endpoints = endpoints.into_iter().map(|endpoint| Target::new(endpoint.as_ref(), access));
+        let endpoints = endpoints
+            .into_iter()
+            .map(|endpoint| Target::new(endpoint.as_ref(), access));
         let endpoints = endpoints.collect::<Result<Arc<[_]>, _>>()?;
         if endpoints.is_empty() {
-            return Err(ClientError::Endpoint { endpoint: String::new() });
+            return Err(ClientError::Endpoint {
+                endpoint: String::new(),
+            });
         }
         Ok(Client {
             endpoints,
@@ -195,7 +207,10 @@ impl Client {
     pub fn borrow_connection(&self, lender: &Client) -> Arc<Channel> {
         let lent = &lender.endpoints[0];
         let channel = Arc::new(lent.channel(&lender.access));
-        self.endpoints.iter().filter(|it| it.name == lent.name).for_each(|it| it.borrow_channel(&channel));
+        self.endpoints
+            .iter()
+            .filter(|it| it.name == lent.name)
+            .for_each(|it| it.borrow_channel(&channel));
         channel
     }
 
@@ -205,14 +220,21 @@ impl Client {
     }
 
     /// Proposes commands. A proposal that may have arrived is not retried: the error is [`ClientError::FateUnknown`].
-    pub async fn propose(&self, request: v1::ProposeRequest) -> Result<v1::ProposeResponse, ClientError> {
+    pub async fn propose(
+        &self,
+        request: v1::ProposeRequest,
+    ) -> Result<v1::ProposeResponse, ClientError> {
         self.propose_with_policy(RetryPolicy::Write, request).await
     }
 
     /// Proposes commands, and retries until there is a response or the deadline passes. This is safe because every
     /// command is idempotent. After a retry, a result may say `unchanged` although the first attempt made the change.
-    pub async fn propose_repeatedly(&self, request: v1::ProposeRequest) -> Result<v1::ProposeResponse, ClientError> {
-        self.propose_with_policy(RetryPolicy::Idempotent, request).await
+    pub async fn propose_repeatedly(
+        &self,
+        request: v1::ProposeRequest,
+    ) -> Result<v1::ProposeResponse, ClientError> {
+        self.propose_with_policy(RetryPolicy::Idempotent, request)
+            .await
     }
 
     async fn propose_with_policy(
@@ -224,34 +246,48 @@ impl Client {
         if self.leader_may_hang.swap(false, Ordering::Relaxed) {
             self.get_settings(v1::GetSettingsRequest::default()).await?;
         }
-        self.call_with_failover(
-            repeat,
-            request,
-            |channel, request| async move { ledger(channel).propose(request).await },
-        )
+        self.call_with_failover(repeat, request, |channel, request| async move {
+            ledger(channel).propose(request).await
+        })
         .await
     }
 
     /// Every pool and Egress, or every row, at one revision. Returns all parts of the answer.
-    pub async fn export(&self, request: v1::ExportRequest) -> Result<Vec<v1::ExportResponse>, ClientError> {
-        let ask = |channel, request| async move { collect_stream(ledger(channel).export(request).await?).await };
-        self.call_with_failover(RetryPolicy::Read, request, ask).await
+    pub async fn export(
+        &self,
+        request: v1::ExportRequest,
+    ) -> Result<Vec<v1::ExportResponse>, ClientError> {
+        let ask = |channel, request| async move {
+            collect_stream(ledger(channel).export(request).await?).await
+        };
+        self.call_with_failover(RetryPolicy::Read, request, ask)
+            .await
     }
 
     /// Every declared object, at one revision. Returns all parts of the answer.
     pub async fn declarations(&self) -> Result<Vec<v1::DeclarationsResponse>, ClientError> {
-        let ask = |channel, request| async move { collect_stream(ledger(channel).declarations(request).await?).await };
-        self.call_with_failover(RetryPolicy::Read, v1::DeclarationsRequest {}, ask).await
+        let ask = |channel, request| async move {
+            collect_stream(ledger(channel).declarations(request).await?).await
+        };
+        self.call_with_failover(RetryPolicy::Read, v1::DeclarationsRequest {}, ask)
+            .await
     }
 
     /// Takes a snapshot on the first replica that answers, and returns its file in parts. The timeout counts until the
     /// first part.
-    pub async fn snapshot_save(&self, stale: bool) -> Result<Streaming<v1::SnapshotSaveResponse>, ClientError> {
+    pub async fn snapshot_save(
+        &self,
+        stale: bool,
+    ) -> Result<Streaming<v1::SnapshotSaveResponse>, ClientError> {
         let ask = |channel, mut request: Request<v1::SnapshotSaveRequest>| async move {
-            request.metadata_mut().insert(ANY_SNAPSHOT_HEADER, tonic::metadata::MetadataValue::from_static("true"));
+            request.metadata_mut().insert(
+                ANY_SNAPSHOT_HEADER,
+                tonic::metadata::MetadataValue::from_static("true"),
+            );
             cluster(channel).snapshot_save(request).await
         };
-        self.call_with_failover(RetryPolicy::Never, v1::SnapshotSaveRequest { stale }, ask).await
+        self.call_with_failover(RetryPolicy::Never, v1::SnapshotSaveRequest { stale }, ask)
+            .await
     }
 
     /// Watches the changes after a revision. After a lost connection it resumes without a gap.
@@ -264,31 +300,50 @@ impl Client {
         &self,
         requests: impl futures::Stream<Item = v1::SessionRequest> + Send + 'static,
     ) -> Result<Streaming<v1::SessionResponse>, Status> {
-        Ok(gateway(self.endpoints[0].channel(&self.access)).session(self.build_request(requests)).await?.into_inner())
+        Ok(gateway(self.endpoints[0].channel(&self.access))
+            .session(self.build_request(requests))
+            .await?
+            .into_inner())
     }
 
     fn build_request<Q>(&self, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         if let Some(authorization) = &self.authorization {
-            request.metadata_mut().insert("authorization", authorization.clone());
+            request
+                .metadata_mut()
+                .insert("authorization", authorization.clone());
         }
         if let Some(cluster) = &self.cluster {
-            request.metadata_mut().insert(CLUSTER_HEADER, cluster.clone());
+            request
+                .metadata_mut()
+                .insert(CLUSTER_HEADER, cluster.clone());
         }
         request
     }
 
     /// Asks an endpoint for the ID of its Raft cluster. `None` if it has none yet, or withholds it from this client.
-    async fn fetch_cluster_id(&self, endpoint: &Target, timeout: Duration) -> Result<Option<String>, AttemptError> {
+    async fn fetch_cluster_id(
+        &self,
+        endpoint: &Target,
+        timeout: Duration,
+    ) -> Result<Option<String>, AttemptError> {
         let mut request = self.build_request(v1::MemberListRequest {});
         request.set_timeout(timeout);
         let deadline = Instant::now() + timeout;
-        match cluster(endpoint.channel(&self.access)).member_list(request).await.map(Response::into_inner) {
+        match cluster(endpoint.channel(&self.access))
+            .member_list(request)
+            .await
+            .map(Response::into_inner)
+        {
             Ok(members) => {
                 endpoint.is_responsive.store(true, Ordering::Relaxed);
-                Ok(Some(members.cluster_id).filter(|id| !id.is_empty() && !members.items.is_empty()))
+                Ok(Some(members.cluster_id)
+                    .filter(|id| !id.is_empty() && !members.items.is_empty()))
             }
-            Err(status) => match self.diagnose_failure(endpoint, &status, RetryPolicy::Never, deadline).await {
+            Err(status) => match self
+                .diagnose_failure(endpoint, &status, RetryPolicy::Never, deadline)
+                .await
+            {
                 AttemptError::Final(_) => Ok(None),
                 // The call is read-only, so it does not matter whether it arrived.
                 AttemptError::Unknown(why) => Err(AttemptError::NotSent(why)),
@@ -306,16 +361,25 @@ impl Client {
         deadline: Instant,
     ) -> AttemptError {
         let attempt = classify_status(status);
-        let responds = matches!(attempt, AttemptError::Final(_)) || crate::failure(status).is_some();
+        let responds =
+            matches!(attempt, AttemptError::Final(_)) || crate::failure(status).is_some();
         endpoint.is_responsive.store(responds, Ordering::Relaxed);
         if !is_broken_connection(status) {
             return attempt;
         }
         let deadline = deadline.min(Instant::now() + self.access.open_timeout());
         let diagnosis = diagnosis::diagnose(&self.access, endpoint.address.as_str());
-        match (tokio::time::timeout_at(deadline.into(), diagnosis).await.ok().flatten(), attempt) {
+        match (
+            tokio::time::timeout_at(deadline.into(), diagnosis)
+                .await
+                .ok()
+                .flatten(),
+            attempt,
+        ) {
             // The call may have used a connection that predates the misconfiguration.
-            (Some(why), AttemptError::Unknown(_)) if !matches!(repeat, RetryPolicy::Never | RetryPolicy::Read) => {
+            (Some(why), AttemptError::Unknown(_))
+                if !matches!(repeat, RetryPolicy::Never | RetryPolicy::Read) =>
+            {
                 AttemptError::Unknown(why)
             }
             (Some(why), _) => AttemptError::ProtocolMismatch(why),
@@ -337,7 +401,8 @@ impl Client {
         let deadline = Instant::now() + self.timeout;
         let (mut maybe_done, mut tried) = (None, Vec::new());
         for round in 0.. {
-            let mut may_succeed = matches!(repeat, RetryPolicy::Idempotent | RetryPolicy::Background);
+            let mut may_succeed =
+                matches!(repeat, RetryPolicy::Idempotent | RetryPolicy::Background);
             let first = self.preferred.load(Ordering::Relaxed);
             for step in 0..self.endpoints.len() {
                 let at = (first + step) % self.endpoints.len();
@@ -351,9 +416,15 @@ impl Client {
                 }
                 let others = self.endpoints.len() - step - 1;
                 // A write cannot move on from an endpoint that hangs, so it goes only to one that responds.
-                let may_hang = self.endpoints.len() > 1 && !endpoint.is_responsive.load(Ordering::Relaxed);
+                let may_hang =
+                    self.endpoints.len() > 1 && !endpoint.is_responsive.load(Ordering::Relaxed);
                 let probed = if repeat == RetryPolicy::Write && may_hang {
-                    self.fetch_cluster_id(endpoint, RetryPolicy::Read.attempt_timeout(round, left, others)).await.err()
+                    self.fetch_cluster_id(
+                        endpoint,
+                        RetryPolicy::Read.attempt_timeout(round, left, others),
+                    )
+                    .await
+                    .err()
                 } else {
                     None
                 };
@@ -374,15 +445,22 @@ impl Client {
                         }
                         Err(status) => status,
                     };
-                    self.diagnose_failure(endpoint, &status, repeat, deadline).await
+                    self.diagnose_failure(endpoint, &status, repeat, deadline)
+                        .await
                 };
                 may_succeed |= repeat != RetryPolicy::Never
-                    && !matches!(attempt, AttemptError::ConnectFailed(_) | AttemptError::ProtocolMismatch(_));
+                    && !matches!(
+                        attempt,
+                        AttemptError::ConnectFailed(_) | AttemptError::ProtocolMismatch(_)
+                    );
                 match attempt {
-                    AttemptError::Final(ClientError::FateUnknown { why }) | AttemptError::Unknown(why) => {
+                    AttemptError::Final(ClientError::FateUnknown { why })
+                    | AttemptError::Unknown(why) => {
                         match repeat {
                             RetryPolicy::Write => return Err(ClientError::FateUnknown { why }),
-                            RetryPolicy::Idempotent | RetryPolicy::Background => maybe_done = Some(why.clone()),
+                            RetryPolicy::Idempotent | RetryPolicy::Background => {
+                                maybe_done = Some(why.clone())
+                            }
                             RetryPolicy::Never | RetryPolicy::Read => {}
                         }
                         tried.push((endpoint.name.clone(), why));
@@ -488,7 +566,9 @@ async fn collect_stream<T>(answer: Response<Streaming<T>>) -> Result<Response<Ve
         parts.push(part);
     }
     if parts.is_empty() {
-        return Err(Status::unavailable("the response stream ended without a message"));
+        return Err(Status::unavailable(
+            "the response stream ended without a message",
+        ));
     }
     Ok(Response::new(parts))
 }

@@ -15,13 +15,17 @@ use tonic::Status;
 pub fn never_sent(status: &Status) -> bool {
     let is_unread = |error: &hyper::Error| error.is_canceled() || is_refused_by_http2(error);
     is_connect_error(status)
-        || causes(status).any(|cause| is_connect_timeout(cause) || cause.downcast_ref().is_some_and(is_unread))
+        || causes(status)
+            .any(|cause| is_connect_timeout(cause) || cause.downcast_ref().is_some_and(is_unread))
 }
 
 /// The message of a status, followed by each of its causes that says more.
 pub fn with_causes(status: &Status) -> String {
     let mut text = status.message().to_owned();
-    for cause in causes(status).filter(|cause| !cause.is::<tonic::transport::Error>()).map(ToString::to_string) {
+    for cause in causes(status)
+        .filter(|cause| !cause.is::<tonic::transport::Error>())
+        .map(ToString::to_string)
+    {
         if !text.contains(&cause) {
             text.push_str(": ");
             text.push_str(&cause);
@@ -37,7 +41,8 @@ pub fn with_causes(status: &Status) -> String {
 /// h2's type, so the text decides. If the text changes, the outcome of such calls is unknown, and a test below fails.
 fn is_refused_by_http2(error: &hyper::Error) -> bool {
     error.source().map(ToString::to_string).is_some_and(|text| {
-        text.starts_with("connection error received: ") || text.starts_with("stream error received: refused stream")
+        text.starts_with("connection error received: ")
+            || text.starts_with("stream error received: refused stream")
     })
 }
 
@@ -65,7 +70,9 @@ pub(super) fn is_broken_connection(status: &Status) -> bool {
 /// tonic 0.14 applies the connect timeout outside of its `ConnectError`. A timeout on an open connection has an OS
 /// error code instead of `Elapsed`.
 fn is_connect_timeout(cause: &(dyn Error + 'static)) -> bool {
-    let cause = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+    let cause = cause
+        .downcast_ref::<io::Error>()
+        .and_then(io::Error::get_ref);
     cause.is_some_and(<dyn Error + Send + Sync>::is::<Elapsed>)
 }
 
@@ -101,9 +108,12 @@ mod tests {
     /// stream 1, and the server then sends these.
     async fn call_on_one_that_ends(frames: Option<Vec<u8>>) -> Status {
         let (near, mut far): (DuplexStream, DuplexStream) = tokio::io::duplex(1 << 16);
-        let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(near));
+        let handshake =
+            hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(near));
         let (mut sender, connection) = handshake.await.expect("nothing is asked of the other side");
-        let request = http::Request::post("http://holdfast/").body(Empty::<&[u8]>::new()).expect("a good request");
+        let request = http::Request::post("http://holdfast/")
+            .body(Empty::<&[u8]>::new())
+            .expect("a good request");
         let answer: Answer = if let Some(frames) = frames {
             let connection = tokio::spawn(connection);
             let call = tokio::spawn(sender.send_request(request));
@@ -112,7 +122,9 @@ mod tests {
             while !has_headers(&received) {
                 far.read_buf(&mut received).await.expect("it is open");
             }
-            far.write_all(&[frame(SETTINGS, 0, &[]), frames].concat()).await.expect("it is open");
+            far.write_all(&[frame(SETTINGS, 0, &[]), frames].concat())
+                .await
+                .expect("it is open");
             far.shutdown().await.expect("it is open");
             drop(connection.await.expect("no panic"));
             call.await.expect("no panic")
@@ -164,12 +176,18 @@ mod tests {
 
     #[tokio::test]
     async fn a_refused_connection_counts_as_not_sent() {
-        let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let closed = tokio::net::TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("a free port");
         let address = closed.local_addr().expect("it is bound");
         drop(closed);
-        let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}")).expect("a good endpoint");
+        let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}"))
+            .expect("a good endpoint");
         let mut client = crate::v1::cluster_client::ClusterClient::new(channel.connect_lazy());
-        let status = client.status(crate::v1::StatusRequest::default()).await.expect_err("nobody listens");
+        let status = client
+            .status(crate::v1::StatusRequest::default())
+            .await
+            .expect_err("nobody listens");
         assert!(never_sent(&status), "{status:?}");
         assert!(!never_sent(&Status::unavailable("said by the other side")));
     }
@@ -180,7 +198,13 @@ mod tests {
         let endpoint = tonic::transport::Endpoint::from_static("http://127.0.0.1:1");
         let channel = never.channel(&endpoint.connect_timeout(std::time::Duration::from_millis(1)));
         let mut client = crate::v1::cluster_client::ClusterClient::new(channel);
-        let status = client.status(crate::v1::StatusRequest::default()).await.expect_err("it takes too long");
-        assert!(never_sent(&status) && !is_connect_error(&status), "{status:?}");
+        let status = client
+            .status(crate::v1::StatusRequest::default())
+            .await
+            .expect_err("it takes too long");
+        assert!(
+            never_sent(&status) && !is_connect_error(&status),
+            "{status:?}"
+        );
     }
 }

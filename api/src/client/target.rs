@@ -33,11 +33,19 @@ struct Channels {
 
 impl Target {
     pub fn new(name: &str, access: &Access) -> Result<Target, ClientError> {
-        let bad = || ClientError::Endpoint { endpoint: name.to_owned() };
-        let EndpointUrl { address, needs_tls, .. } = name.parse().map_err(|_| bad())?;
+        let bad = || ClientError::Endpoint {
+            endpoint: name.to_owned(),
+        };
+        let EndpointUrl {
+            address, needs_tls, ..
+        } = name.parse().map_err(|_| bad())?;
         if needs_tls && access.credentials.is_none() {
             let allowed = "https only with a CA bundle (--certificate-authority)".to_owned();
-            return Err(ClientError::Invalid { field: "endpoints".to_owned(), value: name.to_owned(), allowed });
+            return Err(ClientError::Invalid {
+                field: "endpoints".to_owned(),
+                value: name.to_owned(),
+                allowed,
+            });
         }
         // TLS is below the channel, so its scheme is always http.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
@@ -47,18 +55,33 @@ impl Target {
             .http2_keep_alive_interval(access.ping_after.unwrap_or(KEEP_ALIVE))
             .keep_alive_timeout(KEEP_ALIVE)
             .keep_alive_while_idle(true);
-        let channels = Mutex::new(Channels { own: Some(access.channel(&endpoint)), borrowed: Weak::new() });
-        Ok(Target { name: name.to_owned(), address, is_responsive: AtomicBool::new(false), endpoint, channels })
+        let channels = Mutex::new(Channels {
+            own: Some(access.channel(&endpoint)),
+            borrowed: Weak::new(),
+        });
+        Ok(Target {
+            name: name.to_owned(),
+            address,
+            is_responsive: AtomicBool::new(false),
+            endpoint,
+            channels,
+        })
     }
 
     pub fn channel(&self, access: &Access) -> Channel {
         let Channels { own, borrowed } = &mut *self.channels.lock();
-        let own = || own.get_or_insert_with(|| access.channel(&self.endpoint)).clone();
+        let own = || {
+            own.get_or_insert_with(|| access.channel(&self.endpoint))
+                .clone()
+        };
         borrowed.upgrade().map_or_else(own, Arc::unwrap_or_clone)
     }
 
     pub fn borrow_channel(&self, channel: &Arc<Channel>) {
-        let channels = Channels { own: None, borrowed: Arc::downgrade(channel) };
+        let channels = Channels {
+            own: None,
+            borrowed: Arc::downgrade(channel),
+        };
         *self.channels.lock() = channels;
     }
 }

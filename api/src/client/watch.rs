@@ -21,7 +21,11 @@ pub struct Watch {
 
 impl Watch {
     pub(super) fn new(client: Client, request: WatchRequest) -> Watch {
-        Watch { client, request, stream: None }
+        Watch {
+            client,
+            request,
+            stream: None,
+        }
     }
 
     /// Waits for the next changes. After a lost connection, the watch resumes at any endpoint. It fails only if no
@@ -45,7 +49,9 @@ impl Watch {
                 Err(status) => {
                     self.stream = None;
                     match ClientError::from_status(&status) {
-                        Some(error @ (ClientError::TooOld { .. } | ClientError::Invalid { .. })) => return Err(error),
+                        Some(
+                            error @ (ClientError::TooOld { .. } | ClientError::Invalid { .. }),
+                        ) => return Err(error),
                         _ => tokio::time::sleep(BACKOFF).await,
                     }
                 }
@@ -55,13 +61,18 @@ impl Watch {
 }
 
 /// Opens the stream at any endpoint. It retries until the client's timeout has passed.
-async fn open_watch_stream(client: &Client, request: &WatchRequest) -> Result<Streaming<WatchResponse>, ClientError> {
+async fn open_watch_stream(
+    client: &Client,
+    request: &WatchRequest,
+) -> Result<Streaming<WatchResponse>, ClientError> {
     let deadline = Instant::now() + client.timeout;
     loop {
         let opened = client
-            .call_with_failover(RetryPolicy::Read, request.clone(), |channel, request| async move {
-                ledger(channel).watch(request).await
-            })
+            .call_with_failover(
+                RetryPolicy::Read,
+                request.clone(),
+                |channel, request| async move { ledger(channel).watch(request).await },
+            )
             .await;
         match opened {
             Err(ClientError::Unreachable { .. }) if Instant::now() + BACKOFF < deadline => {
@@ -74,12 +85,22 @@ async fn open_watch_stream(client: &Client, request: &WatchRequest) -> Result<St
 
 /// Returns once all responding endpoints belong to another Raft cluster than the one that the client first found.
 async fn wait_for_cluster_change(client: &Client) -> ClientError {
-    let Some(own) = client.cluster.as_ref().and_then(|it| it.to_str().ok()) else { return pending().await };
-    let unbound = Client { cluster: None, ..client.clone() };
+    let Some(own) = client.cluster.as_ref().and_then(|it| it.to_str().ok()) else {
+        return pending().await;
+    };
+    let unbound = Client {
+        cluster: None,
+        ..client.clone()
+    };
     loop {
         tokio::time::sleep(RESTORE_CHECK_INTERVAL).await;
-        let answers =
-            join_all(unbound.endpoints.iter().map(|it| unbound.fetch_cluster_id(it, RESTORE_CHECK_INTERVAL))).await;
+        let answers = join_all(
+            unbound
+                .endpoints
+                .iter()
+                .map(|it| unbound.fetch_cluster_id(it, RESTORE_CHECK_INTERVAL)),
+        )
+        .await;
         let found: Vec<String> = answers.into_iter().flatten().flatten().collect();
         if let Some(other) = found.first().filter(|_| found.iter().all(|it| it != own)) {
             let why = format!(

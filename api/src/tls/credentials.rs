@@ -42,7 +42,9 @@ struct LoadedConfig {
 impl std::fmt::Debug for LoadedConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // The key must not come into any log.
-        f.debug_struct("Current").field("expires", &self.pem.expires).finish_non_exhaustive()
+        f.debug_struct("Current")
+            .field("expires", &self.pem.expires)
+            .finish_non_exhaustive()
     }
 }
 
@@ -50,18 +52,29 @@ impl Credentials {
     /// Reads the files.
     pub fn read(files: CredentialFiles) -> Result<Credentials, CredentialError> {
         let current = LoadedConfig::new(Pem::read(&files)?)?;
-        Ok(Credentials { files: Some(files), current: RwLock::new(current) })
+        Ok(Credentials {
+            files: Some(files),
+            current: RwLock::new(current),
+        })
     }
 
     /// Credentials from a PEM CA bundle and, optionally, a PEM certificate and key.
-    pub fn of(authorities: PemText, own: Option<(PemText, PemText)>) -> Result<Credentials, CredentialError> {
+    pub fn of(
+        authorities: PemText,
+        own: Option<(PemText, PemText)>,
+    ) -> Result<Credentials, CredentialError> {
         let current = LoadedConfig::new(Pem::parse(authorities, own)?)?;
-        Ok(Credentials { files: None, current: RwLock::new(current) })
+        Ok(Credentials {
+            files: None,
+            current: RwLock::new(current),
+        })
     }
 
     /// Reads the files again, and returns whether they had changed. After an error, what was read before stays in use.
     pub fn refresh(&self) -> Result<bool, CredentialError> {
-        let Some(files) = &self.files else { return Ok(false) };
+        let Some(files) = &self.files else {
+            return Ok(false);
+        };
         let pem = Pem::read(files)?;
         if pem == *self.current().pem {
             return Ok(false);
@@ -84,16 +97,25 @@ impl Credentials {
 
     /// Runs the client handshake. The server's certificate must be signed by a trusted CA and be valid for the host of
     /// `address`. If `group` is given, it must be one of the certificate's organizations.
-    pub async fn secure<S>(&self, stream: S, address: &str, group: Option<&str>) -> io::Result<client::TlsStream<S>>
+    pub async fn secure<S>(
+        &self,
+        stream: S,
+        address: &str,
+        group: Option<&str>,
+    ) -> io::Result<client::TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let name = server_name(address).map_err(refuse_handshake)?;
         let connector = TlsConnector::from(self.current().client);
-        let stream = connector.connect(name, stream).await.map_err(add_likely_cause)?;
+        let stream = connector
+            .connect(name, stream)
+            .await
+            .map_err(add_likely_cause)?;
         if let Some(group) = group {
-            let identity =
-                peer_identity(stream.get_ref().1.peer_certificates()).map_err(refuse_handshake)?.unwrap_or_default();
+            let identity = peer_identity(stream.get_ref().1.peer_certificates())
+                .map_err(refuse_handshake)?
+                .unwrap_or_default();
             if !identity.is_in(group) {
                 let groups = identity.groups.join(", ");
                 let user = identity.user;
@@ -115,7 +137,8 @@ impl Credentials {
             return Err(io::Error::other("this process has no certificate"));
         };
         let stream = TlsAcceptor::from(config).accept(stream).await?;
-        let identity = peer_identity(stream.get_ref().1.peer_certificates()).map_err(refuse_handshake)?;
+        let identity =
+            peer_identity(stream.get_ref().1.peer_certificates()).map_err(refuse_handshake)?;
         Ok((stream, identity))
     }
 
@@ -132,21 +155,32 @@ fn refuse_handshake(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) 
 fn peer_identity(
     certificates: Option<&[rustls::pki_types::CertificateDer<'_>]>,
 ) -> Result<Option<Identity>, ParseError> {
-    certificates.and_then(|chain| chain.first()).map(Identity::parse_subject).transpose()
+    certificates
+        .and_then(|chain| chain.first())
+        .map(Identity::parse_subject)
+        .transpose()
 }
 
 impl LoadedConfig {
     fn new(pem: Pem) -> Result<LoadedConfig, CredentialError> {
-        let unusable = |why| CredentialError::Unusable { path: pem.path.clone(), why };
+        let unusable = |why| CredentialError::Unusable {
+            path: pem.path.clone(),
+            why,
+        };
         let provider = Arc::new(ring::default_provider());
         let client = client_config(&pem, provider.clone()).map_err(unusable)?;
         let server = server_config(&pem, provider).map_err(unusable)?;
-        Ok(LoadedConfig { pem: Arc::new(pem), client: Arc::new(client), server: server.map(Arc::new) })
+        Ok(LoadedConfig {
+            pem: Arc::new(pem),
+            client: Arc::new(client),
+            server: server.map(Arc::new),
+        })
     }
 }
 
 fn client_config(pem: &Pem, provider: Arc<CryptoProvider>) -> Result<ClientConfig, rustls::Error> {
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    let builder =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let builder = builder.with_root_certificates(pem.authorities.clone());
     let mut config = match &pem.own {
         Some((chain, key)) => builder.with_client_auth_cert(chain.clone(), key.clone_key())?,
@@ -158,14 +192,27 @@ fn client_config(pem: &Pem, provider: Arc<CryptoProvider>) -> Result<ClientConfi
     Ok(config)
 }
 
-fn server_config(pem: &Pem, provider: Arc<CryptoProvider>) -> Result<Option<ServerConfig>, rustls::Error> {
-    let Some((chain, key)) = &pem.own else { return Ok(None) };
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(pem.authorities.clone()), provider.clone());
+fn server_config(
+    pem: &Pem,
+    provider: Arc<CryptoProvider>,
+) -> Result<Option<ServerConfig>, rustls::Error> {
+    let Some((chain, key)) = &pem.own else {
+        return Ok(None);
+    };
+    let verifier = WebPkiClientVerifier::builder_with_provider(
+        Arc::new(pem.authorities.clone()),
+        provider.clone(),
+    );
     // The only error is that there is no authority.
-    let verifier =
-        verifier.allow_unauthenticated().build().map_err(|error| rustls::Error::General(error.to_string()))?;
-    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let mut config = builder.with_client_cert_verifier(verifier).with_single_cert(chain.clone(), key.clone_key())?;
+    let verifier = verifier
+        .allow_unauthenticated()
+        .build()
+        .map_err(|error| rustls::Error::General(error.to_string()))?;
+    let builder =
+        ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    let mut config = builder
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain.clone(), key.clone_key())?;
     config.alpn_protocols = vec![HTTP2.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

@@ -6,7 +6,11 @@ use rustls::{AlertDescription as Alert, CertificateError, Error};
 
 /// Puts the likely cause in front of an error that a TLS client got. Other errors stay as they are.
 pub(crate) fn add_likely_cause(error: io::Error) -> io::Error {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()).and_then(likely_cause) {
+    match error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<Error>())
+        .and_then(likely_cause)
+    {
         Some(cause) => io::Error::new(error.kind(), format!("{cause} ({error})")),
         None => error,
     }
@@ -14,10 +18,12 @@ pub(crate) fn add_likely_cause(error: io::Error) -> io::Error {
 
 fn likely_cause(error: &Error) -> Option<&'static str> {
     Some(match error {
-        Error::InvalidMessage(_) => "it does not use TLS, but this client is configured with a CA bundle",
-        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "its certificate is not signed by a CA in this client's CA bundle"
+        Error::InvalidMessage(_) => {
+            "it does not use TLS, but this client is configured with a CA bundle"
         }
+        Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        ) => "its certificate is not signed by a CA in this client's CA bundle",
         Error::AlertReceived(Alert::CertificateExpired) => {
             "it rejected the client certificate as expired or not yet valid: renew that, or correct the clocks"
         }

@@ -82,12 +82,18 @@ impl Pem {
         Pem::parse(read_pem_file(&files.authorities)?, own)
     }
 
-    pub(super) fn parse(authorities: PemText, own: Option<(PemText, PemText)>) -> Result<Pem, CredentialError> {
+    pub(super) fn parse(
+        authorities: PemText,
+        own: Option<(PemText, PemText)>,
+    ) -> Result<Pem, CredentialError> {
         let trusted = parse_certificates(&authorities)?;
         let mut roots = RootCertStore::empty();
         for certificate in &trusted {
             let added = roots.add(certificate.clone());
-            added.map_err(|why| CredentialError::Unusable { path: authorities.path.clone(), why })?;
+            added.map_err(|why| CredentialError::Unusable {
+                path: authorities.path.clone(),
+                why,
+            })?;
         }
         // During a rotation the old CA may expire while its successor is valid, so the latest expiry counts.
         let mut expires = expiry_times(&authorities.path, &trusted)?.into_iter().max();
@@ -96,42 +102,78 @@ impl Pem {
         let mut pair = None;
         if let Some((certificate, key)) = own {
             let chain = parse_certificates(&certificate)?;
-            let wrong =
-                |error: pem::Error| file_error(&key.path, format!("no unencrypted private key in PEM form: {error}"));
-            let private = PrivateKeyDer::from_pem_slice(&normalize_pem(&key.text)).map_err(wrong)?;
-            expires = expires.into_iter().chain(expiry_times(&certificate.path, &chain)?).min();
+            let wrong = |error: pem::Error| {
+                file_error(
+                    &key.path,
+                    format!("no unencrypted private key in PEM form: {error}"),
+                )
+            };
+            let private =
+                PrivateKeyDer::from_pem_slice(&normalize_pem(&key.text)).map_err(wrong)?;
+            expires = expires
+                .into_iter()
+                .chain(expiry_times(&certificate.path, &chain)?)
+                .min();
             path = certificate.path;
             contents.extend([certificate.text, key.text]);
             pair = Some((chain, private));
         }
         let expires = expires.expect("there is a certificate, or reading failed");
-        Ok(Pem { path, contents, authorities: roots, own: pair, expires })
+        Ok(Pem {
+            path,
+            contents,
+            authorities: roots,
+            own: pair,
+            expires,
+        })
     }
 }
 
 fn file_error(path: &Path, why: String) -> CredentialError {
-    CredentialError::File { path: path.to_owned(), why }
+    CredentialError::File {
+        path: path.to_owned(),
+        why,
+    }
 }
 
 fn read_pem_file(path: &Path) -> Result<PemText, CredentialError> {
     let text = std::fs::read(path).map_err(|error| file_error(path, error.to_string()))?;
-    Ok(PemText { path: path.to_owned(), text })
+    Ok(PemText {
+        path: path.to_owned(),
+        text,
+    })
 }
 
 /// The PEM parser silently skips a block whose first line is indented, has a byte order mark, or continues the last
 /// line of the previous block, as after `cat` of files without a final newline.
 fn normalize_pem(text: &[u8]) -> Vec<u8> {
-    let text = String::from_utf8_lossy(text).replace('\u{feff}', "\n").replace("----------BEGIN", "-----\n-----BEGIN");
-    text.lines().map(str::trim).collect::<Vec<_>>().join("\n").into_bytes()
+    let text = String::from_utf8_lossy(text)
+        .replace('\u{feff}', "\n")
+        .replace("----------BEGIN", "-----\n-----BEGIN");
+    text.lines()
+        .map(str::trim)
+        .collect::<Vec<_>>()
+        .join("\n")
+        .into_bytes()
 }
 
-fn parse_certificates(PemText { path, text }: &PemText) -> Result<Vec<CertificateDer<'static>>, CredentialError> {
+fn parse_certificates(
+    PemText { path, text }: &PemText,
+) -> Result<Vec<CertificateDer<'static>>, CredentialError> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalize_pem(text)).collect();
-    let read = read.map_err(|error| file_error(path, format!("no certificate in PEM form: {error}")))?;
-    if read.is_empty() { Err(file_error(path, "no certificate in PEM form".to_owned())) } else { Ok(read) }
+    let read =
+        read.map_err(|error| file_error(path, format!("no certificate in PEM form: {error}")))?;
+    if read.is_empty() {
+        Err(file_error(path, "no certificate in PEM form".to_owned()))
+    } else {
+        Ok(read)
+    }
 }
 
-fn expiry_times(path: &Path, certificates: &[CertificateDer<'_>]) -> Result<Vec<SystemTime>, CredentialError> {
+fn expiry_times(
+    path: &Path,
+    certificates: &[CertificateDer<'_>],
+) -> Result<Vec<SystemTime>, CredentialError> {
     let expiry = |certificate: &CertificateDer<'_>| {
         let parsed = x509_parser::parse_x509_certificate(certificate);
         let (_, parsed) = parsed.map_err(|error| file_error(path, error.to_string()))?;

@@ -27,8 +27,15 @@ impl Identity {
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate)?;
         let subject = certificate.subject();
         let text = |value: &AttributeTypeAndValue<'_>| value.as_str().map(str::to_owned).ok();
-        let user = subject.iter_common_name().next().and_then(text).unwrap_or_default();
-        Ok(Identity { user, groups: subject.iter_organization().filter_map(text).collect() })
+        let user = subject
+            .iter_common_name()
+            .next()
+            .and_then(text)
+            .unwrap_or_default();
+        Ok(Identity {
+            user,
+            groups: subject.iter_organization().filter_map(text).collect(),
+        })
     }
 
     /// Whether the user belongs to a group.

@@ -20,7 +20,9 @@ pub enum CertificateFault {
     #[error("a replica's certificate needs the extended key usages serverAuth and clientAuth")]
     Usage,
     /// It does not identify a replica.
-    #[error("a replica's certificate needs the organization (O) {0}, which is its --replica-organization")]
+    #[error(
+        "a replica's certificate needs the organization (O) {0}, which is its --replica-organization"
+    )]
     Organization(String),
     /// It has expired, is for another host, or does not chain to the CA bundle. Others may have another clock, another
     /// name for the host or another bundle.
@@ -29,18 +31,35 @@ pub enum CertificateFault {
 }
 
 /// The faults of the certificate of a replica that advertises `address`.
-pub(super) fn find_certificate_faults(pem: &Pem, address: &str, organization: &str) -> Vec<CertificateFault> {
-    let Some((own, intermediates)) = pem.own.as_ref().and_then(|(chain, _)| chain.split_first()) else {
+pub(super) fn find_certificate_faults(
+    pem: &Pem,
+    address: &str,
+    organization: &str,
+) -> Vec<CertificateFault> {
+    let Some((own, intermediates)) = pem.own.as_ref().and_then(|(chain, _)| chain.split_first())
+    else {
         return Vec::new();
     };
-    let (roots, provider) = (Arc::new(pem.authorities.clone()), Arc::new(ring::default_provider()));
+    let (roots, provider) = (
+        Arc::new(pem.authorities.clone()),
+        Arc::new(ring::default_provider()),
+    );
     let now = UnixTime::now();
-    let of_clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build().ok();
-    let as_client = of_clients.and_then(|verifier| verifier.verify_client_cert(own, intermediates, now).err());
-    let of_servers = WebPkiServerVerifier::builder_with_provider(roots, provider).build().ok();
+    let of_clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
+        .build()
+        .ok();
+    let as_client =
+        of_clients.and_then(|verifier| verifier.verify_client_cert(own, intermediates, now).err());
+    let of_servers = WebPkiServerVerifier::builder_with_provider(roots, provider)
+        .build()
+        .ok();
     let as_server = of_servers
         .zip(server_name(address).ok())
-        .and_then(|(verifier, name)| verifier.verify_server_cert(own, intermediates, &name, &[], now).err());
+        .and_then(|(verifier, name)| {
+            verifier
+                .verify_server_cert(own, intermediates, &name, &[], now)
+                .err()
+        });
     let fault = |error| match error {
         Error::InvalidCertificate(
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
@@ -48,7 +67,8 @@ pub(super) fn find_certificate_faults(pem: &Pem, address: &str, organization: &s
         Error::InvalidCertificate(why) => CertificateFault::Unverified(why.to_string()),
         error => CertificateFault::Unverified(error.to_string()),
     };
-    let mut faults: Vec<CertificateFault> = as_client.into_iter().chain(as_server).map(fault).collect();
+    let mut faults: Vec<CertificateFault> =
+        as_client.into_iter().chain(as_server).map(fault).collect();
     faults.dedup();
     if !Identity::parse_subject(own).is_ok_and(|identity| identity.is_in(organization)) {
         faults.push(CertificateFault::Organization(organization.to_owned()));

@@ -14,5 +14,8 @@ pub(super) struct BadServerName {
 pub(super) fn server_name(address: &str) -> Result<ServerName<'static>, BadServerName> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    ServerName::try_from(host.to_owned()).map_err(|source| BadServerName { host: host.to_owned(), source })
+    ServerName::try_from(host.to_owned()).map_err(|source| BadServerName {
+        host: host.to_owned(),
+        source,
+    })
 }

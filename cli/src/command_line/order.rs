@@ -9,9 +9,14 @@ use clap::{Arg, Command};
 /// Clap would refuse `--endpoints A pool list`, and would take the `list` of `grant --endpoints A list` for an owner.
 pub fn move_subcommands_first(root: &Command, words: Vec<OsString>) -> Vec<OsString> {
     let mut words = words.into_iter().peekable();
-    let (mut names, mut flags): (Vec<OsString>, Vec<OsString>) = (words.next().into_iter().collect(), Vec::new());
+    let (mut names, mut flags): (Vec<OsString>, Vec<OsString>) =
+        (words.next().into_iter().collect(), Vec::new());
     let mut command = root;
-    while let Some(word) = words.peek().and_then(|word| word.to_str()).filter(|_| command.has_subcommands()) {
+    while let Some(word) = words
+        .peek()
+        .and_then(|word| word.to_str())
+        .filter(|_| command.has_subcommands())
+    {
         let count = match (command.find_subcommand(word), flag(command, word)) {
             (Some(below), _) => {
                 command = below;
@@ -33,14 +38,33 @@ pub fn move_subcommands_first(root: &Command, words: Vec<OsString>) -> Vec<OsStr
 
 /// The flag that a word names, in a command or in any of its subcommands.
 fn flag<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
-    let is_named = |arg: &&Arg| match word.strip_prefix("--").map(|rest| rest.split('=').next().unwrap_or(rest)) {
-        Some(long) => arg.get_long() == Some(long) || arg.get_all_aliases().is_some_and(|all| all.contains(&long)),
-        None => word.starts_with('-') && arg.get_short().is_some_and(|short| word[1..].starts_with(short)),
+    let is_named = |arg: &&Arg| match word
+        .strip_prefix("--")
+        .map(|rest| rest.split('=').next().unwrap_or(rest))
+    {
+        Some(long) => {
+            arg.get_long() == Some(long)
+                || arg.get_all_aliases().is_some_and(|all| all.contains(&long))
+        }
+        None => {
+            word.starts_with('-')
+                && arg
+                    .get_short()
+                    .is_some_and(|short| word[1..].starts_with(short))
+        }
     };
-    command.get_arguments().find(is_named).or_else(|| command.get_subcommands().find_map(|below| flag(below, word)))
+    command.get_arguments().find(is_named).or_else(|| {
+        command
+            .get_subcommands()
+            .find_map(|below| flag(below, word))
+    })
 }
 
 fn is_followed_by_value(flag: &Arg, word: &str) -> bool {
-    let has_value = if word.starts_with("--") { word.contains('=') } else { word.len() > 2 };
+    let has_value = if word.starts_with("--") {
+        word.contains('=')
+    } else {
+        word.len() > 2
+    };
     flag.get_action().takes_values() && !flag.is_require_equals_set() && !has_value
 }

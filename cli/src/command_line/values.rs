@@ -9,7 +9,11 @@ use holdfast_server::path;
 
 /// Checks the paths of a command and its subcommands, and lets `ls` stand for each `list`.
 pub fn checked(command: Command) -> Command {
-    let command = if command.get_name() == "list" { command.alias("ls") } else { command };
+    let command = if command.get_name() == "list" {
+        command.alias("ls")
+    } else {
+        command
+    };
     command.mut_args(with_path_check).mut_subcommands(checked)
 }
 
@@ -23,6 +27,10 @@ fn with_path_check(arg: Arg) -> Arg {
         return arg.value_parser(paths);
     }
     arg.value_parser(paths.try_map(|path: PathBuf| {
-        if path.as_os_str() == "-" { Err("a path; - does not stand for standard input here") } else { Ok(path) }
+        if path.as_os_str() == "-" {
+            Err("a path; - does not stand for standard input here")
+        } else {
+            Ok(path)
+        }
     }))
 }

@@ -21,16 +21,24 @@ type AddressParser = Box<dyn Fn(&str) -> Result<(), String>>;
 
 fn address_parser_for_command(words: &'static [&'static str]) -> (String, AddressParser) {
     let parser = move |text: &str| {
-        let words = words.iter().map(|word| if *word == "ADDRESS" { text } else { word });
-        Line::try_parse_from(std::iter::once("holdfast").chain(words)).map(drop).map_err(|error| error.to_string())
+        let words = words
+            .iter()
+            .map(|word| if *word == "ADDRESS" { text } else { word });
+        Line::try_parse_from(std::iter::once("holdfast").chain(words))
+            .map(drop)
+            .map_err(|error| error.to_string())
     };
     (words.join(" "), Box::new(parser))
 }
 
 fn grpc_parser(name: &str, command: fn(String) -> v1::command::Action) -> (String, AddressParser) {
     let parser = move |text: &str| {
-        let message = v1::Command { action: Some(command(text.to_owned())) };
-        Action::from_message(message).map(drop).map_err(|invalid| invalid.to_string())
+        let message = v1::Command {
+            action: Some(command(text.to_owned())),
+        };
+        Action::from_message(message)
+            .map(drop)
+            .map_err(|invalid| invalid.to_string())
     };
     (name.to_owned(), Box::new(parser))
 }
@@ -38,14 +46,21 @@ fn grpc_parser(name: &str, command: fn(String) -> v1::command::Action) -> (Strin
 fn manifest_parser(name: &str, text: &'static str) -> (String, AddressParser) {
     let parser = move |address: &str| {
         let address = serde_json::Value::from(address).to_string();
-        let read = manifests::read_text("x.yaml", &text.replace("ADDRESS", &address)).map_err(join_problems)?;
-        translate::plan(read.objects(), &Source::Api, None).map(drop).map_err(join_problems)
+        let read = manifests::read_text("x.yaml", &text.replace("ADDRESS", &address))
+            .map_err(join_problems)?;
+        translate::plan(read.objects(), &Source::Api, None)
+            .map(drop)
+            .map_err(join_problems)
     };
     (name.to_owned(), Box::new(parser))
 }
 
 fn join_problems(problems: impl IntoIterator<Item: ToString>) -> String {
-    problems.into_iter().map(|problem| problem.to_string()).collect::<Vec<_>>().join("; ")
+    problems
+        .into_iter()
+        .map(|problem| problem.to_string())
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 fn all_parsers() -> Vec<(String, AddressParser)> {
@@ -58,21 +73,51 @@ fn all_parsers() -> Vec<(String, AddressParser)> {
         address_parser_for_command(&["watch", "--address", "ADDRESS"]),
         address_parser_for_command(&["pin", "e", "n", "--address", "ADDRESS"]),
         address_parser_for_command(&["unpin", "e", "--address", "ADDRESS"]),
-        ("wire::address".to_owned(), Box::new(|text| wire::address("f", text).map(drop).map_err(|it| it.to_string()))),
+        (
+            "wire::address".to_owned(),
+            Box::new(|text| {
+                wire::address("f", text)
+                    .map(drop)
+                    .map_err(|it| it.to_string())
+            }),
+        ),
         (
             "Reference".to_owned(),
-            Box::new(|text| Subject::of(reference("Address", text)).map(drop).map_err(|it| it.to_string())),
+            Box::new(|text| {
+                Subject::of(reference("Address", text))
+                    .map(drop)
+                    .map_err(|it| it.to_string())
+            }),
         ),
         grpc_parser("Grant", |address| {
-            let owner = Some(v1::Owner { name: "vm".into(), ..v1::Owner::default() });
-            Kind::Grant(v1::Grant { owner, kind: "IPPool".into(), pools: vec!["p".into()], addresses: vec![address] })
+            let owner = Some(v1::Owner {
+                name: "vm".into(),
+                ..v1::Owner::default()
+            });
+            Kind::Grant(v1::Grant {
+                owner,
+                kind: "IPPool".into(),
+                pools: vec!["p".into()],
+                addresses: vec![address],
+            })
         }),
         grpc_parser("Pin", |address| {
-            Kind::Pin(v1::Pin { egress: "e".into(), address: Some(address), node: "n".into() })
+            Kind::Pin(v1::Pin {
+                egress: "e".into(),
+                address: Some(address),
+                node: "n".into(),
+            })
         }),
         grpc_parser("PutEgress", |address| {
-            let item = v1::EgressItem { pool: Some("p".into()), address: Some(address) };
-            Kind::PutEgress(v1::PutEgress { name: "e".into(), items: vec![item], ..v1::PutEgress::default() })
+            let item = v1::EgressItem {
+                pool: Some("p".into()),
+                address: Some(address),
+            };
+            Kind::PutEgress(v1::PutEgress {
+                name: "e".into(),
+                items: vec![item],
+                ..v1::PutEgress::default()
+            })
         }),
         grpc_parser("Reserve", |address| {
             let spec = v1::ReserveSpec {
@@ -82,8 +127,16 @@ fn all_parsers() -> Vec<(String, AddressParser)> {
                 when_deleted: "release".into(),
                 ..v1::ReserveSpec::default()
             };
-            let id = v1::Reference { namespace: "db".into(), name: "pg".into(), ..v1::Reference::default() };
-            Kind::Reserve(v1::Reserve { id: Some(id), uid: "u".into(), spec: Some(spec) })
+            let id = v1::Reference {
+                namespace: "db".into(),
+                name: "pg".into(),
+                ..v1::Reference::default()
+            };
+            Kind::Reserve(v1::Reserve {
+                id: Some(id),
+                uid: "u".into(),
+                spec: Some(spec),
+            })
         }),
         manifest_parser(
             "subnetInfo.gateway",
@@ -133,7 +186,10 @@ fn cli_grpc_and_manifests_accept_the_same_address_syntax() {
             ("web", "address"),
         ] {
             let refused = parser(text).expect_err(&format!("{name}: {text:?} is taken"));
-            assert!(refused.contains(text) && refused.contains(why), "{name}: {text:?}: {refused}");
+            assert!(
+                refused.contains(text) && refused.contains(why),
+                "{name}: {text:?}: {refused}"
+            );
         }
     }
 }

@@ -70,7 +70,10 @@ impl Declared {
             declared.revision = part.header.unwrap_or_default().revision;
             declared.kubernetes_mode = part.follows;
             for item in part.items {
-                declared.objects.insert(ObjectId::from_message(item.object.clone().unwrap_or_default())?, item);
+                declared.objects.insert(
+                    ObjectId::from_message(item.object.clone().unwrap_or_default())?,
+                    item,
+                );
             }
         }
         Ok(declared)
@@ -79,8 +82,13 @@ impl Declared {
     /// The objects of this source that the plan does not declare, with their UIDs, in deletion order.
     fn objects_to_prune(&self, source: &Source, plan: &Plan) -> Vec<(ObjectId, Name)> {
         let of_source = |it: &v1::Declaration| it.source == source.to_string();
-        let gone = self.objects.iter().filter(|(id, it)| of_source(it) && !plan.declared.contains_key(*id));
-        let mut gone: Vec<(ObjectId, Name)> = gone.map(|(id, it)| (id.clone(), it.uid.as_str().into())).collect();
+        let gone = self
+            .objects
+            .iter()
+            .filter(|(id, it)| of_source(it) && !plan.declared.contains_key(*id));
+        let mut gone: Vec<(ObjectId, Name)> = gone
+            .map(|(id, it)| (id.clone(), it.uid.as_str().into()))
+            .collect();
         // Egresses go first, so that none is moved before it is deleted. Pools go last: one that still has holders
         // would be retired.
         gone.sort_by_key(|(id, _)| match id {
@@ -107,13 +115,22 @@ async fn prune(
     let mut results = Vec::new();
     for sweep in 1..=PRUNE_ATTEMPTS {
         let one = |(object, uid): &(ObjectId, Name)| {
-            let gone = Gone { object: object.clone(), uid: uid.clone(), unchanged_since };
+            let gone = Gone {
+                object: object.clone(),
+                uid: uid.clone(),
+                unchanged_since,
+            };
             Action::Sweep(Sweep { gone: vec![gone] })
         };
-        let swept = target.declare(source, &left.iter().map(one).collect::<Vec<_>>()).await?;
-        let left_alone = |result: &v1::CommandResult| result.notes.iter().any(|note| note.code == "LeftAlone");
-        let (again, done): (Vec<_>, Vec<_>) =
-            left.into_iter().zip(swept).partition(|(_, result)| left_alone(result) && sweep < PRUNE_ATTEMPTS);
+        let swept = target
+            .declare(source, &left.iter().map(one).collect::<Vec<_>>())
+            .await?;
+        let left_alone =
+            |result: &v1::CommandResult| result.notes.iter().any(|note| note.code == "LeftAlone");
+        let (again, done): (Vec<_>, Vec<_>) = left
+            .into_iter()
+            .zip(swept)
+            .partition(|(_, result)| left_alone(result) && sweep < PRUNE_ATTEMPTS);
         results.extend(done.into_iter().map(|(_, result)| result));
         if again.is_empty() {
             break;
@@ -121,15 +138,25 @@ async fn prune(
         // Applying the plan may have moved an Egress or granted a reservation its addresses. Neither is a new
         // declaration, so those objects are tried again.
         let now = Declared::read(target).await?;
-        let is_same = |id: &ObjectId| now.objects.contains_key(id) && now.objects.get(id) == before.objects.get(id);
-        left = again.into_iter().map(|(object, _)| object).filter(|(id, _)| is_same(id)).collect();
+        let is_same = |id: &ObjectId| {
+            now.objects.contains_key(id) && now.objects.get(id) == before.objects.get(id)
+        };
+        left = again
+            .into_iter()
+            .map(|(object, _)| object)
+            .filter(|(id, _)| is_same(id))
+            .collect();
         unchanged_since = now.revision;
     }
     Ok(results)
 }
 
 /// Runs the subcommand.
-pub async fn run(arguments: &ClientArguments, args: ApplyArgs, dry_run: bool) -> Result<(), Failure> {
+pub async fn run(
+    arguments: &ClientArguments,
+    args: ApplyArgs,
+    dry_run: bool,
+) -> Result<(), Failure> {
     let source = Source::Manifests(args.set.into());
     let mut input = Input::read(&args.paths, &source, args.lenient)?;
     input.require_declarations()?;
@@ -145,13 +172,23 @@ pub async fn run(arguments: &ClientArguments, args: ApplyArgs, dry_run: bool) ->
     }
     input.adapt_to_ledger(
         &source,
-        before.objects_to_prune(&source, &Plan::default()).into_iter().map(|(id, _)| id).collect(),
+        before
+            .objects_to_prune(&source, &Plan::default())
+            .into_iter()
+            .map(|(id, _)| id)
+            .collect(),
     )?;
     let plan = &input.plan;
-    let actions: Vec<Action> = plan.commands.iter().map(|command| command.action.clone()).collect();
+    let actions: Vec<Action> = plan
+        .commands
+        .iter()
+        .map(|command| command.action.clone())
+        .collect();
     let mut results = target.declare(&source, &actions).await?;
     if args.prune {
         results.extend(prune(&mut target, &source, plan, &before).await?);
     }
-    target.print_outcome(arguments.output, &results, |result| input.format_rejection(result))
+    target.print_outcome(arguments.output, &results, |result| {
+        input.format_rejection(result)
+    })
 }

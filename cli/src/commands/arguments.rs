@@ -28,9 +28,17 @@ const DEFAULT_STATEFUL_SET: &str = "holdfast/holdfast";
 /// The flags that all client subcommands share.
 #[derive(Args, Clone, Debug)]
 pub struct ClientArguments {
-    #[arg(help = "Controller replicas; one reachable replica is enough [env: HOLDFAST_ENDPOINTS] [default: \
-                  127.0.0.1:7601, 127.0.0.1:7602 and 127.0.0.1:7603]")]
-    #[arg(long, value_delimiter = ',', global = true, help_heading = "Client", value_name = "HOST:PORT,...")]
+    #[arg(
+        help = "Controller replicas; one reachable replica is enough [env: HOLDFAST_ENDPOINTS] [default: \
+                  127.0.0.1:7601, 127.0.0.1:7602 and 127.0.0.1:7603]"
+    )]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        global = true,
+        help_heading = "Client",
+        value_name = "HOST:PORT,..."
+    )]
     #[arg(conflicts_with = "kubernetes")]
     endpoints: Option<Vec<EndpointUrl>>,
     /// Timeout of each call, including any wait for a leader election, such as 500ms, 10s or 1m30s
@@ -38,27 +46,66 @@ pub struct ClientArguments {
     #[arg(help_heading = "Client", value_name = "DURATION", aliases = ["command-timeout", "request-timeout"])]
     pub timeout: Duration,
     /// CA bundle that verifies the replicas. Without it, the connection is plaintext
-    #[arg(long, env = "HOLDFAST_CERTIFICATE_AUTHORITY", global = true, help_heading = "Client", value_name = "FILE")]
+    #[arg(
+        long,
+        env = "HOLDFAST_CERTIFICATE_AUTHORITY",
+        global = true,
+        help_heading = "Client",
+        value_name = "FILE"
+    )]
     #[arg(visible_alias = "cacert")]
     pub certificate_authority: Option<PathBuf>,
     /// Client certificate for mTLS
-    #[arg(long, env = "HOLDFAST_CLIENT_CERTIFICATE", global = true, help_heading = "Client", value_name = "FILE")]
+    #[arg(
+        long,
+        env = "HOLDFAST_CLIENT_CERTIFICATE",
+        global = true,
+        help_heading = "Client",
+        value_name = "FILE"
+    )]
     #[arg(requires_all = ["client_key", "certificate_authority"], visible_alias = "cert")]
     pub client_certificate: Option<PathBuf>,
     /// Private key of the client certificate
-    #[arg(long, env = "HOLDFAST_CLIENT_KEY", global = true, help_heading = "Client", value_name = "FILE")]
+    #[arg(
+        long,
+        env = "HOLDFAST_CLIENT_KEY",
+        global = true,
+        help_heading = "Client",
+        value_name = "FILE"
+    )]
     #[arg(requires = "client_certificate", visible_alias = "key")]
     pub client_key: Option<PathBuf>,
     /// Kubernetes token with the audience `holdfast`, instead of a client certificate
-    #[arg(long, env = "HOLDFAST_TOKEN_FILE", global = true, help_heading = "Client", value_name = "FILE")]
-    #[arg(conflicts_with = "client_certificate", requires = "certificate_authority")]
+    #[arg(
+        long,
+        env = "HOLDFAST_TOKEN_FILE",
+        global = true,
+        help_heading = "Client",
+        value_name = "FILE"
+    )]
+    #[arg(
+        conflicts_with = "client_certificate",
+        requires = "certificate_authority"
+    )]
     pub token_file: Option<PathBuf>,
     /// Output format
-    #[arg(short, long, value_enum, default_value_t, global = true, help_heading = "Client")]
+    #[arg(
+        short,
+        long,
+        value_enum,
+        default_value_t,
+        global = true,
+        help_heading = "Client"
+    )]
     #[arg(hide_possible_values = true, value_name = "table|json|yaml")]
     pub output: Format,
     /// Connect to this controller StatefulSet by port-forwarding through the API server [default: holdfast/holdfast]
-    #[arg(long, global = true, help_heading = "Kubernetes", value_name = "NAMESPACE/NAME")]
+    #[arg(
+        long,
+        global = true,
+        help_heading = "Kubernetes",
+        value_name = "NAMESPACE/NAME"
+    )]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = DEFAULT_STATEFUL_SET)]
     kubernetes: Option<Namespaced>,
     #[command(flatten)]
@@ -69,7 +116,12 @@ pub struct ClientArguments {
     #[arg(conflicts_with_all = ["service_account", "client_certificate", "token_file"])]
     secret: Option<String>,
     /// Authenticate with a token requested for this ServiceAccount, instead of a client certificate
-    #[arg(long, global = true, help_heading = "Kubernetes", value_name = "NAMESPACE/NAME")]
+    #[arg(
+        long,
+        global = true,
+        help_heading = "Kubernetes",
+        value_name = "NAMESPACE/NAME"
+    )]
     #[arg(conflicts_with_all = ["client_certificate", "token_file"])]
     service_account: Option<Namespaced>,
 }
@@ -89,10 +141,16 @@ impl Group {
 
     /// A separate client for each endpoint.
     pub fn client_per_endpoint(&self) -> Result<Vec<(String, Client)>, ClientError> {
-        self.endpoints.iter().map(|endpoint| Ok((endpoint.clone(), self.client_for([endpoint])?))).collect()
+        self.endpoints
+            .iter()
+            .map(|endpoint| Ok((endpoint.clone(), self.client_for([endpoint])?)))
+            .collect()
     }
 
-    fn client_for<E: AsRef<str>>(&self, endpoints: impl IntoIterator<Item = E>) -> Result<Client, ClientError> {
+    fn client_for<E: AsRef<str>>(
+        &self,
+        endpoints: impl IntoIterator<Item = E>,
+    ) -> Result<Client, ClientError> {
         Ok(Client::with_access(endpoints, &self.access)?.with_timeout(self.timeout))
     }
 }
@@ -100,32 +158,52 @@ impl Group {
 impl ClientArguments {
     /// A client of all replicas. It fails if they are not of one Raft cluster.
     pub async fn client(&self) -> Result<Client, Failure> {
-        Ok(self.resolve_replicas().await?.client()?.verify_single_cluster().await?)
+        Ok(self
+            .resolve_replicas()
+            .await?
+            .client()?
+            .verify_single_cluster()
+            .await?)
     }
 
     /// Resolves the replicas' endpoints and credentials.
     pub async fn resolve_replicas(&self) -> Result<Group, Failure> {
         // As a kubectl plugin, use kubectl's cluster.
         let implied = || is_plugin().then(|| DEFAULT_STATEFUL_SET.parse().expect("it has a name"));
-        let in_kubernetes = self.kubernetes.clone().or_else(|| implied().filter(|_| self.endpoints.is_none()));
+        let in_kubernetes = self
+            .kubernetes
+            .clone()
+            .or_else(|| implied().filter(|_| self.endpoints.is_none()));
         let (endpoints, access) = match in_kubernetes {
             Some(group) => {
-                let found = tokio::time::timeout(self.timeout, self.resolve_via_kubernetes(&group)).await;
+                let found =
+                    tokio::time::timeout(self.timeout, self.resolve_via_kubernetes(&group)).await;
                 found.map_err(|_| port_forward::timeout_error(self.timeout))??
             }
-            None if self.kubeconfig.is_given() || self.secret.is_some() || self.service_account.is_some() => {
+            None if self.kubeconfig.is_given()
+                || self.secret.is_some()
+                || self.service_account.is_some() =>
+            {
                 let options = "--kubeconfig, --context, --secret and --service-account";
                 return Err(Failure::Usage(format!("{options} require --kubernetes")));
             }
             None => (self.endpoints()?, self.load_credentials()?),
         };
-        Ok(Group { endpoints, access, timeout: self.timeout })
+        Ok(Group {
+            endpoints,
+            access,
+            timeout: self.timeout,
+        })
     }
 
     fn endpoints(&self) -> Result<Vec<String>, Failure> {
         let text = |url: &EndpointUrl| url.as_ref().to_owned();
         let read = |item: &str| {
-            let refused = |allowed| Failure::Usage(format!("{ENDPOINTS_VARIABLE}: {item:?} is not allowed: {allowed}"));
+            let refused = |allowed| {
+                Failure::Usage(format!(
+                    "{ENDPOINTS_VARIABLE}: {item:?} is not allowed: {allowed}"
+                ))
+            };
             item.parse().map(|url| text(&url)).map_err(refused)
         };
         match (&self.endpoints, std::env::var_os(ENDPOINTS_VARIABLE)) {
@@ -136,7 +214,10 @@ impl ClientArguments {
     }
 
     /// The replicas of a StatefulSet. Certificate and token files override the credentials stored in the cluster.
-    async fn resolve_via_kubernetes(&self, group: &Namespaced) -> Result<(Vec<String>, Access), Failure> {
+    async fn resolve_via_kubernetes(
+        &self,
+        group: &Namespaced,
+    ) -> Result<(Vec<String>, Access), Failure> {
         let client = self.kubeconfig.retrying_client().await?;
         let namespace = &group.namespace;
         let endpoints = port_forward::fetch_endpoints(&client, group).await?;
@@ -144,7 +225,14 @@ impl ClientArguments {
         if access.credentials.is_none() || self.secret.is_some() {
             let credentials = match &self.service_account {
                 Some(_) => port_forward::fetch_ca_bundle(&client, namespace).await?,
-                None => port_forward::fetch_client_certificate(&client, namespace, self.secret.as_deref()).await?,
+                None => {
+                    port_forward::fetch_client_certificate(
+                        &client,
+                        namespace,
+                        self.secret.as_deref(),
+                    )
+                    .await?
+                }
             };
             access.credentials = Some(Arc::new(credentials));
         }
@@ -159,19 +247,34 @@ impl ClientArguments {
     fn load_credentials(&self) -> Result<Access, Failure> {
         let own = self.client_certificate.clone().zip(self.client_key.clone());
         let own = own.map(|(certificate, key)| KeyPairFiles { certificate, key });
-        let files = self.certificate_authority.clone().map(|authorities| CredentialFiles { authorities, own });
-        let credentials =
-            files.map(Credentials::read).transpose().map_err(|error| Failure::Usage(error.to_string()))?;
+        let files = self
+            .certificate_authority
+            .clone()
+            .map(|authorities| CredentialFiles { authorities, own });
+        let credentials = files
+            .map(Credentials::read)
+            .transpose()
+            .map_err(|error| Failure::Usage(error.to_string()))?;
         let read = |path: &PathBuf| {
-            let refused = |why: &str| Failure::Usage(format!("token-file: {}: {why}", path.display()));
-            let text = std::fs::read_to_string(path).map_err(|error| refused(&error.to_string()))?;
-            match text.trim_start_matches('\u{feff}').split_whitespace().collect::<Vec<_>>()[..] {
+            let refused =
+                |why: &str| Failure::Usage(format!("token-file: {}: {why}", path.display()));
+            let text =
+                std::fs::read_to_string(path).map_err(|error| refused(&error.to_string()))?;
+            match text
+                .trim_start_matches('\u{feff}')
+                .split_whitespace()
+                .collect::<Vec<_>>()[..]
+            {
                 [token] => Ok(token.to_owned()),
                 _ => Err(refused("expected one token and nothing else")),
             }
         };
         let token = self.token_file.as_ref().map(read).transpose()?;
-        Ok(Access { credentials: credentials.map(Arc::new), token, ..Access::default() })
+        Ok(Access {
+            credentials: credentials.map(Arc::new),
+            token,
+            ..Access::default()
+        })
     }
 
     pub fn is_table_output(&self) -> bool {
@@ -200,14 +303,24 @@ pub struct ReadOptions {
 
 impl ReadOptions {
     pub fn to_message(self) -> v1::Read {
-        v1::Read { stale: self.stale, ..v1::Read::default() }
+        v1::Read {
+            stale: self.stale,
+            ..v1::Read::default()
+        }
     }
 
     /// Prints the staleness bound of a stale read.
     pub fn print_staleness(self, header: &v1::Header) {
         if self.stale {
-            let age = header.stale_by_ms.map_or("an unknown time".to_owned(), |age| format!("at most {age} ms"));
-            output::eprint_line(format_args!("served by {}, stale by {age}", header.served_by));
+            let age = header
+                .stale_by_ms
+                .map_or("an unknown time".to_owned(), |age| {
+                    format!("at most {age} ms")
+                });
+            output::eprint_line(format_args!(
+                "served by {}, stale by {age}",
+                header.served_by
+            ));
         }
     }
 
@@ -215,7 +328,9 @@ impl ReadOptions {
     /// nothing.
     pub async fn fetch_all_pages<T>(
         self,
-        mut page: impl AsyncFnMut(Option<v1::Read>) -> Result<(Option<v1::Header>, Vec<T>, String), ClientError>,
+        mut page: impl AsyncFnMut(
+            Option<v1::Read>,
+        ) -> Result<(Option<v1::Header>, Vec<T>, String), ClientError>,
     ) -> Result<(v1::Header, Vec<T>), ClientError> {
         let (mut first, mut all) = (None, Vec::new());
         let mut read = self.to_message();
@@ -237,7 +352,10 @@ mod tests {
 
     #[test]
     fn a_duration_is_positive() {
-        assert_eq!(parse_positive_duration("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(
+            parse_positive_duration("500ms"),
+            Ok(Duration::from_millis(500))
+        );
         assert!(parse_positive_duration("0s").is_err() && parse_positive_duration("5").is_err());
     }
 }

@@ -47,7 +47,9 @@ impl Destination {
         // Unlike `canonicalize`, this follows a link whose target does not exist yet.
         let mut target = path.to_owned();
         for _ in 0..LINKS_MAX {
-            let Ok(next) = target.read_link() else { return Ok(Destination::File(target)) };
+            let Ok(next) = target.read_link() else {
+                return Ok(Destination::File(target));
+            };
             target = parent_directory(&target).join(next);
         }
         refused("too many levels of symbolic links")
@@ -56,7 +58,9 @@ impl Destination {
     /// Creates a file that holds the backup until it is verified. Only its owner may read it.
     pub fn create_temp_file(&self) -> io::Result<NamedTempFile> {
         match self {
-            Destination::File(path) => create_partial(parent_directory(path)).map_err(error_with_path(path)),
+            Destination::File(path) => {
+                create_partial(parent_directory(path)).map_err(error_with_path(path))
+            }
             Destination::Stream(_) | Destination::Stdout => create_spool_file(),
         }
     }
@@ -65,13 +69,19 @@ impl Destination {
     pub fn write_backup(&self, backup: NamedTempFile) -> io::Result<()> {
         let send = |mut to: File| io::copy(&mut backup.reopen()?, &mut to).map(drop);
         match self {
-            Destination::Stdout => dup_stdout().and_then(send).map_err(error_with_path(Path::new("standard output"))),
-            Destination::Stream(path) => {
-                File::options().write(true).open(path).and_then(send).map_err(error_with_path(path))
-            }
+            Destination::Stdout => dup_stdout()
+                .and_then(send)
+                .map_err(error_with_path(Path::new("standard output"))),
+            Destination::Stream(path) => File::options()
+                .write(true)
+                .open(path)
+                .and_then(send)
+                .map_err(error_with_path(path)),
             Destination::File(path) => {
                 backup.as_file().sync_all().map_err(error_with_path(path))?;
-                backup.persist(path).map_err(|failed| error_with_path(path)(failed.error))?;
+                backup
+                    .persist(path)
+                    .map_err(|failed| error_with_path(path)(failed.error))?;
                 File::open(parent_directory(path))?.sync_all()
             }
         }
@@ -83,21 +93,35 @@ pub fn open_if_stream(path: &Path) -> io::Result<Option<File>> {
     if path == "-" {
         return Ok(Some(io::stdin().as_fd().try_clone_to_owned()?.into()));
     }
-    let is_stream = path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
-    is_stream.then(|| File::open(path).map_err(error_with_path(path))).transpose()
+    let is_stream = path
+        .metadata()
+        .is_ok_and(|found| !found.is_file() && !found.is_dir());
+    is_stream
+        .then(|| File::open(path).map_err(error_with_path(path)))
+        .transpose()
 }
 
 /// Creates a temporary file, and removes unlocked ones, which a killed process has left in the directory.
 pub fn create_partial(directory: &Path) -> io::Result<NamedTempFile> {
     let is_partial = |it: &DirEntry| {
-        it.file_name().to_string_lossy().starts_with(PARTIAL_PREFIX) && it.file_type().is_ok_and(|it| it.is_file())
+        it.file_name().to_string_lossy().starts_with(PARTIAL_PREFIX)
+            && it.file_type().is_ok_and(|it| it.is_file())
     };
-    for path in directory.read_dir().into_iter().flatten().flatten().filter(is_partial).map(|it| it.path()) {
+    for path in directory
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(is_partial)
+        .map(|it| it.path())
+    {
         if File::open(&path).is_ok_and(|it| it.try_lock().is_ok()) {
             drop(fs::remove_file(path));
         }
     }
-    let file = tempfile::Builder::new().prefix(PARTIAL_PREFIX).tempfile_in(directory)?;
+    let file = tempfile::Builder::new()
+        .prefix(PARTIAL_PREFIX)
+        .tempfile_in(directory)?;
     // On a file system without locks, nothing is removed above.
     drop(file.as_file().lock());
     Ok(file)
@@ -106,7 +130,11 @@ pub fn create_partial(directory: &Path) -> io::Result<NamedTempFile> {
 /// Creates a temporary file in `TMPDIR`, or in `/dev/shm`, which a container with a read-only root can still write.
 pub fn create_spool_file() -> io::Result<NamedTempFile> {
     create_partial(&std::env::temp_dir()).or_else(|error| {
-        let advice = |_| io::Error::other(format!("{error}: set TMPDIR to a directory with room for the backup"));
+        let advice = |_| {
+            io::Error::other(format!(
+                "{error}: set TMPDIR to a directory with room for the backup"
+            ))
+        };
         create_partial(Path::new("/dev/shm")).map_err(advice)
     })
 }
@@ -117,12 +145,16 @@ fn dup_stdout() -> io::Result<File> {
 
 fn is_stdout(file: &Metadata) -> bool {
     let is_same = |other: &Metadata| (other.dev(), other.ino()) == (file.dev(), file.ino());
-    dup_stdout().and_then(|out| out.metadata()).is_ok_and(|out| is_same(&out))
+    dup_stdout()
+        .and_then(|out| out.metadata())
+        .is_ok_and(|out| is_same(&out))
         && !fs::metadata("/dev/null").is_ok_and(|null| is_same(&null))
 }
 
 fn parent_directory(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
 }
 
 fn error_with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {

@@ -75,7 +75,12 @@ pub struct ReplaceArgs {
     /// The member's name
     name: String,
     /// The address of the empty replica [default: the lost member's address]
-    #[arg(long, value_name = "HOST:PORT", default_value = "", hide_default_value = true)]
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        default_value = "",
+        hide_default_value = true
+    )]
     address: String,
 }
 
@@ -92,8 +97,19 @@ pub enum LeaderVerb {
     },
 }
 
-const STATUS_HEADERS: [&str; 11] =
-    ["REPLICA", "ENDPOINT", "ROLE", "TERM", "APPLIED", "LAG", "SNAPSHOT", "REVISION", "DIGEST", "FREE DISK", "RULES"];
+const STATUS_HEADERS: [&str; 11] = [
+    "REPLICA",
+    "ENDPOINT",
+    "ROLE",
+    "TERM",
+    "APPLIED",
+    "LAG",
+    "SNAPSHOT",
+    "REVISION",
+    "DIGEST",
+    "FREE DISK",
+    "RULES",
+];
 
 /// See `holdfast status --help`.
 #[derive(Args, Clone, Copy, Debug)]
@@ -110,15 +126,33 @@ pub async fn run_status(arguments: &ClientArguments, args: StatusArgs) -> Result
     })
     .await?;
     let mut clusters: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (endpoint, it) in answers.answered.iter().filter(|(_, it)| !it.cluster_id.is_empty() && !it.members.is_empty())
+    for (endpoint, it) in answers
+        .answered
+        .iter()
+        .filter(|(_, it)| !it.cluster_id.is_empty() && !it.members.is_empty())
     {
-        clusters.entry(it.cluster_id.clone()).or_default().push(endpoint.clone());
+        clusters
+            .entry(it.cluster_id.clone())
+            .or_default()
+            .push(endpoint.clone());
     }
     if arguments.is_table_output() && clusters.len() < 2 {
-        let group = answers.answered.iter().map(|(_, it)| &it.cluster_id).find(|id| !id.is_empty());
-        output::print_line(format_args!("cluster {}", group.map_or("not formed yet", String::as_str)))?;
+        let group = answers
+            .answered
+            .iter()
+            .map(|(_, it)| &it.cluster_id)
+            .find(|id| !id.is_empty());
+        output::print_line(format_args!(
+            "cluster {}",
+            group.map_or("not formed yet", String::as_str)
+        ))?;
     }
-    let committed = answers.answered.iter().map(|(_, it)| it.committed_index).max().unwrap_or_default();
+    let committed = answers
+        .answered
+        .iter()
+        .map(|(_, it)| it.committed_index)
+        .max()
+        .unwrap_or_default();
     answers.print(arguments, &STATUS_HEADERS, |endpoint, it| {
         let rules = it.rules.clone().unwrap_or_default();
         vec![
@@ -128,7 +162,9 @@ pub async fn run_status(arguments: &ClientArguments, args: StatusArgs) -> Result
             it.term.to_string(),
             it.applied_index.to_string(),
             committed.saturating_sub(it.applied_index).to_string(),
-            it.snapshot_index.map(|index| index.to_string()).unwrap_or_default(),
+            it.snapshot_index
+                .map(|index| index.to_string())
+                .unwrap_or_default(),
             it.revision.to_string(),
             it.digest.chars().take(16).collect(),
             ByteSize(it.free_disk_bytes).to_string(),
@@ -136,34 +172,61 @@ pub async fn run_status(arguments: &ClientArguments, args: StatusArgs) -> Result
         ]
     })?;
     if clusters.len() > 1 {
-        return Err(ClientError::SeveralClusters { clusters: clusters.into_iter().collect() }.into());
+        return Err(ClientError::SeveralClusters {
+            clusters: clusters.into_iter().collect(),
+        }
+        .into());
     }
     if arguments.is_table_output() {
         print_versions(answers.answered.iter().map(|(_, it)| it))?;
     }
-    let expiry = answers.answered.iter().filter_map(|(_, it)| Some((it.certificate_expires.as_ref()?, &it.name)));
+    let expiry = answers
+        .answered
+        .iter()
+        .filter_map(|(_, it)| Some((it.certificate_expires.as_ref()?, &it.name)));
     if let Some((at, name)) = expiry.min().filter(|_| arguments.is_table_output()) {
-        output::print_line(format_args!("earliest certificate expiry: {at} (replica {name})"))?;
+        output::print_line(format_args!(
+            "earliest certificate expiry: {at} (replica {name})"
+        ))?;
     }
-    let newest = answers.answered.iter().map(|(_, it)| it).max_by_key(|it| it.applied_index);
+    let newest = answers
+        .answered
+        .iter()
+        .map(|(_, it)| it)
+        .max_by_key(|it| it.applied_index);
     if let Some(it) = newest.filter(|_| arguments.is_table_output()) {
         output::print_lines(join_escaped_lines(&overview::summary_lines(it)))?;
     }
     if let Some(it) = newest.filter(|it| it.lost_pod_addresses > 0 && arguments.is_table_output()) {
         let addresses = counted(it.lost_pod_addresses, "address is", "addresses are");
-        output::print_line(format_args!("{addresses} kept for Pods that were deleted but may still be running"))?;
+        output::print_line(format_args!(
+            "{addresses} kept for Pods that were deleted but may still be running"
+        ))?;
     }
-    if let Some(it) = newest.filter(|it| it.set_aside_addresses > 0 && arguments.is_table_output()) {
+    if let Some(it) = newest.filter(|it| it.set_aside_addresses > 0 && arguments.is_table_output())
+    {
         let addresses = counted(it.set_aside_addresses, "address is", "addresses are");
-        output::print_line(format_args!("{addresses} set aside for absent owners: see `holdfast set-aside list`"))?;
+        output::print_line(format_args!(
+            "{addresses} set aside for absent owners: see `holdfast set-aside list`"
+        ))?;
     }
-    for (_, it) in answers.answered.iter().filter(|_| arguments.is_table_output()) {
+    for (_, it) in answers
+        .answered
+        .iter()
+        .filter(|_| arguments.is_table_output())
+    {
         for held_back in it.rules.iter().flat_map(|rules| &rules.held_back) {
-            output::print_line(format_args!("cluster version upgrade is blocked: {held_back}"))?;
+            output::print_line(format_args!(
+                "cluster version upgrade is blocked: {held_back}"
+            ))?;
         }
         if let Some(bridge) = &it.kubernetes {
             kubernetes::print_bridge_status(
-                &if args.all { bridge.clone() } else { kubernetes::truncate_lists(bridge) },
+                &if args.all {
+                    bridge.clone()
+                } else {
+                    kubernetes::truncate_lists(bridge)
+                },
                 &it.name,
             )?;
         }
@@ -175,15 +238,24 @@ pub async fn run_status(arguments: &ClientArguments, args: StatusArgs) -> Result
 }
 
 /// Prints a line for each build, with the replicas that run it.
-fn print_versions<'a>(replicas: impl Iterator<Item = &'a v1::StatusResponse>) -> Result<(), Failure> {
+fn print_versions<'a>(
+    replicas: impl Iterator<Item = &'a v1::StatusResponse>,
+) -> Result<(), Failure> {
     let mut builds: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for it in replicas {
-        let commit = if it.commit.is_empty() { "unknown" } else { &it.commit };
-        builds.entry(format!("{} (commit {commit})", it.version)).or_default().push(&it.name);
+        let commit = if it.commit.is_empty() {
+            "unknown"
+        } else {
+            &it.commit
+        };
+        builds
+            .entry(format!("{} (commit {commit})", it.version))
+            .or_default()
+            .push(&it.name);
     }
-    builds
-        .iter()
-        .try_for_each(|(build, names)| output::print_line(format_args!("version {build}: {}", names.join(", "))))
+    builds.iter().try_for_each(|(build, names)| {
+        output::print_line(format_args!("version {build}: {}", names.join(", ")))
+    })
 }
 
 /// Runs `member`.
@@ -193,26 +265,59 @@ pub async fn run_member(arguments: &ClientArguments, verb: MemberVerb) -> Result
     let members = match verb {
         MemberVerb::List { .. } => client.member_list(v1::MemberListRequest {}).await?,
         MemberVerb::Add(AddressArgs { name, address }) => {
-            client.member_add(v1::MemberAddRequest { name, address: address.to_string() }).await?
+            client
+                .member_add(v1::MemberAddRequest {
+                    name,
+                    address: address.to_string(),
+                })
+                .await?
         }
-        MemberVerb::Promote(NameArgs { name }) => client.member_promote(v1::MemberPromoteRequest { name }).await?,
-        MemberVerb::Remove(NameArgs { name }) => client.member_remove(v1::MemberRemoveRequest { name }).await?,
+        MemberVerb::Promote(NameArgs { name }) => {
+            client
+                .member_promote(v1::MemberPromoteRequest { name })
+                .await?
+        }
+        MemberVerb::Remove(NameArgs { name }) => {
+            client
+                .member_remove(v1::MemberRemoveRequest { name })
+                .await?
+        }
         MemberVerb::Update(AddressArgs { name, address }) => {
-            client.member_update(v1::MemberUpdateRequest { name, address: address.to_string() }).await?
+            client
+                .member_update(v1::MemberUpdateRequest {
+                    name,
+                    address: address.to_string(),
+                })
+                .await?
         }
         MemberVerb::Replace(ReplaceArgs { name, address }) => {
-            client.member_replace(v1::MemberReplaceRequest { name, address }).await?
+            client
+                .member_replace(v1::MemberReplaceRequest { name, address })
+                .await?
         }
     };
     if !arguments.is_table_output() {
         return output::print_value(arguments.output, &Json::from_message(&members));
     }
-    members.warnings.iter().for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
+    members
+        .warnings
+        .iter()
+        .for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
     let mut table = Table::new(&["MEMBER", "ADDRESS", "ID", "VOTER", "LEADER", "MATCHED"]);
     for member in members.items {
         let yes = |yes: bool| if yes { "yes" } else { "no" }.to_owned();
-        let matched = member.matched_index.map(|index| index.to_string()).unwrap_or_default();
-        table.push(vec![member.name, member.address, member.id, yes(member.voter), yes(member.leader), matched]);
+        let matched = member
+            .matched_index
+            .map(|index| index.to_string())
+            .unwrap_or_default();
+        table.push(vec![
+            member.name,
+            member.address,
+            member.id,
+            yes(member.voter),
+            yes(member.leader),
+            matched,
+        ]);
     }
     output::print_lines(table.render(&table.column_widths(&[]), with_headers))
 }
@@ -221,8 +326,14 @@ pub async fn run_member(arguments: &ClientArguments, verb: MemberVerb) -> Result
 pub async fn run_leader(arguments: &ClientArguments, verb: LeaderVerb) -> Result<(), Failure> {
     let client = arguments.client().await?;
     let answer = match verb {
-        LeaderVerb::Show => v1::LeaderTransferResponse { leader: await_leader(arguments, &client).await? },
-        LeaderVerb::Transfer { to } => client.leader_transfer(v1::LeaderTransferRequest { to }).await?,
+        LeaderVerb::Show => v1::LeaderTransferResponse {
+            leader: await_leader(arguments, &client).await?,
+        },
+        LeaderVerb::Transfer { to } => {
+            client
+                .leader_transfer(v1::LeaderTransferRequest { to })
+                .await?
+        }
     };
     if arguments.is_table_output() {
         output::print_line(answer.leader)
@@ -240,7 +351,9 @@ async fn await_leader(arguments: &ClientArguments, client: &Client) -> Result<St
         }
         if Instant::now() >= deadline {
             let waited = arguments.timeout.as_secs_f64();
-            return Err(Failure::Refused(format!("no leader was elected within {waited} s")));
+            return Err(Failure::Refused(format!(
+                "no leader was elected within {waited} s"
+            )));
         }
         tokio::time::sleep(LEADER_POLL_INTERVAL).await;
     }
@@ -248,31 +361,68 @@ async fn await_leader(arguments: &ClientArguments, client: &Client) -> Result<St
 
 /// The findings of a replica. Digests that differ, from its own rows or from another replica at the same index, are
 /// findings, too.
-fn collect_findings<'a>(it: &v1::CheckResponse, all: impl IntoIterator<Item = &'a v1::CheckResponse>) -> Vec<String> {
+fn collect_findings<'a>(
+    it: &v1::CheckResponse,
+    all: impl IntoIterator<Item = &'a v1::CheckResponse>,
+) -> Vec<String> {
     let mut wrong = it.findings.clone();
     if it.digest != it.recomputed_digest {
-        wrong.push(format!("stored digest {} differs from recomputed digest {}", it.digest, it.recomputed_digest));
+        wrong.push(format!(
+            "stored digest {} differs from recomputed digest {}",
+            it.digest, it.recomputed_digest
+        ));
     }
-    let other = all.into_iter().find(|other| other.index == it.index && other.digest != it.digest);
-    wrong.extend(other.map(|other| format!("its digest differs from that of {} at index {}", other.name, it.index)));
-    wrong.iter().map(|wrong| format!("{}: {wrong}", it.name)).collect()
+    let other = all
+        .into_iter()
+        .find(|other| other.index == it.index && other.digest != it.digest);
+    wrong.extend(other.map(|other| {
+        format!(
+            "its digest differs from that of {} at index {}",
+            other.name, it.index
+        )
+    }));
+    wrong
+        .iter()
+        .map(|wrong| format!("{}: {wrong}", it.name))
+        .collect()
 }
 
 /// Runs `check`.
 pub async fn run_check(arguments: &ClientArguments) -> Result<(), Failure> {
     let client = arguments.client().await?;
-    let mut answers = Responses::query_all(arguments, async |client| client.check(v1::CheckRequest {}).await).await?;
+    let mut answers = Responses::query_all(arguments, async |client| {
+        client.check(v1::CheckRequest {}).await
+    })
+    .await?;
     let compared = client.compare(v1::CompareRequest {}).await;
     answers.group = compared.as_ref().ok().map(Json::from_message);
     let all = || answers.answered.iter().map(|(_, it)| it);
-    answers.print(arguments, &["REPLICA", "ENDPOINT", "INDEX", "REVISION", "DIGEST", "FINDINGS"], |endpoint, it| {
-        let (index, revision, findings) = (it.index, it.revision, collect_findings(it, all()).len());
-        let numbers = [index.to_string(), revision.to_string(), it.digest.clone(), findings.to_string()];
-        [vec![it.name.clone(), endpoint.to_owned()], numbers.to_vec()].concat()
-    })?;
+    answers.print(
+        arguments,
+        &[
+            "REPLICA", "ENDPOINT", "INDEX", "REVISION", "DIGEST", "FINDINGS",
+        ],
+        |endpoint, it| {
+            let (index, revision, findings) =
+                (it.index, it.revision, collect_findings(it, all()).len());
+            let numbers = [
+                index.to_string(),
+                revision.to_string(),
+                it.digest.clone(),
+                findings.to_string(),
+            ];
+            [vec![it.name.clone(), endpoint.to_owned()], numbers.to_vec()].concat()
+        },
+    )?;
     let mut wrong: Vec<String> = all().flat_map(|it| collect_findings(it, all())).collect();
     match compared {
-        Ok(v1::CompareResponse { index, alike, differing, unknown, learners }) => {
+        Ok(v1::CompareResponse {
+            index,
+            alike,
+            differing,
+            unknown,
+            learners,
+        }) => {
             if arguments.is_table_output() {
                 output::print_line(format_args!(
                     "members with identical rows at log index {index}: {}",
@@ -289,12 +439,23 @@ pub async fn run_check(arguments: &ClientArguments) -> Result<(), Failure> {
             }
             wrong.extend(differing.iter().map(|(name, how)| format!("{name}: {how}")));
         }
-        Err(error @ ClientError::Other { code: Code::PermissionDenied, .. }) => {
-            output::eprint_line(format_args!("each endpoint checked itself, but the rows were not compared: {error}"));
+        Err(
+            error @ ClientError::Other {
+                code: Code::PermissionDenied,
+                ..
+            },
+        ) => {
+            output::eprint_line(format_args!(
+                "each endpoint checked itself, but the rows were not compared: {error}"
+            ));
         }
         Err(error) => wrong.push(format!("the members were not compared: {error}")),
     }
-    if wrong.is_empty() { Ok(()) } else { Err(Failure::Refusals(wrong)) }
+    if wrong.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::Refusals(wrong))
+    }
 }
 
 #[cfg(test)]
@@ -312,7 +473,10 @@ mod tests {
             findings: Vec::new(),
         };
         let all = [check("a", 5, "x"), check("b", 6, "y"), check("c", 5, "z")];
-        assert_eq!(collect_findings(&all[0], &all), ["a: its digest differs from that of c at index 5"]);
+        assert_eq!(
+            collect_findings(&all[0], &all),
+            ["a: its digest differs from that of c at index 5"]
+        );
         assert!(collect_findings(&all[1], &all).is_empty());
     }
 }

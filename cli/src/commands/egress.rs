@@ -63,8 +63,16 @@ impl ListView for v1::Egress {
 
     fn rows(&self) -> Vec<Vec<String>> {
         let line = |it: &v1::EgressAddress| {
-            let [address, node, pool] = [&it.address, &it.node, &it.pool].map(|cell| cell.clone().unwrap_or_default());
-            vec![self.name.clone(), address, node, pool, it.state.clone(), it.why.clone()]
+            let [address, node, pool] =
+                [&it.address, &it.node, &it.pool].map(|cell| cell.clone().unwrap_or_default());
+            vec![
+                self.name.clone(),
+                address,
+                node,
+                pool,
+                it.state.clone(),
+                it.why.clone(),
+            ]
         };
         self.addresses.iter().map(line).collect()
     }
@@ -82,14 +90,23 @@ impl Describable for v1::Egress {
     type Described = RealisedEgress;
 
     fn join_live_state(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<RealisedEgress> {
-        let mut all: HashMap<(String, String), v1::RealisedAddress> =
-            description.addresses.into_iter().map(|it| ((it.egress.clone(), it.address.clone()), it)).collect();
+        let mut all: HashMap<(String, String), v1::RealisedAddress> = description
+            .addresses
+            .into_iter()
+            .map(|it| ((it.egress.clone(), it.address.clone()), it))
+            .collect();
         let counts = description.selected_pods;
         let one = |egress: v1::Egress| {
-            let find = |it: &v1::EgressAddress| all.remove(&(egress.name.clone(), it.address.clone()?));
+            let find =
+                |it: &v1::EgressAddress| all.remove(&(egress.name.clone(), it.address.clone()?));
             let realised = egress.addresses.iter().map(find).collect();
-            let selected_pods = (!counts.is_empty()).then(|| counts.get(&egress.name).copied().unwrap_or_default());
-            RealisedEgress { egress, realised, selected_pods }
+            let selected_pods =
+                (!counts.is_empty()).then(|| counts.get(&egress.name).copied().unwrap_or_default());
+            RealisedEgress {
+                egress,
+                realised,
+                selected_pods,
+            }
         };
         items.into_iter().map(one).collect()
     }
@@ -111,8 +128,9 @@ impl ToJson for RealisedEgress {
 }
 
 impl ListView for RealisedEgress {
-    const HEADERS: &'static [&'static str] =
-        &["EGRESS", "IP", "DECIDED", "POOL", "STATE", "REALISED", "SINCE", "PACKETS", "WHY", "PODS"];
+    const HEADERS: &'static [&'static str] = &[
+        "EGRESS", "IP", "DECIDED", "POOL", "STATE", "REALISED", "SINCE", "PACKETS", "WHY", "PODS",
+    ];
     const VOLATILE_COLUMN: Option<&'static str> = Some("PACKETS");
     const REFRESH: Option<Duration> = Some(gateway::REFRESH);
 
@@ -122,15 +140,39 @@ impl ListView for RealisedEgress {
 
     fn rows(&self) -> Vec<Vec<String>> {
         let mut lines = self.egress.rows();
-        let pods = self.selected_pods.map_or_else(|| UNKNOWN.to_owned(), |count| count.to_string());
-        for ((line, decided), realised) in lines.iter_mut().zip(&self.egress.addresses).zip(&self.realised) {
-            let v1::RealisedAddress { node, since, packets, why_not, warnings, .. } =
-                realised.clone().unwrap_or_default();
-            let packets = if node.is_empty() { String::new() } else { packets.to_string() };
-            let node = if realised.is_none() && decided.address.is_some() { UNKNOWN.to_owned() } else { node };
+        let pods = self
+            .selected_pods
+            .map_or_else(|| UNKNOWN.to_owned(), |count| count.to_string());
+        for ((line, decided), realised) in lines
+            .iter_mut()
+            .zip(&self.egress.addresses)
+            .zip(&self.realised)
+        {
+            let v1::RealisedAddress {
+                node,
+                since,
+                packets,
+                why_not,
+                warnings,
+                ..
+            } = realised.clone().unwrap_or_default();
+            let packets = if node.is_empty() {
+                String::new()
+            } else {
+                packets.to_string()
+            };
+            let node = if realised.is_none() && decided.address.is_some() {
+                UNKNOWN.to_owned()
+            } else {
+                node
+            };
             // The ledger's reason is the last cell, and counts unless the gateway has one.
             let why = line.pop().filter(|_| why_not.is_empty()).unwrap_or(why_not);
-            let why: Vec<_> = [why].into_iter().chain(warnings).filter(|it| !it.is_empty()).collect();
+            let why: Vec<_> = [why]
+                .into_iter()
+                .chain(warnings)
+                .filter(|it| !it.is_empty())
+                .collect();
             line.extend([node, since, packets, why.join("; "), pods.clone()]);
         }
         lines
@@ -138,9 +180,18 @@ impl ListView for RealisedEgress {
 }
 
 /// Lists the matching Egresses from all pages.
-pub async fn fetch(client: &Client, request: v1::ListEgressesRequest, reading: ReadOptions) -> Fetched<v1::Egress> {
+pub async fn fetch(
+    client: &Client,
+    request: v1::ListEgressesRequest,
+    reading: ReadOptions,
+) -> Fetched<v1::Egress> {
     let page = async |read| {
-        let answer = client.list_egresses(v1::ListEgressesRequest { read, ..request.clone() }).await?;
+        let answer = client
+            .list_egresses(v1::ListEgressesRequest {
+                read,
+                ..request.clone()
+            })
+            .await?;
         Ok((answer.header, answer.items, answer.next_page_token))
     };
     reading.fetch_all_pages(page).await
@@ -149,9 +200,17 @@ pub async fn fetch(client: &Client, request: v1::ListEgressesRequest, reading: R
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, verb: EgressVerb) -> Result<(), Failure> {
     match verb {
-        EgressVerb::List { node, pool, options } => {
+        EgressVerb::List {
+            node,
+            pool,
+            options,
+        } => {
             let of = [reference("Node", &node), reference("ExternalIPPool", &pool)];
-            let request = v1::ListEgressesRequest { node, pool, ..v1::ListEgressesRequest::default() };
+            let request = v1::ListEgressesRequest {
+                node,
+                pool,
+                ..v1::ListEgressesRequest::default()
+            };
             let fetch = async |client: &Client| {
                 filters::check_filters_if_empty(
                     client,
@@ -164,7 +223,10 @@ pub async fn run(arguments: &ClientArguments, verb: EgressVerb) -> Result<(), Fa
             gateway::print_list(arguments, options, fetch).await
         }
         EgressVerb::Get { name, reading } => {
-            let request = v1::ListEgressesRequest { name: name.clone(), ..v1::ListEgressesRequest::default() };
+            let request = v1::ListEgressesRequest {
+                name: name.clone(),
+                ..v1::ListEgressesRequest::default()
+            };
             let fetch = async |client: &Client| fetch(client, request.clone(), reading).await;
             gateway::print_item(arguments, reading, ("Egress", &name), fetch).await
         }
@@ -177,14 +239,23 @@ mod tests {
 
     #[test]
     fn each_egress_ip_shows_its_hosting_node_or_why_it_has_none() {
-        let decided = [("::1", "a", ""), ("::2", "a", ""), ("::3", "", "2 NoAgent"), ("::4", "a", "")];
+        let decided = [
+            ("::1", "a", ""),
+            ("::2", "a", ""),
+            ("::3", "", "2 NoAgent"),
+            ("::4", "a", ""),
+        ];
         let decided = decided.map(|(address, node, why)| v1::EgressAddress {
             address: Some(address.into()),
             node: Some(node.into()),
             why: why.into(),
             ..v1::EgressAddress::default()
         });
-        let realised = [("::3", "", ""), ("::2", "", "a host answers"), ("::1", "b", "")];
+        let realised = [
+            ("::3", "", ""),
+            ("::2", "", "a host answers"),
+            ("::1", "b", ""),
+        ];
         let realised = realised.map(|(address, node, why_not)| v1::RealisedAddress {
             egress: "web".into(),
             address: address.into(),
@@ -194,12 +265,27 @@ mod tests {
             packets: 7,
             ..v1::RealisedAddress::default()
         });
-        let egress = v1::Egress { name: "web".into(), addresses: decided.into(), ..v1::Egress::default() };
-        let description = v1::DescribeResponse { addresses: realised.into(), ..v1::DescribeResponse::default() };
+        let egress = v1::Egress {
+            name: "web".into(),
+            addresses: decided.into(),
+            ..v1::Egress::default()
+        };
+        let description = v1::DescribeResponse {
+            addresses: realised.into(),
+            ..v1::DescribeResponse::default()
+        };
         let shown = v1::Egress::join_live_state(vec![egress], description).remove(0);
-        let lines: Vec<String> = shown.rows().iter().map(|line| line[1..9].join("|")).collect();
-        let expected =
-            ["::1|a|||b|noon|7|", "::2|a||||noon||a host answers", "::3|||||noon||2 NoAgent", "::4|a|||unknown|||"];
+        let lines: Vec<String> = shown
+            .rows()
+            .iter()
+            .map(|line| line[1..9].join("|"))
+            .collect();
+        let expected = [
+            "::1|a|||b|noon|7|",
+            "::2|a||||noon||a host answers",
+            "::3|||||noon||2 NoAgent",
+            "::4|a|||unknown|||",
+        ];
         assert_eq!(lines, expected);
         let value = json!(shown.to_json());
         assert_eq!(value["addresses"][0]["realised"]["packets"], 7);
@@ -207,26 +293,62 @@ mod tests {
     }
 
     fn egress(name: &str) -> v1::Egress {
-        let addresses = vec![v1::EgressAddress { address: Some("::1".into()), ..Default::default() }];
-        v1::Egress { name: name.into(), addresses, ..Default::default() }
+        let addresses = vec![v1::EgressAddress {
+            address: Some("::1".into()),
+            ..Default::default()
+        }];
+        v1::Egress {
+            name: name.into(),
+            addresses,
+            ..Default::default()
+        }
     }
 
     #[test]
     fn an_address_with_a_node_shows_why_its_traffic_does_not_pass() {
-        let (name, address, node, why_not) = ("web".into(), "::1".into(), "a".into(), "the tunnel is down".into());
-        let addresses = vec![v1::RealisedAddress { egress: name, address, node, why_not, ..Default::default() }];
-        let shown =
-            v1::Egress::join_live_state(vec![egress("web")], v1::DescribeResponse { addresses, ..Default::default() });
-        assert_eq!(shown[0].rows()[0][5..9].join("|"), "a||0|the tunnel is down");
+        let (name, address, node, why_not) = (
+            "web".into(),
+            "::1".into(),
+            "a".into(),
+            "the tunnel is down".into(),
+        );
+        let addresses = vec![v1::RealisedAddress {
+            egress: name,
+            address,
+            node,
+            why_not,
+            ..Default::default()
+        }];
+        let shown = v1::Egress::join_live_state(
+            vec![egress("web")],
+            v1::DescribeResponse {
+                addresses,
+                ..Default::default()
+            },
+        );
+        assert_eq!(
+            shown[0].rows()[0][5..9].join("|"),
+            "a||0|the tunnel is down"
+        );
     }
 
     #[test]
     fn pods_are_counted_once_the_leader_has_listed_them() {
         let shown = |name: &str, counts: &[(&str, u32)]| {
-            let selected_pods = counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect();
-            let description = v1::DescribeResponse { selected_pods, ..Default::default() };
+            let selected_pods = counts
+                .iter()
+                .map(|(name, count)| ((*name).to_owned(), *count))
+                .collect();
+            let description = v1::DescribeResponse {
+                selected_pods,
+                ..Default::default()
+            };
             let shown = v1::Egress::join_live_state(vec![egress(name)], description).remove(0);
-            format!("{} {}", shown.rows()[0][9], json!(shown.to_json())["selectedPods"])
+            format!(
+                "{} {}",
+                shown.rows()[0][9],
+                json!(shown.to_json())["selectedPods"]
+            )
         };
         assert_eq!(RealisedEgress::HEADERS[9], "PODS");
         assert_eq!(shown("web", &[("web", 3)]), "3 3");

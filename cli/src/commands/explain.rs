@@ -57,7 +57,11 @@ impl Explained {
     fn render(&self, to: Option<IpAddr>) -> String {
         match &self.egress {
             Some(egress) => {
-                format!("{}\n{}", format_explanation(&self.ledger), pod_egress::format_pod_egress(egress, to))
+                format!(
+                    "{}\n{}",
+                    format_explanation(&self.ledger),
+                    pod_egress::format_pod_egress(egress, to)
+                )
             }
             None => format_explanation(&self.ledger),
         }
@@ -66,7 +70,9 @@ impl Explained {
 
 impl ToJson for Explained {
     fn to_json(&self) -> Json {
-        let Some(egress) = &self.egress else { return Json::from_message(&self.ledger) };
+        let Some(egress) = &self.egress else {
+            return Json::from_message(&self.ledger);
+        };
         let mut value = json!(Json::from_message(&self.ledger));
         value["egress"] = json!(Json::from_message(egress));
         Json::Joined(value)
@@ -81,14 +87,22 @@ pub async fn fetch(
     reading: ReadOptions,
 ) -> Result<v1::ExplainResponse, ClientError> {
     let (what, kind) = (what.to_owned(), kind.to_owned());
-    client.explain(v1::ExplainRequest { read: Some(reading.to_message()), what, kind }).await
+    client
+        .explain(v1::ExplainRequest {
+            read: Some(reading.to_message()),
+            what,
+            kind,
+        })
+        .await
 }
 
 pub fn format_explanation(it: &v1::Explanation) -> String {
     let mut text = holdfast_api::escape::line(&it.text);
     if !it.nodes.is_empty() {
         let mut table = Table::new(&["  NODE", "ANSWER"]);
-        it.nodes.iter().for_each(|it| table.push(vec![format!("  {}", it.node), it.answer.clone()]));
+        it.nodes
+            .iter()
+            .for_each(|it| table.push(vec![format!("  {}", it.node), it.answer.clone()]));
         text = format!("{text}\n{table}");
     } else if !it.pools.is_empty() {
         text = format!("{text}\n{}", list_view::build_table(&it.pools));
@@ -109,19 +123,42 @@ fn select_pod(what: &str, kind: &str, found: &[v1::Explanation]) -> Option<Names
         return what.parse().ok();
     }
     let mut pods = found.iter().filter(|it| it.kind == POD);
-    pods.next().filter(|_| pods.next().is_none())?.name.parse().ok()
+    pods.next()
+        .filter(|_| pods.next().is_none())?
+        .name
+        .parse()
+        .ok()
 }
 
 /// Adds the gateway's answer to the Pod's item. The ledger has none for a Pod whose address is from another IPAM.
-fn join_pod_egress(found: Vec<v1::Explanation>, egress: Option<(Namespaced, v1::PodEgress)>) -> Vec<Explained> {
-    let mut items: Vec<Explained> = found.into_iter().map(|ledger| Explained { ledger, egress: None }).collect();
-    let Some((pod, egress)) = egress else { return items };
+fn join_pod_egress(
+    found: Vec<v1::Explanation>,
+    egress: Option<(Namespaced, v1::PodEgress)>,
+) -> Vec<Explained> {
+    let mut items: Vec<Explained> = found
+        .into_iter()
+        .map(|ledger| Explained {
+            ledger,
+            egress: None,
+        })
+        .collect();
+    let Some((pod, egress)) = egress else {
+        return items;
+    };
     let (name, egress) = (pod.to_string(), Some(egress));
-    if let Some(item) = items.iter_mut().find(|it| it.ledger.kind == POD && it.ledger.name == name) {
+    if let Some(item) = items
+        .iter_mut()
+        .find(|it| it.ledger.kind == POD && it.ledger.name == name)
+    {
         item.egress = egress;
     } else {
         let text = format!("Pod {name} has no IP from an IPPool");
-        let ledger = v1::Explanation { kind: POD.to_owned(), name, text, ..v1::Explanation::default() };
+        let ledger = v1::Explanation {
+            kind: POD.to_owned(),
+            name,
+            text,
+            ..v1::Explanation::default()
+        };
         items.push(Explained { ledger, egress });
     }
     items
@@ -129,16 +166,31 @@ fn join_pod_egress(found: Vec<v1::Explanation>, egress: Option<(Namespaced, v1::
 
 /// Adds what the agents have confirmed of an Egress or of one of its IPs. The ledger only knows the assignment.
 fn add_hosting_state(explanation: &mut v1::Explanation, all: &[v1::RealisedAddress]) {
-    for it in all.iter().filter(|it| [&it.egress, &it.address].contains(&&explanation.name)) {
-        let v1::RealisedAddress { address, node, why_not, warnings, .. } = it;
+    for it in all
+        .iter()
+        .filter(|it| [&it.egress, &it.address].contains(&&explanation.name))
+    {
+        let v1::RealisedAddress {
+            address,
+            node,
+            why_not,
+            warnings,
+            ..
+        } = it;
         let state = match (node.is_empty(), why_not.is_empty()) {
             (false, true) => format!("Node {node} confirms that it hosts {address}"),
-            (false, false) => format!("Node {node} hosts {address}, but traffic is lost: {why_not}"),
+            (false, false) => {
+                format!("Node {node} hosts {address}, but traffic is lost: {why_not}")
+            }
             (true, true) => format!("No Node hosts {address}"),
             (true, false) => format!("No Node hosts {address}: {why_not}"),
         };
-        let sentences = [state].into_iter().chain(warnings.iter().map(|it| format!("Warning: {it}")));
-        explanation.text.extend(sentences.map(|it| format!(". {it}")));
+        let sentences = [state]
+            .into_iter()
+            .chain(warnings.iter().map(|it| format!("Warning: {it}")));
+        explanation
+            .text
+            .extend(sentences.map(|it| format!(". {it}")));
     }
 }
 
@@ -160,62 +212,111 @@ pub async fn fetch_and_print(
     let mut egress = None;
     if let Some(pod) = select_pod(what, kind, found) {
         let leader = gateway::leader_client(arguments, &client, reading);
-        egress = pod_egress::fetch(&leader, &pod, to).await.map(|egress| (pod, egress));
+        egress = pod_egress::fetch(&leader, &pod, to)
+            .await
+            .map(|egress| (pod, egress));
     } else if let Some(to) = to {
-        output::eprint_line(format_args!("--to {to} is ignored: {what:?} does not name one Pod; write NAMESPACE/POD"));
+        output::eprint_line(format_args!(
+            "--to {to} is ignored: {what:?} does not name one Pod; write NAMESPACE/POD"
+        ));
     }
     let (header, mut found) = match answer {
         Ok(answer) => (answer.header, answer.items),
         // An error has no header, so the smallest read supplies one.
-        Err(_) if egress.is_some() => {
-            (client.get_settings(v1::GetSettingsRequest { read: Some(reading.to_message()) }).await?.header, Vec::new())
-        }
+        Err(_) if egress.is_some() => (
+            client
+                .get_settings(v1::GetSettingsRequest {
+                    read: Some(reading.to_message()),
+                })
+                .await?
+                .header,
+            Vec::new(),
+        ),
         Err(not_found) => return Err(not_found.into()),
     };
-    let may_be_hosted =
-        |it: &v1::Explanation| it.kind == "Egress" || (it.kind == "Address" && it.text.contains("Egress"));
+    let may_be_hosted = |it: &v1::Explanation| {
+        it.kind == "Egress" || (it.kind == "Address" && it.text.contains("Egress"))
+    };
     if found.iter().any(may_be_hosted)
         && let Some(described) = gateway::fetch_live_state(arguments, &client, reading).await
     {
-        found.iter_mut().filter(|it| may_be_hosted(it)).for_each(|it| add_hosting_state(it, &described.addresses));
+        found
+            .iter_mut()
+            .filter(|it| may_be_hosted(it))
+            .for_each(|it| add_hosting_state(it, &described.addresses));
     }
     let (header, items) = (header.unwrap_or_default(), join_pod_egress(found, egress));
     reading.print_staleness(&header);
     if !arguments.is_table_output() {
         return output::print_value(arguments.output, &Items::new(&header, &items));
     }
-    output::print_lines(items.iter().map(|item| item.render(to)).collect::<Vec<_>>().join("\n\n"))
+    output::print_lines(
+        items
+            .iter()
+            .map(|item| item.render(to))
+            .collect::<Vec<_>>()
+            .join("\n\n"),
+    )
 }
 
 /// Parses a kind, also in the plural or by kubectl's short name.
 fn parse_kind(word: &str) -> Option<&'static str> {
     let word = word.to_ascii_lowercase();
-    let short = [("ip", "Address"), ("sts", "StatefulSet"), ("po", POD), ("no", "Node"), ("eg", "Egress")];
-    let is_named = |known: &str| word.strip_prefix(known).is_some_and(|rest| ["", "s", "es"].contains(&rest));
-    KINDS.into_iter().chain(short).find(|(known, _)| is_named(known)).map(|(_, kind)| kind)
+    let short = [
+        ("ip", "Address"),
+        ("sts", "StatefulSet"),
+        ("po", POD),
+        ("no", "Node"),
+        ("eg", "Egress"),
+    ];
+    let is_named = |known: &str| {
+        word.strip_prefix(known)
+            .is_some_and(|rest| ["", "s", "es"].contains(&rest))
+    };
+    KINDS
+        .into_iter()
+        .chain(short)
+        .find(|(known, _)| is_named(known))
+        .map(|(_, kind)| kind)
 }
 
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, args: ExplainArgs) -> Result<(), Failure> {
     let explain = async |word: &str, what: &str| {
         let words = || KINDS.map(|(word, _)| word).join(", ");
-        let unknown = || Failure::Usage(format!("{word:?} is not a kind; the kinds are {}", words()));
-        let kind = if word.is_empty() { "" } else { parse_kind(word).ok_or_else(unknown)? };
+        let unknown =
+            || Failure::Usage(format!("{word:?} is not a kind; the kinds are {}", words()));
+        let kind = if word.is_empty() {
+            ""
+        } else {
+            parse_kind(word).ok_or_else(unknown)?
+        };
         if let Some(to) = args.to.filter(|_| !["", POD].contains(&kind)) {
-            return Err(Failure::Usage(format!("--to {to} is not allowed with the kind {word:?}: only with pod")));
+            return Err(Failure::Usage(format!(
+                "--to {to} is not allowed with the kind {word:?}: only with pod"
+            )));
         }
         // As in kubectl, the namespace is ignored for cluster-scoped kinds.
-        let namespace = args
-            .namespace
-            .as_deref()
-            .filter(|_| ["", POD, "StatefulSet", "IPAMClaim"].contains(&kind) && parse_address(what).is_err());
-        fetch_and_print(arguments, &qualify_name(what, namespace)?, kind, args.to, args.reading).await
+        let namespace = args.namespace.as_deref().filter(|_| {
+            ["", POD, "StatefulSet", "IPAMClaim"].contains(&kind) && parse_address(what).is_err()
+        });
+        fetch_and_print(
+            arguments,
+            &qualify_name(what, namespace)?,
+            kind,
+            args.to,
+            args.reading,
+        )
+        .await
     };
     let what = match args.what.as_slice() {
         [word, what] => return explain(word, what).await,
         what => &what[0],
     };
-    let Some((word, name)) = what.split_once('/').filter(|(word, _)| parse_kind(word).is_some()) else {
+    let Some((word, name)) = what
+        .split_once('/')
+        .filter(|(word, _)| parse_kind(word).is_some())
+    else {
         return explain("", what).await;
     };
     // A namespace may be named like a kind, so NAMESPACE/NAME is tried before KIND/NAME.
@@ -235,25 +336,51 @@ mod tests {
     fn found(items: &[(&str, &str)]) -> Vec<v1::Explanation> {
         let one = |&(kind, name): &(&str, &str)| {
             let text = format!("{kind} {name} holds 10.0.0.2");
-            v1::Explanation { kind: kind.into(), name: name.into(), text, ..Default::default() }
+            v1::Explanation {
+                kind: kind.into(),
+                name: name.into(),
+                text,
+                ..Default::default()
+            }
         };
         items.iter().map(one).collect()
     }
 
     fn joined(items: &[(&str, &str)]) -> Vec<Explained> {
-        let paths = vec![v1::EgressPath { egress_node: "b".into(), ..Default::default() }];
-        let egress = v1::PodEgress { node: "a".into(), paths, ..Default::default() };
-        join_pod_egress(found(items), Some(("shop/web".parse().expect("a name"), egress)))
+        let paths = vec![v1::EgressPath {
+            egress_node: "b".into(),
+            ..Default::default()
+        }];
+        let egress = v1::PodEgress {
+            node: "a".into(),
+            paths,
+            ..Default::default()
+        };
+        join_pod_egress(
+            found(items),
+            Some(("shop/web".parse().expect("a name"), egress)),
+        )
     }
 
     #[test]
     fn the_gateway_is_asked_only_about_one_pod() {
-        let asked = |what, kind, items: &[(&str, &str)]| select_pod(what, kind, &found(items)).map(|it| it.to_string());
+        let asked = |what, kind, items: &[(&str, &str)]| {
+            select_pod(what, kind, &found(items)).map(|it| it.to_string())
+        };
         assert_eq!(asked("shop/web", "", &[]).as_deref(), Some("shop/web"));
-        assert_eq!(asked("shop/web", "", &[("StatefulSet", "shop/web")]).as_deref(), Some("shop/web"));
+        assert_eq!(
+            asked("shop/web", "", &[("StatefulSet", "shop/web")]).as_deref(),
+            Some("shop/web")
+        );
         assert_eq!(asked("web", POD, &[]).as_deref(), Some("default/web"));
-        assert_eq!(asked("web", "", &[(POD, "shop/web"), ("Egress", "web")]).as_deref(), Some("shop/web"));
-        assert_eq!(asked("web", "", &[(POD, "shop/web"), (POD, "lab/web")]), None);
+        assert_eq!(
+            asked("web", "", &[(POD, "shop/web"), ("Egress", "web")]).as_deref(),
+            Some("shop/web")
+        );
+        assert_eq!(
+            asked("web", "", &[(POD, "shop/web"), (POD, "lab/web")]),
+            None
+        );
         assert_eq!(asked("web", "", &[("Egress", "web")]), None);
         assert_eq!(asked("shop/web", "StatefulSet", &[]), None);
     }
@@ -265,13 +392,20 @@ mod tests {
         assert_eq!((values.len(), values[0].get("egress")), (2, None));
         assert_eq!(values[1]["egress"]["paths"][0]["egressNode"], "b");
         assert_eq!(values[1]["text"], "Pod shop/web holds 10.0.0.2");
-        assert!(items[1].render(None).starts_with("Pod shop/web holds 10.0.0.2\nIt is scheduled to Node a."));
+        assert!(
+            items[1]
+                .render(None)
+                .starts_with("Pod shop/web holds 10.0.0.2\nIt is scheduled to Node a.")
+        );
     }
 
     #[test]
     fn a_pod_that_only_the_gateway_knows_gets_an_item() {
         let value = json!(joined(&[])[0].to_json());
-        assert_eq!([&value["kind"], &value["name"], &value["egress"]["node"]], ["Pod", "shop/web", "a"]);
+        assert_eq!(
+            [&value["kind"], &value["name"], &value["egress"]["node"]],
+            ["Pod", "shop/web", "a"]
+        );
         assert_eq!(value["addresses"], json!([]));
     }
 }

@@ -31,25 +31,49 @@ pub struct List {
     items: Vec<Value>,
 }
 
-async fn fetch_items(client: &Client, reading: ReadOptions, rows: bool) -> Result<Vec<String>, Failure> {
-    let parts = client.export(v1::ExportRequest { read: Some(reading.to_message()), rows }).await?;
+async fn fetch_items(
+    client: &Client,
+    reading: ReadOptions,
+    rows: bool,
+) -> Result<Vec<String>, Failure> {
+    let parts = client
+        .export(v1::ExportRequest {
+            read: Some(reading.to_message()),
+            rows,
+        })
+        .await?;
     Ok(parts.into_iter().flat_map(|part| part.items).collect())
 }
 
 /// Every IPPool, ExternalIPPool and Egress at one revision.
 pub async fn fetch(client: &Client, reading: ReadOptions) -> Result<List, Failure> {
     let objects = fetch_items(client, reading, false).await?;
-    let objects: Result<Vec<Value>, _> = objects.iter().map(|object| serde_json::from_str(object)).collect();
-    let items = objects.map_err(|error| Failure::Replica(format!("invalid export response: {error}")))?;
-    Ok(List { api_version: "v1", kind: "List", items })
+    let objects: Result<Vec<Value>, _> = objects
+        .iter()
+        .map(|object| serde_json::from_str(object))
+        .collect();
+    let items =
+        objects.map_err(|error| Failure::Replica(format!("invalid export response: {error}")))?;
+    Ok(List {
+        api_version: "v1",
+        kind: "List",
+        items,
+    })
 }
 
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, args: ExportArgs) -> Result<(), Failure> {
     let client = arguments.client().await?;
     if args.rows {
-        return fetch_items(&client, args.reading, true).await?.iter().try_for_each(output::print_line);
+        return fetch_items(&client, args.reading, true)
+            .await?
+            .iter()
+            .try_for_each(output::print_line);
     }
-    let format = if arguments.output == Format::Json { Format::Json } else { Format::Yaml };
+    let format = if arguments.output == Format::Json {
+        Format::Json
+    } else {
+        Format::Yaml
+    };
     output::print_value(format, &fetch(&client, args.reading).await?)
 }

@@ -13,8 +13,15 @@ use super::output::eprint_line;
 ///
 /// Holders are not checked, because an empty list is how a script learns that one is gone. A caller without permission,
 /// such as a Node, gets `None`.
-pub async fn find_unknown_filter(client: &Client, of: &[v1::Reference], reading: ReadOptions) -> Option<ClientError> {
-    for filter in of.iter().filter(|it| !it.name.is_empty() && (it.kind.ends_with("Pool") || it.kind == "Node")) {
+pub async fn find_unknown_filter(
+    client: &Client,
+    of: &[v1::Reference],
+    reading: ReadOptions,
+) -> Option<ClientError> {
+    for filter in of
+        .iter()
+        .filter(|it| !it.name.is_empty() && (it.kind.ends_with("Pool") || it.kind == "Node"))
+    {
         let answer = explain::fetch(client, &filter.name, &filter.kind, reading).await;
         if let Err(unknown @ ClientError::NotFound { .. }) = answer {
             return Some(unknown);

@@ -24,16 +24,19 @@ pub trait Describable: ListView + Sized {
     /// The item joined with its live state.
     type Described: ListView;
 
-    fn join_live_state(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<Self::Described>;
+    fn join_live_state(items: Vec<Self>, description: v1::DescribeResponse)
+    -> Vec<Self::Described>;
 }
 
 /// A client with a short timeout, for optional calls that only the leader serves.
 pub fn leader_client(arguments: &ClientArguments, client: &Client, reading: ReadOptions) -> Client {
-    client.clone().with_timeout(arguments.timeout.min(if reading.stale {
-        STALE_LEADER_TIMEOUT
-    } else {
-        LEADER_TIMEOUT
-    }))
+    client
+        .clone()
+        .with_timeout(arguments.timeout.min(if reading.stale {
+            STALE_LEADER_TIMEOUT
+        } else {
+            LEADER_TIMEOUT
+        }))
 }
 
 /// `None` if the gateway is off, or if its state is unavailable.
@@ -42,9 +45,15 @@ pub async fn fetch_live_state(
     client: &Client,
     reading: ReadOptions,
 ) -> Option<v1::DescribeResponse> {
-    match leader_client(arguments, client, reading).describe(v1::DescribeRequest {}).await {
+    match leader_client(arguments, client, reading)
+        .describe(v1::DescribeRequest {})
+        .await
+    {
         Ok(description) => description.enabled.then_some(description),
-        Err(ClientError::Other { code: Code::Unimplemented, .. }) => None,
+        Err(ClientError::Other {
+            code: Code::Unimplemented,
+            ..
+        }) => None,
         Err(error) => {
             output::eprint_line(format_args!(
                 "no live gateway state from the leader; showing assignments only: {error}"
@@ -64,9 +73,12 @@ pub async fn print_item<T: Describable>(
     let client = arguments.client().await?;
     let (header, items) = fetch(&client).await?;
     match fetch_live_state(arguments, &client, reading).await {
-        Some(description) => {
-            list_view::print_item(arguments, reading, what, (header, T::join_live_state(items, description)))
-        }
+        Some(description) => list_view::print_item(
+            arguments,
+            reading,
+            what,
+            (header, T::join_live_state(items, description)),
+        ),
         None => list_view::print_item(arguments, reading, what, (header, items)),
     }
 }
@@ -80,13 +92,22 @@ pub async fn print_list<T: Describable>(
     let client = arguments.client().await?;
     let (header, items) = fetch(&client).await?;
     let Some(description) = fetch_live_state(arguments, &client, options.reading).await else {
-        return list_view::print_and_watch(arguments, options, &client, (header, items), fetch).await;
+        return list_view::print_and_watch(arguments, options, &client, (header, items), fetch)
+            .await;
     };
     let again = async |client: &Client| -> Fetched<T::Described> {
         let (header, items) = fetch(client).await?;
-        let description = fetch_live_state(arguments, client, options.reading).await.unwrap_or_default();
+        let description = fetch_live_state(arguments, client, options.reading)
+            .await
+            .unwrap_or_default();
         Ok((header, T::join_live_state(items, description)))
     };
-    list_view::print_and_watch(arguments, options, &client, (header, T::join_live_state(items, description)), again)
-        .await
+    list_view::print_and_watch(
+        arguments,
+        options,
+        &client,
+        (header, T::join_live_state(items, description)),
+        again,
+    )
+    .await
 }

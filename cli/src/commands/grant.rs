@@ -108,15 +108,34 @@ impl ListView for v1::HeldAddress {
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        let holder = self.holder.as_ref().map(|holder| holder.text.clone()).unwrap_or_default();
-        vec![vec![self.address.clone(), self.pool.clone(), holder, self.revision.to_string(), self.since.clone()]]
+        let holder = self
+            .holder
+            .as_ref()
+            .map(|holder| holder.text.clone())
+            .unwrap_or_default();
+        vec![vec![
+            self.address.clone(),
+            self.pool.clone(),
+            holder,
+            self.revision.to_string(),
+            self.since.clone(),
+        ]]
     }
 }
 
 /// Lists the held addresses that match all of these filters, in ascending order.
-pub async fn fetch(client: &Client, of: &[v1::Reference], reading: ReadOptions) -> Fetched<v1::HeldAddress> {
+pub async fn fetch(
+    client: &Client,
+    of: &[v1::Reference],
+    reading: ReadOptions,
+) -> Fetched<v1::HeldAddress> {
     let page = async |read| {
-        let answer = client.list_addresses(v1::ListAddressesRequest { read, of: of.to_vec() }).await?;
+        let answer = client
+            .list_addresses(v1::ListAddressesRequest {
+                read,
+                of: of.to_vec(),
+            })
+            .await?;
         Ok((answer.header, answer.items, answer.next_page_token))
     };
     reading.fetch_all_pages(page).await
@@ -126,31 +145,49 @@ pub async fn fetch(client: &Client, of: &[v1::Reference], reading: ReadOptions) 
 pub async fn run(arguments: &ClientArguments, args: GrantArgs) -> Result<(), Failure> {
     match args.verb {
         None => create_grant(arguments, args.new).await,
-        Some(GrantVerb::List { pool, kind, holder, options }) => {
+        Some(GrantVerb::List {
+            pool,
+            kind,
+            holder,
+            options,
+        }) => {
             let of: Vec<v1::Reference> = [
                 pool.map(|name| PoolKind::reference(kind, name)),
                 holder.owner.map(|name| reference("Owner", name)),
                 holder.pod.map(|name| name.into_reference("Pod")),
-                holder.reservation.map(|name| name.into_reference("StatefulSet")),
+                holder
+                    .reservation
+                    .map(|name| name.into_reference("StatefulSet")),
                 holder.egress.map(|name| reference("Egress", name)),
             ]
             .into_iter()
             .flatten()
             .collect();
             let fetch = async |client: &Client| {
-                filters::check_filters_if_empty(client, &of, options, fetch(client, &of, options.reading).await).await
+                filters::check_filters_if_empty(
+                    client,
+                    &of,
+                    options,
+                    fetch(client, &of, options.reading).await,
+                )
+                .await
             };
             list_view::fetch_and_print(arguments, options, fetch).await
         }
         Some(GrantVerb::Get { address, reading }) => {
-            explain::fetch_and_print(arguments, &address.to_string(), "Address", None, reading).await
+            explain::fetch_and_print(arguments, &address.to_string(), "Address", None, reading)
+                .await
         }
         Some(GrantVerb::Release(args)) => run_release(arguments, args).await,
     }
 }
 
 async fn create_grant(arguments: &ClientArguments, new: NewGrant) -> Result<(), Failure> {
-    let owner = v1::Owner { name: new.owner.unwrap_or_default(), uid: new.uid, ..v1::Owner::default() };
+    let owner = v1::Owner {
+        name: new.owner.unwrap_or_default(),
+        uid: new.uid,
+        ..v1::Owner::default()
+    };
     if parse_address(&owner.name).is_ok() && new.addresses.is_empty() {
         output::eprint_line(format_args!(
             "warning: {} is the owner's name; --address asks for a specific IP",
@@ -174,19 +211,30 @@ pub async fn run_release(arguments: &ClientArguments, args: ReleaseArgs) -> Resu
     let owner = Some(reference("Owner", args.owner));
     propose_operation(
         arguments,
-        Action::ReleaseGrant(v1::ReleaseGrant { owner, uid: args.uid, revision: args.revision }),
+        Action::ReleaseGrant(v1::ReleaseGrant {
+            owner,
+            uid: args.uid,
+            revision: args.revision,
+        }),
     )
     .await
 }
 
 /// Releasing an owner that holds nothing succeeds, so `release 10.0.0.5` would look as if it had freed that IP.
 async fn reject_ip_as_owner(client: &Client, name: &str) -> Result<(), Failure> {
-    let held = async |kind| fetch(client, &[reference(kind, name)], ReadOptions::default()).await.map(|(_, held)| held);
+    let held = async |kind| {
+        fetch(client, &[reference(kind, name)], ReadOptions::default())
+            .await
+            .map(|(_, held)| held)
+    };
     if !held("Owner").await?.is_empty() {
         return Ok(());
     }
     let holder = held("Address").await?.pop().and_then(|held| held.holder);
-    let state = holder.map_or_else(|| "nobody holds it".to_owned(), |holder| format!("it is held by {}", holder.text));
+    let state = holder.map_or_else(
+        || "nobody holds it".to_owned(),
+        |holder| format!("it is held by {}", holder.text),
+    );
     Err(Failure::Usage(format!(
         "release takes an owner, but {name} is an IP, and {state}: use `holdfast release OWNER`, or `holdfast \
          reservation release NAMESPACE/NAME` for what a StatefulSet retains"

@@ -71,8 +71,14 @@ struct BadTime(#[source] jiff::Error);
 /// A time without a zone is refused, because the log that it comes from may not be in the local one.
 fn parse_time(text: &str) -> Result<Timestamp, BadTime> {
     let parsed = match text.strip_prefix('@') {
-        Some(seconds) if seconds.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') => {
-            format!("PT{seconds}S").parse().and_then(Timestamp::from_duration)
+        Some(seconds)
+            if seconds
+                .bytes()
+                .all(|byte| byte.is_ascii_digit() || byte == b'.') =>
+        {
+            format!("PT{seconds}S")
+                .parse()
+                .and_then(Timestamp::from_duration)
         }
         _ => text.parse(),
     };
@@ -81,20 +87,27 @@ fn parse_time(text: &str) -> Result<Timestamp, BadTime> {
 
 impl Of {
     fn into_reference(self, ordinal: Option<u32>) -> Option<v1::Reference> {
-        let set = self.reservation.map(|name| v1::Reference { ordinal, ..name.into_reference("StatefulSet") });
-        (self.address.map(|address| reference("Address", address.to_string())))
-            .or(self.owner.map(|name| reference("Owner", name)))
-            .or(self.egress.map(|name| reference("Egress", name)))
-            .or(self.node.map(|name| reference("Node", name)))
-            .or(self.pod.map(|name| name.into_reference("Pod")))
-            .or(self.ipam_claim.map(|name| name.into_reference("IPAMClaim")))
-            .or(self.observed.map(|name| reference("Observed", name)))
-            .or(set)
+        let set = self.reservation.map(|name| v1::Reference {
+            ordinal,
+            ..name.into_reference("StatefulSet")
+        });
+        (self
+            .address
+            .map(|address| reference("Address", address.to_string())))
+        .or(self.owner.map(|name| reference("Owner", name)))
+        .or(self.egress.map(|name| reference("Egress", name)))
+        .or(self.node.map(|name| reference("Node", name)))
+        .or(self.pod.map(|name| name.into_reference("Pod")))
+        .or(self.ipam_claim.map(|name| name.into_reference("IPAMClaim")))
+        .or(self.observed.map(|name| reference("Observed", name)))
+        .or(set)
     }
 }
 
 impl ListView for v1::Interval {
-    const HEADERS: &'static [&'static str] = &["ADDRESS", "WHAT", "WHO", "FROM", "TO", "BEGUN BY", "ENDED BY"];
+    const HEADERS: &'static [&'static str] = &[
+        "ADDRESS", "WHAT", "WHO", "FROM", "TO", "BEGUN BY", "ENDED BY",
+    ];
 
     fn id(&self) -> String {
         self.text.clone()
@@ -102,9 +115,16 @@ impl ListView for v1::Interval {
 
     fn rows(&self) -> Vec<Vec<String>> {
         let end = |end: &Option<v1::interval::End>, without: &str| {
-            end.as_ref().map_or_else(|| without.to_owned(), |end| format!("{} rev {}", end.at, end.revision))
+            end.as_ref().map_or_else(
+                || without.to_owned(),
+                |end| format!("{} rev {}", end.at, end.revision),
+            )
         };
-        let cause = |end: &Option<v1::interval::End>| end.as_ref().map(|end| end.cause.clone()).unwrap_or_default();
+        let cause = |end: &Option<v1::interval::End>| {
+            end.as_ref()
+                .map(|end| end.cause.clone())
+                .unwrap_or_default()
+        };
         vec![vec![
             self.address.clone().unwrap_or_default(),
             self.what.clone(),
@@ -130,22 +150,43 @@ struct Answer {
 /// The intervals, and a line for each gap at its place among them.
 fn history_table(items: &[v1::Interval], gaps: &[v1::history_coverage::Gap]) -> Table {
     let begin = |interval: &v1::Interval| interval.from.as_ref().map_or(0, |from| from.revision);
-    let mut lines: Vec<(u64, Vec<Vec<String>>)> = items.iter().map(|it| (begin(it), it.rows())).collect();
+    let mut lines: Vec<(u64, Vec<Vec<String>>)> =
+        items.iter().map(|it| (begin(it), it.rows())).collect();
     for gap in gaps {
         let from = format!("{} rev {}", gap.from, gap.after_revision);
         let to = format!("{} rev {}", gap.to, gap.resumes_revision);
-        let line = ["", "Gap", "unknown: changes were lost", &from, &to, "end of the backup", "restore"];
+        let line = [
+            "",
+            "Gap",
+            "unknown: changes were lost",
+            &from,
+            &to,
+            "end of the backup",
+            "restore",
+        ];
         let place = lines.partition_point(|(revision, _)| *revision > gap.after_revision);
-        lines.insert(place, (gap.resumes_revision, vec![line.map(str::to_owned).to_vec()]));
+        lines.insert(
+            place,
+            (gap.resumes_revision, vec![line.map(str::to_owned).to_vec()]),
+        );
     }
     let mut table = Table::new(v1::Interval::HEADERS);
-    lines.into_iter().flat_map(|(_, lines)| lines).for_each(|line| table.push(line));
+    lines
+        .into_iter()
+        .flat_map(|(_, lines)| lines)
+        .for_each(|line| table.push(line));
     table
 }
 
 /// The time that was asked for, if no record of it can be missing. All times have one format, which sorts as text.
 fn find_covered_time(coverage: &v1::HistoryCoverage) -> Option<&String> {
-    let v1::HistoryCoverage { since, gaps, cuts, at, .. } = coverage;
+    let v1::HistoryCoverage {
+        since,
+        gaps,
+        cuts,
+        at,
+        ..
+    } = coverage;
     at.as_ref().filter(|at| {
         *at >= since
             && cuts.iter().all(|cut| **at > cut.until)
@@ -155,7 +196,13 @@ fn find_covered_time(coverage: &v1::HistoryCoverage) -> Option<&String> {
 
 /// Warns of records that the history may lack, apart from the gaps.
 fn warn_of_missing_history(coverage: &v1::HistoryCoverage, is_empty: bool) {
-    let v1::HistoryCoverage { since, trimmed, cuts, at, .. } = coverage;
+    let v1::HistoryCoverage {
+        since,
+        trimmed,
+        cuts,
+        at,
+        ..
+    } = coverage;
     if is_empty || at.as_ref().map_or(*trimmed, |at| at < since) {
         output::eprint_line(format_args!("the history begins at {since}"));
     }
@@ -168,20 +215,46 @@ fn warn_of_missing_history(coverage: &v1::HistoryCoverage, is_empty: bool) {
 
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), Failure> {
-    let read = v1::Read { page_size: args.limit, ..args.reading.to_message() };
+    let read = v1::Read {
+        page_size: args.limit,
+        ..args.reading.to_message()
+    };
     let at = args.at.map(|at| at.to_string()).unwrap_or_default();
-    let request = v1::HistoryRequest { read: Some(read), of: args.of.into_reference(args.ordinal), at };
+    let request = v1::HistoryRequest {
+        read: Some(read),
+        of: args.of.into_reference(args.ordinal),
+        at,
+    };
     let answer = arguments.client().await?.history(request).await?;
-    let (header, truncated) = (answer.header.unwrap_or_default(), !answer.next_page_token.is_empty());
+    let (header, truncated) = (
+        answer.header.unwrap_or_default(),
+        !answer.next_page_token.is_empty(),
+    );
     if args.at.is_some() && answer.coverage.is_none() {
-        return Err(Failure::Refused(format!("--at: replica {} is too old for it: upgrade it", header.served_by)));
+        return Err(Failure::Refused(format!(
+            "--at: replica {} is too old for it: upgrade it",
+            header.served_by
+        )));
     }
     args.reading.print_staleness(&header);
     if !arguments.is_table_output() {
-        let (items, coverage) = (Items::new(&header, &answer.items), answer.coverage.as_ref().map(Json::from_message));
-        return output::print_value(arguments.output, &Answer { items, coverage, truncated });
+        let (items, coverage) = (
+            Items::new(&header, &answer.items),
+            answer.coverage.as_ref().map(Json::from_message),
+        );
+        return output::print_value(
+            arguments.output,
+            &Answer {
+                items,
+                coverage,
+                truncated,
+            },
+        );
     }
-    let gaps = answer.coverage.as_ref().map_or(&[][..], |coverage| &coverage.gaps);
+    let gaps = answer
+        .coverage
+        .as_ref()
+        .map_or(&[][..], |coverage| &coverage.gaps);
     if !answer.items.is_empty() || !gaps.is_empty() {
         output::print_lines(history_table(&answer.items, gaps))?;
     }

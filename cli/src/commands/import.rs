@@ -43,12 +43,23 @@ pub struct ImportArgs {
     #[command(flatten)]
     cluster_of: Kubeconfig,
     /// Output format
-    #[arg(short, long, value_enum, default_value_t, hide_possible_values = true, value_name = "table|json|yaml")]
+    #[arg(
+        short,
+        long,
+        value_enum,
+        default_value_t,
+        hide_possible_values = true,
+        value_name = "table|json|yaml"
+    )]
     output: Format,
 }
 
 fn parse_pool_name(text: &str) -> Result<String, &'static str> {
-    if is_object_name(text) { Ok(text.to_owned()) } else { Err(NAME_ALLOWED) }
+    if is_object_name(text) {
+        Ok(text.to_owned())
+    } else {
+        Err(NAME_ALLOWED)
+    }
 }
 
 fn read_flat_file(path: &Path) -> Result<Map<String, Value>, Failure> {
@@ -59,43 +70,70 @@ fn read_flat_file(path: &Path) -> Result<Map<String, Value>, Failure> {
 /// Runs the subcommand.
 pub async fn run(args: ImportArgs) -> Result<(), Failure> {
     let request = Request {
-        pool: args.pool.or_else(|| args.network.as_ref().map(|it| it.name.clone())).unwrap_or_default().into(),
+        pool: args
+            .pool
+            .or_else(|| args.network.as_ref().map(|it| it.name.clone()))
+            .unwrap_or_default()
+            .into(),
         network: args.network.map(|it| (it.namespace.into(), it.name.into())),
         ranges: args.range,
         gateways: args.gateway,
         flat_file: args.flat_file.as_deref().map(read_flat_file).transpose()?,
     };
     let client = args.cluster_of.client().await?;
-    let mut plan = Box::pin(import::plan(&client, &request)).await.map_err(Failure::Refused)?;
-    plan.warnings.iter().for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
+    let mut plan = Box::pin(import::plan(&client, &request))
+        .await
+        .map_err(Failure::Refused)?;
+    plan.warnings
+        .iter()
+        .for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
     if let Some(first) = plan.starting.first() {
         let pods = counted(plan.starting.len() as u64, "Pod", "Pods");
-        output::eprint_line(format_args!("--apply waits for {pods} without an IP yet, such as {first}"));
+        output::eprint_line(format_args!(
+            "--apply waits for {pods} without an IP yet, such as {first}"
+        ));
     }
     if args.apply && plan.conflicts.is_empty() {
-        plan = Box::pin(import::apply(&client, &request, &plan)).await.map_err(Failure::Refused)?;
+        plan = Box::pin(import::apply(&client, &request, &plan))
+            .await
+            .map_err(Failure::Refused)?;
     }
-    if args.output == Format::Table { print_plan(&plan) } else { output::print_value(args.output, &plan) }?;
+    if args.output == Format::Table {
+        print_plan(&plan)
+    } else {
+        output::print_value(args.output, &plan)
+    }?;
     if !plan.conflicts.is_empty() {
         let conflicts = counted(plan.conflicts.len() as u64, "conflict", "conflicts");
-        return Err(Failure::Refused(format!("{conflicts}; nothing was changed")));
+        return Err(Failure::Refused(format!(
+            "{conflicts}; nothing was changed"
+        )));
     }
     let held = counted(plan.holders.len() as u64, "IP", "IPs");
     output::eprint_line(match (args.apply, &request.network) {
         (false, _) => "nothing was changed: pass --apply to carry out this plan".to_owned(),
-        (true, Some(_)) => format!("imported {held}; new Pods on this network now use holdfast-ipam"),
-        (true, None) => format!("imported {held}; now switch the default network of all Nodes to holdfast-ipam"),
+        (true, Some(_)) => {
+            format!("imported {held}; new Pods on this network now use holdfast-ipam")
+        }
+        (true, None) => {
+            format!("imported {held}; now switch the default network of all Nodes to holdfast-ipam")
+        }
     });
     Ok(())
 }
 
 fn print_plan(plan: &Plan) -> Result<(), Failure> {
     for (what, objects) in [("create", &plan.pools), ("patch", &plan.patches)] {
-        objects.iter().try_for_each(|object| print_lines(format_args!("# {what}\n{}", to_yaml(object)?)))?;
+        objects
+            .iter()
+            .try_for_each(|object| print_lines(format_args!("# {what}\n{}", to_yaml(object)?)))?;
     }
     let mut table = Table::new(&["ADDRESS", "POD", "INTERFACE", "KEPT"]);
     for it in &plan.holders {
-        let kept = it.stateful_set.as_ref().map(|set| format!("by its ordinal of StatefulSet {set}"));
+        let kept = it
+            .stateful_set
+            .as_ref()
+            .map(|set| format!("by its ordinal of StatefulSet {set}"));
         table.push(vec![
             it.address.to_string(),
             format!("{}/{}", it.namespace, it.pod),
@@ -104,5 +142,7 @@ fn print_plan(plan: &Plan) -> Result<(), Failure> {
         ]);
     }
     print_lines(table)?;
-    plan.conflicts.iter().try_for_each(|conflict| output::print_line(format_args!("conflict: {conflict}")))
+    plan.conflicts
+        .iter()
+        .try_for_each(|conflict| output::print_line(format_args!("conflict: {conflict}")))
 }

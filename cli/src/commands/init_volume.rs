@@ -26,23 +26,31 @@ pub struct InitVolumeArgs {
 
 /// Runs the subcommand.
 pub fn run(InitVolumeArgs { data_dir, group }: &InitVolumeArgs) -> Result<(), Failure> {
-    let failed = |error: io::Error| Failure::Refused(format!("--data-dir {}: {error}", data_dir.display()));
+    let failed =
+        |error: io::Error| Failure::Refused(format!("--data-dir {}: {error}", data_dir.display()));
     let found = data_dir.metadata().map_err(failed)?;
     if found.gid() == *group && found.mode() & MODE == MODE {
         return Ok(());
     }
     DataDir::require_empty_or_replica(data_dir)?;
-    data_dir.canonicalize().and_then(|root| grant_to_group(&root, *group)).map_err(failed)
+    data_dir
+        .canonicalize()
+        .and_then(|root| grant_to_group(&root, *group))
+        .map_err(failed)
 }
 
 /// Changes a directory after its entries, so that an interrupted run is repeated. Symlinks are not followed.
 fn grant_to_group(path: &Path, group: u32) -> io::Result<()> {
     let found = path.symlink_metadata()?;
     if found.is_dir() {
-        path.read_dir()?.try_for_each(|entry| grant_to_group(&entry?.path(), group))?;
+        path.read_dir()?
+            .try_for_each(|entry| grant_to_group(&entry?.path(), group))?;
     } else if !found.is_file() {
         return Ok(());
     }
     chown(path, None, Some(group))?;
-    fs::set_permissions(path, Permissions::from_mode(if found.is_dir() { MODE } else { 0o660 }))
+    fs::set_permissions(
+        path,
+        Permissions::from_mode(if found.is_dir() { MODE } else { 0o660 }),
+    )
 }

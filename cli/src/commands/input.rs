@@ -34,18 +34,41 @@ pub struct Input {
 impl Input {
     /// Reads manifests and translates them. What is skipped or ignored, and every warning, goes to standard error.
     pub fn read(paths: &[PathBuf], source: &Source, lenient: bool) -> Result<Input, Failure> {
-        let strictness = if lenient { Strictness::Lenient } else { Strictness::Strict };
-        let manifests = manifests::read(paths, &mut std::io::stdin().lock(), strictness).map_err(Failure::Manifests)?;
-        let places = manifests.objects.iter().map(|it| (it.object.reference(), it.place.clone())).collect();
+        let strictness = if lenient {
+            Strictness::Lenient
+        } else {
+            Strictness::Strict
+        };
+        let manifests = manifests::read(paths, &mut std::io::stdin().lock(), strictness)
+            .map_err(Failure::Manifests)?;
+        let places = manifests
+            .objects
+            .iter()
+            .map(|it| (it.object.reference(), it.place.clone()))
+            .collect();
         let objects = manifests.objects.into_iter().map(|it| it.object).collect();
-        let mut input = Input { plan: Plan::default(), objects, places };
-        input.plan = translate::plan(&input.objects, source, None).map_err(|problems| input.to_failure(problems))?;
+        let mut input = Input {
+            plan: Plan::default(),
+            objects,
+            places,
+        };
+        input.plan = translate::plan(&input.objects, source, None)
+            .map_err(|problems| input.to_failure(problems))?;
         let mut ledger = empty_ledger();
         input.fail_on_problems(
-            input.plan.commands.iter().filter_map(|command| validate_command(&mut ledger, command).err()).collect(),
+            input
+                .plan
+                .commands
+                .iter()
+                .filter_map(|command| validate_command(&mut ledger, command).err())
+                .collect(),
         )?;
         manifests.notes.iter().for_each(output::eprint_line);
-        input.plan.warnings.iter().for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
+        input
+            .plan
+            .warnings
+            .iter()
+            .for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
         Ok(input)
     }
 
@@ -64,13 +87,23 @@ impl Input {
     }
 
     /// Plans again for the objects that the source has declared before, so that a mistake releases no block.
-    pub fn adapt_to_ledger(&mut self, source: &Source, declared: Vec<ObjectId>) -> Result<(), Failure> {
-        let reserved =
-            declared.into_iter().filter_map(|id| if let ObjectId::Reservation(id) = id { Some(id) } else { None });
+    pub fn adapt_to_ledger(
+        &mut self,
+        source: &Source,
+        declared: Vec<ObjectId>,
+    ) -> Result<(), Failure> {
+        let reserved = declared.into_iter().filter_map(|id| {
+            if let ObjectId::Reservation(id) = id {
+                Some(id)
+            } else {
+                None
+            }
+        });
         let reserved: BTreeSet<_> = reserved.collect();
         if !reserved.is_empty() {
-            let plan = translate::plan_with_existing_reservations(&reserved, &self.objects, source, None)
-                .map_err(|it| self.to_failure(it))?;
+            let plan =
+                translate::plan_with_existing_reservations(&reserved, &self.objects, source, None)
+                    .map_err(|it| self.to_failure(it))?;
             let printed: BTreeSet<_> = self.plan.warnings.iter().collect();
             let new = plan.warnings.iter().filter(|it| !printed.contains(it));
             new.for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
@@ -81,20 +114,37 @@ impl Input {
 
     /// Checks the limit that only the controller knows. A StatefulSet may keep the replicas that it has: R5.6.
     pub async fn check_settings(&self, client: &Client) -> Result<(), Failure> {
-        let settings = client.get_settings(v1::GetSettingsRequest::default()).await?.settings;
-        let most = settings.and_then(|settings| settings.max_replicas).unwrap_or(REPLICAS_MAX);
+        let settings = client
+            .get_settings(v1::GetSettingsRequest::default())
+            .await?
+            .settings;
+        let most = settings
+            .and_then(|settings| settings.max_replicas)
+            .unwrap_or(REPLICAS_MAX);
         let mut problems = Vec::new();
         for Command { action, .. } in &self.plan.commands {
-            let Action::Reserve(it) = action else { continue };
+            let Action::Reserve(it) = action else {
+                continue;
+            };
             if it.spec.replicas <= most {
                 continue;
             }
             let (namespace, name) = (it.id.namespace.to_string(), it.id.name.to_string());
-            let recorded =
-                client.list_reservations(v1::ListReservationsRequest { read: None, namespace, name }).await?;
+            let recorded = client
+                .list_reservations(v1::ListReservationsRequest {
+                    read: None,
+                    namespace,
+                    name,
+                })
+                .await?;
             if recorded.items.first().and_then(|it| it.replicas) < Some(it.spec.replicas) {
                 let allowed = format!("at most {most} (the setting max-replicas)");
-                problems.push(field_problem(action, REPLICAS_FIELD, it.spec.replicas.to_string(), &allowed));
+                problems.push(field_problem(
+                    action,
+                    REPLICAS_FIELD,
+                    it.spec.replicas.to_string(),
+                    &allowed,
+                ));
             }
         }
         self.fail_on_problems(problems)
@@ -103,61 +153,123 @@ impl Input {
     /// The text of a rejection, with the file position of its object.
     pub fn format_rejection(&self, result: &v1::CommandResult) -> String {
         let place = self.places.get(&object_ref(&result.kind, &result.name));
-        place.map_or_else(|| result.text.clone(), |place| format!("{place}: {}", result.text))
+        place.map_or_else(
+            || result.text.clone(),
+            |place| format!("{place}: {}", result.text),
+        )
     }
 
     fn fail_on_problems(&self, mut problems: Vec<FieldProblem>) -> Result<(), Failure> {
         // A StatefulSet has a command for each of its networks.
         problems.dedup();
-        if problems.is_empty() { Ok(()) } else { Err(self.to_failure(problems)) }
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(self.to_failure(problems))
+        }
     }
 
     fn to_failure(&self, problems: Vec<FieldProblem>) -> Failure {
         let placed = problems.iter().map(|it| {
-            Some(Problem::Field { place: self.places.get(&it.object)?.clone(), problem: Box::new(it.clone()) })
+            Some(Problem::Field {
+                place: self.places.get(&it.object)?.clone(),
+                problem: Box::new(it.clone()),
+            })
         });
-        placed.collect::<Option<_>>().map_or_else(|| Failure::Objects(problems), Failure::Manifests)
+        placed
+            .collect::<Option<_>>()
+            .map_or_else(|| Failure::Objects(problems), Failure::Manifests)
     }
 }
 
 /// A ledger that rejects only what every ledger would.
 fn empty_ledger() -> Ledger {
-    let settings = PutSettings { max_replicas: Some(REPLICAS_MAX), ..PutSettings::default() };
-    let actions = [Action::RaiseRules(RaiseRules { to: rules::NEWEST }), Action::PutSettings(settings)];
-    let commands = actions.map(|action| Command { source: Source::Api, only_in_term: None, action }).into();
+    let settings = PutSettings {
+        max_replicas: Some(REPLICAS_MAX),
+        ..PutSettings::default()
+    };
+    let actions = [
+        Action::RaiseRules(RaiseRules { to: rules::NEWEST }),
+        Action::PutSettings(settings),
+    ];
+    let commands = actions
+        .map(|action| Command {
+            source: Source::Api,
+            only_in_term: None,
+            action,
+        })
+        .into();
     let mut ledger = Ledger::new();
-    ledger.apply(&Entry { index: 1, term: 1, proposed_at: 1, commands });
+    ledger.apply(&Entry {
+        index: 1,
+        term: 1,
+        proposed_at: 1,
+        commands,
+    });
     ledger
 }
 
 /// Checks that the Raft log, the gRPC API and the ledger would accept a command.
 fn validate_command(ledger: &mut Ledger, command: &Command) -> Result<(), FieldProblem> {
     let action = &command.action;
-    let (bytes, most) = (encoded_log_size(&std::slice::from_ref(command)), Limits::default().entry_bytes);
+    let (bytes, most) = (
+        encoded_log_size(&std::slice::from_ref(command)),
+        Limits::default().entry_bytes,
+    );
     if bytes > most {
-        return Err(field_problem(action, "size", format!("{bytes} bytes"), &format!("at most {most} bytes")));
+        return Err(field_problem(
+            action,
+            "size",
+            format!("{bytes} bytes"),
+            &format!("at most {most} bytes"),
+        ));
     }
-    if let Err(Invalid { field, value, allowed }) = Action::from_message(action.to_message()) {
+    if let Err(Invalid {
+        field,
+        value,
+        allowed,
+    }) = Action::from_message(action.to_message())
+    {
         // The path begins with the command's name, which is not in the file.
-        let field = field.split_once('.').map_or(field.as_str(), |(_, field)| field);
+        let field = field
+            .split_once('.')
+            .map_or(field.as_str(), |(_, field)| field);
         return Err(field_problem(action, field, format!("{value:?}"), &allowed));
     }
     match ledger.preview(command) {
-        Err(Rejection::Malformed { field, value, allowed }) if field != REPLICAS_FIELD => {
-            Err(field_problem(action, &field, format!("{value:?}"), &allowed))
-        }
+        Err(Rejection::Malformed {
+            field,
+            value,
+            allowed,
+        }) if field != REPLICAS_FIELD => Err(field_problem(
+            action,
+            &field,
+            format!("{value:?}"),
+            &allowed,
+        )),
         _ => Ok(()),
     }
 }
 
 fn field_problem(action: &Action, field: &str, value: String, allowed: &str) -> FieldProblem {
     let (kind, name) = answer::subject(action);
-    FieldProblem { object: object_ref(&kind, &name), field: field.to_owned(), value, allowed: allowed.to_owned() }
+    FieldProblem {
+        object: object_ref(&kind, &name),
+        field: field.to_owned(),
+        value,
+        allowed: allowed.to_owned(),
+    }
 }
 
 /// The object of a kind that is named `name` or `namespace/name`. A reservation's `@network` is not in the file.
 fn object_ref(kind: &str, name: &str) -> ObjectRef {
     let name = name.split_once('@').map_or(name, |(set, _)| set);
-    let (namespace, name) = name.split_once('/').map_or((None, name), |(namespace, name)| (Some(namespace), name));
-    ObjectRef { kind: kind.into(), namespace: namespace.map(Into::into), name: name.into() }
+    let (namespace, name) = name
+        .split_once('/')
+        .map_or((None, name), |(namespace, name)| (Some(namespace), name));
+    ObjectRef {
+        kind: kind.into(),
+        namespace: namespace.map(Into::into),
+        name: name.into(),
+    }
 }

@@ -61,7 +61,10 @@ pub struct ListOptions {
 
 pub fn build_table<T: ListView>(items: &[T]) -> Table {
     let mut table = Table::new(T::HEADERS);
-    items.iter().flat_map(T::rows).for_each(|line| table.push(line));
+    items
+        .iter()
+        .flat_map(T::rows)
+        .for_each(|line| table.push(line));
     table
 }
 
@@ -74,13 +77,20 @@ pub fn print_item<T: ListView>(
 ) -> Result<(), Failure> {
     reading.print_staleness(&header);
     if items.is_empty() {
-        return Err(ClientError::NotFound { kind: kind.to_owned(), name: name.to_owned() }.into());
+        return Err(ClientError::NotFound {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+        }
+        .into());
     }
     if !arguments.is_table_output() {
         return output::print_value(arguments.output, &Items::new(&header, &items));
     }
     output::print_lines(build_table(&items))?;
-    items.iter().filter_map(T::details).try_for_each(|details| output::print_lines(format_args!("\n{details}")))
+    items
+        .iter()
+        .filter_map(T::details)
+        .try_for_each(|details| output::print_lines(format_args!("\n{details}")))
 }
 
 /// Fetches and prints a list, and with `--watch` its changes.
@@ -110,9 +120,13 @@ pub async fn print_and_watch<T: ListView>(
         Format::Table if items.is_empty() && options.no_headers => {}
         Format::Table => output::print_lines(table.render(&widths, !options.no_headers))?,
         Format::Json if options.watch => {
-            items
-                .iter()
-                .try_for_each(|item| WatchEvent { change: "present", item: item.to_json() }.print(Format::Json))?;
+            items.iter().try_for_each(|item| {
+                WatchEvent {
+                    change: "present",
+                    item: item.to_json(),
+                }
+                .print(Format::Json)
+            })?;
         }
         format => output::print_value(format, &Items::new(&header, &items))?,
     }
@@ -122,7 +136,10 @@ pub async fn print_and_watch<T: ListView>(
     output::exit_on_closed_stdout();
     let mut previous = index_by_id(&items);
     let mut seen = header.revision;
-    let mut watch = client.watch(v1::WatchRequest { after_revision: Some(seen), ..v1::WatchRequest::default() });
+    let mut watch = client.watch(v1::WatchRequest {
+        after_revision: Some(seen),
+        ..v1::WatchRequest::default()
+    });
     loop {
         match T::REFRESH {
             Some(period) => tokio::time::sleep(period).await,
@@ -138,7 +155,13 @@ pub async fn print_and_watch<T: ListView>(
 /// Waits for a change after revision `seen`.
 async fn await_change(watch: &mut Watch, seen: u64) -> Result<(), ClientError> {
     let again = Instant::now() + REREAD_INTERVAL;
-    while watch.next().await?.changes.last().is_none_or(|change| change.revision <= seen) {}
+    while watch
+        .next()
+        .await?
+        .changes
+        .last()
+        .is_none_or(|change| change.revision <= seen)
+    {}
     // Coalesce changes that follow soon into the same read.
     while Instant::now() < again
         && let Ok(next) = timeout_at(again, watch.next()).await
@@ -161,7 +184,10 @@ fn stable_cells<T: ListView>(item: &T) -> Vec<Vec<String>> {
 }
 
 fn index_by_id<T: ListView>(items: &[T]) -> BTreeMap<String, Vec<Vec<String>>> {
-    items.iter().map(|item| (item.id(), stable_cells(item))).collect()
+    items
+        .iter()
+        .map(|item| (item.id(), stable_cells(item)))
+        .collect()
 }
 
 /// Prints the items that differ from the previous list. Returns the new column widths.
@@ -172,9 +198,16 @@ fn print_changes<T: ListView>(
     widths: &[usize],
 ) -> Result<Vec<usize>, Failure> {
     let mut table = Table::new(T::HEADERS);
-    for item in items.iter().filter(|item| previous.get(&item.id()) != Some(&stable_cells(*item))) {
+    for item in items
+        .iter()
+        .filter(|item| previous.get(&item.id()) != Some(&stable_cells(*item)))
+    {
         if format != Format::Table {
-            WatchEvent { change: "changed", item: item.to_json() }.print(format)?;
+            WatchEvent {
+                change: "changed",
+                item: item.to_json(),
+            }
+            .print(format)?;
         }
         item.rows().into_iter().for_each(|line| table.push(line));
     }
@@ -187,7 +220,11 @@ fn print_changes<T: ListView>(
     for id in previous.keys().filter(|id| !ids.contains(*id)) {
         match format {
             Format::Table => output::print_line(format_args!("{id}   gone"))?,
-            format => WatchEvent { change: "gone", item: id }.print(format)?,
+            format => WatchEvent {
+                change: "gone",
+                item: id,
+            }
+            .print(format)?,
         }
     }
     Ok(widths)

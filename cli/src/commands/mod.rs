@@ -50,7 +50,9 @@ pub use input::Input;
 pub use list_view::build_table;
 pub use names::parse_object_name;
 pub use node::fetch as fetch_nodes;
-pub use output::{Format, eprint_line, eprint_lines, exit_on_closed_stdout, print_lines, print_value};
+pub use output::{
+    Format, eprint_line, eprint_lines, exit_on_closed_stdout, print_lines, print_value,
+};
 pub use pool::fetch as fetch_pools;
 pub use proposal::{declare, is_refused};
 pub use reservation::fetch as fetch_reservations;
@@ -299,7 +301,9 @@ Examples:
   holdfast import --range 10.88.0.0/16 --pool lan    the default Pod network")]
     Import(import::ImportArgs),
     /// Print the CRDs of pools, Egress, BGPPolicy and Reservation
-    #[command(after_help = "Example:\n  holdfast crds | kubectl apply --server-side --field-manager=holdfast -f -")]
+    #[command(
+        after_help = "Example:\n  holdfast crds | kubectl apply --server-side --field-manager=holdfast -f -"
+    )]
     Crds(crds::CrdsArgs),
     /// Make a hostPath volume writable for a replica
     ///

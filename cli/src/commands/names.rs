@@ -11,7 +11,11 @@ use crate::failure::Failure;
 
 /// A reference to a cluster-scoped object.
 pub fn reference(kind: &str, name: impl Into<String>) -> v1::Reference {
-    v1::Reference { kind: kind.to_owned(), name: name.into(), ..v1::Reference::default() }
+    v1::Reference {
+        kind: kind.to_owned(),
+        name: name.into(),
+        ..v1::Reference::default()
+    }
 }
 
 pub fn parse_address(text: &str) -> Result<IpAddr, holdfast_statemachine::address::BadAddress> {
@@ -72,7 +76,8 @@ pub struct StatefulSetName {
 impl StatefulSetName {
     pub fn resolve(&self) -> Result<Namespaced, Failure> {
         let name = qualify_name(&self.name, self.namespace.as_deref())?;
-        name.parse().map_err(|why| Failure::Usage(format!("{name:?}: {why}")))
+        name.parse()
+            .map_err(|why| Failure::Usage(format!("{name:?}: {why}")))
     }
 }
 
@@ -80,9 +85,9 @@ impl StatefulSetName {
 pub fn qualify_name(name: &str, namespace: Option<&str>) -> Result<String, Failure> {
     match (name.split_once('/'), namespace) {
         (None, Some(namespace)) => Ok(format!("{namespace}/{name}")),
-        (Some((own, _)), Some(namespace)) if own != namespace => {
-            Err(Failure::Usage(format!("{name:?} is not in --namespace {namespace}")))
-        }
+        (Some((own, _)), Some(namespace)) if own != namespace => Err(Failure::Usage(format!(
+            "{name:?} is not in --namespace {namespace}"
+        ))),
         _ => Ok(name.to_owned()),
     }
 }
@@ -95,7 +100,10 @@ impl FromStr for Namespaced {
         if namespace.is_empty() || name.is_empty() || name.contains('/') {
             return Err("expected NAMESPACE/NAME, or NAME for the default namespace");
         }
-        Ok(Namespaced { namespace: parse_object_name(namespace)?, name: parse_object_name(name)? })
+        Ok(Namespaced {
+            namespace: parse_object_name(namespace)?,
+            name: parse_object_name(name)?,
+        })
     }
 }
 
@@ -107,7 +115,10 @@ impl fmt::Display for Namespaced {
 
 impl Namespaced {
     pub fn into_reference(self, kind: &str) -> v1::Reference {
-        v1::Reference { namespace: self.namespace, ..reference(kind, self.name) }
+        v1::Reference {
+            namespace: self.namespace,
+            ..reference(kind, self.name)
+        }
     }
 }
 

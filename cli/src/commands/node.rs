@@ -82,7 +82,8 @@ With the Egress gateway:
 }
 
 impl ListView for v1::Node {
-    const HEADERS: &'static [&'static str] = &["NODE", "STATE", "EGRESS-IPS", "CAPACITY", "AGENT", "SOURCE"];
+    const HEADERS: &'static [&'static str] =
+        &["NODE", "STATE", "EGRESS-IPS", "CAPACITY", "AGENT", "SOURCE"];
 
     fn id(&self) -> String {
         self.name.clone()
@@ -91,15 +92,31 @@ impl ListView for v1::Node {
     fn rows(&self) -> Vec<Vec<String>> {
         let (carried, capacity) = (self.carried.to_string(), self.capacity.to_string());
         let agent = if self.agent { "yes" } else { "no" }.to_owned();
-        vec![vec![self.name.clone(), self.state.clone(), carried, capacity, agent, self.source.clone()]]
+        vec![vec![
+            self.name.clone(),
+            self.state.clone(),
+            carried,
+            capacity,
+            agent,
+            self.source.clone(),
+        ]]
     }
 
     fn details(&self) -> Option<Table> {
         let mut table = Table::new(&["IP", "EGRESS", "PINNED", "EPOCH"]);
         for it in &self.addresses {
-            let egress = it.holder.as_ref().map(|holder| holder.name.clone()).unwrap_or_default();
+            let egress = it
+                .holder
+                .as_ref()
+                .map(|holder| holder.name.clone())
+                .unwrap_or_default();
             let pinned = if it.pinned { "yes" } else { "no" }.to_owned();
-            table.push(vec![it.address.clone(), egress, pinned, it.epoch.unwrap_or_default().to_string()]);
+            table.push(vec![
+                it.address.clone(),
+                egress,
+                pinned,
+                it.epoch.unwrap_or_default().to_string(),
+            ]);
         }
         Some(table)
     }
@@ -114,7 +131,9 @@ pub struct NodeWithProblems {
 
 impl NodeWithProblems {
     fn problems(&self) -> String {
-        self.problems.as_ref().map_or_else(|| UNKNOWN.to_owned(), |all| all.join("; "))
+        self.problems
+            .as_ref()
+            .map_or_else(|| UNKNOWN.to_owned(), |all| all.join("; "))
     }
 }
 
@@ -129,15 +148,29 @@ impl ToJson for NodeWithProblems {
 }
 
 impl ListView for NodeWithProblems {
-    const HEADERS: &'static [&'static str] =
-        &["NODE", "STATE", "EGRESS-IPS", "CAPACITY", "AGENT", "SOURCE", "PROBLEMS"];
+    const HEADERS: &'static [&'static str] = &[
+        "NODE",
+        "STATE",
+        "EGRESS-IPS",
+        "CAPACITY",
+        "AGENT",
+        "SOURCE",
+        "PROBLEMS",
+    ];
 
     fn id(&self) -> String {
         self.node.name.clone()
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        vec![self.node.rows().into_iter().flatten().chain([self.problems()]).collect()]
+        vec![
+            self.node
+                .rows()
+                .into_iter()
+                .flatten()
+                .chain([self.problems()])
+                .collect(),
+        ]
     }
 
     fn details(&self) -> Option<Table> {
@@ -154,11 +187,23 @@ pub struct NodeWithSession {
 impl Describable for NodeWithProblems {
     type Described = NodeWithSession;
 
-    fn join_live_state(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<NodeWithSession> {
-        let v1::DescribeResponse { enabled, sessions, .. } = description;
-        let mut all: HashMap<String, v1::NodeSession> = sessions.into_iter().map(|it| (it.node.clone(), it)).collect();
+    fn join_live_state(
+        items: Vec<Self>,
+        description: v1::DescribeResponse,
+    ) -> Vec<NodeWithSession> {
+        let v1::DescribeResponse {
+            enabled, sessions, ..
+        } = description;
+        let mut all: HashMap<String, v1::NodeSession> = sessions
+            .into_iter()
+            .map(|it| (it.node.clone(), it))
+            .collect();
         let one = |node: NodeWithProblems| {
-            let none = || v1::NodeSession { node: node.id(), state: "none".into(), ..Default::default() };
+            let none = || v1::NodeSession {
+                node: node.id(),
+                state: "none".into(),
+                ..Default::default()
+            };
             let session = enabled.then(|| all.remove(&node.id()).unwrap_or_else(none));
             NodeWithSession { node, session }
         };
@@ -200,16 +245,57 @@ impl ListView for NodeWithSession {
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        let unknown = || v1::NodeSession { state: UNKNOWN.into(), ..Default::default() };
-        let v1::NodeSession { state, lease_left_ms, trouble, witness, warnings, bgp_peers, .. } =
-            self.session.clone().unwrap_or_else(unknown);
+        let unknown = || v1::NodeSession {
+            state: UNKNOWN.into(),
+            ..Default::default()
+        };
+        let v1::NodeSession {
+            state,
+            lease_left_ms,
+            trouble,
+            witness,
+            warnings,
+            bgp_peers,
+            ..
+        } = self.session.clone().unwrap_or_else(unknown);
         let left = Duration::from_millis(lease_left_ms);
-        let lease = if left.is_zero() { String::new() } else { format!("{:.1}s", left.as_secs_f64()) };
-        let witness = self.session.as_ref().map_or(UNKNOWN, |_| if witness { "yes" } else { "no" }).to_owned();
-        let established = bgp_peers.iter().filter(|peer| peer.state == "Established").count();
-        let bgp = if bgp_peers.is_empty() { String::new() } else { format!("{established}/{}", bgp_peers.len()) };
-        let cells = [state, lease, trouble, witness, bgp, warnings.join("; "), self.node.problems()];
-        vec![self.node.node.rows().into_iter().flatten().chain(cells).collect()]
+        let lease = if left.is_zero() {
+            String::new()
+        } else {
+            format!("{:.1}s", left.as_secs_f64())
+        };
+        let witness = self
+            .session
+            .as_ref()
+            .map_or(UNKNOWN, |_| if witness { "yes" } else { "no" })
+            .to_owned();
+        let established = bgp_peers
+            .iter()
+            .filter(|peer| peer.state == "Established")
+            .count();
+        let bgp = if bgp_peers.is_empty() {
+            String::new()
+        } else {
+            format!("{established}/{}", bgp_peers.len())
+        };
+        let cells = [
+            state,
+            lease,
+            trouble,
+            witness,
+            bgp,
+            warnings.join("; "),
+            self.node.problems(),
+        ];
+        vec![
+            self.node
+                .node
+                .rows()
+                .into_iter()
+                .flatten()
+                .chain(cells)
+                .collect(),
+        ]
     }
 
     fn details(&self) -> Option<Table> {
@@ -218,7 +304,14 @@ impl ListView for NodeWithSession {
 }
 
 impl ListView for v1::Attachment {
-    const HEADERS: &'static [&'static str] = &["POD", "INTERFACE", "ADDRESSES", "NETWORK", "CONTAINER", "SINCE"];
+    const HEADERS: &'static [&'static str] = &[
+        "POD",
+        "INTERFACE",
+        "ADDRESSES",
+        "NETWORK",
+        "CONTAINER",
+        "SINCE",
+    ];
 
     fn id(&self) -> String {
         format!("{}/{}", self.container, self.interface)
@@ -238,9 +331,18 @@ impl ListView for v1::Attachment {
 }
 
 /// The attachments of a Node, by Pod.
-async fn fetch_attachments(client: &Client, node: &str, reading: ReadOptions) -> Fetched<v1::Attachment> {
+async fn fetch_attachments(
+    client: &Client,
+    node: &str,
+    reading: ReadOptions,
+) -> Fetched<v1::Attachment> {
     let page = async |read| {
-        let answer = client.list_attachments(v1::ListAttachmentsRequest { read, node: node.to_owned() }).await?;
+        let answer = client
+            .list_attachments(v1::ListAttachmentsRequest {
+                read,
+                node: node.to_owned(),
+            })
+            .await?;
         Ok((answer.header, answer.attachments, answer.next_page_token))
     };
     let (header, mut items) = reading.fetch_all_pages(page).await?;
@@ -251,7 +353,12 @@ async fn fetch_attachments(client: &Client, node: &str, reading: ReadOptions) ->
 /// All Nodes, or one with the egress IPs that it hosts.
 pub async fn fetch(client: &Client, name: &str, reading: ReadOptions) -> Fetched<v1::Node> {
     let page = async |read| {
-        let answer = client.list_nodes(v1::ListNodesRequest { read, name: name.to_owned() }).await?;
+        let answer = client
+            .list_nodes(v1::ListNodesRequest {
+                read,
+                name: name.to_owned(),
+            })
+            .await?;
         Ok((answer.header, answer.items, answer.next_page_token))
     };
     reading.fetch_all_pages(page).await
@@ -267,21 +374,36 @@ async fn fetch_with_problems(
     let (header, nodes) = fetch(client, name, reading).await?;
     let mut reported = None;
     if nodes.iter().any(|node| node.agent) {
-        match gateway::leader_client(arguments, client, reading).list_problems(v1::ListProblemsRequest {}).await {
+        match gateway::leader_client(arguments, client, reading)
+            .list_problems(v1::ListProblemsRequest {})
+            .await
+        {
             Ok(answer) => reported = Some(answer),
-            Err(ClientError::Other { code: Code::Unimplemented, .. }) => {}
-            Err(error) => output::eprint_line(format_args!("cannot get Node problems from the leader: {error}")),
+            Err(ClientError::Other {
+                code: Code::Unimplemented,
+                ..
+            }) => {}
+            Err(error) => output::eprint_line(format_args!(
+                "cannot get Node problems from the leader: {error}"
+            )),
         }
     }
     Ok((header, join_problems(nodes, reported)))
 }
 
-fn join_problems(nodes: Vec<v1::Node>, reported: Option<v1::ListProblemsResponse>) -> Vec<NodeWithProblems> {
+fn join_problems(
+    nodes: Vec<v1::Node>,
+    reported: Option<v1::ListProblemsResponse>,
+) -> Vec<NodeWithProblems> {
     let is_known = reported.is_some();
-    let mut all: HashMap<_, _> =
-        reported.into_iter().flat_map(|it| it.nodes).map(|it| (it.name, it.problems)).collect();
+    let mut all: HashMap<_, _> = reported
+        .into_iter()
+        .flat_map(|it| it.nodes)
+        .map(|it| (it.name, it.problems))
+        .collect();
     let one = |node: v1::Node| {
-        let problems = (is_known || !node.agent).then(|| all.remove(&node.name).unwrap_or_default());
+        let problems =
+            (is_known || !node.agent).then(|| all.remove(&node.name).unwrap_or_default());
         NodeWithProblems { node, problems }
     };
     nodes.into_iter().map(one).collect()
@@ -291,11 +413,15 @@ fn join_problems(nodes: Vec<v1::Node>, reported: Option<v1::ListProblemsResponse
 pub async fn run(arguments: &ClientArguments, verb: NodeVerb) -> Result<(), Failure> {
     match verb {
         NodeVerb::List { options } => {
-            let fetch = async |client: &Client| fetch_with_problems(arguments, client, "", options.reading).await;
+            let fetch = async |client: &Client| {
+                fetch_with_problems(arguments, client, "", options.reading).await
+            };
             gateway::print_list(arguments, options, fetch).await
         }
         NodeVerb::Get { name, reading } => {
-            let fetch = async |client: &Client| fetch_with_problems(arguments, client, &name, reading).await;
+            let fetch = async |client: &Client| {
+                fetch_with_problems(arguments, client, &name, reading).await
+            };
             gateway::print_item(arguments, reading, ("Node", &name), fetch).await
         }
         NodeVerb::Load { reading } => {
@@ -320,7 +446,9 @@ pub async fn run(arguments: &ClientArguments, verb: NodeVerb) -> Result<(), Fail
             };
             list_view::fetch_and_print(arguments, options, fetch).await
         }
-        NodeVerb::Fence { name } => propose_operation(arguments, Action::Fence(v1::Fence { node: name })).await,
+        NodeVerb::Fence { name } => {
+            propose_operation(arguments, Action::Fence(v1::Fence { node: name })).await
+        }
     }
 }
 
@@ -329,21 +457,43 @@ mod tests {
     use super::*;
 
     fn node(name: &str, agent: bool) -> v1::Node {
-        v1::Node { name: name.into(), agent, ..Default::default() }
+        v1::Node {
+            name: name.into(),
+            agent,
+            ..Default::default()
+        }
     }
 
     #[test]
     fn problems_come_last_and_are_unknown_without_the_leader() {
         let nodes = || vec![node("a", true), node("b", true), node("c", false)];
-        let last = |all: &[NodeWithProblems]| all.iter().map(|it| it.rows()[0][6].clone()).collect::<Vec<_>>();
-        let reported =
-            v1::list_problems_response::Node { name: "a".into(), problems: vec!["one".into(), "two".into()] };
-        let shown = join_problems(nodes(), Some(v1::ListProblemsResponse { nodes: vec![reported] }));
+        let last = |all: &[NodeWithProblems]| {
+            all.iter()
+                .map(|it| it.rows()[0][6].clone())
+                .collect::<Vec<_>>()
+        };
+        let reported = v1::list_problems_response::Node {
+            name: "a".into(),
+            problems: vec!["one".into(), "two".into()],
+        };
+        let shown = join_problems(
+            nodes(),
+            Some(v1::ListProblemsResponse {
+                nodes: vec![reported],
+            }),
+        );
         assert_eq!(last(&shown), ["one; two", "", ""]);
-        assert_eq!(last(&join_problems(nodes(), None)), ["unknown", "unknown", ""]);
-        let with_gateway = &NodeWithProblems::join_live_state(shown, v1::DescribeResponse::default())[0];
+        assert_eq!(
+            last(&join_problems(nodes(), None)),
+            ["unknown", "unknown", ""]
+        );
+        let with_gateway =
+            &NodeWithProblems::join_live_state(shown, v1::DescribeResponse::default())[0];
         assert_eq!(with_gateway.rows()[0][12], "one; two");
-        assert_eq!(json!(with_gateway.to_json())["problems"], json!(["one", "two"]));
+        assert_eq!(
+            json!(with_gateway.to_json())["problems"],
+            json!(["one", "two"])
+        );
     }
 
     #[test]
@@ -352,7 +502,10 @@ mod tests {
         let cells = |node: &NodeWithSession| node.rows()[0][6..12].join("|");
         let (node, state, trouble) = ("a".into(), "active".into(), "no route".into());
         let (witness, warnings) = (true, vec!["one".into(), "two".into()]);
-        let peer = |state: &str| v1::BgpPeerStatus { state: state.into(), ..Default::default() };
+        let peer = |state: &str| v1::BgpPeerStatus {
+            state: state.into(),
+            ..Default::default()
+        };
         let sessions = vec![v1::NodeSession {
             node,
             state,
@@ -365,13 +518,23 @@ mod tests {
         }];
         let shown = NodeWithProblems::join_live_state(
             nodes(),
-            v1::DescribeResponse { enabled: true, sessions, ..Default::default() },
+            v1::DescribeResponse {
+                enabled: true,
+                sessions,
+                ..Default::default()
+            },
         );
-        assert_eq!([cells(&shown[0]), cells(&shown[1])], ["active|2.6s|no route|yes|1/2|one; two", "none|||no||"]);
+        assert_eq!(
+            [cells(&shown[0]), cells(&shown[1])],
+            ["active|2.6s|no route|yes|1/2|one; two", "none|||no||"]
+        );
         let session = &json!(shown[0].to_json())["session"];
         assert_eq!(session["leaseLeftMs"], 2_610);
         assert_eq!(session["bgpPeers"][1]["state"], "Connect");
-        assert_eq!([&session["witness"], &session["warnings"]], [&json!(true), &json!(["one", "two"])]);
+        assert_eq!(
+            [&session["witness"], &session["warnings"]],
+            [&json!(true), &json!(["one", "two"])]
+        );
         assert_eq!(
             cells(&NodeWithProblems::join_live_state(nodes(), v1::DescribeResponse::default())[0]),
             "unknown|||unknown||"

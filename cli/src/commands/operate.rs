@@ -19,7 +19,10 @@ pub struct DrainArgs {
 
 impl From<DrainArgs> for Action {
     fn from(args: DrainArgs) -> Action {
-        Action::Drain(v1::Drain { node: args.node, force: args.force })
+        Action::Drain(v1::Drain {
+            node: args.node,
+            force: args.force,
+        })
     }
 }
 
@@ -51,7 +54,11 @@ pub struct PinArgs {
 impl From<PinArgs> for Action {
     fn from(args: PinArgs) -> Action {
         let address = args.address.map(|address| address.to_string());
-        Action::Pin(v1::Pin { egress: args.egress, address, node: args.node })
+        Action::Pin(v1::Pin {
+            egress: args.egress,
+            address,
+            node: args.node,
+        })
     }
 }
 
@@ -67,7 +74,10 @@ pub struct UnpinArgs {
 
 impl From<UnpinArgs> for Action {
     fn from(args: UnpinArgs) -> Action {
-        Action::Unpin(v1::Unpin { egress: args.egress, address: args.address.map(|address| address.to_string()) })
+        Action::Unpin(v1::Unpin {
+            egress: args.egress,
+            address: args.address.map(|address| address.to_string()),
+        })
     }
 }
 
@@ -84,6 +94,9 @@ pub struct RebalanceArgs {
 
 impl From<RebalanceArgs> for Action {
     fn from(args: RebalanceArgs) -> Action {
-        Action::Rebalance(v1::Rebalance { max_moves: args.max_moves, at: args.at })
+        Action::Rebalance(v1::Rebalance {
+            max_moves: args.max_moves,
+            at: args.at,
+        })
     }
 }

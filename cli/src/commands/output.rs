@@ -67,7 +67,11 @@ pub fn eprint_lines(text: impl Display) {
 /// A YAML document. An escape would change an unquoted value, so a document that needs one is written as JSON.
 fn to_yaml_or_json(value: &impl Serialize) -> Result<String, Failure> {
     let yaml = text::to_yaml(value)?;
-    Ok(if escape::lines(&yaml) == yaml { yaml } else { text::to_json(value)? })
+    Ok(if escape::lines(&yaml) == yaml {
+        yaml
+    } else {
+        text::to_json(value)?
+    })
 }
 
 /// Writes a value as indented JSON, or as a YAML document.
@@ -82,7 +86,8 @@ pub fn print_value(format: Format, value: &impl Serialize) -> Result<(), Failure
 /// Writes one value of a stream: a line of JSON, or a YAML document after `---`.
 pub fn print_stream_value(format: Format, value: &impl Serialize) -> Result<(), Failure> {
     if format == Format::Json {
-        let text = serde_json::to_string(value).map_err(|error| Failure::Refused(error.to_string()))?;
+        let text =
+            serde_json::to_string(value).map_err(|error| Failure::Refused(error.to_string()))?;
         return print_lines(text);
     }
     print_lines(format_args!("---\n{}", to_yaml_or_json(value)?.trim_end()))
@@ -99,11 +104,16 @@ pub enum Json {
 
 impl Json {
     pub fn from_message<T: Message + Name>(message: &T) -> Json {
-        static POOL: LazyLock<DescriptorPool> =
-            LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("our own descriptors"));
-        let descriptor = POOL.get_message_by_name(&T::full_name()).expect("a message of ours");
+        static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+            DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("our own descriptors")
+        });
+        let descriptor = POOL
+            .get_message_by_name(&T::full_name())
+            .expect("a message of ours");
         let mut dynamic = DynamicMessage::new(descriptor);
-        dynamic.transcode_from(message).expect("a message is as its descriptor says");
+        dynamic
+            .transcode_from(message)
+            .expect("a message is as its descriptor says");
         Json::Message(dynamic)
     }
 
@@ -114,7 +124,9 @@ impl Json {
 
 impl Serialize for Json {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let options = SerializeOptions::new().stringify_64_bit_integers(false).skip_default_fields(false);
+        let options = SerializeOptions::new()
+            .stringify_64_bit_integers(false)
+            .skip_default_fields(false);
         match self {
             Json::Message(message) => message.serialize_with_options(serializer, &options),
             Json::Joined(value) => value.serialize(serializer),
@@ -142,7 +154,10 @@ pub struct Items {
 
 impl Items {
     pub fn new<T: ToJson>(header: &v1::Header, items: &[T]) -> Items {
-        Items { header: Json::from_message(header), items: items.iter().map(T::to_json).collect() }
+        Items {
+            header: Json::from_message(header),
+            items: items.iter().map(T::to_json).collect(),
+        }
     }
 }
 
@@ -154,12 +169,17 @@ mod tests {
 
     #[test]
     fn a_message_has_all_its_fields_and_its_numbers_are_numbers() {
-        let header = v1::Header { revision: 7, stale_by_ms: Some(0), ..v1::Header::default() };
+        let header = v1::Header {
+            revision: 7,
+            stale_by_ms: Some(0),
+            ..v1::Header::default()
+        };
         let shown = serde_json::to_value(Json::from_message(&header)).expect("is JSON");
         let whole = json!({"revision": 7, "index": 0, "time": "", "clusterId": "", "servedBy": "", "staleByMs": 0});
         assert_eq!(shown, whole);
         // Optional fields without a value are left out.
-        let shown = serde_json::to_value(Json::from_message(&v1::Header::default())).expect("is JSON");
+        let shown =
+            serde_json::to_value(Json::from_message(&v1::Header::default())).expect("is JSON");
         assert_eq!(shown.get("staleByMs"), None);
     }
 }

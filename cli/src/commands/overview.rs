@@ -13,14 +13,25 @@ pub fn summary_lines(status: &v1::StatusResponse) -> Vec<String> {
     });
     let mut lines = vec![format_list("members", members)];
     if let Some(ledger) = &status.ledger {
-        let pools = ledger.nearly_full.iter().map(|it| format!("{} ({} of {} free)", it.pool, it.free, it.total));
-        let more = ledger.nearly_full_total.saturating_sub(ledger.nearly_full.len() as u64);
+        let pools = ledger
+            .nearly_full
+            .iter()
+            .map(|it| format!("{} ({} of {} free)", it.pool, it.free, it.total));
+        let more = ledger
+            .nearly_full_total
+            .saturating_sub(ledger.nearly_full.len() as u64);
         lines.extend([
-            format_list("pools nearly full", pools.chain((more > 0).then(|| format!("and {more} more")))),
+            format_list(
+                "pools nearly full",
+                pools.chain((more > 0).then(|| format!("and {more} more"))),
+            ),
             format_list("waiting", ledger.waiting.iter().map(format_waiters)),
             format_list(
                 "Egress IPs without a Node",
-                ledger.unplaced.iter().map(|it| format!("{} {}", it.count, it.reason)),
+                ledger
+                    .unplaced
+                    .iter()
+                    .map(|it| format!("{} {}", it.count, it.reason)),
             ),
         ]);
     }
@@ -37,5 +48,8 @@ fn format_waiters(it: &v1::Waiters) -> String {
         "egress" => counted(it.count, "egress IP", "egress IPs"),
         kind => counted(it.count, kind, &format!("{kind}s")),
     };
-    format!("{who} (for up to {:#})", SignedDuration::from_secs(it.longest_seconds.cast_signed()))
+    format!(
+        "{who} (for up to {:#})",
+        SignedDuration::from_secs(it.longest_seconds.cast_signed())
+    )
 }

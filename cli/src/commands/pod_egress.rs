@@ -12,7 +12,13 @@ use super::output;
 pub async fn fetch(client: &Client, pod: &Namespaced, to: Option<IpAddr>) -> Option<v1::PodEgress> {
     let Namespaced { namespace, name } = pod.clone();
     let destination = to.map(|to| to.to_string()).unwrap_or_default();
-    let answer = client.explain_pod(v1::ExplainPodRequest { namespace, name, destination }).await;
+    let answer = client
+        .explain_pod(v1::ExplainPodRequest {
+            namespace,
+            name,
+            destination,
+        })
+        .await;
     if let Some(remark) = missing_egress_warning(&answer, pod, to) {
         output::eprint_line(remark);
     }
@@ -37,14 +43,30 @@ fn missing_egress_warning(
 }
 
 pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
-    let mut lines = vec![format!("It is scheduled to Node {}. {}", egress.node, egress.selection)];
+    let mut lines = vec![format!(
+        "It is scheduled to Node {}. {}",
+        egress.node, egress.selection
+    )];
     let has_destinations = egress.paths.iter().any(|it| !it.destinations.is_empty());
     for path in &egress.paths {
         let destination = to.map(|to| format!(" to {to}")).unwrap_or_default();
-        lines.push(format!("From {}{destination}: {}", path.pod_address, path.verdict));
-        let (name, destinations) =
-            (if has_destinations { path.egress.as_str() } else { "" }, path.destinations.join(", "));
-        let exempt = if path.exempt.is_empty() && to.is_some() { "no" } else { &path.exempt };
+        lines.push(format!(
+            "From {}{destination}: {}",
+            path.pod_address, path.verdict
+        ));
+        let (name, destinations) = (
+            if has_destinations {
+                path.egress.as_str()
+            } else {
+                ""
+            },
+            path.destinations.join(", "),
+        );
+        let exempt = if path.exempt.is_empty() && to.is_some() {
+            "no"
+        } else {
+            &path.exempt
+        };
         let fields: [(&str, &str); 9] = [
             ("Destinations:", &destinations),
             ("Egress:", name),
@@ -73,7 +95,12 @@ mod tests {
     use super::*;
 
     fn selected(paths: Vec<v1::EgressPath>) -> v1::PodEgress {
-        v1::PodEgress { node: "a".into(), egress: "web".into(), selection: "Egress web selects it.".into(), paths }
+        v1::PodEgress {
+            node: "a".into(),
+            egress: "web".into(),
+            selection: "Egress web selects it.".into(),
+            paths,
+        }
     }
 
     #[test]
@@ -99,39 +126,82 @@ From 10.0.0.2 to 192.0.2.1: It is SNATed.
   Tunnel:        up
   Exempt:        no";
         let egress = selected(vec![path]);
-        assert_eq!(format_pod_egress(&egress, "192.0.2.1".parse().ok()), expected);
+        assert_eq!(
+            format_pod_egress(&egress, "192.0.2.1".parse().ok()),
+            expected
+        );
         assert_eq!(
             format_pod_egress(&egress, None),
-            expected.replace(" to 192.0.2.1", "").replace("\n  Exempt:        no", "")
+            expected
+                .replace(" to 192.0.2.1", "")
+                .replace("\n  Exempt:        no", "")
         );
     }
 
     #[test]
     fn an_exempt_destination_shows_the_reason_and_no_empty_fields() {
-        let (pod_address, verdict, exempt) = ("::2".into(), "It is not SNATed.".into(), "it is a Node".into());
-        let path = v1::EgressPath { pod_address, verdict, exempt, ..Default::default() };
+        let (pod_address, verdict, exempt) = (
+            "::2".into(),
+            "It is not SNATed.".into(),
+            "it is a Node".into(),
+        );
+        let path = v1::EgressPath {
+            pod_address,
+            verdict,
+            exempt,
+            ..Default::default()
+        };
         let shown = format_pod_egress(&selected(vec![path]), "::1".parse().ok());
-        assert!(shown.ends_with("\nFrom ::2 to ::1: It is not SNATed.\n  Exempt:        it is a Node"), "{shown}");
+        assert!(
+            shown.ends_with("\nFrom ::2 to ::1: It is not SNATed.\n  Exempt:        it is a Node"),
+            "{shown}"
+        );
     }
 
     #[test]
     fn a_path_to_particular_destinations_names_them_and_its_egress() {
-        let (egress, destinations) = ("bank".into(), vec!["192.0.2.0/24".into(), "198.18.0.0/15".into()]);
-        let shown =
-            format_pod_egress(&selected(vec![v1::EgressPath { egress, destinations, ..Default::default() }]), None);
-        assert!(shown.ends_with("\n  Destinations:  192.0.2.0/24, 198.18.0.0/15\n  Egress:        bank"), "{shown}");
+        let (egress, destinations) = (
+            "bank".into(),
+            vec!["192.0.2.0/24".into(), "198.18.0.0/15".into()],
+        );
+        let shown = format_pod_egress(
+            &selected(vec![v1::EgressPath {
+                egress,
+                destinations,
+                ..Default::default()
+            }]),
+            None,
+        );
+        assert!(
+            shown
+                .ends_with("\n  Destinations:  192.0.2.0/24, 198.18.0.0/15\n  Egress:        bank"),
+            "{shown}"
+        );
     }
 
     #[test]
     fn a_selected_pod_without_an_address_says_so() {
-        assert!(format_pod_egress(&selected(Vec::new()), None).ends_with("\nIt has no IP address yet."));
+        assert!(
+            format_pod_egress(&selected(Vec::new()), None).ends_with("\nIt has no IP address yet.")
+        );
     }
 
     #[test]
     fn a_missing_gateway_warns_only_with_a_destination_and_an_error_always_does() {
-        let (pod, to) = ("shop/web".parse().expect("a name"), "192.0.2.1".parse().ok());
-        let failed = |code| Err(ClientError::Other { code, message: "no".into() });
-        for (answer, why) in [(Ok(v1::ExplainPodResponse::default()), "is off"), (failed(Code::Unimplemented), "old")] {
+        let (pod, to) = (
+            "shop/web".parse().expect("a name"),
+            "192.0.2.1".parse().ok(),
+        );
+        let failed = |code| {
+            Err(ClientError::Other {
+                code,
+                message: "no".into(),
+            })
+        };
+        for (answer, why) in [
+            (Ok(v1::ExplainPodResponse::default()), "is off"),
+            (failed(Code::Unimplemented), "old"),
+        ] {
             assert_eq!(missing_egress_warning(&answer, &pod, None), None);
             assert!(
                 missing_egress_warning(&answer, &pod, to)
@@ -140,7 +210,13 @@ From 10.0.0.2 to 192.0.2.1: It is SNATed.
         }
         assert!(missing_egress_warning(&failed(Code::Internal), &pod, None).is_some());
         assert_eq!(
-            missing_egress_warning(&Ok(v1::ExplainPodResponse { pod: Some(selected(Vec::new())) }), &pod, to),
+            missing_egress_warning(
+                &Ok(v1::ExplainPodResponse {
+                    pod: Some(selected(Vec::new()))
+                }),
+                &pod,
+                to
+            ),
             None
         );
     }

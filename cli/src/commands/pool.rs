@@ -79,28 +79,45 @@ impl ListView for v1::Pool {
     fn rows(&self) -> Vec<Vec<String>> {
         // The message caps its counts, which a /64 exceeds. Its ranges still give the size.
         let total = diagrams::exact_pool_size(self);
-        let shown = |count: u64, exact: Option<u128>| match exact.filter(|exact| *exact >= u128::from(COUNT_MAX)) {
+        let shown = |count: u64, exact: Option<u128>| match exact
+            .filter(|exact| *exact >= u128::from(COUNT_MAX))
+        {
             _ if count < COUNT_MAX => count.to_string(),
             Some(exact) => exact.to_string(),
             None => "2^53+".to_owned(),
         };
-        let mut cells = vec![self.kind.clone(), self.name.clone(), shown(self.total, Some(total))];
+        let mut cells = vec![
+            self.kind.clone(),
+            self.name.clone(),
+            shown(self.total, Some(total)),
+        ];
         cells.extend([
             shown(self.used, None),
             shown(self.kept, None),
             shown(self.free, total.checked_sub(self.used.into())),
         ]);
-        cells.extend([self.largest_free_run, self.cooling, self.headroom].map(|count| shown(count, None)));
+        cells.extend(
+            [self.largest_free_run, self.cooling, self.headroom].map(|count| shown(count, None)),
+        );
         cells.extend([self.ranges.join(","), self.state.clone()]);
         vec![cells]
     }
 }
 
 /// All pools, or those of one kind, or of one name.
-pub async fn fetch(client: &Client, kind: Option<PoolKind>, name: &str, reading: ReadOptions) -> Fetched<v1::Pool> {
+pub async fn fetch(
+    client: &Client,
+    kind: Option<PoolKind>,
+    name: &str,
+    reading: ReadOptions,
+) -> Fetched<v1::Pool> {
     let kind = kind.map_or("", PoolKind::name);
     let page = async |read| {
-        let request = v1::ListPoolsRequest { read, kind: kind.to_owned(), name: name.to_owned() };
+        let request = v1::ListPoolsRequest {
+            read,
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+        };
         let answer = client.list_pools(request).await?;
         Ok((answer.header, answer.items, answer.next_page_token))
     };
@@ -122,7 +139,10 @@ async fn run_map(
     reading.print_staleness(&header);
     for pool in pools {
         let (_, held) = grant::fetch(&client, &[reference(&pool.kind, name)], reading).await?;
-        let held: Vec<IpAddr> = held.iter().filter_map(|it| it.address.parse().ok()).collect();
+        let held: Vec<IpAddr> = held
+            .iter()
+            .filter_map(|it| it.address.parse().ok())
+            .collect();
         output::print_lines(diagrams::draw_pool_map(&pool, &held))?;
     }
     Ok(())
@@ -137,8 +157,16 @@ pub async fn run(arguments: &ClientArguments, verb: PoolVerb) -> Result<(), Fail
             })
             .await
         }
-        PoolVerb::Map { name, kind, reading } => run_map(arguments, kind, &name, reading).await,
-        PoolVerb::Get { name, kind, reading } => {
+        PoolVerb::Map {
+            name,
+            kind,
+            reading,
+        } => run_map(arguments, kind, &name, reading).await,
+        PoolVerb::Get {
+            name,
+            kind,
+            reading,
+        } => {
             let found = fetch(&arguments.client().await?, kind, &name, reading).await?;
             list_view::print_item(arguments, reading, ("pool", &name), found)
         }

@@ -23,7 +23,14 @@ pub struct PreflightArgs {
     #[command(flatten)]
     cluster_of: Kubeconfig,
     /// Output format
-    #[arg(short, long, value_enum, default_value_t, hide_possible_values = true, value_name = "table|json|yaml")]
+    #[arg(
+        short,
+        long,
+        value_enum,
+        default_value_t,
+        hide_possible_values = true,
+        value_name = "table|json|yaml"
+    )]
     output: Format,
     #[command(flatten)]
     install: InstallArgs,
@@ -81,8 +88,14 @@ fn parse_cluster_id(text: &str) -> Result<String, &'static str> {
 }
 
 fn parse_namespace(text: &str) -> Result<String, &'static str> {
-    let has_only_allowed = text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
-    if has_only_allowed && (1..=63).contains(&text.len()) && !text.starts_with('-') && !text.ends_with('-') {
+    let has_only_allowed = text
+        .bytes()
+        .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
+    if has_only_allowed
+        && (1..=63).contains(&text.len())
+        && !text.starts_with('-')
+        && !text.ends_with('-')
+    {
         Ok(text.to_owned())
     } else {
         Err("use at most 63 lowercase letters, digits and hyphens, with no hyphen at either end")
@@ -90,12 +103,16 @@ fn parse_namespace(text: &str) -> Result<String, &'static str> {
 }
 
 fn parse_replica_count(text: &str) -> Result<usize, &'static str> {
-    text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("use 1, 3 or 5")
+    text.parse()
+        .ok()
+        .filter(|count| [1, 3, 5].contains(count))
+        .ok_or("use 1, 3 or 5")
 }
 
 /// Whether a text has only the characters of a label's key or value, or of a taint's key.
 fn is_label_text(text: &str) -> bool {
-    text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c))
+    text.chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c))
 }
 
 fn parse_label(text: &str) -> Result<(String, String), &'static str> {
@@ -103,7 +120,8 @@ fn parse_label(text: &str) -> Result<(String, String), &'static str> {
         .trim()
         .split_once('=')
         .filter(|(key, value)| !key.is_empty() && is_label_text(key) && is_label_text(value));
-    pair.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("use KEY=VALUE, as in a nodeSelector")
+    pair.map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .ok_or("use KEY=VALUE, as in a nodeSelector")
 }
 
 fn parse_taint_key(text: &str) -> Result<String, &'static str> {
@@ -158,7 +176,11 @@ impl From<Check> for Item {
     fn from(mut check: Check) -> Item {
         let fit = !check.fails();
         let warning = check.finding.todo.take_if(|_| fit);
-        Item { fit, finding: check.finding, warning }
+        Item {
+            fit,
+            finding: check.finding,
+            warning,
+        }
     }
 }
 
@@ -166,33 +188,58 @@ impl From<Check> for Item {
 pub async fn run(args: PreflightArgs) -> Result<(), Failure> {
     let client = args.cluster_of.client().await?;
     let (mode, plan) = (args.kubernetes.into(), args.install.into());
-    let checks = Box::pin(preflight::predict(&client, mode, args.cluster.as_deref(), &plan)).await;
+    let checks = Box::pin(preflight::predict(
+        &client,
+        mode,
+        args.cluster.as_deref(),
+        &plan,
+    ))
+    .await;
     let items: Vec<Item> = checks.into_iter().map(Item::from).collect();
     let unfit = items.iter().filter(|item| !item.fit).count();
     if args.output == Format::Table {
-        items.iter().try_for_each(|item| print_lines(format_item(item)))?;
+        items
+            .iter()
+            .try_for_each(|item| print_lines(format_item(item)))?;
     } else {
-        output::print_value(args.output, &Answer { mode: mode.to_string(), fit: unfit == 0, items })?;
+        output::print_value(
+            args.output,
+            &Answer {
+                mode: mode.to_string(),
+                fit: unfit == 0,
+                items,
+            },
+        )?;
     }
     if unfit == 0 {
         return Ok(());
     }
     let failed = counted(unfit as u64, "check", "checks");
-    Err(Failure::Refused(format!("preflight for mode {mode}: {failed} failed")))
+    Err(Failure::Refused(format!(
+        "preflight for mode {mode}: {failed} failed"
+    )))
 }
 
 /// Formats a finding in one line, with its remedy below.
 fn format_item(item: &Item) -> String {
     let Finding { about, found, todo } = &item.finding;
     let found = holdfast_api::escape::line(found);
-    let Some(remedy) = todo.as_ref().or(item.warning.as_ref()) else { return format!("pass    {about}: {found}") };
+    let Some(remedy) = todo.as_ref().or(item.warning.as_ref()) else {
+        return format!("pass    {about}: {found}");
+    };
     let verdict = if item.fit { "warning" } else { "fail" };
-    format!("{verdict:7} {about}: {found}\n          {}", remedy.replace('\n', "\n          "))
+    format!(
+        "{verdict:7} {about}: {found}\n          {}",
+        remedy.replace('\n', "\n          ")
+    )
 }
 
 #[test]
 fn the_remedy_is_printed_below_the_finding() {
     let lines = |finding: Finding| format_item(&Check::from(finding).into());
     assert_eq!(lines(Finding::passed("a", "is good")), "pass    a: is good");
-    assert_eq!(lines(Finding::failed("a", "is bad", "one\ntwo")), "fail    a: is bad\n          one\n          two");
+    assert_eq!(
+        lines(Finding::failed("a", "is bad", "one\ntwo")),
+        "fail    a: is bad\n          one\n          two"
+    );
 }

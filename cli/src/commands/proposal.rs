@@ -48,9 +48,16 @@ pub enum Target {
 
 impl Target {
     /// Proposes an operator's command once.
-    pub async fn propose(&mut self, operation: Operation) -> Result<Vec<v1::CommandResult>, ClientError> {
-        let request =
-            v1::ProposeRequest { source: String::new(), commands: vec![v1::Command { action: Some(operation) }] };
+    pub async fn propose(
+        &mut self,
+        operation: Operation,
+    ) -> Result<Vec<v1::CommandResult>, ClientError> {
+        let request = v1::ProposeRequest {
+            source: String::new(),
+            commands: vec![v1::Command {
+                action: Some(operation),
+            }],
+        };
         match self {
             Target::Real(client) => Ok(client.propose(request).await?.results),
             Target::Dry(run) => run.propose(request).await,
@@ -58,7 +65,11 @@ impl Target {
     }
 
     pub async fn new(client: Client, dry_run: bool) -> Result<Target, ClientError> {
-        Ok(if dry_run { Target::Dry(Box::new(client.dry_run().await?)) } else { Target::Real(Box::new(client)) })
+        Ok(if dry_run {
+            Target::Dry(Box::new(client.dry_run().await?))
+        } else {
+            Target::Real(Box::new(client))
+        })
     }
 
     /// See [`declare`].
@@ -116,8 +127,10 @@ pub async fn declare(
 }
 
 fn build_requests(source: &Source, actions: &[Action]) -> impl Iterator<Item = v1::ProposeRequest> {
-    let request =
-        |batch: &[Action]| v1::ProposeRequest { source: source.to_string(), commands: batch.to_vec().to_message() };
+    let request = |batch: &[Action]| v1::ProposeRequest {
+        source: source.to_string(),
+        commands: batch.to_vec().to_message(),
+    };
     split_into_batches(actions).into_iter().map(request)
 }
 
@@ -145,11 +158,18 @@ fn split_into_batches(actions: &[Action]) -> Vec<&[Action]> {
 }
 
 /// Proposes an operator's command once. If its outcome is unknown, it is not retried and the exit code is 4.
-pub async fn propose_operation(arguments: &ClientArguments, operation: Operation) -> Result<(), Failure> {
+pub async fn propose_operation(
+    arguments: &ClientArguments,
+    operation: Operation,
+) -> Result<(), Failure> {
     run(arguments, operation, false).await
 }
 
-async fn run(arguments: &ClientArguments, operation: Operation, dry_run: bool) -> Result<(), Failure> {
+async fn run(
+    arguments: &ClientArguments,
+    operation: Operation,
+    dry_run: bool,
+) -> Result<(), Failure> {
     let mut target = Target::new(arguments.client().await?, dry_run).await?;
     let results = target.propose(operation).await?;
     target.print_outcome(arguments.output, &results, |result| result.text.clone())
@@ -166,9 +186,20 @@ pub fn print_outcome(format: Format, results: &[v1::CommandResult]) -> Result<()
     fail_if_refused(results, |result| result.text.clone())
 }
 
-fn fail_if_refused(results: &[v1::CommandResult], text: impl Fn(&v1::CommandResult) -> String) -> Result<(), Failure> {
-    let refused: Vec<String> = results.iter().filter(|it| is_refused(it)).map(text).collect();
-    if refused.is_empty() { Ok(()) } else { Err(Failure::Refusals(refused)) }
+fn fail_if_refused(
+    results: &[v1::CommandResult],
+    text: impl Fn(&v1::CommandResult) -> String,
+) -> Result<(), Failure> {
+    let refused: Vec<String> = results
+        .iter()
+        .filter(|it| is_refused(it))
+        .map(text)
+        .collect();
+    if refused.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::Refusals(refused))
+    }
 }
 
 fn print_results(format: Format, results: &[v1::CommandResult]) -> Result<(), Failure> {
@@ -177,12 +208,24 @@ fn print_results(format: Format, results: &[v1::CommandResult]) -> Result<(), Fa
         results: Vec<Json>,
     }
     match format {
-        Format::Table => results.iter().filter(|it| !is_refused(it)).try_for_each(|it| output::print_lines(&it.text)),
-        format => output::print_value(format, &Results { results: Json::from_messages(results) }),
+        Format::Table => results
+            .iter()
+            .filter(|it| !is_refused(it))
+            .try_for_each(|it| output::print_lines(&it.text)),
+        format => output::print_value(
+            format,
+            &Results {
+                results: Json::from_messages(results),
+            },
+        ),
     }
 }
 
-fn print_dry_run(format: Format, results: &[v1::CommandResult], run: DryRun) -> Result<(), Failure> {
+fn print_dry_run(
+    format: Format,
+    results: &[v1::CommandResult],
+    run: DryRun,
+) -> Result<(), Failure> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Report {
@@ -193,14 +236,34 @@ fn print_dry_run(format: Format, results: &[v1::CommandResult], run: DryRun) -> 
     }
     let (header, changes) = end_dry_run(run);
     if format != Format::Table {
-        let (header, results, changes) =
-            (Json::from_message(&header), Json::from_messages(results), Json::from_messages(&changes));
-        return output::print_value(format, &Report { dry_run: true, header, results, changes });
+        let (header, results, changes) = (
+            Json::from_message(&header),
+            Json::from_messages(results),
+            Json::from_messages(&changes),
+        );
+        return output::print_value(
+            format,
+            &Report {
+                dry_run: true,
+                header,
+                results,
+                changes,
+            },
+        );
     }
     print_results(format, results)?;
-    let end = if changes.is_empty() { "nothing would change" } else { "these changes would be made:" };
-    output::print_lines(format_args!("dry run at revision {}: {end}", header.revision))?;
-    changes.iter().try_for_each(|change| output::print_line(format_args!("  {}", change.text)))
+    let end = if changes.is_empty() {
+        "nothing would change"
+    } else {
+        "these changes would be made:"
+    };
+    output::print_lines(format_args!(
+        "dry run at revision {}: {end}",
+        header.revision
+    ))?;
+    changes
+        .iter()
+        .try_for_each(|change| output::print_line(format_args!("  {}", change.text)))
 }
 
 /// Ends the dry run, so that the replica frees its copy without waiting for a slow reader of the output.
@@ -216,11 +279,24 @@ mod tests {
 
     #[test]
     fn a_batch_holds_one_kind_and_no_more_than_its_bounds() {
-        let node = |at: usize| Action::DeleteNode(DeleteNode { name: format!("n{at}").into(), uid: "".into() });
-        let egress = |text: usize| Action::DeleteEgress(DeleteEgress { name: "x".repeat(text).into(), uid: "".into() });
+        let node = |at: usize| {
+            Action::DeleteNode(DeleteNode {
+                name: format!("n{at}").into(),
+                uid: "".into(),
+            })
+        };
+        let egress = |text: usize| {
+            Action::DeleteEgress(DeleteEgress {
+                name: "x".repeat(text).into(),
+                uid: "".into(),
+            })
+        };
         let mut actions: Vec<Action> = (0..=COMMANDS_MAX).map(node).collect();
         actions.extend([egress(BYTES_MAX / 2), egress(BYTES_MAX / 2 + 1), egress(1)]);
-        let sizes: Vec<usize> = split_into_batches(&actions).iter().map(|batch| batch.len()).collect();
+        let sizes: Vec<usize> = split_into_batches(&actions)
+            .iter()
+            .map(|batch| batch.len())
+            .collect();
         assert_eq!(sizes, [COMMANDS_MAX, 1, 1, 2]);
         assert!(split_into_batches(&[]).is_empty());
     }

@@ -59,7 +59,12 @@ RETAINED counts the ordinals that keep IPs without using them, and shows until w
 const LISTED_BLOCKS_MAX: usize = 6;
 
 fn format_blocks(it: &v1::Reservation) -> String {
-    let mut blocks: Vec<String> = it.blocks.iter().take(LISTED_BLOCKS_MAX).map(|block| block.text.clone()).collect();
+    let mut blocks: Vec<String> = it
+        .blocks
+        .iter()
+        .take(LISTED_BLOCKS_MAX)
+        .map(|block| block.text.clone())
+        .collect();
     let more = (it.block_count as usize).saturating_sub(blocks.len());
     blocks.extend((more > 0).then(|| format!("and {more} more")));
     blocks.join(", ")
@@ -75,8 +80,17 @@ fn format_retained(it: &v1::Reservation) -> String {
 }
 
 impl ListView for v1::Reservation {
-    const HEADERS: &'static [&'static str] =
-        &["STATEFULSET", "PHASE", "REPLICAS", "ADDRESSES", "PODS", "BLOCKS", "HEADROOM", "RETAINED", "WAITING"];
+    const HEADERS: &'static [&'static str] = &[
+        "STATEFULSET",
+        "PHASE",
+        "REPLICAS",
+        "ADDRESSES",
+        "PODS",
+        "BLOCKS",
+        "HEADROOM",
+        "RETAINED",
+        "WAITING",
+    ];
 
     fn id(&self) -> String {
         format!("{}/{}", self.namespace, self.name)
@@ -85,38 +99,72 @@ impl ListView for v1::Reservation {
     fn rows(&self) -> Vec<Vec<String>> {
         let phase = match self.remaining {
             0 => self.phase.clone(),
-            left => format!("{}, {} left", self.phase, counted(left, "ordinal", "ordinals")),
+            left => format!(
+                "{}, {} left",
+                self.phase,
+                counted(left, "ordinal", "ordinals")
+            ),
         };
         vec![vec![
             self.id(),
             phase,
-            self.replicas.map(|replicas| replicas.to_string()).unwrap_or_default(),
+            self.replicas
+                .map(|replicas| replicas.to_string())
+                .unwrap_or_default(),
             self.addresses.to_string(),
             self.pods.to_string(),
             format_blocks(self),
             self.headroom.join(", "),
             format_retained(self),
-            self.waiting.as_ref().map(|wait| wait.text.clone()).unwrap_or_default(),
+            self.waiting
+                .as_ref()
+                .map(|wait| wait.text.clone())
+                .unwrap_or_default(),
         ]]
     }
 
     fn details(&self) -> Option<Table> {
         let mut table = Table::new(&["ORDINAL", "ADDRESSES", "POD", "STATE"]);
         for it in &self.ordinals {
-            let former = |held: &v1::HeldAddress| held.holder.as_ref().is_some_and(|holder| holder.former);
-            let shown =
-                |held: &v1::HeldAddress| format!("{}{}", held.address, if former(held) { " (former)" } else { "" });
-            let addresses = it.addresses.iter().map(shown).collect::<Vec<_>>().join(", ");
-            table.push(vec![it.ordinal.to_string(), addresses, it.pod.clone().unwrap_or_default(), it.state.clone()]);
+            let former =
+                |held: &v1::HeldAddress| held.holder.as_ref().is_some_and(|holder| holder.former);
+            let shown = |held: &v1::HeldAddress| {
+                format!(
+                    "{}{}",
+                    held.address,
+                    if former(held) { " (former)" } else { "" }
+                )
+            };
+            let addresses = it
+                .addresses
+                .iter()
+                .map(shown)
+                .collect::<Vec<_>>()
+                .join(", ");
+            table.push(vec![
+                it.ordinal.to_string(),
+                addresses,
+                it.pod.clone().unwrap_or_default(),
+                it.state.clone(),
+            ]);
         }
         Some(table)
     }
 }
 
 /// All reservations, or those of one namespace, or one with its ordinals.
-pub async fn fetch(client: &Client, namespace: &str, name: &str, reading: ReadOptions) -> Fetched<v1::Reservation> {
+pub async fn fetch(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    reading: ReadOptions,
+) -> Fetched<v1::Reservation> {
     let page = async |read| {
-        let request = v1::ListReservationsRequest { read, namespace: namespace.to_owned(), name: name.to_owned() };
+        let request = v1::ListReservationsRequest {
+            read,
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+        };
         let answer = client.list_reservations(request).await?;
         Ok((answer.header, answer.items, answer.next_page_token))
     };
@@ -128,7 +176,8 @@ pub async fn run(arguments: &ClientArguments, verb: ReservationVerb) -> Result<(
     match verb {
         ReservationVerb::List { namespace, options } => {
             let namespace = namespace.unwrap_or_default();
-            let fetch = async |client: &Client| fetch(client, &namespace, "", options.reading).await;
+            let fetch =
+                async |client: &Client| fetch(client, &namespace, "", options.reading).await;
             list_view::fetch_and_print(arguments, options, fetch).await
         }
         ReservationVerb::Get { name, reading } => {
@@ -143,9 +192,16 @@ pub async fn run(arguments: &ClientArguments, verb: ReservationVerb) -> Result<(
                     whole
                 }));
             }
-            list_view::print_item(arguments, reading, ("reservation", &name.to_string()), found)
+            list_view::print_item(
+                arguments,
+                reading,
+                ("reservation", &name.to_string()),
+                found,
+            )
         }
-        ReservationVerb::Release { name, ordinal } => release_retained(arguments, name.resolve()?, ordinal).await,
+        ReservationVerb::Release { name, ordinal } => {
+            release_retained(arguments, name.resolve()?, ordinal).await
+        }
     }
 }
 
@@ -156,25 +212,56 @@ async fn find_network_reservations(
     reading: ReadOptions,
 ) -> Result<Vec<Namespaced>, Failure> {
     let (_, all) = fetch(client, &set.namespace, "", reading).await?;
-    let own = all.into_iter().filter(|it| it.name == set.name || it.name.split('@').next() == Some(&set.name));
-    let own: Vec<Namespaced> = own.map(|it| Namespaced { namespace: it.namespace, name: it.name }).collect();
-    Ok(if own.is_empty() { vec![set.clone()] } else { own })
+    let own = all
+        .into_iter()
+        .filter(|it| it.name == set.name || it.name.split('@').next() == Some(&set.name));
+    let own: Vec<Namespaced> = own
+        .map(|it| Namespaced {
+            namespace: it.namespace,
+            name: it.name,
+        })
+        .collect();
+    Ok(if own.is_empty() {
+        vec![set.clone()]
+    } else {
+        own
+    })
 }
 
 /// Releases retained addresses. One command releases at most one log entry's worth, so it is repeated until none is
 /// left.
-async fn release_retained(arguments: &ClientArguments, name: Namespaced, ordinal: Option<u32>) -> Result<(), Failure> {
+async fn release_retained(
+    arguments: &ClientArguments,
+    name: Namespaced,
+    ordinal: Option<u32>,
+) -> Result<(), Failure> {
     let client = arguments.client().await?;
     let command = |name: Namespaced| {
-        let release = v1::ReleaseRetained { id: Some(name.into_reference("StatefulSet")), ordinal };
-        v1::Command { action: Some(Action::ReleaseRetained(release)) }
+        let release = v1::ReleaseRetained {
+            id: Some(name.into_reference("StatefulSet")),
+            ordinal,
+        };
+        v1::Command {
+            action: Some(Action::ReleaseRetained(release)),
+        }
     };
     let mut results = Vec::new();
-    for command in find_network_reservations(&client, &name, ReadOptions::default()).await?.into_iter().map(command) {
+    for command in find_network_reservations(&client, &name, ReadOptions::default())
+        .await?
+        .into_iter()
+        .map(command)
+    {
         loop {
-            let request = v1::ProposeRequest { source: String::new(), commands: vec![command.clone()] };
+            let request = v1::ProposeRequest {
+                source: String::new(),
+                commands: vec![command.clone()],
+            };
             let answered = client.propose(request).await?.results;
-            if !answered.iter().flat_map(|result| &result.waiting).any(|reason| reason.code == "Queued") {
+            if !answered
+                .iter()
+                .flat_map(|result| &result.waiting)
+                .any(|reason| reason.code == "Queued")
+            {
                 results.extend(answered);
                 break;
             }
@@ -190,10 +277,18 @@ mod tests {
     #[test]
     fn a_progressing_reservation_shows_its_remaining_ordinals() {
         let shown = |remaining| {
-            let it = v1::Reservation { phase: "Progressing".into(), remaining, ..v1::Reservation::default() };
+            let it = v1::Reservation {
+                phase: "Progressing".into(),
+                remaining,
+                ..v1::Reservation::default()
+            };
             it.rows()[0][1].clone()
         };
-        let expected = ["Progressing", "Progressing, 1 ordinal left", "Progressing, 1200 ordinals left"];
+        let expected = [
+            "Progressing",
+            "Progressing, 1 ordinal left",
+            "Progressing, 1200 ordinals left",
+        ];
         assert_eq!([0, 1, 1_200].map(shown), expected);
     }
 }

@@ -70,7 +70,9 @@ impl<T: Message + Name> Responses<T> {
                 Ok(answer) => answered.push((endpoint, answer)),
                 Err(error) => {
                     let why = match &error {
-                        ClientError::Unreachable { tried } if tried.len() == 1 => tried[0].1.clone(),
+                        ClientError::Unreachable { tried } if tried.len() == 1 => {
+                            tried[0].1.clone()
+                        }
                         error => error.to_string(),
                     };
                     unreachable.push(UnreachableEndpoint { endpoint, why });
@@ -80,11 +82,18 @@ impl<T: Message + Name> Responses<T> {
         }
         match last {
             Some(ClientError::Unreachable { .. }) if answered.is_empty() => {
-                let tried = unreachable.into_iter().map(|silent| (silent.endpoint, silent.why)).collect();
+                let tried = unreachable
+                    .into_iter()
+                    .map(|silent| (silent.endpoint, silent.why))
+                    .collect();
                 Err(ClientError::Unreachable { tried }.into())
             }
             Some(error) if answered.is_empty() => Err(error.into()),
-            _ => Ok(Responses { answered, unreachable, group: None }),
+            _ => Ok(Responses {
+                answered,
+                unreachable,
+                group: None,
+            }),
         }
     }
 
@@ -113,13 +122,22 @@ impl<T: Message + Name> Responses<T> {
             let items = self
                 .answered
                 .iter()
-                .map(|(endpoint, answer)| Item { endpoint, fields: Json::from_message(answer) })
+                .map(|(endpoint, answer)| Item {
+                    endpoint,
+                    fields: Json::from_message(answer),
+                })
                 .collect();
-            let whole = Whole { items, unreachable: &self.unreachable, group: self.group.as_ref() };
+            let whole = Whole {
+                items,
+                unreachable: &self.unreachable,
+                group: self.group.as_ref(),
+            };
             return output::print_value(arguments.output, &whole);
         }
         let mut table = Table::new(headers);
-        self.answered.iter().for_each(|(endpoint, answer)| table.push(line(endpoint, answer)));
+        self.answered
+            .iter()
+            .for_each(|(endpoint, answer)| table.push(line(endpoint, answer)));
         output::print_lines(table)?;
         for UnreachableEndpoint { endpoint, why } in &self.unreachable {
             output::eprint_line(format_args!("{endpoint} is unreachable: {why}"));

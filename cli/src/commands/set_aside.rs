@@ -70,7 +70,8 @@ impl Filter {
     fn into_references(self) -> Vec<v1::Reference> {
         let all = [
             self.pool.map(|name| PoolKind::reference(None, name)),
-            self.reservation.map(|name| name.into_reference("StatefulSet")),
+            self.reservation
+                .map(|name| name.into_reference("StatefulSet")),
             self.pod.map(|name| name.into_reference("Pod")),
             self.egress.map(|name| reference("Egress", name)),
         ];
@@ -86,15 +87,34 @@ impl ListView for v1::SetAsideAddress {
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        let owner = self.owner.as_ref().map(|owner| owner.text.clone()).unwrap_or_default();
+        let owner = self
+            .owner
+            .as_ref()
+            .map(|owner| owner.text.clone())
+            .unwrap_or_default();
         let strict = if self.strict { "yes" } else { "no" };
-        vec![vec![self.address.clone(), self.pool.clone(), owner, strict.to_owned(), self.until.clone()]]
+        vec![vec![
+            self.address.clone(),
+            self.pool.clone(),
+            owner,
+            strict.to_owned(),
+            self.until.clone(),
+        ]]
     }
 }
 
-async fn fetch(client: &Client, of: &[v1::Reference], reading: ReadOptions) -> Fetched<v1::SetAsideAddress> {
+async fn fetch(
+    client: &Client,
+    of: &[v1::Reference],
+    reading: ReadOptions,
+) -> Fetched<v1::SetAsideAddress> {
     let page = async |read| {
-        let answer = client.list_set_aside(v1::ListSetAsideRequest { read, of: of.to_vec() }).await?;
+        let answer = client
+            .list_set_aside(v1::ListSetAsideRequest {
+                read,
+                of: of.to_vec(),
+            })
+            .await?;
         Ok((answer.header, answer.items, answer.next_page_token))
     };
     reading.fetch_all_pages(page).await
@@ -105,8 +125,10 @@ pub async fn run(arguments: &ClientArguments, verb: SetAsideVerb) -> Result<(), 
     match verb {
         SetAsideVerb::List { filter, options } => {
             let of = filter.into_references();
-            list_view::fetch_and_print(arguments, options, async |client| fetch(client, &of, options.reading).await)
-                .await
+            list_view::fetch_and_print(arguments, options, async |client| {
+                fetch(client, &of, options.reading).await
+            })
+            .await
         }
         SetAsideVerb::Release(args) => release_addresses(arguments, args).await,
     }
@@ -115,12 +137,21 @@ pub async fn run(arguments: &ClientArguments, verb: SetAsideVerb) -> Result<(), 
 /// Frees nothing if one of the named IPs is not set aside, because the ledger would skip it silently.
 async fn release_addresses(arguments: &ClientArguments, args: ReleaseArgs) -> Result<(), Failure> {
     let client = arguments.client().await?;
-    let (_, listed) = fetch(&client, &args.filter.into_references(), ReadOptions::default()).await?;
+    let (_, listed) = fetch(
+        &client,
+        &args.filter.into_references(),
+        ReadOptions::default(),
+    )
+    .await?;
     let listed: Vec<String> = listed.into_iter().map(|it| it.address).collect();
 
     let named: Vec<String> = args.addresses.iter().map(ToString::to_string).collect();
     if let Some(other) = named.iter().find(|address| !listed.contains(address)) {
-        return Err(ClientError::NotFound { kind: "set-aside IP".to_owned(), name: other.clone() }.into());
+        return Err(ClientError::NotFound {
+            kind: "set-aside IP".to_owned(),
+            name: other.clone(),
+        }
+        .into());
     }
     let addresses = if args.all { listed } else { named };
     if addresses.is_empty() {
@@ -130,8 +161,13 @@ async fn release_addresses(arguments: &ClientArguments, args: ReleaseArgs) -> Re
     let mut target = Target::new(client, args.dry_run).await?;
     let mut results = Vec::new();
     for part in addresses.chunks(ADDRESSES_MAX) {
-        results
-            .extend(target.propose(Action::ReleaseSetAside(v1::ReleaseSetAside { addresses: part.to_vec() })).await?);
+        results.extend(
+            target
+                .propose(Action::ReleaseSetAside(v1::ReleaseSetAside {
+                    addresses: part.to_vec(),
+                }))
+                .await?,
+        );
     }
     target.print_outcome(arguments.output, &results, |result| result.text.clone())
 }

@@ -82,12 +82,14 @@ struct Named {
 /// Parses `--history-age`. It is sent with a single unit, which every release can read.
 fn parse_history_age(text: &str) -> Result<String, &'static str> {
     let age = duration::parse(text).filter(|millis| *millis >= 60_000);
-    age.map(duration::format).ok_or("expected a duration such as 90d, at least 60s")
+    age.map(duration::format)
+        .ok_or("expected a duration such as 90d, at least 60s")
 }
 
 fn parse_lost_pod_age(text: &str) -> Result<String, &'static str> {
     let age = duration::parse(text).filter(|millis| *millis <= 365 * 24 * 60 * 60 * 1000);
-    age.map(duration::format).ok_or("expected a duration such as 7d, at most 365d")
+    age.map(duration::format)
+        .ok_or("expected a duration such as 7d, at most 365d")
 }
 
 impl SetArgs {
@@ -104,7 +106,10 @@ impl SetArgs {
             rules_hold: it.rules_hold,
             lost_pod_age: it.lost_pod_age,
         };
-        v1::PutSettings { settings: Some(settings), force: self.force }
+        v1::PutSettings {
+            settings: Some(settings),
+            force: self.force,
+        }
     }
 }
 
@@ -118,18 +123,36 @@ impl From<SetArgs> for Action {
 fn settings_table(settings: &v1::Settings) -> Table {
     let number = |number: Option<u64>| number.unwrap_or_default().to_string();
     let percent = format!("{}%", settings.unready_share.unwrap_or_default());
-    let hold = settings.rules_hold.filter(|rules| *rules > 0).map_or("none".to_owned(), |rules| rules.to_string());
+    let hold = settings
+        .rules_hold
+        .filter(|rules| *rules > 0)
+        .map_or("none".to_owned(), |rules| rules.to_string());
     let mut table = Table::new(&["SETTING", "VALUE"]);
     for (name, value) in [
         ("policy", settings.policy.clone().unwrap_or_default()),
-        ("default-capacity", number(settings.default_capacity.map(Into::into))),
+        (
+            "default-capacity",
+            number(settings.default_capacity.map(Into::into)),
+        ),
         ("history-rows", number(settings.history_rows)),
-        ("history-age", settings.history_age.clone().unwrap_or_default()),
-        ("max-replicas", number(settings.max_replicas.map(Into::into))),
+        (
+            "history-age",
+            settings.history_age.clone().unwrap_or_default(),
+        ),
+        (
+            "max-replicas",
+            number(settings.max_replicas.map(Into::into)),
+        ),
         ("unready-share", percent),
-        ("entry-changes", number(settings.entry_changes.map(Into::into))),
+        (
+            "entry-changes",
+            number(settings.entry_changes.map(Into::into)),
+        ),
         ("rules-hold", hold),
-        ("lost-pod-age", settings.lost_pod_age.clone().unwrap_or_default()),
+        (
+            "lost-pod-age",
+            settings.lost_pod_age.clone().unwrap_or_default(),
+        ),
     ] {
         table.push(vec![name.to_owned(), value]);
     }
@@ -137,13 +160,22 @@ fn settings_table(settings: &v1::Settings) -> Table {
 }
 
 /// Warns if a version hold does not keep a rollback possible.
-fn version_hold_warning(hold: u32, &v1::RulesStatus { in_force, known, .. }: &v1::RulesStatus) -> Option<String> {
+fn version_hold_warning(
+    hold: u32,
+    &v1::RulesStatus {
+        in_force, known, ..
+    }: &v1::RulesStatus,
+) -> Option<String> {
     if (1..in_force).contains(&hold) {
         return Some(format!(
             "warning: the cluster version is already {in_force}, and a hold never lowers it: only a backup leads back to {hold}"
         ));
     }
-    let (next, when) = if hold == 0 { (known, "after the rollback window") } else { (known.min(hold), "now") };
+    let (next, when) = if hold == 0 {
+        (known, "after the rollback window")
+    } else {
+        (known.min(hold), "now")
+    };
     (next > in_force)
         .then(|| format!("warning: the cluster version rises from {in_force} to {next} {when}, and cannot be lowered"))
 }
@@ -160,22 +192,42 @@ pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), 
         SettingsVerb::Set(set) => {
             if let Some(hold) = set.args.named.rules_hold {
                 // The proposal reports a controller that does not answer.
-                let status = arguments.client().await?.status(v1::StatusRequest {}).await.unwrap_or_default();
-                status.rules.and_then(|rules| version_hold_warning(hold, &rules)).iter().for_each(output::eprint_line);
+                let status = arguments
+                    .client()
+                    .await?
+                    .status(v1::StatusRequest {})
+                    .await
+                    .unwrap_or_default();
+                status
+                    .rules
+                    .and_then(|rules| version_hold_warning(hold, &rules))
+                    .iter()
+                    .for_each(output::eprint_line);
             }
             return set.run(arguments).await;
         }
     };
-    let answer =
-        arguments.client().await?.get_settings(v1::GetSettingsRequest { read: Some(reading.to_message()) }).await?;
-    let (header, settings) = (answer.header.unwrap_or_default(), answer.settings.unwrap_or_default());
+    let answer = arguments
+        .client()
+        .await?
+        .get_settings(v1::GetSettingsRequest {
+            read: Some(reading.to_message()),
+        })
+        .await?;
+    let (header, settings) = (
+        answer.header.unwrap_or_default(),
+        answer.settings.unwrap_or_default(),
+    );
     reading.print_staleness(&header);
     if arguments.is_table_output() {
         return output::print_lines(settings_table(&settings));
     }
     output::print_value(
         arguments.output,
-        &Settings { header: Json::from_message(&header), settings: Json::from_message(&settings) },
+        &Settings {
+            header: Json::from_message(&header),
+            settings: Json::from_message(&settings),
+        },
     )
 }
 
@@ -193,16 +245,32 @@ mod tests {
 
     fn put(flags: &[&str]) -> Result<v1::PutSettings, String> {
         let line = Line::try_parse_from(std::iter::once(&"set").chain(flags));
-        line.map(|line| line.args.into_message()).map_err(|error| error.to_string())
+        line.map(|line| line.args.into_message())
+            .map_err(|error| error.to_string())
     }
 
     #[test]
     fn a_hold_that_allows_no_rollback_gets_a_warning() {
-        let warn =
-            |hold, in_force| version_hold_warning(hold, &v1::RulesStatus { in_force, known: 3, held_back: Vec::new() });
+        let warn = |hold, in_force| {
+            version_hold_warning(
+                hold,
+                &v1::RulesStatus {
+                    in_force,
+                    known: 3,
+                    held_back: Vec::new(),
+                },
+            )
+        };
         assert_eq!([warn(2, 2), warn(3, 3), warn(0, 3)], [None, None, None]);
-        for (hold, in_force, text) in [(2, 3, "already 3"), (0, 2, "from 2 to 3 after"), (9, 1, "from 1 to 3 now")] {
-            assert!(warn(hold, in_force).is_some_and(|it| it.contains(text)), "{hold} at {in_force}");
+        for (hold, in_force, text) in [
+            (2, 3, "already 3"),
+            (0, 2, "from 2 to 3 after"),
+            (9, 1, "from 1 to 3 now"),
+        ] {
+            assert!(
+                warn(hold, in_force).is_some_and(|it| it.contains(text)),
+                "{hold} at {in_force}"
+            );
         }
     }
 
@@ -232,10 +300,25 @@ mod tests {
         };
         let table = settings_table(&settings).to_string();
         for (flag, value) in flags {
-            assert!(table.lines().any(|line| line.starts_with(&flag[2..]) && line.contains(value)), "{flag}: {table}");
+            assert!(
+                table
+                    .lines()
+                    .any(|line| line.starts_with(&flag[2..]) && line.contains(value)),
+                "{flag}: {table}"
+            );
         }
-        let flags: Vec<&str> = flags.iter().flat_map(|(flag, value)| [*flag, *value]).chain(["--force"]).collect();
-        assert_eq!(put(&flags), Ok(v1::PutSettings { settings: Some(settings), force: true }));
+        let flags: Vec<&str> = flags
+            .iter()
+            .flat_map(|(flag, value)| [*flag, *value])
+            .chain(["--force"])
+            .collect();
+        assert_eq!(
+            put(&flags),
+            Ok(v1::PutSettings {
+                settings: Some(settings),
+                force: true
+            })
+        );
     }
 
     #[test]
@@ -253,7 +336,10 @@ mod tests {
             ("--lost-pod-age", "366d", "at most 365d"),
         ] {
             let refused = put(&[flag, value]).expect_err(flag);
-            assert!(refused.contains(flag) && refused.contains(value) && refused.contains(allowed), "{refused}");
+            assert!(
+                refused.contains(flag) && refused.contains(value) && refused.contains(allowed),
+                "{refused}"
+            );
         }
         // At least one setting must be given.
         assert!(put(&["--force"]).is_err() && put(&[]).is_err());

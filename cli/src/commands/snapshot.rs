@@ -94,13 +94,27 @@ pub async fn run(args: SnapshotArgs) -> Result<(), Failure> {
         SnapshotVerb::Take(arguments) => {
             // This fails if the endpoints belong to several Raft clusters.
             arguments.client().await?;
-            let answers =
-                Responses::query_all(&arguments, async |client| client.snapshot(v1::SnapshotRequest {}).await).await?;
-            answers.print(&arguments, &["ENDPOINT", "INDEX"], |at, it| vec![at.to_owned(), it.index.to_string()])
+            let answers = Responses::query_all(&arguments, async |client| {
+                client.snapshot(v1::SnapshotRequest {}).await
+            })
+            .await?;
+            answers.print(&arguments, &["ENDPOINT", "INDEX"], |at, it| {
+                vec![at.to_owned(), it.index.to_string()]
+            })
         }
-        SnapshotVerb::Save { file, stale, arguments } => {
+        SnapshotVerb::Save {
+            file,
+            stale,
+            arguments,
+        } => {
             let destination = Destination::from_path(&file)?;
-            let summary = save_snapshot(&arguments.client().await?, &destination, stale, arguments.output).await?;
+            let summary = save_snapshot(
+                &arguments.client().await?,
+                &destination,
+                stale,
+                arguments.output,
+            )
+            .await?;
             if matches!(destination, Destination::Stdout) {
                 output::eprint_lines(summary);
                 return Ok(());
@@ -127,7 +141,11 @@ async fn save_snapshot(
 ) -> Result<String, Failure> {
     let mut file = destination.create_temp_file()?;
     let mut parts = client.snapshot_save(stale).await?;
-    while let Some(next) = parts.message().await.map_err(|status| Failure::Replica(status.message().to_owned()))? {
+    while let Some(next) = parts
+        .message()
+        .await
+        .map_err(|status| Failure::Replica(status.message().to_owned()))?
+    {
         file.write_all(&next.data)?;
     }
 
@@ -166,7 +184,9 @@ fn format_size(bytes: u64, format: Format) -> Result<String, Failure> {
 }
 
 fn inspect_snapshot(path: &Path) -> Result<Contents, Failure> {
-    let Some(mut stream) = backup_file::open_if_stream(path)? else { return Ok(Contents::read(path)?) };
+    let Some(mut stream) = backup_file::open_if_stream(path)? else {
+        return Ok(Contents::read(path)?);
+    };
     let mut copy = backup_file::create_spool_file()?;
     std::io::copy(&mut stream, &mut copy)?;
     Ok(Contents::read(copy.path())?)
@@ -178,9 +198,17 @@ fn format_summary(it: &Contents, format: Format) -> Result<String, Failure> {
         Format::Yaml => return Ok(text::to_yaml(it)?.trim_end().to_owned()),
         Format::Table => {}
     }
-    let mut table = Table::new(&["INDEX", "REVISION", "ROWS", "CHANGES", "RULES", "DIGEST", "SIZE", "MEMBERS"]);
-    let mut cells = [it.index, it.revision, it.rows, it.changes, it.rules.into()].map(|n| n.to_string()).to_vec();
-    cells.extend([it.digest.clone(), ByteSize(it.bytes).to_string(), it.members.join(",")]);
+    let mut table = Table::new(&[
+        "INDEX", "REVISION", "ROWS", "CHANGES", "RULES", "DIGEST", "SIZE", "MEMBERS",
+    ]);
+    let mut cells = [it.index, it.revision, it.rows, it.changes, it.rules.into()]
+        .map(|n| n.to_string())
+        .to_vec();
+    cells.extend([
+        it.digest.clone(),
+        ByteSize(it.bytes).to_string(),
+        it.members.join(","),
+    ]);
     table.push(cells);
     Ok(table.to_string())
 }

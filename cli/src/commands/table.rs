@@ -12,20 +12,29 @@ pub struct Table {
 impl Table {
     /// A table without lines.
     pub fn new(headers: &[&str]) -> Table {
-        Table { headers: headers.iter().map(ToString::to_string).collect(), lines: Vec::new() }
+        Table {
+            headers: headers.iter().map(ToString::to_string).collect(),
+            lines: Vec::new(),
+        }
     }
 
     /// Adds a line; an empty cell is shown as `-`.
     pub fn push(&mut self, cells: Vec<String>) {
-        self.lines.push(cells.into_iter().map(holdfast_api::escape::line).collect());
+        self.lines
+            .push(cells.into_iter().map(holdfast_api::escape::line).collect());
     }
 
     /// The width of each column, at least that in `before`.
     pub fn column_widths(&self, before: &[usize]) -> Vec<usize> {
         let width = |column: usize| {
             let cells = self.lines.iter().filter_map(|line| line.get(column));
-            let widest = cells.chain(self.headers.get(column)).map(|cell| cell.chars().count()).max();
-            widest.unwrap_or(1).max(before.get(column).copied().unwrap_or(1))
+            let widest = cells
+                .chain(self.headers.get(column))
+                .map(|cell| cell.chars().count())
+                .max();
+            widest
+                .unwrap_or(1)
+                .max(before.get(column).copied().unwrap_or(1))
         };
         (0..self.headers.len()).map(width).collect()
     }
@@ -33,7 +42,10 @@ impl Table {
     /// The text, without a newline at its end.
     pub fn render(&self, widths: &[usize], with_headers: bool) -> String {
         let headers = with_headers.then_some(&self.headers);
-        let lines = headers.into_iter().chain(&self.lines).map(|line| align_cells(line, widths));
+        let lines = headers
+            .into_iter()
+            .chain(&self.lines)
+            .map(|line| align_cells(line, widths));
         lines.collect::<Vec<_>>().join("\n")
     }
 }
@@ -65,6 +77,9 @@ mod tests {
         let mut table = Table::new(&["NAME", "NODE"]);
         table.push(vec!["payments".into(), String::new()]);
         table.push(vec!["a".into(), "node-a".into()]);
-        assert_eq!(table.to_string(), "NAME       NODE\npayments   -\na          node-a");
+        assert_eq!(
+            table.to_string(),
+            "NAME       NODE\npayments   -\na          node-a"
+        );
     }
 }

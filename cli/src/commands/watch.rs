@@ -48,14 +48,32 @@ pub struct WatchArgs {
 
 impl WatchArgs {
     fn into_request(self) -> v1::WatchRequest {
-        let of = (self.egress.into_iter().map(|name| reference("Egress", name)))
-            .chain(self.node.into_iter().map(|name| reference("Node", name)))
-            .chain(self.owner.into_iter().map(|name| reference("Owner", name)))
-            .chain(self.address.into_iter().map(|address| reference("Address", address.to_string())))
-            .chain(self.pool.into_iter().map(|name| PoolKind::reference(self.kind, name)))
-            .chain(self.reservation.into_iter().map(|name| name.into_reference("StatefulSet")))
-            .chain(self.pod.into_iter().map(|name| name.into_reference("Pod")));
-        v1::WatchRequest { after_revision: self.after, of: of.collect() }
+        let of = (self
+            .egress
+            .into_iter()
+            .map(|name| reference("Egress", name)))
+        .chain(self.node.into_iter().map(|name| reference("Node", name)))
+        .chain(self.owner.into_iter().map(|name| reference("Owner", name)))
+        .chain(
+            self.address
+                .into_iter()
+                .map(|address| reference("Address", address.to_string())),
+        )
+        .chain(
+            self.pool
+                .into_iter()
+                .map(|name| PoolKind::reference(self.kind, name)),
+        )
+        .chain(
+            self.reservation
+                .into_iter()
+                .map(|name| name.into_reference("StatefulSet")),
+        )
+        .chain(self.pod.into_iter().map(|name| name.into_reference("Pod")));
+        v1::WatchRequest {
+            after_revision: self.after,
+            of: of.collect(),
+        }
     }
 }
 
@@ -75,7 +93,9 @@ pub async fn run(arguments: &ClientArguments, args: WatchArgs) -> Result<(), Fai
     let mut watch = client.watch(request);
     // The watch does not wait for this, so that it misses no change.
     tokio::spawn(async move {
-        if let Some(unknown) = filters::find_unknown_filter(&client, &of, ReadOptions { stale: true }).await {
+        if let Some(unknown) =
+            filters::find_unknown_filter(&client, &of, ReadOptions { stale: true }).await
+        {
             output::eprint_line(format_args!("warning: {unknown}"));
         }
     });

@@ -16,13 +16,17 @@ impl Cluster {
     pub async fn connect_if_lease_is_free() -> Result<Cluster, Failure> {
         let client = Kubeconfig::default().client().await?;
         let is_served = group_lease::serving(&client, |holder| {
-            eprint_line(format_args!("{holder} holds the Lease; waiting up to 30 s to see if it is still running"));
+            eprint_line(format_args!(
+                "{holder} holds the Lease; waiting up to 30 s to see if it is still running"
+            ));
         });
         match is_served.await {
             Ok(None) => Ok(Cluster { client }),
             Ok(Some(holder)) => {
                 let why = "two controllers would allocate duplicate IPs and overwrite each other's status";
-                Err(Failure::Refused(format!("kubernetes: {holder} serves this cluster: {why}")))
+                Err(Failure::Refused(format!(
+                    "kubernetes: {holder} serves this cluster: {why}"
+                )))
             }
             Err(error) => Err(Failure::Refused(format!("kubernetes: {error}"))),
         }

@@ -21,15 +21,22 @@ const FILES: [(&str, &str); 6] = embedded![
 
 /// Writes the examples into a temporary directory, where the user can edit them while `dev` runs.
 pub fn unpack() -> io::Result<TempDir> {
-    let directory = tempfile::Builder::new().prefix("holdfast-example-").tempdir()?;
-    FILES.iter().try_for_each(|(name, text)| std::fs::write(directory.path().join(name), text))?;
+    let directory = tempfile::Builder::new()
+        .prefix("holdfast-example-")
+        .tempdir()?;
+    FILES
+        .iter()
+        .try_for_each(|(name, text)| std::fs::write(directory.path().join(name), text))?;
     Ok(directory)
 }
 
 #[test]
 fn every_example_is_embedded() {
-    let examples = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples")).expect("a directory");
-    let mut names: Vec<_> = examples.map(|entry| entry.expect("an entry").file_name()).collect();
+    let examples = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples"))
+        .expect("a directory");
+    let mut names: Vec<_> = examples
+        .map(|entry| entry.expect("an entry").file_name())
+        .collect();
     names.sort();
     assert_eq!(names, FILES.map(|(name, _)| name));
 }

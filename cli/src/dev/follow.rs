@@ -42,13 +42,27 @@ pub struct Outcome {
 }
 
 impl Applier {
-    pub fn new(client: Client, node: Node, source: Source, paths: Vec<PathBuf>, lenient: bool) -> Applier {
-        Applier { client, node, source, paths, lenient, proposed: Vec::new() }
+    pub fn new(
+        client: Client,
+        node: Node,
+        source: Source,
+        paths: Vec<PathBuf>,
+        lenient: bool,
+    ) -> Applier {
+        Applier {
+            client,
+            node,
+            source,
+            paths,
+            lenient,
+            proposed: Vec::new(),
+        }
     }
 
     /// Rereads the files and applies the changes.
     pub async fn reapply(&mut self) -> Result<Outcome, Failure> {
-        self.apply(Input::read(&self.paths, &self.source, self.lenient)?).await
+        self.apply(Input::read(&self.paths, &self.source, self.lenient)?)
+            .await
     }
 
     /// Proposes the commands that have changed since the last call, and deletes the objects that are no longer
@@ -56,29 +70,59 @@ impl Applier {
     pub async fn apply(&mut self, mut input: Input) -> Result<Outcome, Failure> {
         input.check_settings(&self.client).await?;
         self.await_writes().await?;
-        let declared = self.node.read(|ledger| translate::gone(ledger.tables(), &self.source, &BTreeMap::new()));
-        input.adapt_to_ledger(&self.source, declared.into_iter().map(|(id, _)| id).collect())?;
+        let declared = self
+            .node
+            .read(|ledger| translate::gone(ledger.tables(), &self.source, &BTreeMap::new()));
+        input.adapt_to_ledger(
+            &self.source,
+            declared.into_iter().map(|(id, _)| id).collect(),
+        )?;
         let plan = &input.plan;
-        let actions: Vec<Action> = plan.commands.iter().map(|command| command.action.clone()).collect();
-        let new: Vec<Action> = actions.iter().filter(|action| !self.proposed.contains(action)).cloned().collect();
+        let actions: Vec<Action> = plan
+            .commands
+            .iter()
+            .map(|command| command.action.clone())
+            .collect();
+        let new: Vec<Action> = actions
+            .iter()
+            .filter(|action| !self.proposed.contains(action))
+            .cloned()
+            .collect();
         let mut results = declare(&self.client, &self.source, &new).await?;
         self.await_writes().await?;
-        let gone = self.node.read(|ledger| translate::gone(ledger.tables(), &self.source, &plan.declared));
+        let gone = self
+            .node
+            .read(|ledger| translate::gone(ledger.tables(), &self.source, &plan.declared));
         let deletions = translate::deletions(&gone, &self.source, None);
-        let deletions: Vec<Action> = deletions.into_iter().map(|command| command.action).collect();
+        let deletions: Vec<Action> = deletions
+            .into_iter()
+            .map(|command| command.action)
+            .collect();
         results.extend(declare(&self.client, &self.source, &deletions).await?);
         self.proposed = actions;
         let (refused, accepted): (Vec<_>, Vec<_>) = results.into_iter().partition(is_refused);
         // For example, that a deleted pool is retired until its last address is released.
-        accepted.iter().filter(|result| !result.notes.is_empty()).for_each(|result| eprint_lines(&result.text));
-        let refused = refused.iter().map(|result| input.format_rejection(result)).collect();
-        Ok(Outcome { objects: plan.declared.len(), refused, proposed: new.len() + deletions.len() })
+        accepted
+            .iter()
+            .filter(|result| !result.notes.is_empty())
+            .for_each(|result| eprint_lines(&result.text));
+        let refused = refused
+            .iter()
+            .map(|result| input.format_rejection(result))
+            .collect();
+        Ok(Outcome {
+            objects: plan.declared.len(),
+            refused,
+            proposed: new.len() + deletions.len(),
+        })
     }
 
     /// Waits until this replica's ledger has every acknowledged write.
     async fn await_writes(&self) -> Result<(), Failure> {
         let current = self.node.read_index(Instant::now() + CALL_TIMEOUT).await;
-        current.map(drop).map_err(|error| Failure::Replica(error.to_string()))
+        current
+            .map(drop)
+            .map_err(|error| Failure::Replica(error.to_string()))
     }
 }
 
@@ -93,25 +137,39 @@ impl FileWatcher {
     pub fn start(paths: &[PathBuf]) -> Result<FileWatcher, Failure> {
         // A capacity of one is enough: the notification stands for any number of writes since the last read.
         let (sender, written) = mpsc::channel(1);
-        let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-            let kind = event.map_or(EventKind::Any, |event| event.kind);
-            // Reading the files makes events, too.
-            let written = !kind.is_access() || kind == EventKind::Access(AccessKind::Close(AccessMode::Write));
-            if written && sender.try_send(()).is_err() {
-                // A notification is already pending, or the receiver is gone.
-            }
-        })
-        .map_err(watch_error)?;
+        let mut watcher =
+            notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
+                let kind = event.map_or(EventKind::Any, |event| event.kind);
+                // Reading the files makes events, too.
+                let written = !kind.is_access()
+                    || kind == EventKind::Access(AccessKind::Close(AccessMode::Write));
+                if written && sender.try_send(()).is_err() {
+                    // A notification is already pending, or the receiver is gone.
+                }
+            })
+            .map_err(watch_error)?;
         for path in paths {
             if path.is_dir() {
-                watcher.watch(path, RecursiveMode::Recursive).map_err(watch_error)?;
+                watcher
+                    .watch(path, RecursiveMode::Recursive)
+                    .map_err(watch_error)?;
             } else {
                 // Editors replace a file by a new one: only a watch of the directory sees that.
-                let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-                watcher.watch(parent.unwrap_or(Path::new(".")), RecursiveMode::NonRecursive).map_err(watch_error)?;
+                let parent = path
+                    .parent()
+                    .filter(|parent| !parent.as_os_str().is_empty());
+                watcher
+                    .watch(
+                        parent.unwrap_or(Path::new(".")),
+                        RecursiveMode::NonRecursive,
+                    )
+                    .map_err(watch_error)?;
             }
         }
-        Ok(FileWatcher { _watcher: watcher, written })
+        Ok(FileWatcher {
+            _watcher: watcher,
+            written,
+        })
     }
 
     /// Waits for a write, and then for the debounce interval. `None`: the watcher has stopped.

@@ -64,10 +64,22 @@ pub struct DevArgs {
     #[arg(long)]
     lenient: bool,
     /// Output format, with --once; json and yaml are the same as for `export`
-    #[arg(short, long, value_enum, default_value_t, hide_possible_values = true, value_name = "table|json|yaml")]
+    #[arg(
+        short,
+        long,
+        value_enum,
+        default_value_t,
+        hide_possible_values = true,
+        value_name = "table|json|yaml"
+    )]
     output: Format,
     /// Log level (error, warn, info, debug or trace) or tracing filter directives; logs go to standard error
-    #[arg(long, env = "HOLDFAST_LOG_LEVEL", default_value = "error,openraft=off", value_name = "LEVEL")]
+    #[arg(
+        long,
+        env = "HOLDFAST_LOG_LEVEL",
+        default_value = "error,openraft=off",
+        value_name = "LEVEL"
+    )]
     log_level: String,
     /// Log format
     #[arg(long, env = "HOLDFAST_LOG_FORMAT", value_enum, default_value = "text")]
@@ -80,7 +92,9 @@ pub async fn run(mut args: DevArgs) -> Result<(), Failure> {
         return Err(Failure::Usage("-o json and -o yaml need --once".to_owned()));
     }
     if !args.once && args.paths.iter().any(|path| path.as_os_str() == "-") {
-        return Err(Failure::Usage("standard input cannot be watched: use - with --once".to_owned()));
+        return Err(Failure::Usage(
+            "standard input cannot be watched: use - with --once".to_owned(),
+        ));
     }
     if !matches!(args.listen.len(), 0 | 3) {
         let given = counted(args.listen.len() as u64, "address", "addresses");
@@ -90,12 +104,16 @@ pub async fn run(mut args: DevArgs) -> Result<(), Failure> {
     logging::start(args.log_format, &args.log_level)?;
     holdfast_server::grpc::raise_open_files();
     let example = args.example.then(example::unpack).transpose()?;
-    args.paths.extend(example.iter().map(|directory| directory.path().to_owned()));
+    args.paths
+        .extend(example.iter().map(|directory| directory.path().to_owned()));
     let source = Source::Manifests("dev".into());
     // A mistake in the files is reported before anything starts.
     let input = commands::Input::read(&args.paths, &source, args.lenient)?;
     let mut signals = Signals::listen()?;
-    let bridge = args.kubernetes.map(|mode| Options { mode: mode.into(), ..Options::default() });
+    let bridge = args.kubernetes.map(|mode| Options {
+        mode: mode.into(),
+        ..Options::default()
+    });
     let cluster = match bridge {
         Some(_) => Some(Cluster::connect_if_lease_is_free().await?),
         None => None,
@@ -104,7 +122,13 @@ pub async fn run(mut args: DevArgs) -> Result<(), Failure> {
     let ended = {
         let addresses = replicas.addresses().to_vec();
         let client = Client::new(&addresses)?.with_timeout(CALL_TIMEOUT);
-        let applied = Applier::new(client.clone(), replicas.first(), source, args.paths.clone(), args.lenient);
+        let applied = Applier::new(
+            client.clone(),
+            replicas.first(),
+            source,
+            args.paths.clone(),
+            args.lenient,
+        );
         let mut session = DevRun { client, applied };
         tokio::select! {
             ended = session.run(&args, input, &addresses) => ended,
@@ -126,13 +150,22 @@ struct DevRun {
 }
 
 impl DevRun {
-    async fn run(&mut self, args: &DevArgs, input: commands::Input, addresses: &[String]) -> Result<(), Failure> {
+    async fn run(
+        &mut self,
+        args: &DevArgs,
+        input: commands::Input,
+        addresses: &[String],
+    ) -> Result<(), Failure> {
         if args.kubernetes.is_some() {
             self.set_policy(args.policy.as_deref()).await?;
             return self.follow_kubernetes(addresses).await;
         }
         // Watching starts before the files are read: no write in between is missed.
-        let files = if args.once { None } else { Some(FileWatcher::start(&args.paths)?) };
+        let files = if args.once {
+            None
+        } else {
+            Some(FileWatcher::start(&args.paths)?)
+        };
         self.set_policy(args.policy.as_deref()).await?;
         let applied = self.applied.apply(input).await?;
         let revision = if args.output == Format::Table {
@@ -147,7 +180,10 @@ impl DevRun {
             }
             shown.revision
         } else {
-            commands::print_value(args.output, &commands::fetch_export(&self.client, ReadOptions::default()).await?)?;
+            commands::print_value(
+                args.output,
+                &commands::fetch_export(&self.client, ReadOptions::default()).await?,
+            )?;
             0
         };
         let refused = Failure::Refusals(applied.refused.clone());
@@ -165,10 +201,22 @@ impl DevRun {
 
     async fn set_policy(&self, policy: Option<&str>) -> Result<(), Failure> {
         let Some(policy) = policy else { return Ok(()) };
-        let settings = Some(v1::Settings { policy: Some(policy.to_owned()), ..v1::Settings::default() });
-        let put = v1::command::Action::PutSettings(v1::PutSettings { settings, force: false });
+        let settings = Some(v1::Settings {
+            policy: Some(policy.to_owned()),
+            ..v1::Settings::default()
+        });
+        let put = v1::command::Action::PutSettings(v1::PutSettings {
+            settings,
+            force: false,
+        });
         let commands = vec![v1::Command { action: Some(put) }];
-        let answer = self.client.propose_repeatedly(v1::ProposeRequest { source: String::new(), commands }).await?;
+        let answer = self
+            .client
+            .propose_repeatedly(v1::ProposeRequest {
+                source: String::new(),
+                commands,
+            })
+            .await?;
         match answer.results.into_iter().find(commands::is_refused) {
             Some(refused) => Err(Failure::Refused(refused.text)),
             None => Ok(()),
@@ -177,16 +225,26 @@ impl DevRun {
 
     /// Prints every change after a revision.
     async fn print_changes(client: &Client, revision: u64) -> Result<(), Failure> {
-        let mut watch = client.watch(v1::WatchRequest { after_revision: Some(revision), of: Vec::new() });
+        let mut watch = client.watch(v1::WatchRequest {
+            after_revision: Some(revision),
+            of: Vec::new(),
+        });
         loop {
-            watch.next().await?.changes.iter().try_for_each(|change| print_lines(commands::change(change)))?;
+            watch
+                .next()
+                .await?
+                .changes
+                .iter()
+                .try_for_each(|change| print_lines(commands::change(change)))?;
         }
     }
 
     /// Prints every change that the bridge makes.
     async fn follow_kubernetes(&self, addresses: &[String]) -> Result<(), Failure> {
         let endpoints = addresses.join(",");
-        print_lines(format_args!("listening on {endpoints}; watching the Kubernetes API; press Ctrl-C to stop"))?;
+        print_lines(format_args!(
+            "listening on {endpoints}; watching the Kubernetes API; press Ctrl-C to stop"
+        ))?;
         if addresses != commands::DEFAULT_ENDPOINTS {
             print_lines(format_args!("  export HOLDFAST_ENDPOINTS={endpoints}"))?;
         }
@@ -204,13 +262,19 @@ impl DevRun {
                     Ok(applied) => {
                         applied.refused.iter().for_each(eprint_lines);
                         let nothing = applied.proposed == 0;
-                        eprint_line(if nothing { "files read: nothing changed" } else { "files read and applied" });
+                        eprint_line(if nothing {
+                            "files read: nothing changed"
+                        } else {
+                            "files read and applied"
+                        });
                     }
                     Err(failure @ Failure::Closed) => return Err(failure),
                     Err(failure) => eprint_lines(failure),
                 }
             }
-            Err(Failure::Replica("the files can no longer be watched".to_owned()))
+            Err(Failure::Replica(
+                "the files can no longer be watched".to_owned(),
+            ))
         };
         tokio::select! {
             ended = printing => ended,
@@ -233,14 +297,23 @@ impl Overview {
         let (header, pools) = commands::fetch_pools(client, None, "", reading).await?;
         let (_, reservations) = commands::fetch_reservations(client, "", "", reading).await?;
         let (_, nodes) = commands::fetch_nodes(client, "", reading).await?;
-        let (_, egresses) = commands::fetch_egresses(client, v1::ListEgressesRequest::default(), reading).await?;
+        let (_, egresses) =
+            commands::fetch_egresses(client, v1::ListEgressesRequest::default(), reading).await?;
         let tables = [
             ("POOLS", commands::build_table(&pools).to_string()),
-            ("RESERVATIONS", commands::build_table(&reservations).to_string()),
+            (
+                "RESERVATIONS",
+                commands::build_table(&reservations).to_string(),
+            ),
             ("NODES", commands::build_table(&nodes).to_string()),
             ("EGRESSES", commands::build_table(&egresses).to_string()),
         ];
-        Ok(Overview { revision: header.revision, tables, reservations, egresses })
+        Ok(Overview {
+            revision: header.revision,
+            tables,
+            reservations,
+            egresses,
+        })
     }
 
     /// Prints the tables, then explains each egress IP that has no Node.
@@ -249,9 +322,17 @@ impl Overview {
             print_lines(format_args!("{title}\n{table}\n"))?;
         }
         let addresses = self.egresses.iter().flat_map(|egress| &egress.addresses);
-        for address in addresses.filter(|it| it.state == "Unplaced").filter_map(|it| it.address.as_ref()) {
-            let answer = commands::fetch_explanations(client, address, "Address", ReadOptions::default()).await?;
-            answer.items.iter().try_for_each(|it| print_lines(format_args!("{}\n", commands::explanation(it))))?;
+        for address in addresses
+            .filter(|it| it.state == "Unplaced")
+            .filter_map(|it| it.address.as_ref())
+        {
+            let answer =
+                commands::fetch_explanations(client, address, "Address", ReadOptions::default())
+                    .await?;
+            answer
+                .items
+                .iter()
+                .try_for_each(|it| print_lines(format_args!("{}\n", commands::explanation(it))))?;
         }
         Ok(())
     }
@@ -264,13 +345,32 @@ impl Overview {
         if addresses != commands::DEFAULT_ENDPOINTS {
             print_lines(format_args!("  export HOLDFAST_ENDPOINTS={endpoints}"))?;
         }
-        let waiting = self.reservations.iter().find(|it| it.waiting.is_some()).or(self.reservations.first());
-        let explained = waiting.map_or("NAME".to_owned(), |it| format!("{}/{}", it.namespace, it.name));
-        let placed = self.egresses.iter().flat_map(|egress| &egress.addresses).find_map(|it| it.node.clone());
+        let waiting = self
+            .reservations
+            .iter()
+            .find(|it| it.waiting.is_some())
+            .or(self.reservations.first());
+        let explained = waiting.map_or("NAME".to_owned(), |it| {
+            format!("{}/{}", it.namespace, it.name)
+        });
+        let placed = self
+            .egresses
+            .iter()
+            .flat_map(|egress| &egress.addresses)
+            .find_map(|it| it.node.clone());
         print_lines("  holdfast egress list --watch")?;
         print_lines(format_args!("  holdfast explain {explained}"))?;
-        print_lines(format_args!("  holdfast drain {}", placed.unwrap_or_else(|| "NODE".to_owned())))?;
-        let paths: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
-        print_lines(format_args!("\nwatching {}; press Ctrl-C to stop", paths.join(" ")))
+        print_lines(format_args!(
+            "  holdfast drain {}",
+            placed.unwrap_or_else(|| "NODE".to_owned())
+        ))?;
+        let paths: Vec<String> = paths
+            .iter()
+            .map(|path| path.display().to_string())
+            .collect();
+        print_lines(format_args!(
+            "\nwatching {}; press Ctrl-C to stop",
+            paths.join(" ")
+        ))
     }
 }

@@ -54,14 +54,22 @@ impl Replicas {
         };
         let (listeners, addresses) = bind_listeners(&root, requested).await?;
         let (stop, _) = watch::channel(false);
-        let mut replicas =
-            Replicas { nodes: Vec::new(), servers: Vec::new(), stop, addresses, directory, bridges: JoinSet::new() };
+        let mut replicas = Replicas {
+            nodes: Vec::new(),
+            servers: Vec::new(),
+            stop,
+            addresses,
+            directory,
+            bridges: JoinSet::new(),
+        };
         for (name, listener) in NAMES.iter().zip(listeners) {
             let bridge = match kubernetes {
                 Some(options) => Some(Bridge::find(options.clone(), None).await?),
                 None => None,
             };
-            replicas.start_replica(name, &root, listener, bridge).await?;
+            replicas
+                .start_replica(name, &root, listener, bridge)
+                .await?;
         }
         let deadline = Instant::now() + READY_TIMEOUT;
         for ready in join_all(replicas.nodes.iter().map(|node| node.ready(deadline))).await {
@@ -86,12 +94,16 @@ impl Replicas {
         let address = &self.addresses[self.nodes.len()];
         let mut config = NodeConfig::new(name, root.join(name), address.as_str());
         let members = NAMES.iter().zip(&self.addresses);
-        config.initial_members = members.map(|(name, address)| ((*name).to_owned(), address.clone())).collect();
+        config.initial_members = members
+            .map(|(name, address)| ((*name).to_owned(), address.clone()))
+            .collect();
         "dev".clone_into(&mut config.cluster_token);
         // A person waits for the cluster to form.
         config.timings.housekeeping = Duration::from_millis(50);
         config.disk_watermark = 16 << 20;
-        let node = Node::start(config).await.map_err(|error| Failure::Replica(error.to_string()))?;
+        let node = Node::start(config)
+            .await
+            .map_err(|error| Failure::Replica(error.to_string()))?;
         let status = bridge.as_ref().map(Bridge::status);
         if let Some(bridge) = bridge {
             self.bridges.spawn(bridge.run(node.clone()));
@@ -99,7 +111,13 @@ impl Replicas {
         let mut stopping = self.stop.subscribe();
         // An error means that the sender is gone, which also stops the server.
         let stopped = Box::pin(async move { drop(stopping.wait_for(|stop| *stop).await) });
-        self.servers.push(tokio::spawn(grpc::serve(node.clone(), status, None, listener, stopped)));
+        self.servers.push(tokio::spawn(grpc::serve(
+            node.clone(),
+            status,
+            None,
+            listener,
+            stopped,
+        )));
         self.nodes.push(node);
         Ok(())
     }
@@ -141,13 +159,19 @@ impl Replicas {
 
 /// Binds the first that applies: the addresses recorded in the data directory, the requested ones, the defaults if all
 /// are free, or any free ports.
-async fn bind_listeners(root: &Path, requested: &[HostPort]) -> Result<(Vec<TcpListener>, Vec<String>), Failure> {
+async fn bind_listeners(
+    root: &Path,
+    requested: &[HostPort],
+) -> Result<(Vec<TcpListener>, Vec<String>), Failure> {
     let file: PathBuf = root.join(ADDRESSES_FILE);
     let requested: Vec<&str> = requested.iter().map(HostPort::as_str).collect();
     if let Ok(text) = std::fs::read_to_string(&file) {
         let addresses: Vec<String> = text.lines().map(str::to_owned).collect();
         if addresses.len() != NAMES.len() {
-            return Err(Failure::Replica(format!("{} does not hold three addresses", file.display())));
+            return Err(Failure::Replica(format!(
+                "{} does not hold three addresses",
+                file.display()
+            )));
         }
         if !requested.is_empty() && requested != addresses {
             eprint_line(format_args!(
@@ -156,7 +180,10 @@ async fn bind_listeners(root: &Path, requested: &[HostPort]) -> Result<(Vec<TcpL
             ));
         }
         let listeners = bind_all(&addresses).await.map_err(|(address, error)| {
-            let why = format!("the replicas in {} must listen on {address} again: {error}", root.display());
+            let why = format!(
+                "the replicas in {} must listen on {address} again: {error}",
+                root.display()
+            );
             Failure::Replica(why)
         })?;
         return Ok((listeners, addresses));
@@ -164,13 +191,17 @@ async fn bind_listeners(root: &Path, requested: &[HostPort]) -> Result<(Vec<TcpL
     let listeners = if requested.is_empty() {
         match bind_all(&DEFAULT_ENDPOINTS).await {
             Ok(listeners) => listeners,
-            Err(_) => bind_all(&["127.0.0.1:0"; 3]).await.map_err(|(_, error)| Failure::from(error))?,
+            Err(_) => bind_all(&["127.0.0.1:0"; 3])
+                .await
+                .map_err(|(_, error)| Failure::from(error))?,
         }
     } else {
         let refused = |(address, error)| Failure::Replica(format!("--listen {address}: {error}"));
         bind_all(&requested).await.map_err(refused)?
     };
-    let addresses = listeners.iter().map(|listener| listener.local_addr().map(|address| address.to_string()));
+    let addresses = listeners
+        .iter()
+        .map(|listener| listener.local_addr().map(|address| address.to_string()));
     let addresses: Vec<String> = addresses.collect::<io::Result<_>>()?;
     std::fs::write(&file, addresses.join("\n"))?;
     Ok((listeners, addresses))

@@ -34,12 +34,26 @@ fn placements() -> Placements {
         address: Ipv4Addr::new(192, 0, 2, 1).into(),
         pool: Some("routed".into()),
         place: Place::Nowhere,
-        assignment: v1::Assignment { address: "192.0.2.1".to_owned(), ..v1::Assignment::default() },
+        assignment: v1::Assignment {
+            address: "192.0.2.1".to_owned(),
+            ..v1::Assignment::default()
+        },
         at: 0,
     };
-    let pool = Pool { name: "routed".into(), selector: Selector::default(), message: v1::topology::Pool::default() };
-    let nodes = ["new", "old"].map(|name| (Name::from(name), Host::default())).into();
-    Placements { addresses: vec![item], nodes, pools: vec![pool], ..Placements::default() }
+    let pool = Pool {
+        name: "routed".into(),
+        selector: Selector::default(),
+        message: v1::topology::Pool::default(),
+    };
+    let nodes = ["new", "old"]
+        .map(|name| (Name::from(name), Host::default()))
+        .into();
+    Placements {
+        addresses: vec![item],
+        nodes,
+        pools: vec![pool],
+        ..Placements::default()
+    }
 }
 
 /// The Node `new` has reported one session that is up and one that is down.
@@ -52,8 +66,15 @@ fn bgp_with_report(metrics: Metrics) -> Bgp {
         ipv4: error.is_empty(),
         ..v1::BgpPeerStatus::default()
     };
-    let bgp_peers = vec![peer("10.0.0.1", "Established", ""), peer("10.0.0.2", "Connect", "refused")];
-    let health = v1::NodeHealth { routed_pools: vec!["routed".to_owned()], bgp_peers, ..v1::NodeHealth::default() };
+    let bgp_peers = vec![
+        peer("10.0.0.1", "Established", ""),
+        peer("10.0.0.2", "Connect", "refused"),
+    ];
+    let health = v1::NodeHealth {
+        routed_pools: vec!["routed".to_owned()],
+        bgp_peers,
+        ..v1::NodeHealth::default()
+    };
     let mut bgp = Bgp::new(metrics);
     assert!(bgp.handle_report(&"new".into(), &mut health.clone()));
     assert!(!bgp.handle_report(&"new".into(), &mut health.clone()));
@@ -61,7 +82,10 @@ fn bgp_with_report(metrics: Metrics) -> Bgp {
 }
 
 fn session(node: &str) -> v1::NodeSession {
-    v1::NodeSession { node: node.to_owned(), ..v1::NodeSession::default() }
+    v1::NodeSession {
+        node: node.to_owned(),
+        ..v1::NodeSession::default()
+    }
 }
 
 #[test]
@@ -72,7 +96,10 @@ fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
         let mut text = String::new();
         encode(&mut text, &registry).expect("is written");
         for state in ["established", "down"] {
-            assert!(text.contains(&format!("gateway_bgp_peers{{state=\"{state}\"}} {count}\n")), "{text}");
+            assert!(
+                text.contains(&format!("gateway_bgp_peers{{state=\"{state}\"}} {count}\n")),
+                "{text}"
+            );
         }
     };
     let (mut bgp, placements) = (bgp_with_report(metrics.clone()), placements());
@@ -80,12 +107,33 @@ fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
     expect_count(1);
     let mut sessions = [session("new"), session("old")];
     bgp.annotate_sessions(&mut sessions);
-    assert_eq!(sessions[0].warnings, ["BGP peer 10.0.0.2 (AS 65000) is in state Connect: refused"]);
-    assert_eq!([sessions[0].bgp_peers.len(), sessions[1].bgp_peers.len()], [2, 0]);
+    assert_eq!(
+        sessions[0].warnings,
+        ["BGP peer 10.0.0.2 (AS 65000) is in state Connect: refused"]
+    );
+    assert_eq!(
+        [sessions[0].bgp_peers.len(), sessions[1].bgp_peers.len()],
+        [2, 0]
+    );
     let (source, egress_node) = ("192.0.2.1".to_owned(), "new".to_owned());
-    let paths = vec![v1::EgressPath { source, egress_node, ..v1::EgressPath::default() }];
-    let explained = bgp.annotate_paths(v1::PodEgress { paths, ..v1::PodEgress::default() }, &placements);
-    assert!(explained.paths[0].verdict.contains("1 of the Node's 2 BGP sessions"), "{explained:?}");
+    let paths = vec![v1::EgressPath {
+        source,
+        egress_node,
+        ..v1::EgressPath::default()
+    }];
+    let explained = bgp.annotate_paths(
+        v1::PodEgress {
+            paths,
+            ..v1::PodEgress::default()
+        },
+        &placements,
+    );
+    assert!(
+        explained.paths[0]
+            .verdict
+            .contains("1 of the Node's 2 BGP sessions"),
+        "{explained:?}"
+    );
     drop(bgp);
     expect_count(0);
     bgp_with_report(metrics).prune_lost_nodes(&placements, |_| false);
@@ -94,44 +142,99 @@ fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
 
 #[test]
 fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
-    let (mut bgp, mut placements, now) = (bgp_with_report(Metrics::default()), placements(), Instant::now());
-    let needs =
-        |bgp: &Bgp| bgp.routed_pools().map(|pool| (pool.clone(), Feature::RoutedIps)).collect::<RequiredFeatures>();
+    let (mut bgp, mut placements, now) = (
+        bgp_with_report(Metrics::default()),
+        placements(),
+        Instant::now(),
+    );
+    let needs = |bgp: &Bgp| {
+        bgp.routed_pools()
+            .map(|pool| (pool.clone(), Feature::RoutedIps))
+            .collect::<RequiredFeatures>()
+    };
     // The only newer agent is lost, and its Node is deleted.
     placements.nodes.remove("new");
     assert!(!bgp.prune_lost_nodes(&placements, |_| false));
     let mut old = Agent::new(None, now);
     old.try_admit_stream(Identity::default(), Duration::from_secs(3), false);
-    old.handle_report(v1::NodeReport { lease: 1, ..v1::NodeReport::default() }, &OPTIONS, false, now);
+    old.handle_report(
+        v1::NodeReport {
+            lease: 1,
+            ..v1::NodeReport::default()
+        },
+        &OPTIONS,
+        false,
+        now,
+    );
     let mut agents = BTreeMap::from([(Name::from("old"), old)]);
-    let rows =
-        exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), &BTreeSet::new(), now);
-    assert_eq!(rows, [(Name::from("old"), BTreeSet::from([Name::from("routed")]))]);
+    let rows = exclusions::compute_changes(
+        &placements,
+        &agents,
+        &Health::default(),
+        &needs(&bgp),
+        &BTreeSet::new(),
+        now,
+    );
+    assert_eq!(
+        rows,
+        [(Name::from("old"), BTreeSet::from([Name::from("routed")]))]
+    );
 
     let (mut states, mut sessions) = ([AddressState::Unplaced], [session("old")]);
     needs(&bgp).annotate_states(&placements, &agents, &mut states);
     needs(&bgp).annotate_sessions(&placements, &agents, &mut sessions);
     let why = "no Node is eligible: pool routed needs routed IPs (BGP): upgrade the agent on old";
     assert_eq!(states, [AddressState::Blocked(why.to_owned())]);
-    assert!(sessions[0].warnings[0].ends_with("pool routed: its agent is too old for routed IPs (BGP)"));
+    assert!(
+        sessions[0].warnings[0].ends_with("pool routed: its agent is too old for routed IPs (BGP)")
+    );
 
     // The exclusion outlasts the agent's stream, and ends when the pool is routed nowhere.
     placements.exclusions.extend(rows);
     agents.values_mut().for_each(Agent::close_stream);
     assert!(
-        exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), &BTreeSet::new(), now)
-            .is_empty()
+        exclusions::compute_changes(
+            &placements,
+            &agents,
+            &Health::default(),
+            &needs(&bgp),
+            &BTreeSet::new(),
+            now
+        )
+        .is_empty()
     );
     assert!(bgp.handle_report(&"new".into(), &mut v1::NodeHealth::default()));
-    let rows =
-        exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), &BTreeSet::new(), now);
+    let rows = exclusions::compute_changes(
+        &placements,
+        &agents,
+        &Health::default(),
+        &needs(&bgp),
+        &BTreeSet::new(),
+        now,
+    );
     assert_eq!(rows, [(Name::from("old"), BTreeSet::new())]);
 }
 
 #[test]
 fn an_order_does_not_print_its_passwords() {
-    let peer = v1::bgp_config::Peer { asn: 65_000, password: vec![201; 3], ..Default::default() };
-    let bgp = Some(v1::BgpConfig { peers: vec![peer], ..to_bgp_config(SpeakerConfig::Off) });
-    let printed = format!("{:?}", v1::NodeOrder { bgp, ..v1::NodeOrder::default() });
-    assert!(printed.contains("65000") && !printed.contains("201"), "{printed}");
+    let peer = v1::bgp_config::Peer {
+        asn: 65_000,
+        password: vec![201; 3],
+        ..Default::default()
+    };
+    let bgp = Some(v1::BgpConfig {
+        peers: vec![peer],
+        ..to_bgp_config(SpeakerConfig::Off)
+    });
+    let printed = format!(
+        "{:?}",
+        v1::NodeOrder {
+            bgp,
+            ..v1::NodeOrder::default()
+        }
+    );
+    assert!(
+        printed.contains("65000") && !printed.contains("201"),
+        "{printed}"
+    );
 }

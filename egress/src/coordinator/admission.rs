@@ -38,20 +38,31 @@ impl Admission {
     }
 
     pub fn remove_closed(&mut self, node: &Name, stream: u64) {
-        if self.waiting.get(node).is_some_and(|(waiting, _)| *waiting == stream) {
+        if self
+            .waiting
+            .get(node)
+            .is_some_and(|(waiting, _)| *waiting == stream)
+        {
             self.waiting.remove(node);
         }
     }
 
     /// The Node that has waited longest, if there is room for it.
     pub fn next_node(&mut self, now: Instant) -> Option<Name> {
-        self.in_progress.retain(|_, since| now < *since + FIRST_HEARTBEAT_TIMEOUT);
-        if self.in_progress.len() < IN_PROGRESS_MAX { self.arrivals.pop_front() } else { None }
+        self.in_progress
+            .retain(|_, since| now < *since + FIRST_HEARTBEAT_TIMEOUT);
+        if self.in_progress.len() < IN_PROGRESS_MAX {
+            self.arrivals.pop_front()
+        } else {
+            None
+        }
     }
 
     /// Dequeues a Node's stream, regardless of its position.
     pub fn begin_admission(&mut self, node: &Name, now: Instant) -> Option<(u64, Hello)> {
-        self.waiting.remove(node).inspect(|_| _ = self.in_progress.insert(node.clone(), now))
+        self.waiting
+            .remove(node)
+            .inspect(|_| _ = self.in_progress.insert(node.clone(), now))
     }
 
     pub fn end_admission(&mut self, node: &Name) {

@@ -22,7 +22,8 @@ impl Coordinator {
     pub(super) fn assign_ips(&mut self, turn: Turn) {
         let states = self.sessions.assign_ips(&self.placements, turn.now);
         self.has_deferred_change = false;
-        self.sessions.update_watchlist(&self.placements, &states, turn.now);
+        self.sessions
+            .update_watchlist(&self.placements, &states, turn.now);
         let watched = self.sessions.watchlist.nodes().cloned();
         for node in watched.unwrap_or_else(|| self.streams.keys().cloned().collect()) {
             self.admit_stream(&node, turn.now);
@@ -41,19 +42,27 @@ impl Coordinator {
     fn update_route_sources(&mut self, states: &[AddressState]) {
         let (mut sources, mut previous) = (Sources::new(), std::mem::take(&mut self.shared_ports));
         for (it, state) in self.placements.addresses.iter().zip(states) {
-            let shared =
-                self.shared_ports.entry(it.address).or_insert_with(|| previous.remove(&it.address).unwrap_or_default());
+            let shared = self
+                .shared_ports
+                .entry(it.address)
+                .or_insert_with(|| previous.remove(&it.address).unwrap_or_default());
             // A Node that stops hosting an IP may lose its connections, even if it gets the IP back.
             let is_hosted = state.host().is_some();
             if !is_hosted {
                 shared.forget_host();
             }
 
-            let keeps_ports = self.placements.steering.get(&it.egress).is_some_and(|it| it.keeps_ports);
+            let keeps_ports = self
+                .placements
+                .steering
+                .get(&it.egress)
+                .is_some_and(|it| it.keeps_ports);
             let exit = state.node().map(|node| {
                 let agent = self.sessions.agents.get(node);
                 let boot = agent.and_then(|agent| Some(&agent.desired.as_ref()?.boot));
-                let kept = agent.and_then(|agent| agent.carried.get(&it.address)).map(|it| it.kept_shared_block);
+                let kept = agent
+                    .and_then(|agent| agent.carried.get(&it.address))
+                    .map(|it| it.kept_shared_block);
                 let block = shared.choose_block(node, boot, kept, is_hosted);
                 Exit {
                     address: it.address,
@@ -70,14 +79,28 @@ impl Coordinator {
     /// Recovers a previous leader's choice of shared ports from an agent's routes.
     pub(super) fn adopt_shared_ports(&mut self, routes: &[v1::PodRoute]) {
         for route in routes {
-            let others =
-                route.by_destination.iter().map(|it| (&it.source, &it.egress_node, it.shared_block, it.realised));
-            let default = (&route.source, &route.egress_node, route.shared_block, route.realised);
+            let others = route
+                .by_destination
+                .iter()
+                .map(|it| (&it.source, &it.egress_node, it.shared_block, it.realised));
+            let default = (
+                &route.source,
+                &route.egress_node,
+                route.shared_block,
+                route.realised,
+            );
             for (source, node, block, is_hosted) in others.chain([default]) {
                 if let Some(address) = source.parse().ok().filter(|_| block / 2 == SHARED_BLOCK) {
                     // After a reinstall, the leader waits for no agent before it guesses.
-                    if self.shared_ports.get(&address).is_none_or(SharedPorts::is_guess) {
-                        self.shared_ports.insert(address, SharedPorts::from_route(block, node.into(), is_hosted));
+                    if self
+                        .shared_ports
+                        .get(&address)
+                        .is_none_or(SharedPorts::is_guess)
+                    {
+                        self.shared_ports.insert(
+                            address,
+                            SharedPorts::from_route(block, node.into(), is_hosted),
+                        );
                         self.has_changed = true;
                     }
                 }
@@ -88,28 +111,54 @@ impl Coordinator {
     /// Records the shared ports that a Node has used. The IPs' states do not always show them, because the leader may
     /// have revoked an IP before it hears that the Node has hosted it.
     pub(super) fn record_used_ports(&mut self, node: &Name, report: &v1::NodeReport) {
-        let Some(agent) = self.sessions.agents.get(node) else { return };
+        let Some(agent) = self.sessions.agents.get(node) else {
+            return;
+        };
         let find_used_block = |it: &v1::CarriedAddress| it.realised.then_some(it.kept_shared_block);
 
         for hosted in &report.carried {
-            let Ok(address) = hosted.address.parse() else { continue };
-            let Some(block) = find_used_block(hosted) else { continue };
+            let Ok(address) = hosted.address.parse() else {
+                continue;
+            };
+            let Some(block) = find_used_block(hosted) else {
+                continue;
+            };
 
             // A stalled data plane repeats its last status, even after another Node has got the IP.
             let is_new = agent.carried.get(&address).and_then(find_used_block) != Some(block);
-            if is_new && agent.may_hold.as_ref().is_some_and(|held| held.contains(&address)) {
-                self.shared_ports.entry(address).and_modify(|ports| ports.record_use(block));
+            if is_new
+                && agent
+                    .may_hold
+                    .as_ref()
+                    .is_some_and(|held| held.contains(&address))
+            {
+                self.shared_ports
+                    .entry(address)
+                    .and_modify(|ports| ports.record_use(block));
             }
         }
     }
 
     /// An agent of 0.3.0 or earlier does not name its shared ports, and cuts its list only at its limit.
     pub(super) fn complete_earlier_hand_overs(&self, hand_overs: &mut [v1::HandOver]) {
-        let is_whole = hand_overs.iter().map(|it| it.connections.len()).sum::<usize>() < SMALL_HAND_OVER_MAX;
+        let is_whole = hand_overs
+            .iter()
+            .map(|it| it.connections.len())
+            .sum::<usize>()
+            < SMALL_HAND_OVER_MAX;
 
-        for it in hand_overs.iter_mut().filter(|it| is_whole && it.shared_block.is_none()) {
-            let ports = it.address.parse().ok().and_then(|address| self.shared_ports.get(&address));
-            it.shared_block = ports.filter(|it| !it.is_guess()).map(SharedPorts::last_block);
+        for it in hand_overs
+            .iter_mut()
+            .filter(|it| is_whole && it.shared_block.is_none())
+        {
+            let ports = it
+                .address
+                .parse()
+                .ok()
+                .and_then(|address| self.shared_ports.get(&address));
+            it.shared_block = ports
+                .filter(|it| !it.is_guess())
+                .map(SharedPorts::last_block);
         }
     }
 
@@ -122,7 +171,11 @@ impl Coordinator {
                 *state = AddressState::Impaired(node.clone(), why);
             }
         }
-        self.needed_features().annotate_states(&self.placements, &self.sessions.agents, &mut states);
+        self.needed_features().annotate_states(
+            &self.placements,
+            &self.sessions.agents,
+            &mut states,
+        );
         self.outputs.extend(self.states.update(
             &self.metrics,
             turn,
@@ -135,29 +188,79 @@ impl Coordinator {
 
     /// The pools that need a feature which older agents lack.
     pub(super) fn needed_features(&self) -> RequiredFeatures {
-        let routed = self.bgp.routed_pools().map(|pool| (pool.clone(), Feature::RoutedIps));
-        let steered = self.placements.steered_pools().into_iter().map(|pool| (pool.clone(), Feature::Steering));
-        let tagged = self.placements.pools.iter().filter(|it| it.message.vlan != 0);
-        routed.chain(steered).chain(tagged.map(|it| (it.name.clone(), Feature::Vlans))).collect()
+        let routed = self
+            .bgp
+            .routed_pools()
+            .map(|pool| (pool.clone(), Feature::RoutedIps));
+        let steered = self
+            .placements
+            .steered_pools()
+            .into_iter()
+            .map(|pool| (pool.clone(), Feature::Steering));
+        let tagged = self
+            .placements
+            .pools
+            .iter()
+            .filter(|it| it.message.vlan != 0);
+        routed
+            .chain(steered)
+            .chain(tagged.map(|it| (it.name.clone(), Feature::Vlans)))
+            .collect()
     }
 
     /// `None` until every agent has reported or is lost.
-    pub fn describe(&self, selected_pods: BTreeMap<Name, u32>, now: Instant) -> Option<v1::DescribeResponse> {
-        let mut described = self.states.describe(&self.placements, &self.sessions, &self.health, now)?;
-        described.selected_pods = selected_pods.into_iter().map(|(egress, pods)| (egress.to_string(), pods)).collect();
+    pub fn describe(
+        &self,
+        selected_pods: BTreeMap<Name, u32>,
+        now: Instant,
+    ) -> Option<v1::DescribeResponse> {
+        let mut described =
+            self.states
+                .describe(&self.placements, &self.sessions, &self.health, now)?;
+        described.selected_pods = selected_pods
+            .into_iter()
+            .map(|(egress, pods)| (egress.to_string(), pods))
+            .collect();
         self.add_warnings(&mut described.sessions);
         self.bgp.annotate_sessions(&mut described.sessions);
-        self.needed_features().annotate_sessions(&self.placements, &self.sessions.agents, &mut described.sessions);
+        self.needed_features().annotate_sessions(
+            &self.placements,
+            &self.sessions.agents,
+            &mut described.sessions,
+        );
         Some(described)
     }
 
     /// `None` until every agent has reported or is lost, and the Pods are listed.
-    pub fn explain_pod(&self, pod: &PodSelection, destination: Option<IpAddr>, now: Instant) -> Option<v1::PodEgress> {
-        let Coordinator { placements, routes, health, states, traffic, .. } = self;
+    pub fn explain_pod(
+        &self,
+        pod: &PodSelection,
+        destination: Option<IpAddr>,
+        now: Instant,
+    ) -> Option<v1::PodEgress> {
+        let Coordinator {
+            placements,
+            routes,
+            health,
+            states,
+            traffic,
+            ..
+        } = self;
         let cluster = self.cluster.as_ref().filter(|_| states.is_initialized())?;
-        let explainer =
-            Explainer { cluster, placements, agents: &self.sessions.agents, routes, health, states, traffic, now };
-        Some(self.bgp.annotate_paths(explainer.explain_pod(pod, destination), placements))
+        let explainer = Explainer {
+            cluster,
+            placements,
+            agents: &self.sessions.agents,
+            routes,
+            health,
+            states,
+            traffic,
+            now,
+        };
+        Some(
+            self.bgp
+                .annotate_paths(explainer.explain_pod(pod, destination), placements),
+        )
     }
 
     /// Finds the reason why a hosted egress IP passes no traffic.
@@ -170,14 +273,28 @@ impl Coordinator {
     ) -> Option<String> {
         let cut_off = |other: &&Name| {
             let why = self.health.find_path_fault(other, it.address, node, now)?;
-            self.routes.ips_used_on(other).any(|ip| ip == it.address).then(|| format!("on Node {other}, {why}"))
+            self.routes
+                .ips_used_on(other)
+                .any(|ip| ip == it.address)
+                .then(|| format!("on Node {other}, {why}"))
         };
-        let mut others = [None, Some(&**node)].into_iter().filter_map(|peer| faulty.get(&peer)).flatten();
+        let mut others = [None, Some(&**node)]
+            .into_iter()
+            .filter_map(|peer| faulty.get(&peer))
+            .flatten();
         it.pool
             .as_ref()
             .and_then(|pool| self.health.find_pool_fault(node, pool, now))
             .or_else(|| self.routes.explain_old_agent_drop(&it.egress, None))
             .or_else(|| others.find_map(cut_off))
-            .or_else(|| Some(self.traffic.faults_of(it.address).find(|it| it.kind.is_outage())?.message.clone()))
+            .or_else(|| {
+                Some(
+                    self.traffic
+                        .faults_of(it.address)
+                        .find(|it| it.kind.is_outage())?
+                        .message
+                        .clone(),
+                )
+            })
     }
 }

@@ -123,11 +123,21 @@ impl Coordinator {
         seed: [u8; 32],
         now: Instant,
     ) -> Coordinator {
-        let (placements, witnesses) =
-            (Placements::from_ledger(ledger, None), WitnessSets::new(cluster_id, ledger.witnesses(), now));
-        let recorded = ledger.sessions().map(|(node, it)| (node.clone(), it.clone()));
-        let mut sessions =
-            Sessions::new(options, recorded, witnesses, Watchlist::new(small_cluster), metrics.clone(), now);
+        let (placements, witnesses) = (
+            Placements::from_ledger(ledger, None),
+            WitnessSets::new(cluster_id, ledger.witnesses(), now),
+        );
+        let recorded = ledger
+            .sessions()
+            .map(|(node, it)| (node.clone(), it.clone()));
+        let mut sessions = Sessions::new(
+            options,
+            recorded,
+            witnesses,
+            Watchlist::new(small_cluster),
+            metrics.clone(),
+            now,
+        );
         let mut routes = Routes::default();
         sessions.update_watchlist(&placements, &[], now);
         routes.update_balancing(&placements);
@@ -169,10 +179,20 @@ impl Coordinator {
 
     /// `is_pod_running` returns whether the API has an agent's Pod, by its UID, without a `deletionTimestamp`. `now`
     /// must be read after the input was taken from its queue.
-    pub fn handle_input(&mut self, input: Input, is_pod_running: impl Fn(&str) -> bool, now: Instant) {
+    pub fn handle_input(
+        &mut self,
+        input: Input,
+        is_pod_running: impl Fn(&str) -> bool,
+        now: Instant,
+    ) {
         match input {
             Input::Opened { stream, hello } => self.handle_opened(stream, hello, now),
-            Input::Heartbeat { node, stream, report, is_renewed } => {
+            Input::Heartbeat {
+                node,
+                stream,
+                report,
+                is_renewed,
+            } => {
                 let is_current = self.streams.get(&node).is_some_and(|it| it.id == stream);
                 if is_current {
                     self.handle_heartbeat(&node, *report, is_pod_running, now);
@@ -186,7 +206,12 @@ impl Coordinator {
             Input::Kubernetes(update) => self.handle_cluster_update(update),
             Input::Speaker(node, config) => {
                 self.bgp.set_speaker(&node, config);
-                if self.sessions.watchlist.contains(&node) { &mut self.due } else { &mut self.deferred }.insert(node);
+                if self.sessions.watchlist.contains(&node) {
+                    &mut self.due
+                } else {
+                    &mut self.deferred
+                }
+                .insert(node);
             }
             Input::ProposalEnded(rows, outcome) => self.handle_proposal_end(rows, outcome, now),
             Input::UnreadyNetworks(nodes) => {
@@ -199,10 +224,19 @@ impl Coordinator {
 
     fn handle_cluster_update(&mut self, update: Update) {
         if update.whole {
-            self.routes.set_all_pods(update.pods.into_iter().filter_map(|(address, pod)| Some((address, pod?))));
-            self.due.extend(std::mem::take(&mut self.nodes_awaiting_pods));
+            self.routes.set_all_pods(
+                update
+                    .pods
+                    .into_iter()
+                    .filter_map(|(address, pod)| Some((address, pod?))),
+            );
+            self.due
+                .extend(std::mem::take(&mut self.nodes_awaiting_pods));
         } else {
-            update.pods.into_iter().for_each(|(address, pod)| self.routes.set_pod(address, pod));
+            update
+                .pods
+                .into_iter()
+                .for_each(|(address, pod)| self.routes.set_pod(address, pod));
         }
         for (node, awaits) in update.awaited {
             _ = if awaits {
@@ -213,7 +247,8 @@ impl Coordinator {
             self.due.insert(node);
         }
         if update.cluster.is_some() {
-            (self.cluster, self.ledger_copy, self.is_round_due) = (update.cluster, LedgerCopy::Stale, true);
+            (self.cluster, self.ledger_copy, self.is_round_due) =
+                (update.cluster, LedgerCopy::Stale, true);
         }
     }
 
@@ -223,8 +258,10 @@ impl Coordinator {
 
     /// Only copies, because Raft entries cannot be applied while the ledger is borrowed.
     pub fn read_ledger(&mut self, ledger: &Ledger) {
-        (self.placements, self.ledger_copy) =
-            (Placements::from_ledger(ledger, self.cluster.as_ref()), LedgerCopy::JustRead);
+        (self.placements, self.ledger_copy) = (
+            Placements::from_ledger(ledger, self.cluster.as_ref()),
+            LedgerCopy::JustRead,
+        );
     }
 
     /// Processes the batch of inputs and any expired timers.
@@ -250,7 +287,12 @@ impl Coordinator {
         if is_review || (is_tick && turn.lag <= LAG_MAX) {
             self.serve_unwatched(turn.now);
         }
-        if is_tick && self.sessions.witnesses.has_stopping_member(&self.sessions.agents) {
+        if is_tick
+            && self
+                .sessions
+                .witnesses
+                .has_stopping_member(&self.sessions.agents)
+        {
             self.propose_witnesses(turn);
         }
         self.send_due_orders(turn.now);
@@ -262,20 +304,33 @@ impl Coordinator {
             (self.ledger_copy, self.has_changed) = (LedgerCopy::Current, true);
             self.routes.update_balancing(&self.placements);
             self.check_calico_addresses();
-            self.sessions.witnesses.forget_deleted_nodes(&self.placements);
-            self.is_round_due |=
-                self.cluster.as_ref().is_some_and(|it| self.topology.set(self.placements.build_topology(it)));
+            self.sessions
+                .witnesses
+                .forget_deleted_nodes(&self.placements);
+            self.is_round_due |= self
+                .cluster
+                .as_ref()
+                .is_some_and(|it| self.topology.set(self.placements.build_topology(it)));
         }
     }
 
-    fn expire_leases(&mut self, Turn { now, is_leader, lag, .. }: Turn) {
+    fn expire_leases(
+        &mut self,
+        Turn {
+            now,
+            is_leader,
+            lag,
+            ..
+        }: Turn,
+    ) {
         let elapsed = now - std::mem::replace(&mut self.last_tick, now);
         if !is_leader || elapsed.max(lag) > STALL_THRESHOLD {
             self.sessions.extend_deadlines(elapsed, now);
         }
-        self.has_changed |=
-            self.sessions.expire_sessions(&self.placements, now) || self.desired_liveness(now) != self.liveness;
-        self.due.extend(self.sessions.witnesses.members_to_poll(now).cloned());
+        self.has_changed |= self.sessions.expire_sessions(&self.placements, now)
+            || self.desired_liveness(now) != self.liveness;
+        self.due
+            .extend(self.sessions.witnesses.members_to_poll(now).cloned());
     }
 
     fn review_faults(&mut self, turn: Turn) {
@@ -285,12 +340,16 @@ impl Coordinator {
                 agent.keep_queued_session(&waiting.boot, turn.now);
             }
         }
-        self.health.retain(|node| self.sessions.agents.get(node).is_some_and(Agent::is_leased));
+        self.health
+            .retain(|node| self.sessions.agents.get(node).is_some_and(Agent::is_leased));
         self.has_changed |= self.has_deferred_change || self.health.has_faults();
-        self.has_changed |=
-            self.bgp.prune_lost_nodes(&self.placements, |node| self.health.latest_report(node).is_some());
+        self.has_changed |= self.bgp.prune_lost_nodes(&self.placements, |node| {
+            self.health.latest_report(node).is_some()
+        });
         self.review_traffic(turn.now);
-        self.outputs.push(Output::FailoverBlocker(self.sessions.failover_blocker(turn.now)));
+        self.outputs.push(Output::FailoverBlocker(
+            self.sessions.failover_blocker(turn.now),
+        ));
         self.propose_witnesses(turn);
     }
 }
@@ -302,9 +361,27 @@ fn no_agent_is_served_until_the_import_has_ended() {
     let mut ledger = Ledger::new();
     assert!(!may_serve_agents(&ledger));
 
-    for (index, step, may_serve) in [(1, Adopt::Begin { mode: Mode::Standalone }, false), (2, Adopt::End, true)] {
-        let commands = vec![Command { source: Source::Kubernetes, only_in_term: None, action: Action::Adopt(step) }];
-        ledger.apply(&Entry { index, term: 1, proposed_at: 1, commands });
+    for (index, step, may_serve) in [
+        (
+            1,
+            Adopt::Begin {
+                mode: Mode::Standalone,
+            },
+            false,
+        ),
+        (2, Adopt::End, true),
+    ] {
+        let commands = vec![Command {
+            source: Source::Kubernetes,
+            only_in_term: None,
+            action: Action::Adopt(step),
+        }];
+        ledger.apply(&Entry {
+            index,
+            term: 1,
+            proposed_at: 1,
+            commands,
+        });
         assert_eq!(may_serve_agents(&ledger), may_serve);
     }
 }

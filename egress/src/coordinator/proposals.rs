@@ -39,28 +39,49 @@ impl Coordinator {
         }
         let (liveness, sessions) = (self.desired_liveness(now), self.sessions.prepare_proposal());
         if std::mem::replace(&mut self.liveness, liveness) != liveness || !sessions.is_empty() {
-            self.propose_action(Rows::Sessions, Action::PutSessions(PutSessions { liveness, sessions }));
+            self.propose_action(
+                Rows::Sessions,
+                Action::PutSessions(PutSessions { liveness, sessions }),
+            );
         }
     }
 
-    pub(super) fn propose_witnesses(&mut self, Turn { now, wall_clock, .. }: Turn) {
+    pub(super) fn propose_witnesses(
+        &mut self,
+        Turn {
+            now, wall_clock, ..
+        }: Turn,
+    ) {
         // Once this cluster has recorded witnesses, the next leader cannot tell that the ledger was restored.
         let is_early = !self.placements.has_version_2 || self.sessions.has_sessions_of_backup();
         if is_early || self.pending_proposals.contains(&Rows::Witnesses) {
             return;
         }
-        let Sessions { agents, witnesses, .. } = &mut self.sessions;
+        let Sessions {
+            agents, witnesses, ..
+        } = &mut self.sessions;
         let (lease, key) = (to_millis(self.options.lease), self.random.random());
-        let blank = WitnessSet { generation: wall_clock, lease, key, members: Vec::new() };
-        if let Some(row) =
-            witnesses.prepare_proposal(agents, &self.placements, &self.health.isolated_nodes(now), &blank, now)
-        {
+        let blank = WitnessSet {
+            generation: wall_clock,
+            lease,
+            key,
+            members: Vec::new(),
+        };
+        if let Some(row) = witnesses.prepare_proposal(
+            agents,
+            &self.placements,
+            &self.health.isolated_nodes(now),
+            &blank,
+            now,
+        ) {
             self.propose_action(Rows::Witnesses, Action::PutWitnesses(row));
         }
     }
 
     pub(super) fn propose_exclusions(&mut self, now: Instant) {
-        let is_informed = self.placements.has_version_2 && self.cluster.is_some() && self.sessions.are_holders_known();
+        let is_informed = self.placements.has_version_2
+            && self.cluster.is_some()
+            && self.sessions.are_holders_known();
         if !is_informed || self.pending_proposals.contains(&Rows::Exclusions) {
             return;
         }
@@ -74,23 +95,37 @@ impl Coordinator {
         );
         for (node, pools) in &nodes {
             let before = self.placements.exclusions.get(node);
-            let mut added = pools.iter().filter(|pool| before.is_none_or(|it| !it.contains(*pool))).peekable();
+            let mut added = pools
+                .iter()
+                .filter(|pool| before.is_none_or(|it| !it.contains(*pool)))
+                .peekable();
             if added.peek().is_none() {
                 continue;
             }
             let why = match added.find_map(|pool| self.health.find_pool_fault(node, pool, now)) {
                 Some(why) => format!("the Node cannot serve the pool: {why}"),
-                None if self.placements.nodes.get(node).is_some_and(|it| it.is_cordoned) => {
+                None if self
+                    .placements
+                    .nodes
+                    .get(node)
+                    .is_some_and(|it| it.is_cordoned) =>
+                {
                     "the Node is cordoned".to_owned()
                 }
-                None if self.unready_networks.contains(node) => "the Node's network is not ready".to_owned(),
+                None if self.unready_networks.contains(node) => {
+                    "the Node's network is not ready".to_owned()
+                }
                 None => "the Node's agent is too old for the pool".to_owned(),
             };
             info!(%node, ?pools, why, "excluding a Node from pools");
-            self.outputs.push(Output::Notice(Notice::Exclusion(node.clone(), why)));
+            self.outputs
+                .push(Output::Notice(Notice::Exclusion(node.clone(), why)));
         }
         if !nodes.is_empty() {
-            self.propose_action(Rows::Exclusions, Action::PutExclusions(PutExclusions { nodes }));
+            self.propose_action(
+                Rows::Exclusions,
+                Action::PutExclusions(PutExclusions { nodes }),
+            );
         }
     }
 
@@ -105,8 +140,15 @@ impl Coordinator {
         match (rows, outcome) {
             (Rows::Sessions, Proposal::Committed) => {
                 self.sessions.commit_proposal();
-                let Sessions { pending_orders, watchlist, .. } = &self.sessions;
-                if watchlist.nodes().is_some_and(|watched| watched.is_disjoint(pending_orders)) {
+                let Sessions {
+                    pending_orders,
+                    watchlist,
+                    ..
+                } = &self.sessions;
+                if watchlist
+                    .nodes()
+                    .is_some_and(|watched| watched.is_disjoint(pending_orders))
+                {
                     self.has_deferred_change = true;
                     return;
                 }

@@ -35,11 +35,24 @@ pub(super) struct Stream {
 impl Coordinator {
     pub(super) fn handle_opened(&mut self, stream: u64, hello: Hello, now: Instant) {
         let node = hello.agent.node.clone();
-        if hello.node_uid.as_ref().zip(self.placements.nodes.get(&node)).is_some_and(|(uid, host)| **uid != *host.uid) {
-            let why = format!("the token belongs to a previous Node named {node}: delete this agent's Pod");
-            return self.outputs.push(Output::Stream(stream, StreamOutput::Refuse(why)));
+        if hello
+            .node_uid
+            .as_ref()
+            .zip(self.placements.nodes.get(&node))
+            .is_some_and(|(uid, host)| **uid != *host.uid)
+        {
+            let why = format!(
+                "the token belongs to a previous Node named {node}: delete this agent's Pod"
+            );
+            return self
+                .outputs
+                .push(Output::Stream(stream, StreamOutput::Refuse(why)));
         }
-        self.outputs.extend(self.admission.enqueue(stream, hello).map(|it| Output::Stream(it, StreamOutput::Close)));
+        self.outputs.extend(
+            self.admission
+                .enqueue(stream, hello)
+                .map(|it| Output::Stream(it, StreamOutput::Close)),
+        );
         if self.sessions.watchlist.contains(&node) {
             self.admit_stream(&node, now);
         }
@@ -50,7 +63,8 @@ impl Coordinator {
         if self.streams.get(node).is_some_and(|it| it.id == stream) {
             self.close_stream(node);
         } else {
-            self.outputs.push(Output::Stream(stream, StreamOutput::Close));
+            self.outputs
+                .push(Output::Stream(stream, StreamOutput::Close));
         }
     }
 
@@ -60,7 +74,8 @@ impl Coordinator {
             self.propose_sessions(now);
         }
         // During a proposal, more agents would only wait for the ledger, and give up. With full disks it never ends.
-        let is_writing = self.pending_proposals.contains(&Rows::Sessions) && self.last_proposal == Proposal::Committed;
+        let is_writing = self.pending_proposals.contains(&Rows::Sessions)
+            && self.last_proposal == Proposal::Committed;
         while !is_writing && let Some(node) = self.admission.next_node(now) {
             self.admit_stream(&node, now);
         }
@@ -73,7 +88,9 @@ impl Coordinator {
 
     /// Accepts or refuses this Node's waiting stream, if it has one.
     pub(super) fn admit_stream(&mut self, node: &Name, now: Instant) {
-        let Some((stream, hello)) = self.admission.begin_admission(node, now) else { return };
+        let Some((stream, hello)) = self.admission.begin_admission(node, now) else {
+            return;
+        };
         let answer = self.open_stream(stream, hello, now);
         if let StreamOutput::Refuse(_) = answer {
             self.admission.end_admission(node);
@@ -82,7 +99,17 @@ impl Coordinator {
     }
 
     fn open_stream(&mut self, id: u64, hello: Hello, now: Instant) -> StreamOutput {
-        let Hello { agent: PutAgent { node, machine, boot }, pod_uid, is_fresh, .. } = hello;
+        let Hello {
+            agent:
+                PutAgent {
+                    node,
+                    machine,
+                    boot,
+                },
+            pod_uid,
+            is_fresh,
+            ..
+        } = hello;
         if !self.is_known_node(&node) {
             return StreamOutput::Refuse(format!("Node {node} is not known to the controller"));
         }
@@ -97,14 +124,33 @@ impl Coordinator {
         };
         self.routes.reset_node(&node);
         self.bgp.mark_unsent(&node);
-        let replaced = self.streams.insert(node, Stream { id, pod_uid, ..Stream::default() });
-        self.outputs.extend(replaced.map(|it| Output::Stream(it.id, StreamOutput::Close)));
-        let (lease_ms, restart_lease_ms) = (to_millis(lease), Some(to_millis(self.options.restart_lease)));
-        StreamOutput::Welcome(v1::Welcome { lease_ms, restart_lease_ms, hand_over_max: HAND_OVER_MAX })
+        let replaced = self.streams.insert(
+            node,
+            Stream {
+                id,
+                pod_uid,
+                ..Stream::default()
+            },
+        );
+        self.outputs
+            .extend(replaced.map(|it| Output::Stream(it.id, StreamOutput::Close)));
+        let (lease_ms, restart_lease_ms) = (
+            to_millis(lease),
+            Some(to_millis(self.options.restart_lease)),
+        );
+        StreamOutput::Welcome(v1::Welcome {
+            lease_ms,
+            restart_lease_ms,
+            hand_over_max: HAND_OVER_MAX,
+        })
     }
 
     fn close_stream(&mut self, node: &Name) {
-        self.outputs.extend(self.streams.remove(node).map(|it| Output::Stream(it.id, StreamOutput::Close)));
+        self.outputs.extend(
+            self.streams
+                .remove(node)
+                .map(|it| Output::Stream(it.id, StreamOutput::Close)),
+        );
         self.routes.reset_node(node);
         self.sessions.close_stream(node);
     }
@@ -112,7 +158,11 @@ impl Coordinator {
     /// The agent of a deleted Node is served until it has released all its IPs.
     fn is_known_node(&self, node: &Name) -> bool {
         self.placements.nodes.contains_key(node)
-            || self.sessions.agents.get(node).is_some_and(|it| it.may_hold.as_ref().is_none_or(|held| !held.is_empty()))
+            || self
+                .sessions
+                .agents
+                .get(node)
+                .is_some_and(|it| it.may_hold.as_ref().is_none_or(|held| !held.is_empty()))
     }
 
     pub(super) fn handle_heartbeat(
@@ -127,8 +177,16 @@ impl Coordinator {
             return self.close_stream(node);
         }
         let is_leaving = self.detect_shutdown(node, &mut report, is_pod_running, now);
-        if self.placements.nodes.get(node).is_some_and(Host::is_excluded_from_witnesses) {
-            report.witness.iter_mut().for_each(|witness| witness.sets.clear());
+        if self
+            .placements
+            .nodes
+            .get(node)
+            .is_some_and(Host::is_excluded_from_witnesses)
+        {
+            report
+                .witness
+                .iter_mut()
+                .for_each(|witness| witness.sets.clear());
         }
         self.admit_egress_nodes_named_in_routes(node, &report.routes, now);
         self.record_routes(node, &mut report);
@@ -153,15 +211,27 @@ impl Coordinator {
         is_pod_running: impl Fn(&str) -> bool,
         now: Instant,
     ) -> bool {
-        if self.cluster.as_ref().is_some_and(|it| it.nodes.get(node).is_none_or(|it| it.leaving)) {
+        if self
+            .cluster
+            .as_ref()
+            .is_some_and(|it| it.nodes.get(node).is_none_or(|it| it.leaving))
+        {
             return true;
         }
         // Until the Pods are listed, the stop may as well be an upgrade. A Cilium policy cannot follow its IP before then,
         // and a move would break all its connections.
-        let is_for_policy = |(it, host): (&Item, &Name)| host == node && it.egress.starts_with(EGRESS_PREFIX);
-        let may_be_shutdown = || self.cluster.is_some() || !self.placements.list_placed().any(is_for_policy);
+        let is_for_policy =
+            |(it, host): (&Item, &Name)| host == node && it.egress.starts_with(EGRESS_PREFIX);
+        let may_be_shutdown =
+            || self.cluster.is_some() || !self.placements.list_placed().any(is_for_policy);
 
-        let Some(stream) = self.streams.get_mut(node).filter(|_| report.last_lease_ms > Some(0)) else { return false };
+        let Some(stream) = self
+            .streams
+            .get_mut(node)
+            .filter(|_| report.last_lease_ms > Some(0))
+        else {
+            return false;
+        };
         let deadline = stream.stop_deadline.get_or_insert(now + WATCH_LAG);
         if !stream
             .pod_uid
@@ -176,9 +246,18 @@ impl Coordinator {
     }
 
     /// A new leader learns which Node has a static IP only from the agents' routes.
-    fn admit_egress_nodes_named_in_routes(&mut self, reporter: &Name, routes: &[v1::PodRoute], now: Instant) {
+    fn admit_egress_nodes_named_in_routes(
+        &mut self,
+        reporter: &Name,
+        routes: &[v1::PodRoute],
+        now: Instant,
+    ) {
         for route in routes {
-            let nodes = route.by_destination.iter().map(|it| &it.egress_node).chain([&route.egress_node]);
+            let nodes = route
+                .by_destination
+                .iter()
+                .map(|it| &it.egress_node)
+                .chain([&route.egress_node]);
             for node in nodes.filter(|it| ***it != **reporter) {
                 self.admit_stream(&node.into(), now);
             }
@@ -191,10 +270,17 @@ impl Coordinator {
         }
         self.routes.set_old_agent(node, report.witness.is_none());
         if report.witness.is_none() || report.health.is_some() {
-            self.routes.set_keeps_ports(node, report.health.as_ref().is_none_or(|it| it.keeps_source_ports));
+            self.routes.set_keeps_ports(
+                node,
+                report
+                    .health
+                    .as_ref()
+                    .is_none_or(|it| it.keeps_source_ports),
+            );
         }
         self.adopt_shared_ports(&report.routes);
-        self.routes.adopt_routes(node, std::mem::take(&mut report.routes));
+        self.routes
+            .adopt_routes(node, std::mem::take(&mut report.routes));
         if let Some(digests) = report.route_digests.take() {
             self.routes.record_digests(node, digests);
         }
@@ -211,8 +297,14 @@ impl Coordinator {
         if report.witness.is_none() && self.health.latest_report(node).is_some() {
             self.health.retain(|other| other != node);
         }
-        let Some(mut health) = report.health.take() else { return false };
-        let idle = if self.sessions.watchlist.contains(node) { Duration::ZERO } else { IDLE_HEARTBEAT_INTERVAL };
+        let Some(mut health) = report.health.take() else {
+            return false;
+        };
+        let idle = if self.sessions.watchlist.contains(node) {
+            Duration::ZERO
+        } else {
+            IDLE_HEARTBEAT_INTERVAL
+        };
         let has_new_peers = self.bgp.handle_report(node, &mut health);
         self.health.handle_report(node, health, idle, now) || has_new_peers
     }
@@ -221,7 +313,11 @@ impl Coordinator {
     /// yet, and its first order would revoke that IP unless the assignment runs first.
     fn request_reassignment(&mut self, node: &Name) {
         self.has_deferred_change = true;
-        let may_hold = self.sessions.agents.get(node).is_some_and(|it| it.may_hold.iter().any(|all| !all.is_empty()));
+        let may_hold = self
+            .sessions
+            .agents
+            .get(node)
+            .is_some_and(|it| it.may_hold.iter().any(|all| !all.is_empty()));
         self.has_changed |= may_hold || self.sessions.watchlist.contains(node);
     }
 
@@ -242,20 +338,31 @@ impl Coordinator {
             } else if let Some(stream) = self.streams.get(&node).map(|it| it.id) {
                 let order = self.build_order(&node, now);
                 let delegation = self.update_delegation(&node, order.as_ref(), now);
-                let outputs = order.map(|it| StreamOutput::Order(Box::new(it))).into_iter().chain(delegation);
-                self.outputs.extend(outputs.map(|it| Output::Stream(stream, it)));
+                let outputs = order
+                    .map(|it| StreamOutput::Order(Box::new(it)))
+                    .into_iter()
+                    .chain(delegation);
+                self.outputs
+                    .extend(outputs.map(|it| Output::Stream(stream, it)));
             }
         }
     }
 
     /// After the first grant, delegates a watched Node to the renewer for as long as the coordinator would renew its
     /// lease too.
-    fn update_delegation(&mut self, node: &Name, order: Option<&v1::NodeOrder>, now: Instant) -> Option<StreamOutput> {
+    fn update_delegation(
+        &mut self,
+        node: &Name,
+        order: Option<&v1::NodeOrder>,
+        now: Instant,
+    ) -> Option<StreamOutput> {
         let (stream, agent) = (self.streams.get_mut(node)?, self.sessions.agents.get(node)?);
-        let Some(until) =
-            agent.renewable_until(self.options.lease, now).filter(|_| self.sessions.watchlist.contains(node))
+        let Some(until) = agent
+            .renewable_until(self.options.lease, now)
+            .filter(|_| self.sessions.watchlist.contains(node))
         else {
-            return std::mem::take(&mut stream.is_delegated).then_some(StreamOutput::RevokeDelegation);
+            return std::mem::take(&mut stream.is_delegated)
+                .then_some(StreamOutput::RevokeDelegation);
         };
         let number = order.filter(|_| agent.has_assignments())?.number;
         stream.is_delegated = true;
@@ -265,7 +372,8 @@ impl Coordinator {
     fn build_order(&mut self, node: &Name, now: Instant) -> Option<v1::NodeOrder> {
         let stream = self.streams.get_mut(node)?;
         let has_routes = self.states.is_initialized() && self.routes.has_unsent(node);
-        let has_topology = self.states.is_initialized() && self.topology.has_unsent(&stream.topology);
+        let has_topology =
+            self.states.is_initialized() && self.topology.has_unsent(&stream.topology);
         let awaits_pods = self
             .cluster
             .as_ref()
@@ -275,12 +383,30 @@ impl Coordinator {
         let has_more = has_routes || has_topology || awaits_pods.is_some() || bgp.is_some();
         let mut order = self.sessions.next_order(node, has_more, now)?;
         // An agent would interpret routes without assignments as an empty assignment.
-        if let Some(agent) = self.sessions.agents.get(node).filter(|agent| agent.has_assignments()) {
+        if let Some(agent) = self
+            .sessions
+            .agents
+            .get(node)
+            .filter(|agent| agent.has_assignments())
+        {
             if has_topology {
-                let parts = if self.sessions.watchlist.contains(node) { Portion::AllParts } else { Portion::SomeParts };
-                let portion = if agent.is_of_earlier_release() { Portion::Whole } else { parts };
-                self.topology.fill_order(&mut stream.topology, portion, &mut order);
-                self.deferred.extend(self.topology.has_unsent(&stream.topology).then(|| node.clone()));
+                let parts = if self.sessions.watchlist.contains(node) {
+                    Portion::AllParts
+                } else {
+                    Portion::SomeParts
+                };
+                let portion = if agent.is_of_earlier_release() {
+                    Portion::Whole
+                } else {
+                    parts
+                };
+                self.topology
+                    .fill_order(&mut stream.topology, portion, &mut order);
+                self.deferred.extend(
+                    self.topology
+                        .has_unsent(&stream.topology)
+                        .then(|| node.clone()),
+                );
             }
             if has_routes && !self.topology.must_delay_routes(&stream.topology) {
                 self.routes.fill_order(node, &mut order);

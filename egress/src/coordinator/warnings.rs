@@ -13,23 +13,42 @@ use crate::placements::Place;
 
 impl Coordinator {
     pub(super) fn review_traffic(&mut self, now: Instant) {
-        let is_reporting =
-            |node: &Name| self.sessions.agents.get(node).is_some_and(|it| it.is_leased() || it.has_stream());
+        let is_reporting = |node: &Name| {
+            self.sessions
+                .agents
+                .get(node)
+                .is_some_and(|it| it.is_leased() || it.has_stream())
+        };
         self.traffic.retain_nodes(is_reporting);
-        let agentless = self.placements.nodes.iter().filter(|(node, host)| host.is_ready && !is_reporting(node));
-        self.has_changed |=
-            self.traffic.update_faults(&self.states.hosts_by_ip(), agentless.map(|(node, _)| node), &self.routes, now);
+        let agentless = self
+            .placements
+            .nodes
+            .iter()
+            .filter(|(node, host)| host.is_ready && !is_reporting(node));
+        self.has_changed |= self.traffic.update_faults(
+            &self.states.hosts_by_ip(),
+            agentless.map(|(node, _)| node),
+            &self.routes,
+            now,
+        );
         if self.states.is_initialized() {
-            self.outputs.push(Output::Notice(Notice::BgpConflicts(self.bgp.find_conflicts())));
+            self.outputs.push(Output::Notice(Notice::BgpConflicts(
+                self.bgp.find_conflicts(),
+            )));
         }
     }
 
     /// Finds the Nodes on which Calico has autodetected an egress IP as the Node's IP.
     pub(super) fn check_calico_addresses(&mut self) {
         let nodes = self.cluster.iter().flat_map(|it| &it.nodes);
-        let detected: BTreeMap<_, _> =
-            nodes.flat_map(|(node, it)| it.calico_addresses.iter().map(move |ip| (ip, node))).collect();
-        let pooled = self.placements.addresses.iter().filter(|it| !matches!(it.place, Place::Static(_)));
+        let detected: BTreeMap<_, _> = nodes
+            .flat_map(|(node, it)| it.calico_addresses.iter().map(move |ip| (ip, node)))
+            .collect();
+        let pooled = self
+            .placements
+            .addresses
+            .iter()
+            .filter(|it| !matches!(it.place, Place::Static(_)));
         let warnings = pooled.filter_map(|it| detected.get_key_value(&it.address)).map(|(ip, node)| {
             let warning = format!(
                 "Calico takes egress IP {ip} for this Node's address, which can cut off its Pods: set Calico's IP \
@@ -38,26 +57,47 @@ impl Coordinator {
             ((*node).clone(), warning)
         });
         let before = std::mem::replace(&mut self.calico_warnings, warnings.collect());
-        let new = self.calico_warnings.iter().filter(|(node, _)| !before.contains_key(*node));
-        self.outputs.extend(new.map(|(node, text)| Output::Notice(Notice::Warning(node.clone(), text.clone()))));
+        let new = self
+            .calico_warnings
+            .iter()
+            .filter(|(node, _)| !before.contains_key(*node));
+        self.outputs.extend(
+            new.map(|(node, text)| Output::Notice(Notice::Warning(node.clone(), text.clone()))),
+        );
     }
 
     /// Emits the warnings that a report adds. One that only changes its text, as with Pod churn, is not new.
     pub(super) fn emit_new_warnings(&mut self, node: &Name, report: &v1::NodeReport) {
-        let before = self.health.latest_report(node).map_or(&[][..], |it| &it.warnings);
-        let now = report.health.iter().filter(|it| it.warnings.len() > before.len()).flat_map(|it| &it.warnings);
-        let had_trouble = self.sessions.agents.get(node).is_some_and(|it| !it.error.is_empty());
+        let before = self
+            .health
+            .latest_report(node)
+            .map_or(&[][..], |it| &it.warnings);
+        let now = report
+            .health
+            .iter()
+            .filter(|it| it.warnings.len() > before.len())
+            .flat_map(|it| &it.warnings);
+        let had_trouble = self
+            .sessions
+            .agents
+            .get(node)
+            .is_some_and(|it| !it.error.is_empty());
         let trouble = Some(&report.trouble).filter(|it| !it.is_empty() && !had_trouble);
         let new = now.filter(|it| !before.contains(it)).chain(trouble);
-        self.outputs.extend(new.map(|text| Output::Notice(Notice::Warning(node.clone(), text.clone()))));
+        self.outputs
+            .extend(new.map(|text| Output::Notice(Notice::Warning(node.clone(), text.clone()))));
     }
 
     pub(super) fn add_warnings(&self, sessions: &mut [v1::NodeSession]) {
         let mut of_traffic = self.traffic.warnings_by_node();
         for session in sessions {
             let node = Name::from(&session.node);
-            session.warnings.extend(self.calico_warnings.get(&node).cloned());
-            session.warnings.extend(of_traffic.remove(&node).into_iter().flatten());
+            session
+                .warnings
+                .extend(self.calico_warnings.get(&node).cloned());
+            session
+                .warnings
+                .extend(of_traffic.remove(&node).into_iter().flatten());
         }
     }
 }

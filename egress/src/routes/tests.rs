@@ -16,7 +16,10 @@ fn pod_ip(number: u8) -> IpAddr {
 /// A Pod with an Egress for all destinations, and one for 198.18.0.0/15.
 fn pod(node: &str, default: Option<&str>, scoped: Option<&str>) -> PodAddress {
     let cidrs = vec!["198.18.0.0/15".parse().expect("a CIDR")];
-    let by_destination = scoped.map(|egress| (Some(Name::from(egress)), cidrs)).into_iter().collect();
+    let by_destination = scoped
+        .map(|egress| (Some(Name::from(egress)), cidrs))
+        .into_iter()
+        .collect();
     PodAddress {
         node: node.into(),
         uid: "u".into(),
@@ -27,7 +30,12 @@ fn pod(node: &str, default: Option<&str>, scoped: Option<&str>) -> PodAddress {
 }
 
 fn exit(number: u8, node: &str) -> Exit {
-    Exit { address: [192, 0, 2, number].into(), node: node.into(), is_hosted: true, shared_block: 6 }
+    Exit {
+        address: [192, 0, 2, number].into(),
+        node: node.into(),
+        is_hosted: true,
+        shared_block: 6,
+    }
 }
 
 fn order(routes: &mut Routes, node: &str) -> v1::NodeOrder {
@@ -41,7 +49,9 @@ fn order(routes: &mut Routes, node: &str) -> v1::NodeOrder {
 fn sources(routes: &mut Routes, pods: u8) -> String {
     routes.assign_sources();
     let routes = (0..pods).map(|number| routes.build_route(pod_ip(number)).expect("it is a Pod"));
-    routes.map(|it| it.source.chars().last().unwrap_or('-')).collect()
+    routes
+        .map(|it| it.source.chars().last().unwrap_or('-'))
+        .collect()
 }
 
 fn balanced(balance: Balance) -> HashMap<Name, Balance> {
@@ -55,10 +65,18 @@ fn a_move_is_sent_to_the_node_of_the_pod_and_to_both_egress_nodes_alone() {
     routes.set_pod(pod_ip(1), Some(pod("a", Some("e"), None)));
     let mut place = |node: &str| {
         routes.set_sources([("e".into(), vec![exit(1, node)])].into());
-        NODES.map(|node| order(&mut routes, node)).map(|it| (it.all_routes, it.routes.len(), it.ended_routes.len()))
+        NODES
+            .map(|node| order(&mut routes, node))
+            .map(|it| (it.all_routes, it.routes.len(), it.ended_routes.len()))
     };
-    assert_eq!(place("b"), [(true, 1, 0), (true, 1, 0), (true, 0, 0), (true, 0, 0)]);
-    assert_eq!(place("c"), [(false, 1, 0), (false, 0, 1), (false, 1, 0), (false, 0, 0)]);
+    assert_eq!(
+        place("b"),
+        [(true, 1, 0), (true, 1, 0), (true, 0, 0), (true, 0, 0)]
+    );
+    assert_eq!(
+        place("c"),
+        [(false, 1, 0), (false, 0, 1), (false, 1, 0), (false, 0, 0)]
+    );
     assert_eq!(place("c"), [(false, 0, 0); 4]);
 }
 
@@ -66,10 +84,22 @@ fn a_move_is_sent_to_the_node_of_the_pod_and_to_both_egress_nodes_alone() {
 fn a_new_leader_routes_by_the_reports_of_agents_and_pods_keep_their_ports() {
     let mut routes = Routes::default();
     let [address, node, egress, source] = ["10.0.0.2", "a", "e", "192.0.2.1"].map(str::to_owned);
-    let route = v1::PodRoute { address, node, egress, source, port_block: 8, ..Default::default() };
+    let route = v1::PodRoute {
+        address,
+        node,
+        egress,
+        source,
+        port_block: 8,
+        ..Default::default()
+    };
     routes.adopt_routes(&"a".into(), vec![route]);
     routes.set_exits(&"e".into(), vec![exit(1, "b")]);
-    let blocks = |it: v1::NodeOrder| (it.all_routes, it.routes.iter().map(|it| it.port_block).collect::<Vec<_>>());
+    let blocks = |it: v1::NodeOrder| {
+        (
+            it.all_routes,
+            it.routes.iter().map(|it| it.port_block).collect::<Vec<_>>(),
+        )
+    };
     assert_eq!(blocks(order(&mut routes, "b")), (false, vec![8]));
     routes.set_all_pods([1, 2].map(|number| (pod_ip(number), pod("a", Some("e"), None))));
     assert_eq!(blocks(order(&mut routes, "b")), (true, vec![18, 8]));
@@ -83,9 +113,24 @@ fn a_pod_keeps_its_address_if_its_node_reports_after_a_new_leader_has_chosen() {
     routes.set_all_pods((0..2).map(|number| (pod_ip(number), pod("a", Some("e"), None))));
     assert_eq!(sources(&mut routes, 2), "12");
     let chosen = routes.build_route(pod_ip(0)).expect("it is a Pod");
-    let used = v1::PodRoute { source: "192.0.2.2".to_owned(), egress_node: "c".to_owned(), port_block: 22, ..chosen };
-    routes.adopt_routes(&"a".into(), vec![v1::PodRoute { pod_uid: "earlier".to_owned(), ..used.clone() }]);
-    assert_eq!(sources(&mut routes, 2), "12", "the route of an earlier Pod with that IP does not count");
+    let used = v1::PodRoute {
+        source: "192.0.2.2".to_owned(),
+        egress_node: "c".to_owned(),
+        port_block: 22,
+        ..chosen
+    };
+    routes.adopt_routes(
+        &"a".into(),
+        vec![v1::PodRoute {
+            pod_uid: "earlier".to_owned(),
+            ..used.clone()
+        }],
+    );
+    assert_eq!(
+        sources(&mut routes, 2),
+        "12",
+        "the route of an earlier Pod with that IP does not count"
+    );
     routes.adopt_routes(&"a".into(), vec![used.clone()]);
     assert_eq!(sources(&mut routes, 2), "22");
     assert_eq!(order(&mut routes, "c").routes.first(), Some(&used));
@@ -103,8 +148,22 @@ fn pods_are_spread_evenly_and_only_those_of_a_lost_address_move() {
     assert_eq!(sources(&mut routes, 6), "111111");
     routes.set_balances(balanced(Balance::Spread), HashMap::new());
     assert_eq!(sources(&mut routes, 6), "232311");
-    routes.set_exits(&egress, vec![exit(1, "b"), Exit { is_hosted: false, ..exit(2, "b") }, exit(3, "d")]);
-    assert_eq!(sources(&mut routes, 6), "232311", "an address that fails over keeps its Pods");
+    routes.set_exits(
+        &egress,
+        vec![
+            exit(1, "b"),
+            Exit {
+                is_hosted: false,
+                ..exit(2, "b")
+            },
+            exit(3, "d"),
+        ],
+    );
+    assert_eq!(
+        sources(&mut routes, 6),
+        "232311",
+        "an address that fails over keeps its Pods"
+    );
     routes.set_exits(&egress, Vec::new());
     assert_eq!(sources(&mut routes, 6), "------");
     routes.set_exits(&egress, all.clone());
@@ -113,21 +172,35 @@ fn pods_are_spread_evenly_and_only_those_of_a_lost_address_move() {
     assert_eq!(sources(&mut routes, 6), "133311");
     routes.set_exits(&egress, all);
     routes.set_pod(pod_ip(6), Some(pod("a", Some("e"), None)));
-    assert_eq!(sources(&mut routes, 7), "1333112", "an address that returns gets only new Pods");
+    assert_eq!(
+        sources(&mut routes, 7),
+        "1333112",
+        "an address that returns gets only new Pods"
+    );
 }
 
 #[test]
 fn a_pod_that_needs_an_address_gets_one_that_passes_traffic() {
     let (mut routes, egress) = (Routes::default(), Name::from("e"));
-    let pending = |number: u8, node: &str| Exit { is_hosted: false, ..exit(number, node) };
+    let pending = |number: u8, node: &str| Exit {
+        is_hosted: false,
+        ..exit(number, node)
+    };
     let zones = ["a", "b", "c"].map(|node| (Name::from(node), Name::from("west")));
     routes.set_balances(balanced(Balance::Zone), zones.into());
     routes.set_exits(&egress, vec![pending(1, "d"), pending(2, "d")]);
     for number in 0..2 {
         routes.set_pod(pod_ip(number), Some(pod("a", Some("e"), None)));
     }
-    assert_eq!(sources(&mut routes, 2), "12", "the Pods of a new Egress are spread before it is hosted");
-    routes.set_exits(&egress, vec![exit(1, "d"), exit(2, "d"), pending(3, "b"), exit(4, "c")]);
+    assert_eq!(
+        sources(&mut routes, 2),
+        "12",
+        "the Pods of a new Egress are spread before it is hosted"
+    );
+    routes.set_exits(
+        &egress,
+        vec![exit(1, "d"), exit(2, "d"), pending(3, "b"), exit(4, "c")],
+    );
     routes.set_pod(pod_ip(2), Some(pod("a", Some("e"), None)));
     assert_eq!(sources(&mut routes, 3), "444");
 }
@@ -135,7 +208,13 @@ fn a_pod_that_needs_an_address_gets_one_that_passes_traffic() {
 #[test]
 fn traffic_is_dropped_and_reported_where_an_old_agent_would_give_it_a_wrong_source() {
     let mut routes = Routes::default();
-    routes.set_sources([("e".into(), vec![exit(1, "b")]), ("f".into(), vec![exit(2, "c")])].into());
+    routes.set_sources(
+        [
+            ("e".into(), vec![exit(1, "b")]),
+            ("f".into(), vec![exit(2, "c")]),
+        ]
+        .into(),
+    );
     routes.set_pod(pod_ip(0), Some(pod("a", Some("e"), Some("f"))));
     routes.set_pod(pod_ip(1), Some(pod("a", None, Some("f"))));
     routes.set_pod(pod_ip(2), Some(pod("a", Some("e"), None)));
@@ -144,19 +223,43 @@ fn traffic_is_dropped_and_reported_where_an_old_agent_would_give_it_a_wrong_sour
             routes.set_old_agent(&node.into(), node == old);
         }
         let has_changed = routes.assign_sources();
-        let faults = ["e", "f"]
-            .map(|it| routes.explain_old_agent_drop(&it.into(), None).is_some_and(|why| why.contains("too old")));
+        let faults = ["e", "f"].map(|it| {
+            routes
+                .explain_old_agent_drop(&it.into(), None)
+                .is_some_and(|why| why.contains("too old"))
+        });
         let scoped = routes.build_route(pod_ip(1)).expect("it is a Pod");
-        (has_changed, sources(&mut routes, 3), scoped.selected, scoped.by_destination[0].source.is_empty(), faults)
+        (
+            has_changed,
+            sources(&mut routes, 3),
+            scoped.selected,
+            scoped.by_destination[0].source.is_empty(),
+            faults,
+        )
     };
-    assert_eq!(with_old("b"), (false, "1-1".to_owned(), false, false, [false, false]));
-    assert_eq!(with_old("c"), (true, "1-1".to_owned(), false, true, [false, true]));
-    assert_eq!(with_old("a"), (true, "--1".to_owned(), true, true, [true, true]));
-    assert_eq!(with_old("none"), (true, "1-1".to_owned(), false, false, [false, false]));
+    assert_eq!(
+        with_old("b"),
+        (false, "1-1".to_owned(), false, false, [false, false])
+    );
+    assert_eq!(
+        with_old("c"),
+        (true, "1-1".to_owned(), false, true, [false, true])
+    );
+    assert_eq!(
+        with_old("a"),
+        (true, "--1".to_owned(), true, true, [true, true])
+    );
+    assert_eq!(
+        with_old("none"),
+        (true, "1-1".to_owned(), false, false, [false, false])
+    );
 }
 
-const EGRESSES: [(&str, Balance); 3] =
-    [("first", Balance::First), ("spread", Balance::Spread), ("zone", Balance::Zone)];
+const EGRESSES: [(&str, Balance); 3] = [
+    ("first", Balance::First),
+    ("spread", Balance::Spread),
+    ("zone", Balance::Zone),
+];
 
 /// A model of the leader's inputs, and of the routes that the agents have received.
 #[derive(Default)]
@@ -169,7 +272,12 @@ struct World {
 
 impl World {
     fn set_assignments(&self, routes: &mut Routes) {
-        routes.set_balances(EGRESSES.map(|(name, balance)| (name.into(), balance)).into(), self.zones.clone());
+        routes.set_balances(
+            EGRESSES
+                .map(|(name, balance)| (name.into(), balance))
+                .into(),
+            self.zones.clone(),
+        );
         routes.set_sources(self.sources.clone());
     }
 
@@ -180,7 +288,8 @@ impl World {
             let (order, has) = (order(routes, node), self.agents.entry(node).or_default());
             has.retain(|address, _| !order.all_routes && !order.ended_routes.contains(address));
             for route in order.routes {
-                repeated += usize::from(has.insert(route.address.clone(), route.clone()) == Some(route));
+                repeated +=
+                    usize::from(has.insert(route.address.clone(), route.clone()) == Some(route));
             }
         }
         repeated
@@ -188,9 +297,13 @@ impl World {
 
     /// The source and the port block of each Pod and Egress, as the Pod's Node has them.
     fn used(&self) -> BTreeMap<(IpAddr, Name), (IpAddr, u32)> {
-        let routes = self.pods.iter().map(|(address, pod)| (*address, &self.agents[&*pod.node][&address.to_string()]));
+        let routes = self
+            .pods
+            .iter()
+            .map(|(address, pod)| (*address, &self.agents[&*pod.node][&address.to_string()]));
         let all = routes.flat_map(|(address, route)| {
-            parse_sources(route).map(move |(egress, source, block)| ((address, egress), (source, block)))
+            parse_sources(route)
+                .map(move |(egress, source, block)| ((address, egress), (source, block)))
         });
         all.collect()
     }
@@ -199,8 +312,11 @@ impl World {
     fn allowed(&self, node: &Name, egress: &Name, before: Option<IpAddr>) -> Vec<&Exit> {
         let all: Vec<&Exit> = self.sources.get(egress).into_iter().flatten().collect();
         let zone = self.zones.get(node).filter(|_| &**egress == "zone");
-        let near: Vec<&Exit> =
-            all.iter().copied().filter(|it| zone.is_some() && self.zones.get(&it.node) == zone).collect();
+        let near: Vec<&Exit> = all
+            .iter()
+            .copied()
+            .filter(|it| zone.is_some() && self.zones.get(&it.node) == zone)
+            .collect();
         match all.iter().copied().find(|it| Some(it.address) == before) {
             _ if &**egress == "first" => all.into_iter().take(1).collect(),
             Some(own) if near.contains(&own) || !near.iter().any(|it| it.is_hosted) => vec![own],
@@ -213,21 +329,49 @@ impl World {
         let (used, mut count) = (self.used(), 0);
         for (address, pod) in &self.pods {
             let mut nodes = BTreeSet::from([&*pod.node]);
-            for egress in pod.by_destination.iter().filter_map(|(it, _)| it.as_ref()).chain(&pod.egress) {
+            for egress in pod
+                .by_destination
+                .iter()
+                .filter_map(|(it, _)| it.as_ref())
+                .chain(&pod.egress)
+            {
                 let key = (*address, egress.clone());
                 let (then, now) = (before.get(&key), used.get(&key));
                 let allowed = self.allowed(&pod.node, egress, then.map(|it| it.0));
-                let exit = allowed.iter().find(|it| Some(it.address) == now.map(|it| it.0));
-                assert!(exit.is_some() || (allowed.is_empty() && now.is_none()), "{key:?}: {now:?} of {allowed:?}");
-                assert!(then == now || then.map(|it| it.0) != now.map(|it| it.0), "{key:?} has another block");
+                let exit = allowed
+                    .iter()
+                    .find(|it| Some(it.address) == now.map(|it| it.0));
+                assert!(
+                    exit.is_some() || (allowed.is_empty() && now.is_none()),
+                    "{key:?}: {now:?} of {allowed:?}"
+                );
+                assert!(
+                    then == now || then.map(|it| it.0) != now.map(|it| it.0),
+                    "{key:?} has another block"
+                );
                 nodes.extend(exit.map(|it| &*it.node));
             }
             let route = &self.agents[&*pod.node][&address.to_string()];
-            assert!(nodes.iter().all(|node| self.agents[*node].get(&route.address) == Some(route)), "{route:?}");
+            assert!(
+                nodes
+                    .iter()
+                    .all(|node| self.agents[*node].get(&route.address) == Some(route)),
+                "{route:?}"
+            );
             count += nodes.len();
         }
-        assert_eq!(self.agents.values().map(BTreeMap::len).sum::<usize>(), count, "no other Node has a route");
-        assert_eq!(used.values().filter(|it| it.1 != 0).collect::<BTreeSet<_>>().len(), used.len());
+        assert_eq!(
+            self.agents.values().map(BTreeMap::len).sum::<usize>(),
+            count,
+            "no other Node has a route"
+        );
+        assert_eq!(
+            used.values()
+                .filter(|it| it.1 != 0)
+                .collect::<BTreeSet<_>>()
+                .len(),
+            used.len()
+        );
     }
 
     fn elect(&mut self, lists_first: bool) -> Routes {
@@ -235,14 +379,21 @@ impl World {
         self.set_assignments(&mut routes);
         for is_listing in [lists_first, !lists_first] {
             if is_listing {
-                routes.set_all_pods(self.pods.iter().map(|(address, pod)| (*address, pod.clone())));
+                routes.set_all_pods(
+                    self.pods
+                        .iter()
+                        .map(|(address, pod)| (*address, pod.clone())),
+                );
             } else {
                 for (node, has) in &self.agents {
                     routes.adopt_routes(&Name::from(*node), has.values().cloned().collect());
                 }
                 let before = self.agents.clone();
                 self.deliver(&mut routes);
-                assert!(before.is_empty() || self.agents == before, "a new leader changes no route");
+                assert!(
+                    before.is_empty() || self.agents == before,
+                    "a new leader changes no route"
+                );
             }
         }
         routes
@@ -263,7 +414,8 @@ fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows
             match step {
                 0..4 => {
                     let scoped = Some(EGRESSES[usize::from(below(3))].0).filter(|it| *it != egress);
-                    let now = Some(pod(node, (below(4) > 0).then_some(egress), scoped)).filter(|_| step > 0);
+                    let now = Some(pod(node, (below(4) > 0).then_some(egress), scoped))
+                        .filter(|_| step > 0);
                     // With at most eight Pods no port block is halved.
                     let address = pod_ip(below(8));
                     routes.set_pod(address, now.clone());
@@ -271,20 +423,32 @@ fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows
                     world.pods.extend(now.map(|it| (address, it)));
                 }
                 4..8 => {
-                    let (exits, now) =
-                        (world.sources.entry(egress.into()).or_default(), exit(10 * at + below(3), node));
+                    let (exits, now) = (
+                        world.sources.entry(egress.into()).or_default(),
+                        exit(10 * at + below(3), node),
+                    );
                     exits.retain(|it| it.address != now.address);
-                    exits.extend((step > 4).then_some(Exit { is_hosted: step > 5, ..now }));
+                    exits.extend((step > 4).then_some(Exit {
+                        is_hosted: step > 5,
+                        ..now
+                    }));
                 }
                 8 => {
                     world.zones.remove(node);
-                    world.zones.extend(["x", "y"].get(usize::from(at)).map(|zone| (node.into(), Name::from(*zone))));
+                    world.zones.extend(
+                        ["x", "y"]
+                            .get(usize::from(at))
+                            .map(|zone| (node.into(), Name::from(*zone))),
+                    );
                 }
                 _ => routes = world.elect(at == 0),
             }
             world.set_assignments(&mut routes);
             let repeated = world.deliver(&mut routes);
-            assert!(repeated == 0 || !(4..9).contains(&step), "only what has changed is sent");
+            assert!(
+                repeated == 0 || !(4..9).contains(&step),
+                "only what has changed is sent"
+            );
             world.check(&before);
         }
     }
@@ -299,10 +463,15 @@ fn an_orphan_keeps_its_reported_egress_and_is_dropped_until_that_is_known() {
     for is_listed_first in [false, true] {
         let mut routes = Routes::default();
         let list = |routes: &mut Routes| {
-            routes.set_all_pods(
-                [(1, "a"), (2, "a"), (3, "c")]
-                    .map(|(number, node)| (pod_ip(number), PodAddress { is_orphan: true, ..pod(node, None, None) })),
-            );
+            routes.set_all_pods([(1, "a"), (2, "a"), (3, "c")].map(|(number, node)| {
+                (
+                    pod_ip(number),
+                    PodAddress {
+                        is_orphan: true,
+                        ..pod(node, None, None)
+                    },
+                )
+            }));
         };
         if is_listed_first {
             list(&mut routes);
@@ -312,8 +481,15 @@ fn an_orphan_keeps_its_reported_egress_and_is_dropped_until_that_is_known() {
         routes.set_sources([("e".into(), vec![exit(1, "b")])].into());
         list(&mut routes);
         routes.assign_sources();
-        let seen = [1, 2, 3].map(|number| routes.build_route(pod_ip(number)).map(|it| (it.selected, it.source)));
+        let seen = [1, 2, 3].map(|number| {
+            routes
+                .build_route(pod_ip(number))
+                .map(|it| (it.selected, it.source))
+        });
         let expected = [(true, "192.0.2.1"), (false, ""), (true, "")];
-        assert_eq!(seen, expected.map(|(selected, source)| Some((selected, source.to_owned()))));
+        assert_eq!(
+            seen,
+            expected.map(|(selected, source)| Some((selected, source.to_owned())))
+        );
     }
 }

@@ -44,7 +44,10 @@ impl Decisions {
     /// Of several Egresses with one static IP, the first counts.
     fn assign(&mut self, node: &Name, it: &Item, epoch: u64) {
         let of_node = self.assignments.entry(node.clone()).or_default();
-        of_node.entry(it.address).or_insert_with(|| v1::Assignment { epoch, ..it.assignment.clone() });
+        of_node.entry(it.address).or_insert_with(|| v1::Assignment {
+            epoch,
+            ..it.assignment.clone()
+        });
     }
 }
 
@@ -58,11 +61,18 @@ impl Sessions {
             placements,
             holders: &holders,
             listings: self.list_own_addresses(placements),
-            unreported: self.agents.iter().find(|(_, agent)| agent.may_hold.is_none()).map(|(node, _)| node),
+            unreported: self
+                .agents
+                .iter()
+                .find(|(_, agent)| agent.may_hold.is_none())
+                .map(|(node, _)| node),
         };
         let mut decisions = Decisions::default();
-        let states: Vec<_> =
-            placements.addresses.iter().map(|it| self.assign_ip(it, &survey, &mut decisions)).collect();
+        let states: Vec<_> = placements
+            .addresses
+            .iter()
+            .map(|it| self.assign_ip(it, &survey, &mut decisions))
+            .collect();
 
         self.advance_moves(placements, &states, &mut decisions, now);
         for (node, agent) in &mut self.agents {
@@ -85,9 +95,16 @@ impl Sessions {
     /// Only static IPs need this.
     fn list_own_addresses(&self, placements: &Placements) -> Listings<'_> {
         let mut listings = Listings::new();
-        if placements.addresses.iter().any(|it| matches!(it.place, Place::Static(_))) {
+        if placements
+            .addresses
+            .iter()
+            .any(|it| matches!(it.place, Place::Static(_)))
+        {
             for (node, agent) in self.agents.iter().filter(|(_, agent)| agent.may_host_ips()) {
-                agent.own_addresses.iter().for_each(|it| listings.entry(*it).or_default().push((node, agent)));
+                agent
+                    .own_addresses
+                    .iter()
+                    .for_each(|it| listings.entry(*it).or_default().push((node, agent)));
             }
         }
         listings
@@ -95,16 +112,25 @@ impl Sessions {
 
     /// Begins a move for each IP that is placed on one Node and held by another.
     fn begin_moves(&mut self, placements: &Placements, holders: &Holders, now: Instant) {
-        let placed: HashMap<_, _> = placements.list_placed().map(|(it, _)| (it.address, it.assignment.epoch)).collect();
-        self.moves.end_obsolete(|address| placed.get(&address).copied());
+        let placed: HashMap<_, _> = placements
+            .list_placed()
+            .map(|(it, _)| (it.address, it.assignment.epoch))
+            .collect();
+        self.moves
+            .end_obsolete(|address| placed.get(&address).copied());
 
         for (it, next) in placements.list_placed() {
             let holder = match holders.get(&it.address).map(Vec::as_slice) {
                 Some([only]) if only != next => Some(only),
                 _ => None,
             };
-            if self.moves.direct(it.address, holder, next, it.assignment.epoch, now) {
-                self.agents.entry(next.clone()).and_modify(Agent::request_report);
+            if self
+                .moves
+                .direct(it.address, holder, next, it.assignment.epoch, now)
+            {
+                self.agents
+                    .entry(next.clone())
+                    .and_modify(Agent::request_report);
                 self.pending_orders.insert(next.clone());
             }
         }
@@ -119,7 +145,10 @@ impl Sessions {
     ) {
         for (it, state) in placements.addresses.iter().zip(states) {
             let Place::On(next) = &it.place else { continue };
-            let assignment = decisions.assignments.get(next).and_then(|all| all.get(&it.address));
+            let assignment = decisions
+                .assignments
+                .get(next)
+                .and_then(|all| all.get(&it.address));
 
             if let Some(why) = decisions.delayed.remove(&it.address) {
                 self.moves.record_obstacle(it.address, why, now);
@@ -133,7 +162,11 @@ impl Sessions {
 
     fn assign_ip(&self, it: &Item, survey: &Survey, decisions: &mut Decisions) -> AddressState {
         if let Some(node) = self.keep_inherited_ip(it, survey, decisions) {
-            return self.describe_hosting(it.address, node, self.agents[node].carried.get(&it.address));
+            return self.describe_hosting(
+                it.address,
+                node,
+                self.agents[node].carried.get(&it.address),
+            );
         }
 
         // Continuing an assignment is always safe, and stopping it helps only if nothing else delays the move.
@@ -142,34 +175,58 @@ impl Sessions {
         {
             decisions.assign(holder, it, previous.epoch);
             decisions.delayed.insert(it.address, why);
-            return self.describe_hosting(it.address, holder, self.agents[holder].find_carried(it.address, previous));
+            return self.describe_hosting(
+                it.address,
+                holder,
+                self.agents[holder].find_carried(it.address, previous),
+            );
         }
 
         let (node, agent) = match self.find_host(it, survey.placements, &survey.listings) {
             Ok(host) => host,
             Err(state) => return state,
         };
-        if agent.last_heartbeat.is_none() && agent.may_hold.iter().any(|held| held.contains(&it.address)) {
+        if agent.last_heartbeat.is_none()
+            && agent.may_hold.iter().any(|held| held.contains(&it.address))
+        {
             // It has been restarting since before this term.
-            let realised = v1::CarriedAddress { realised: true, ..Default::default() };
+            let realised = v1::CarriedAddress {
+                realised: true,
+                ..Default::default()
+            };
             return self.describe_hosting(it.address, node, Some(&realised));
         }
         if !agent.was_assigned(it.address, it.assignment.epoch) {
-            let other_holder = survey.holders_of(it.address).iter().find(|holder| *holder != node);
+            let other_holder = survey
+                .holders_of(it.address)
+                .iter()
+                .find(|holder| *holder != node);
             if let Some(why) = self.find_obstacle(node, other_holder, survey) {
                 return AddressState::Waiting(node.clone(), why);
             }
         }
 
         decisions.assign(node, it, it.assignment.epoch);
-        self.describe_hosting(it.address, node, agent.find_carried(it.address, &it.assignment))
+        self.describe_hosting(
+            it.address,
+            node,
+            agent.find_carried(it.address, &it.assignment),
+        )
     }
 
     /// The Node to which this leader has assigned the IP in an earlier epoch, if it can go on hosting it.
-    fn find_previous_placement<'a>(&'a self, it: &Item, survey: &'a Survey) -> Option<(&'a Name, &'a v1::Assignment)> {
-        let [holder] = survey.holders_of(it.address) else { return None };
+    fn find_previous_placement<'a>(
+        &'a self,
+        it: &Item,
+        survey: &'a Survey,
+    ) -> Option<(&'a Name, &'a v1::Assignment)> {
+        let [holder] = survey.holders_of(it.address) else {
+            return None;
+        };
         let agent = Some(&self.agents[holder]).filter(|agent| agent.may_host_ips())?;
-        let assigned = agent.assignment_of(it.address).filter(|old| old.egress == it.assignment.egress)?;
+        let assigned = agent
+            .assignment_of(it.address)
+            .filter(|old| old.egress == it.assignment.egress)?;
 
         let is_earlier = assigned.epoch != 0 && assigned.epoch != it.assignment.epoch;
         (is_earlier && matches!(it.place, Place::On(_))).then_some((holder, assigned))
@@ -181,35 +238,62 @@ impl Sessions {
             return Some("no agent there can host it".to_owned());
         };
 
-        let has_answered = next == holder || (agent.has_stream() && self.moves.has_answer(it.address));
+        let has_answered =
+            next == holder || (agent.has_stream() && self.moves.has_answer(it.address));
         self.find_obstacle(next, None, survey)
             .or_else(|| (!has_answered).then(|| "its agent has not answered".to_owned()))
     }
 
     /// Why a Node may not be assigned an IP that it lacks.
-    fn find_obstacle(&self, node: &Name, other_holder: Option<&Name>, survey: &Survey) -> Option<String> {
+    fn find_obstacle(
+        &self,
+        node: &Name,
+        other_holder: Option<&Name>,
+        survey: &Survey,
+    ) -> Option<String> {
         // A later leader must wait for this Node, and this one must notice its loss within a lease.
         let agent = &self.agents[node];
         if !agent.accepts_new_ips() || !agent.is_awake() {
-            return Some(self.explain_silence(node).unwrap_or_else(|| "its agent is not ready".to_owned()));
+            return Some(
+                self.explain_silence(node)
+                    .unwrap_or_else(|| "its agent is not ready".to_owned()),
+            );
         }
 
         if let Some(other) = other_holder.or(survey.unreported) {
-            return Some(self.explain_silence(other).unwrap_or_else(|| format!("Node {other} may still host it")));
+            return Some(
+                self.explain_silence(other)
+                    .unwrap_or_else(|| format!("Node {other} may still host it")),
+            );
         }
 
         // A restored ledger may lack the session of the Node that holds the IP.
         let is_in_doubt = self.witnesses.has_unconfirmed_set();
-        is_in_doubt.then(|| format!("a lease from before the restore may still be valid, and {}", self.remedy))
+        is_in_doubt.then(|| {
+            format!(
+                "a lease from before the restore may still be valid, and {}",
+                self.remedy
+            )
+        })
     }
 
     /// Why a Node's last report may be stale.
     fn explain_silence(&self, node: &Name) -> Option<String> {
-        self.overdue.contains(node).then(|| format!("the agent on Node {node} is unresponsive, and {}", self.remedy))
+        self.overdue.contains(node).then(|| {
+            format!(
+                "the agent on Node {node} is unresponsive, and {}",
+                self.remedy
+            )
+        })
     }
 
     /// Derives an assigned IP's state from its Node's report.
-    fn describe_hosting(&self, address: IpAddr, node: &Name, reported: Option<&v1::CarriedAddress>) -> AddressState {
+    fn describe_hosting(
+        &self,
+        address: IpAddr,
+        node: &Name,
+        reported: Option<&v1::CarriedAddress>,
+    ) -> AddressState {
         match (reported, self.explain_silence(node)) {
             (Some(it), None) if it.realised => AddressState::Hosted(node.clone()),
             (Some(it), Some(why)) if it.realised => AddressState::Impaired(node.clone(), why),
@@ -223,11 +307,20 @@ impl Sessions {
     /// During a recovery, leaves an IP on the Node that has hosted it through the outage, and returns that Node.
     ///
     /// If several Nodes claim the IP, only one is right, so no claim revokes another.
-    fn keep_inherited_ip<'a>(&self, it: &Item, survey: &'a Survey, decisions: &mut Decisions) -> Option<&'a Name> {
-        let pool = it.pool.as_ref().filter(|_| self.is_recovering && !matches!(it.place, Place::Refused(_)))?;
+    fn keep_inherited_ip<'a>(
+        &self,
+        it: &Item,
+        survey: &'a Survey,
+        decisions: &mut Decisions,
+    ) -> Option<&'a Name> {
+        let pool = it
+            .pool
+            .as_ref()
+            .filter(|_| self.is_recovering && !matches!(it.place, Place::Refused(_)))?;
         let holders = survey.holders_of(it.address);
         let has_placement = |agent: &Agent| {
-            !agent.inherited.contains_key(&it.address) && agent.was_assigned(it.address, it.assignment.epoch)
+            !agent.inherited.contains_key(&it.address)
+                && agent.was_assigned(it.address, it.assignment.epoch)
         };
         if holders.iter().any(|node| has_placement(&self.agents[node])) {
             return None;
@@ -237,10 +330,20 @@ impl Sessions {
         for node in holders {
             let agent = &self.agents[node];
             let may_keep = agent.may_host_ips() && survey.placements.pool_selects_node(pool, node);
-            let Some(&epoch) = agent.inherited.get(&it.address).filter(|_| may_keep) else { continue };
+            let Some(&epoch) = agent.inherited.get(&it.address).filter(|_| may_keep) else {
+                continue;
+            };
 
             let is_placed_here = matches!(&it.place, Place::On(placed) if placed == node);
-            decisions.assign(node, it, if is_placed_here { it.assignment.epoch } else { epoch });
+            decisions.assign(
+                node,
+                it,
+                if is_placed_here {
+                    it.assignment.epoch
+                } else {
+                    epoch
+                },
+            );
             host = host.filter(|_| !is_placed_here).or(Some(node));
         }
         host
@@ -258,18 +361,25 @@ impl Sessions {
             Place::Nowhere => Err(AddressState::Unplaced),
             Place::Refused(why) => Err(AddressState::Blocked(why.clone())),
             Place::On(node) => match self.agents.get(node) {
-                Some(agent) if agent.ignores_vlans && it.assignment.vlan != 0 => {
-                    Err(AddressState::Blocked(format!("Node {node} cannot tag its frames")))
-                }
+                Some(agent) if agent.ignores_vlans && it.assignment.vlan != 0 => Err(
+                    AddressState::Blocked(format!("Node {node} cannot tag its frames")),
+                ),
                 Some(agent) if agent.may_host_ips() => Ok((node, agent)),
-                Some(agent) if agent.state() == Some(&SessionState::Vanished) => Err(AddressState::Blocked(format!(
-                    "{address} stays on Node {node}, because many agents became unresponsive at once: if the Node has \
+                Some(agent) if agent.state() == Some(&SessionState::Vanished) => {
+                    Err(AddressState::Blocked(format!(
+                        "{address} stays on Node {node}, because many agents became unresponsive at once: if the Node has \
                      failed, run `holdfast drain {node}`"
-                ))),
-                _ => Err(AddressState::Waiting(node.clone(), "no agent there hosts egress IPs".to_owned())),
+                    )))
+                }
+                _ => Err(AddressState::Waiting(
+                    node.clone(),
+                    "no agent there hosts egress IPs".to_owned(),
+                )),
             },
-            Place::Static(owner) => Sessions::find_static_host(address, owner, placements, listings)
-                .map_err(|error| AddressState::Blocked(error.to_string())),
+            Place::Static(owner) => {
+                Sessions::find_static_host(address, owner, placements, listings)
+                    .map_err(|error| AddressState::Blocked(error.to_string()))
+            }
         }
     }
 
@@ -280,22 +390,45 @@ impl Sessions {
         placements: &Placements,
         listings: &Listings<'a>,
     ) -> Result<(&'a Name, &'a Agent), StaticOwnerError> {
-        let hosts = |agent: &Agent| agent.may_hold.as_ref().is_some_and(|held| held.contains(&address));
+        let hosts = |agent: &Agent| {
+            agent
+                .may_hold
+                .as_ref()
+                .is_some_and(|held| held.contains(&address))
+        };
         let mut owners = listings.get(&address).cloned().unwrap_or_default();
-        let first = owners.first().map(|(node, _)| *node).ok_or(StaticOwnerError::Absent { address })?;
-        owners.retain(|(node, _)| placements.nodes.get(*node).is_some_and(|host| !host.is_drained));
+        let first = owners
+            .first()
+            .map(|(node, _)| *node)
+            .ok_or(StaticOwnerError::Absent { address })?;
+        owners.retain(|(node, _)| {
+            placements
+                .nodes
+                .get(*node)
+                .is_some_and(|host| !host.is_drained)
+        });
         match owner {
-            _ if owners.is_empty() => return Err(StaticOwnerError::Drained { address, node: first.clone() }),
+            _ if owners.is_empty() => {
+                return Err(StaticOwnerError::Drained {
+                    address,
+                    node: first.clone(),
+                });
+            }
             Owner::Only(named) => owners.retain(|(node, _)| *node == named),
             Owner::Any if !owners.iter().any(|(_, agent)| hosts(agent)) => {}
             Owner::Any | Owner::Unknown => owners.retain(|(_, agent)| hosts(agent)),
         }
         match (&owners[..], owner) {
             ([only], _) => Ok(*only),
-            ([(one, _), (other, _), ..], _) => {
-                Err(StaticOwnerError::Ambiguous { address, one: Name::clone(one), other: Name::clone(other) })
-            }
-            ([], Owner::Only(named)) => Err(StaticOwnerError::Misnamed { address, node: named.clone() }),
+            ([(one, _), (other, _), ..], _) => Err(StaticOwnerError::Ambiguous {
+                address,
+                one: Name::clone(one),
+                other: Name::clone(other),
+            }),
+            ([], Owner::Only(named)) => Err(StaticOwnerError::Misnamed {
+                address,
+                node: named.clone(),
+            }),
             ([], _) => Err(StaticOwnerError::Unlisted),
         }
     }
@@ -308,8 +441,14 @@ enum StaticOwnerError {
     Absent { address: IpAddr },
     #[error("Node {node} has {address}, but is drained")]
     Drained { address: IpAddr, node: Name },
-    #[error("several Nodes have {address}: {one} and {other}: name one in the annotation holdfast.dev/static-node")]
-    Ambiguous { address: IpAddr, one: Name, other: Name },
+    #[error(
+        "several Nodes have {address}: {one} and {other}: name one in the annotation holdfast.dev/static-node"
+    )]
+    Ambiguous {
+        address: IpAddr,
+        one: Name,
+        other: Name,
+    },
     #[error("holdfast.dev/static-node names Node {node}, which is drained or lacks {address}")]
     Misnamed { address: IpAddr, node: Name },
     #[error("the leader has not listed the Egresses yet")]

@@ -21,7 +21,10 @@ const SCAN_INTERVAL_MAX: Duration = Duration::from_millis(500);
 impl Sessions {
     /// Extends every lease deadline by the time for which the leader was stalled, or did not lead.
     pub fn extend_deadlines(&mut self, stall: Duration, now: Instant) {
-        self.agents.values_mut().filter(|agent| agent.is_leased()).for_each(|agent| agent.extend_deadline(stall, now));
+        self.agents
+            .values_mut()
+            .filter(|agent| agent.is_leased())
+            .for_each(|agent| agent.extend_deadline(stall, now));
     }
 
     /// Ends the sessions whose leases have run out. Returns whether anything has changed.
@@ -33,8 +36,12 @@ impl Sessions {
 
         self.poll_idle_agents(now);
         self.schedule_next_check(now);
-        self.agents
-            .retain(|_, it| it.has_stream() || [&it.desired, &it.recorded, &it.proposed].iter().any(|it| it.is_some()));
+        self.agents.retain(|_, it| {
+            it.has_stream()
+                || [&it.desired, &it.recorded, &it.proposed]
+                    .iter()
+                    .any(|it| it.is_some())
+        });
 
         let is_mass_failure = self.detect_mass_failure(now);
         let has_progressed = self.poll_witnesses(placements, now);
@@ -46,27 +53,40 @@ impl Sessions {
         let lease = self.options.lease;
         if self.watchlist.try_begin_roll_call(&self.agents, lease, now) {
             let agents = self.agents.iter_mut();
-            self.pending_orders
-                .extend(agents.filter_map(|(node, it)| it.request_heartbeat(lease, now).then(|| node.clone())));
+            self.pending_orders.extend(
+                agents.filter_map(|(node, it)| {
+                    it.request_heartbeat(lease, now).then(|| node.clone())
+                }),
+            );
         }
     }
 
     fn schedule_next_check(&mut self, now: Instant) {
         let lease = self.options.lease;
-        let suspicions = self.agents.values().filter(|it| it.is_leased()).map(|it| it.suspicion_deadline(lease));
-        self.next_expiry_check = suspicions.fold(now + SCAN_INTERVAL_MAX.min(lease / 3), Instant::min);
+        let suspicions = self
+            .agents
+            .values()
+            .filter(|it| it.is_leased())
+            .map(|it| it.suspicion_deadline(lease));
+        self.next_expiry_check =
+            suspicions.fold(now + SCAN_INTERVAL_MAX.min(lease / 3), Instant::min);
     }
 
     /// Returns whether so many leases expire together that the fault is more likely in the leader's own network.
     fn detect_mass_failure(&mut self, now: Instant) -> bool {
-        let count = |counts: &dyn Fn(&Agent) -> bool| self.agents.values().filter(|agent| counts(agent)).count();
+        let count = |counts: &dyn Fn(&Agent) -> bool| {
+            self.agents.values().filter(|agent| counts(agent)).count()
+        };
         let all = count(&|agent| agent.may_host_ips() || has_vanished(agent));
         let lease = self.options.lease;
         let are_many = |some: usize| some >= 2 && some * 100 >= all * self.options.vanish_share;
 
         // Agents that fall silent together are lost up to a heartbeat apart.
-        let ends_now = |it: &Agent| it.lost_at < now + with_margin(lease) / 2 && now < it.lost_at + lease;
-        let is_mass_failure = are_many(count(&|it| (it.is_active() || has_vanished(it)) && ends_now(it)));
+        let ends_now =
+            |it: &Agent| it.lost_at < now + with_margin(lease) / 2 && now < it.lost_at + lease;
+        let is_mass_failure = are_many(count(&|it| {
+            (it.is_active() || has_vanished(it)) && ends_now(it)
+        }));
 
         if is_mass_failure || are_many(count(&|it| has_vanished(it) || it.is_presumed_idle())) {
             self.last_mass_failure = now;
@@ -76,8 +96,15 @@ impl Sessions {
 
     /// Starts the roll calls for expired leases. Returns whether the sets were confirmed, or a recovery has ended.
     fn poll_witnesses(&mut self, placements: &Placements, now: Instant) -> bool {
-        let last_end = self.agents.values().filter(|it| has_expired(it, now)).map(|it| it.lost_at).max();
-        let has_confirmed_sets = self.witnesses.update_roll_calls(placements, last_end, self.previous_grants_end, now);
+        let last_end = self
+            .agents
+            .values()
+            .filter(|it| has_expired(it, now))
+            .map(|it| it.lost_at)
+            .max();
+        let has_confirmed_sets =
+            self.witnesses
+                .update_roll_calls(placements, last_end, self.previous_grants_end, now);
 
         let has_recovered = self.is_recovering
             && !self.witnesses.has_unconfirmed_set()
@@ -89,16 +116,27 @@ impl Sessions {
 
     /// Ends the sessions of the Nodes that can have no lease, which lets their IPs move. Returns whether any session
     /// has changed.
-    fn end_cleared_sessions(&mut self, placements: &Placements, is_mass_failure: bool, now: Instant) -> bool {
+    fn end_cleared_sessions(
+        &mut self,
+        placements: &Placements,
+        is_mass_failure: bool,
+        now: Instant,
+    ) -> bool {
         let mut has_changed = false;
         for (node, agent) in &mut self.agents {
             // The agents of a backup's sessions may have left long ago, and not together.
             let is_of_backup = self.is_recovering && agent.is_unconfirmed();
-            let may_return = || !is_of_backup && placements.nodes.get(node).is_some_and(|host| host.is_ready);
+            let may_return =
+                || !is_of_backup && placements.nodes.get(node).is_some_and(|host| host.is_ready);
 
             // This leader's deadline is not enough, because the witnesses may have renewed the lease.
-            let is_cleared = has_expired(agent, now) && self.witnesses.have_cleared(agent.lost_at, now);
-            if is_cleared && agent.may_hold.is_none() && !is_of_backup && !self.watchlist.contains(node) {
+            let is_cleared =
+                has_expired(agent, now) && self.witnesses.have_cleared(agent.lost_at, now);
+            if is_cleared
+                && agent.may_hold.is_none()
+                && !is_of_backup
+                && !self.watchlist.contains(node)
+            {
                 // An unwatched Node has no placements, and may only be slow to reach a new leader.
                 agent.presume_idle(now);
             } else if is_cleared {
@@ -110,7 +148,9 @@ impl Sessions {
                 agent.end_session(placements_stay, now);
                 self.witnesses.close_stream(node);
                 self.pending_orders.insert(node.clone());
-            } else if has_vanished(agent) && (!may_return() || now >= self.last_mass_failure + MASS_FAILURE_GRACE) {
+            } else if has_vanished(agent)
+                && (!may_return() || now >= self.last_mass_failure + MASS_FAILURE_GRACE)
+            {
                 // The Node is not Ready, or the others have returned without it, so the fault was its own.
                 agent.desired = None;
             } else {
@@ -125,18 +165,30 @@ impl Sessions {
     /// Records the expired leases that the witnesses have not cleared, with the reason. Returns whether that has
     /// changed.
     fn report_overdue(&mut self, now: Instant) -> bool {
-        let overdue = self.agents.iter().filter(|(_, it)| it.is_leased() && now >= it.lost_at + OVERDUE_THRESHOLD);
+        let overdue = self
+            .agents
+            .iter()
+            .filter(|(_, it)| it.is_leased() && now >= it.lost_at + OVERDUE_THRESHOLD);
         let overdue: BTreeSet<Name> = overdue.map(|(node, _)| node.clone()).collect();
 
         let mut remedy = String::new();
         if !overdue.is_empty() || self.witnesses.has_unconfirmed_set() {
             let has_witnesses = self.witnesses.members().next().is_some();
-            let cause =
-                if has_witnesses { "the witnesses have just renewed a lease" } else { "the leader waits for its end" };
-            remedy = self.witnesses.failover_blocker(now).unwrap_or(cause.to_owned());
+            let cause = if has_witnesses {
+                "the witnesses have just renewed a lease"
+            } else {
+                "the leader waits for its end"
+            };
+            remedy = self
+                .witnesses
+                .failover_blocker(now)
+                .unwrap_or(cause.to_owned());
         }
 
-        for node in overdue.difference(&self.overdue).filter(|node| self.watchlist.contains(node)) {
+        for node in overdue
+            .difference(&self.overdue)
+            .filter(|node| self.watchlist.contains(node))
+        {
             warn!(%node, why = remedy, "unresponsive agent may still hold a lease");
         }
 

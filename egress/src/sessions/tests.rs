@@ -30,11 +30,18 @@ fn seconds(count: u64) -> Duration {
 }
 
 fn active() -> Session {
-    Session { boot: "boot".into(), lease: 3_000, state: SessionState::Active }
+    Session {
+        boot: "boot".into(),
+        lease: 3_000,
+        state: SessionState::Active,
+    }
 }
 
 fn identity() -> Identity {
-    Identity { machine: "machine".into(), boot: "boot".into() }
+    Identity {
+        machine: "machine".into(),
+        boot: "boot".into(),
+    }
 }
 
 fn witness_set(generation: u64, members: &[&str]) -> WitnessSet {
@@ -44,35 +51,79 @@ fn witness_set(generation: u64, members: &[&str]) -> WitnessSet {
         machine: "machine".into(),
         boot: "boot".into(),
     };
-    WitnessSet { generation, lease: 3_000, key: [1; 32], members: members.iter().map(member).collect() }
+    WitnessSet {
+        generation,
+        lease: 3_000,
+        key: [1; 32],
+        members: members.iter().map(member).collect(),
+    }
 }
 
 fn witnesses(sets: Vec<WitnessSet>, now: Instant) -> WitnessSets {
-    WitnessSets::new(CLUSTER, Some(&Witnesses { cluster: CLUSTER, sets }), now)
+    WitnessSets::new(
+        CLUSTER,
+        Some(&Witnesses {
+            cluster: CLUSTER,
+            sets,
+        }),
+        now,
+    )
 }
 
 /// The Nodes a, b and c, of which b has a placement.
 fn placements() -> Placements {
     let address = [192, 0, 2, 1].into();
-    let assignment = v1::Assignment { address: "192.0.2.1".to_owned(), epoch: 7, ..Default::default() };
-    let item =
-        Item { egress: "e".into(), address, pool: Some("p".into()), place: Place::On("b".into()), assignment, at: 0 };
-    let nodes = ["a", "b", "c"].map(|node| (node.into(), Host::default())).into();
-    Placements { addresses: vec![item], nodes, ..Placements::default() }
+    let assignment = v1::Assignment {
+        address: "192.0.2.1".to_owned(),
+        epoch: 7,
+        ..Default::default()
+    };
+    let item = Item {
+        egress: "e".into(),
+        address,
+        pool: Some("p".into()),
+        place: Place::On("b".into()),
+        assignment,
+        at: 0,
+    };
+    let nodes = ["a", "b", "c"]
+        .map(|node| (node.into(), Host::default()))
+        .into();
+    Placements {
+        addresses: vec![item],
+        nodes,
+        ..Placements::default()
+    }
 }
 
 /// A new leader of a large cluster, whose ledger has sessions of a and b.
 fn new_leader(sets: Vec<WitnessSet>, now: Instant) -> Sessions {
     let recorded = ["a", "b"].map(|node| (node.into(), active()));
-    let mut sessions =
-        Sessions::new(OPTIONS, recorded, witnesses(sets, now), Watchlist::new(0), Metrics::default(), now);
+    let mut sessions = Sessions::new(
+        OPTIONS,
+        recorded,
+        witnesses(sets, now),
+        Watchlist::new(0),
+        Metrics::default(),
+        now,
+    );
     sessions.update_watchlist(&placements(), &[], now);
     sessions
 }
 
 fn report(sessions: &mut Sessions, node: &str, now: Instant) {
-    sessions.open_stream(&node.into(), identity(), now).expect("it is the recorded boot");
-    sessions.handle_report(&node.into(), v1::NodeReport { lease: 1, ..Default::default() }, false, now);
+    sessions
+        .open_stream(&node.into(), identity(), now)
+        .expect("it is the recorded boot");
+    sessions.handle_report(
+        &node.into(),
+        v1::NodeReport {
+            lease: 1,
+            ..Default::default()
+        },
+        false,
+        now,
+    );
 }
 
 #[test]
@@ -108,16 +159,25 @@ fn no_ip_is_assigned_while_a_possible_holder_has_not_reported() {
     let mut sessions = new_leader(Vec::new(), now);
 
     report(&mut sessions, "b", now);
-    assert!(matches!(sessions.assign_ips(&placements(), now)[..], [AddressState::Waiting(..)]));
+    assert!(matches!(
+        sessions.assign_ips(&placements(), now)[..],
+        [AddressState::Waiting(..)]
+    ));
 
     report(&mut sessions, "a", now);
-    assert_eq!(sessions.assign_ips(&placements(), now), [AddressState::Configuring("b".into())]);
+    assert_eq!(
+        sessions.assign_ips(&placements(), now),
+        [AddressState::Configuring("b".into())]
+    );
 }
 
 #[test]
 fn an_unwatched_node_may_hold_any_ip_until_the_witnesses_have_cleared_it() {
     let start = Instant::now();
-    for (sets, may_hold) in [(Vec::new(), Some(BTreeSet::new())), (vec![witness_set(1, &["b", "c"])], None)] {
+    for (sets, may_hold) in [
+        (Vec::new(), Some(BTreeSet::new())),
+        (vec![witness_set(1, &["b", "c"])], None),
+    ] {
         let mut sessions = new_leader(sets, start);
 
         sessions.expire_sessions(&placements(), start + seconds(10));
@@ -134,10 +194,19 @@ fn a_lease_is_cleared_only_by_members_that_intersect_every_majority() {
         for quiet in [needed - 1, needed] {
             let mut sets = witnesses(vec![witness_set(1, names)], start);
             // An agent without a witness report cannot vouch.
-            names[..quiet].iter().for_each(|node| sets.handle_report(&(*node).into(), &identity(), None, start));
+            names[..quiet]
+                .iter()
+                .for_each(|node| sets.handle_report(&(*node).into(), &identity(), None, start));
 
-            assert!(!sets.have_cleared(start, start + LEASE), "they may have vouched before they reported");
-            assert_eq!(sets.have_cleared(start, start + seconds(10)), quiet == needed, "{quiet} of {members}");
+            assert!(
+                !sets.have_cleared(start, start + LEASE),
+                "they may have vouched before they reported"
+            );
+            assert_eq!(
+                sets.have_cleared(start, start + seconds(10)),
+                quiet == needed,
+                "{quiet} of {members}"
+            );
         }
     }
 }
@@ -145,12 +214,24 @@ fn a_lease_is_cleared_only_by_members_that_intersect_every_majority() {
 #[test]
 fn the_last_vouch_of_a_retired_set_must_expire() {
     let start = Instant::now();
-    let mut sets = witnesses(vec![witness_set(1, &["a", "b"]), witness_set(2, &[])], start);
+    let mut sets = witnesses(
+        vec![witness_set(1, &["a", "b"]), witness_set(2, &[])],
+        start,
+    );
     let moved_on = start + seconds(2);
-    let report = v1::WitnessReport { generation: 2, ..Default::default() };
+    let report = v1::WitnessReport {
+        generation: 2,
+        ..Default::default()
+    };
     sets.handle_report(&"a".into(), &identity(), Some(report), moved_on);
 
-    let row = sets.prepare_proposal(&[].into(), &placements(), &BTreeSet::new(), &witness_set(3, &[]), moved_on);
+    let row = sets.prepare_proposal(
+        &[].into(),
+        &placements(),
+        &BTreeSet::new(),
+        &witness_set(3, &[]),
+        moved_on,
+    );
     assert!(row.is_some_and(|it| it.sets.iter().all(|set| set.generation != 1)));
     sets.commit_proposal(moved_on);
 

@@ -30,12 +30,26 @@ pub fn from_message(set: &v1::WitnessSet) -> Option<WitnessSet> {
     let member = |it: &v1::witness_set::Member| {
         let [node, node_uid, machine, boot] =
             [&it.node, &it.node_uid, &it.machine, &it.boot].map(|it| Name::from(it.as_str()));
-        let fits = (1..=253).contains(&node.len()) && [&node_uid, &machine, &boot].iter().all(|it| it.len() <= 512);
-        fits.then_some(Witness { node, node_uid, machine, boot })
+        let fits = (1..=253).contains(&node.len())
+            && [&node_uid, &machine, &boot]
+                .iter()
+                .all(|it| it.len() <= 512);
+        fits.then_some(Witness {
+            node,
+            node_uid,
+            machine,
+            boot,
+        })
     };
     let members: Vec<_> = set.members.iter().map(member).collect::<Option<_>>()?;
-    let fits = (members.is_empty() || (MEMBERS_MIN..=WitnessSet::MEMBERS_MAX).contains(&members.len()))
+    let fits = (members.is_empty()
+        || (MEMBERS_MIN..=WitnessSet::MEMBERS_MAX).contains(&members.len()))
         && set.lease_ms <= to_millis(LEASE_MAX)
         && set.generation <= GENERATION_MAX;
-    fits.then_some(WitnessSet { generation: set.generation, lease: set.lease_ms, key: NO_KEY, members })
+    fits.then_some(WitnessSet {
+        generation: set.generation,
+        lease: set.lease_ms,
+        key: NO_KEY,
+        members,
+    })
 }

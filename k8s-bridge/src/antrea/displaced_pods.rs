@@ -28,13 +28,25 @@ pub struct DisplacedPods<'a> {
 
 impl DisplacedPods<'_> {
     /// `is_observed` says whether the ledger has already recorded the other writers' entries.
-    pub fn find(&self, entries: &[Entry], ownership: &[Ownership], is_observed: bool) -> BTreeSet<Key> {
-        let others =
-            || entries.iter().zip(ownership).filter(|(_, it)| **it == Ownership::Others).map(|(entry, _)| entry);
+    pub fn find(
+        &self,
+        entries: &[Entry],
+        ownership: &[Ownership],
+        is_observed: bool,
+    ) -> BTreeSet<Key> {
+        let others = || {
+            entries
+                .iter()
+                .zip(ownership)
+                .filter(|(_, it)| **it == Ownership::Others)
+                .map(|(entry, _)| entry)
+        };
         let taken: BTreeSet<IpAddr> = others().map(|entry| entry.address).collect();
         // Ordinals to which another writer has given an address that the ledger has not recorded yet.
-        let renamed: BTreeSet<&OrdinalId> =
-            others().filter(|_| !is_observed).filter_map(|entry| entry.ordinal.as_ref()).collect();
+        let renamed: BTreeSet<&OrdinalId> = others()
+            .filter(|_| !is_observed)
+            .filter_map(|entry| entry.ordinal.as_ref())
+            .collect();
         let mut displaced = BTreeSet::new();
         for (address, held) in self.held {
             // The ledger took such an entry over, but only after the Pod was bound.
@@ -53,12 +65,26 @@ impl DisplacedPods<'_> {
     /// Whether the bound Pod cannot be using an address: the status has never listed it for the ordinal, and either the
     /// Pod has other IPs, or it has none yet and the address was granted during this leader session.
     fn was_never_used(&self, address: IpAddr, held: &ReservedAddress) -> bool {
-        let Some((key, uid)) = &held.pod else { return true };
-        let Some(live) = self.cache.get(key).filter(|live| live.uid == *uid) else { return false };
-        let Ok(Object::Pod(pod)) = &live.object else { return false };
-        let used: Vec<IpAddr> = pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok()).collect();
-        let is_unused =
-            if used.is_empty() { held.since > self.ledger.start_revision() } else { !used.contains(&address) };
+        let Some((key, uid)) = &held.pod else {
+            return true;
+        };
+        let Some(live) = self.cache.get(key).filter(|live| live.uid == *uid) else {
+            return false;
+        };
+        let Ok(Object::Pod(pod)) = &live.object else {
+            return false;
+        };
+        let used: Vec<IpAddr> = pod
+            .status
+            .pod_ips
+            .iter()
+            .filter_map(|it| address::parse(&it.ip).ok())
+            .collect();
+        let is_unused = if used.is_empty() {
+            held.since > self.ledger.start_revision()
+        } else {
+            !used.contains(&address)
+        };
         is_unused && !self.list.was_listed(address, &held.ordinal)
     }
 
@@ -73,10 +99,20 @@ impl DisplacedPods<'_> {
                 let holder = tables.grants().get(address).map(|grant| grant.holder);
                 matches!(holder, Some(Holder::Ordinal { former: true, .. }))
             };
-            is_wanted.then(|| ledger.addresses_of_ordinal(id, *ordinal).into_iter().filter(is_former).collect())
+            is_wanted.then(|| {
+                ledger
+                    .addresses_of_ordinal(id, *ordinal)
+                    .into_iter()
+                    .filter(is_former)
+                    .collect()
+            })
         });
         former.is_some_and(|former| {
-            former.iter().all(|address| self.held.get(address).is_some_and(|held| self.was_never_used(*address, held)))
+            former.iter().all(|address| {
+                self.held
+                    .get(address)
+                    .is_some_and(|held| self.was_never_used(*address, held))
+            })
         })
     }
 }

@@ -42,7 +42,15 @@ pub fn parse_entries(status: &Value) -> (Vec<Entry>, Vec<String>) {
 
 fn build_entry(index: usize, listed: ListedAddress) -> Entry {
     let ListedAddress { address, owner } = listed;
-    let ordinal = owner.stateful_set.map(|set| (StatefulSetId { namespace: set.namespace, name: set.name }, set.index));
+    let ordinal = owner.stateful_set.map(|set| {
+        (
+            StatefulSetId {
+                namespace: set.namespace,
+                name: set.name,
+            },
+            set.index,
+        )
+    });
     let pod = owner.pod.map(|pod| (pod.namespace, pod.name));
     let owner = match (&pod, &ordinal, owner.name) {
         (Some((namespace, name)), ..) => format!("Pod {namespace}/{name}").into(),
@@ -50,7 +58,13 @@ fn build_entry(index: usize, listed: ListedAddress) -> Entry {
         (None, None, Some(name)) => name,
         (None, None, None) => "an unnamed owner".into(),
     };
-    Entry { index, address, ordinal, pod, owner }
+    Entry {
+        index,
+        address,
+        ordinal,
+        pod,
+        owner,
+    }
 }
 
 #[cfg(test)]
@@ -71,11 +85,31 @@ mod tests {
             {"ipAddress": "10.0.0.4"},
         ]});
         let (entries, bad) = parse_entries(&status);
-        let read: Vec<_> = entries.iter().map(|it| (it.index, it.address.to_string(), it.owner.to_string())).collect();
-        let expected =
-            [(0, "10.0.0.2", "Pod db/p"), (2, "fd00::1", "StatefulSet db/s"), (6, "10.0.0.4", "an unnamed owner")];
-        assert!(read.iter().map(|(at, ip, owner)| (*at, ip.as_str(), owner.as_str())).eq(expected), "{read:?}");
-        assert_eq!(entries[1].ordinal, Some((StatefulSetId { namespace: "db".into(), name: "s".into() }, 3)));
+        let read: Vec<_> = entries
+            .iter()
+            .map(|it| (it.index, it.address.to_string(), it.owner.to_string()))
+            .collect();
+        let expected = [
+            (0, "10.0.0.2", "Pod db/p"),
+            (2, "fd00::1", "StatefulSet db/s"),
+            (6, "10.0.0.4", "an unnamed owner"),
+        ];
+        assert!(
+            read.iter()
+                .map(|(at, ip, owner)| (*at, ip.as_str(), owner.as_str()))
+                .eq(expected),
+            "{read:?}"
+        );
+        assert_eq!(
+            entries[1].ordinal,
+            Some((
+                StatefulSetId {
+                    namespace: "db".into(),
+                    name: "s".into()
+                },
+                3
+            ))
+        );
         assert_eq!(bad.len(), 4, "{bad:#?}");
     }
 }

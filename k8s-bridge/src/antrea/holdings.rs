@@ -24,19 +24,37 @@ pub struct ReservedAddress {
 }
 
 /// The addresses that the ledger holds for ordinals, of all the pool's ranges in effect.
-pub fn list_reserved_addresses(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> BTreeMap<IpAddr, ReservedAddress> {
+pub fn list_reserved_addresses(
+    ledger: &Ledger,
+    id: &PoolId,
+    row: &PoolRow,
+) -> BTreeMap<IpAddr, ReservedAddress> {
     let tables = ledger.tables();
     let mut all = BTreeMap::new();
-    let inside = row.ranges.iter().flat_map(|range| tables.grants().range(range.first()..=range.last()));
+    let inside = row
+        .ranges
+        .iter()
+        .flat_map(|range| tables.grants().range(range.first()..=range.last()));
     for (address, grant) in inside.filter(|(_, grant)| grant.pool == *id) {
-        if let Holder::Ordinal { id, ordinal, former } = &grant.holder {
+        if let Holder::Ordinal {
+            id,
+            ordinal,
+            former,
+        } = &grant.holder
+        {
             let ordinal = (id.clone(), *ordinal);
             let bound = tables.ordinals().get(&ordinal).and_then(|row| row.pod);
             let pod = bound.map(|it| (Key::pod(&it.pod.namespace, &it.pod.name), it.pod.uid));
             let is_used = ledger.pod_using(address).is_some();
             all.insert(
                 address,
-                ReservedAddress { ordinal, pod, is_superseded: *former, is_used, since: grant.stamp.revision },
+                ReservedAddress {
+                    ordinal,
+                    pod,
+                    is_superseded: *former,
+                    is_used,
+                    since: grant.stamp.revision,
+                },
             );
         }
     }

@@ -39,7 +39,11 @@ pub fn merge_entries(
     if released.is_empty() && sets.is_empty() {
         return Merged::default();
     }
-    let mut status = if status.is_object() { status.clone() } else { Value::Object(Map::new()) };
+    let mut status = if status.is_object() {
+        status.clone()
+    } else {
+        Value::Object(Map::new())
+    };
     let list = &mut status["ipAddresses"];
     if !list.is_array() {
         *list = Value::Array(Vec::new());
@@ -81,11 +85,19 @@ mod tests {
     use super::*;
 
     fn id(name: &str) -> StatefulSetId {
-        StatefulSetId { namespace: "db".into(), name: name.into() }
+        StatefulSetId {
+            namespace: "db".into(),
+            name: name.into(),
+        }
     }
 
     fn missing(set: &str, index: u32, last: u8, since: u64) -> Missing {
-        Missing { address: [10, 0, 0, last].into(), ordinal: (id(set), index), entry: entry(set, index, last), since }
+        Missing {
+            address: [10, 0, 0, last].into(),
+            ordinal: (id(set), index),
+            entry: entry(set, index, last),
+            since,
+        }
     }
 
     fn entry(set: &str, index: u32, last: u8) -> Value {
@@ -111,7 +123,14 @@ mod tests {
     }
 
     /// The case; the list; the released places; missing entries; StatefulSets held back; the list after.
-    type Row = (&'static str, Vec<Value>, Vec<usize>, Vec<Missing>, Vec<&'static str>, Option<Vec<Value>>);
+    type Row = (
+        &'static str,
+        Vec<Value>,
+        Vec<usize>,
+        Vec<Missing>,
+        Vec<&'static str>,
+        Option<Vec<Value>>,
+    );
 
     #[test]
     fn own_entries_are_added_and_removed_and_others_stay() {
@@ -119,19 +138,46 @@ mod tests {
         let e = entry;
         let m = missing;
         let rows: Vec<Row> = vec![
-            ("nothing to do", vec![odd.clone(), pod.clone()], vec![], vec![], vec![], None),
-            ("nothing there", vec![], vec![], vec![m("s", 0, 2, 1)], vec![], Some(vec![e("s", 0, 2)])),
+            (
+                "nothing to do",
+                vec![odd.clone(), pod.clone()],
+                vec![],
+                vec![],
+                vec![],
+                None,
+            ),
+            (
+                "nothing there",
+                vec![],
+                vec![],
+                vec![m("s", 0, 2, 1)],
+                vec![],
+                Some(vec![e("s", 0, 2)]),
+            ),
             (
                 "added behind all else, by address",
                 vec![odd.clone(), pod.clone(), old.clone()],
                 vec![],
                 vec![m("s", 1, 6, 1), m("t", 0, 5, 2), m("s", 0, 7, 1)],
                 vec![],
-                Some(vec![odd.clone(), pod.clone(), old.clone(), e("t", 0, 5), e("s", 1, 6), e("s", 0, 7)]),
+                Some(vec![
+                    odd.clone(),
+                    pod.clone(),
+                    old.clone(),
+                    e("t", 0, 5),
+                    e("s", 1, 6),
+                    e("s", 0, 7),
+                ]),
             ),
             (
                 "removed from its place",
-                vec![odd.clone(), e("s", 0, 5), pod.clone(), e("s", 1, 6), old.clone()],
+                vec![
+                    odd.clone(),
+                    e("s", 0, 5),
+                    pod.clone(),
+                    e("s", 1, 6),
+                    old.clone(),
+                ],
                 vec![1, 3],
                 vec![],
                 vec![],
@@ -153,7 +199,14 @@ mod tests {
                 vec!["s"],
                 Some(vec![pod.clone(), e("t", 0, 7)]),
             ),
-            ("all held back", vec![pod.clone()], vec![], vec![m("s", 0, 5, 1)], vec!["s"], None),
+            (
+                "all held back",
+                vec![pod.clone()],
+                vec![],
+                vec![m("s", 0, 5, 1)],
+                vec!["s"],
+                None,
+            ),
         ];
         for (what, list, released, missing, held_back, expected) in rows {
             let released = released.into_iter().collect();
@@ -167,16 +220,31 @@ mod tests {
     #[test]
     fn a_missing_list_is_made() {
         for there in [Value::Null, json!({}), json!({"ipAddresses": null})] {
-            let merged =
-                merge_entries(&there, &BTreeSet::new(), vec![missing("s", 0, 2, 1)], &BTreeSet::new(), STATUS_MAX);
-            assert_eq!(merged.status, Some(json!({"ipAddresses": [entry("s", 0, 2)]})), "{there}");
+            let merged = merge_entries(
+                &there,
+                &BTreeSet::new(),
+                vec![missing("s", 0, 2, 1)],
+                &BTreeSet::new(),
+                STATUS_MAX,
+            );
+            assert_eq!(
+                merged.status,
+                Some(json!({"ipAddresses": [entry("s", 0, 2)]})),
+                "{there}"
+            );
         }
     }
 
     #[test]
     fn a_reservation_that_does_not_fit_waits_whole_and_a_smaller_one_is_written() {
         let there = status(&foreign());
-        let all = || vec![missing("s", 0, 5, 1), missing("s", 1, 6, 1), missing("t", 0, 7, 2)];
+        let all = || {
+            vec![
+                missing("s", 0, 5, 1),
+                missing("s", 1, 6, 1),
+                missing("t", 0, 7, 2),
+            ]
+        };
         let one = json_bytes(&entry("s", 0, 5)) + 1;
         let room = |entries: usize| {
             let largest = json_bytes(&there) + entries * one;
@@ -184,10 +252,25 @@ mod tests {
             if let Some(status) = &merged.status {
                 assert!(json_bytes(status) <= largest);
             }
-            let added: Vec<_> = merged.added.iter().map(|one| one.ordinal.0.name.to_string()).collect();
-            (added.join(" "), merged.too_large.into_iter().map(|(id, count)| (id.name.to_string(), count)).collect())
+            let added: Vec<_> = merged
+                .added
+                .iter()
+                .map(|one| one.ordinal.0.name.to_string())
+                .collect();
+            (
+                added.join(" "),
+                merged
+                    .too_large
+                    .into_iter()
+                    .map(|(id, count)| (id.name.to_string(), count))
+                    .collect(),
+            )
         };
-        let waits = |sets: &[(&str, usize)]| sets.iter().map(|(set, n)| ((*set).to_owned(), *n)).collect::<Vec<_>>();
+        let waits = |sets: &[(&str, usize)]| {
+            sets.iter()
+                .map(|(set, n)| ((*set).to_owned(), *n))
+                .collect::<Vec<_>>()
+        };
         assert_eq!(room(0), (String::new(), waits(&[("s", 2), ("t", 1)])));
         assert_eq!(room(1), ("t".to_owned(), waits(&[("s", 2)])));
         assert_eq!(room(2), ("s s".to_owned(), waits(&[("t", 1)])));

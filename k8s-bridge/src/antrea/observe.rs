@@ -31,8 +31,12 @@ pub async fn record_foreign_entries(
 ) -> Next {
     // The ledger never takes an address from an ordinal whose Pod is bound. So displaced Pods are unbound before the
     // observation, and bound again after it, all in one entry.
-    let (unbind, bind): (Vec<Action>, Vec<Action>) =
-        view.displaced.iter().take(REBOUND_MAX).filter_map(|pod| build_rebind_actions(cache, pod)).unzip();
+    let (unbind, bind): (Vec<Action>, Vec<Action>) = view
+        .displaced
+        .iter()
+        .take(REBOUND_MAX)
+        .filter_map(|pod| build_rebind_actions(cache, pod))
+        .unzip();
     let at = unbind.len();
     let observe = Action::Observe(view.unobserved.clone());
     let actions = unbind.into_iter().chain([observe]).chain(bind).collect();
@@ -40,11 +44,16 @@ pub async fn record_foreign_entries(
         Ok(outcomes) => {
             // The part that did not fit into one entry is proposed again.
             let observed = outcomes.get(at).and_then(|outcome| outcome.as_ref().ok());
-            let is_more = observed.is_some_and(|outcome| outcome.waiting.contains(&Waiting::Queued));
+            let is_more =
+                observed.is_some_and(|outcome| outcome.waiting.contains(&Waiting::Queued));
             for rejection in outcomes.into_iter().filter_map(Result::err) {
                 debug!(%pool, %rejection, "the ledger rejected an IPPool status entry from another writer");
             }
-            if is_more { Next::At(Instant::now()) } else { Next::UpToDate }
+            if is_more {
+                Next::At(Instant::now())
+            } else {
+                Next::UpToDate
+            }
         }
         // The next leader reads the list again.
         Err(Unproposed::NotLeader) => Next::At(Instant::now() + RETRY_DELAY),
@@ -60,11 +69,17 @@ pub async fn record_foreign_entries(
 fn build_rebind_actions(cache: &Cache, pod: &Key) -> Option<(Action, Action)> {
     let live = cache.get(pod)?;
     let namespace = cache.namespace(&pod.namespace);
-    let bind = translate::translate(live.object.as_ref().ok()?, namespace.as_ref()).ok()?.action?;
+    let bind = translate::translate(live.object.as_ref().ok()?, namespace.as_ref())
+        .ok()?
+        .action?;
     if !matches!(bind, Action::Grant(_)) {
         return None;
     }
     let owner = OwnerRef::Pod(pod.namespace.clone(), pod.name.clone());
-    let unbind = Action::ReleaseGrant(ReleaseGrant { owner, uid: live.uid.clone(), revision: None });
+    let unbind = Action::ReleaseGrant(ReleaseGrant {
+        owner,
+        uid: live.uid.clone(),
+        revision: None,
+    });
     Some((unbind, bind))
 }

@@ -52,32 +52,72 @@ impl PoolView {
     ) -> Option<PoolView> {
         let (held, ranges_in_force, revision, accepted) = ledger.read(|ledger| {
             let tables = ledger.tables();
-            let row = tables.pools().get(id).filter(|row| row.wanted.uid == live.uid)?;
-            let accepted = live.object.as_ref().map(|pool| Accepted::of(tables, pool)).unwrap_or_default();
+            let row = tables
+                .pools()
+                .get(id)
+                .filter(|row| row.wanted.uid == live.uid)?;
+            let accepted = live
+                .object
+                .as_ref()
+                .map(|pool| Accepted::of(tables, pool))
+                .unwrap_or_default();
             let in_force = row.waiting.is_none().then(|| row.ranges.clone());
-            Some((list_reserved_addresses(ledger, id, row), in_force, tables.clock().revision, accepted))
+            Some((
+                list_reserved_addresses(ledger, id, row),
+                in_force,
+                tables.clock().revision,
+                accepted,
+            ))
         })?;
         let (entries, bad) = parse_entries(&live.status);
         let mut bad_entries = BTreeSet::from_iter(bad);
         if let Some(ranges) = ranges_in_force {
-            let outside = entries.iter().filter(|it| !ranges.iter().any(|range| range.contains(it.address)));
-            bad_entries
-                .extend(outside.map(|it| format!("{} (owner: {}) is outside the pool's ranges", it.address, it.owner)));
+            let outside = entries
+                .iter()
+                .filter(|it| !ranges.iter().any(|range| range.contains(it.address)));
+            bad_entries.extend(outside.map(|it| {
+                format!(
+                    "{} (owner: {}) is outside the pool's ranges",
+                    it.address, it.owner
+                )
+            }));
         }
         let was_held = |address, ordinal: &OrdinalId| {
             let before = ledger.previous_holder(address);
             matches!(before, Some(Holder::Ordinal { id, ordinal: of, .. }) if (&id, of) == (&ordinal.0, ordinal.1))
         };
-        let ownership = list.classify_entries(&live.status, &live.resource_version, &entries, &held, was_held);
+        let ownership = list.classify_entries(
+            &live.status,
+            &live.resource_version,
+            &entries,
+            &held,
+            was_held,
+        );
         let observed = build_observation(&entries, &ownership);
-        let unobserved = |rebound: &_| ledger.read(|ledger| ledger.unobserved(&id.name, &observed, rebound));
+        let unobserved =
+            |rebound: &_| ledger.read(|ledger| ledger.unobserved(&id.name, &observed, rebound));
         let mut unknown = unobserved(&BTreeSet::new());
         let is_known = unknown.is_empty();
-        let displaced = DisplacedPods { ledger, cache, list, held: &held }.find(&entries, &ownership, is_known);
+        let displaced = DisplacedPods {
+            ledger,
+            cache,
+            list,
+            held: &held,
+        }
+        .find(&entries, &ownership, is_known);
         if !displaced.is_empty() {
-            let is_displaced =
-                |held: &&ReservedAddress| held.pod.as_ref().is_some_and(|(pod, _)| displaced.contains(pod));
-            unknown = unobserved(&held.values().filter(is_displaced).map(|held| held.ordinal.clone()).collect());
+            let is_displaced = |held: &&ReservedAddress| {
+                held.pod
+                    .as_ref()
+                    .is_some_and(|(pod, _)| displaced.contains(pod))
+            };
+            unknown = unobserved(
+                &held
+                    .values()
+                    .filter(is_displaced)
+                    .map(|held| held.ordinal.clone())
+                    .collect(),
+            );
         }
         let is_observed = is_known && displaced.is_empty();
         let usable = usable_ranges(&live, accepted);
@@ -98,16 +138,32 @@ impl PoolView {
     /// Whether a reservation may be waiting for the unrecorded changes: another writer has an entry for one of its
     /// ordinals or addresses, or addresses have become free.
     pub fn may_block_reservation(&self, ledger: &TermLedger) -> bool {
-        let mut others = self.entries.iter().zip(&self.ownership).filter(|(_, it)| **it == Ownership::Others);
-        let waits = || ledger.read(|ledger| ledger.tables().reservations().values().any(|row| row.waiting.is_some()));
+        let mut others = self
+            .entries
+            .iter()
+            .zip(&self.ownership)
+            .filter(|(_, it)| **it == Ownership::Others);
+        let waits = || {
+            ledger.read(|ledger| {
+                ledger
+                    .tables()
+                    .reservations()
+                    .values()
+                    .any(|row| row.waiting.is_some())
+            })
+        };
         !self.displaced.is_empty()
-            || others.any(|(entry, _)| entry.ordinal.is_some() || self.held.contains_key(&entry.address))
+            || others
+                .any(|(entry, _)| entry.ordinal.is_some() || self.held.contains_key(&entry.address))
             || !self.unobserved.gone.is_empty() && waits()
     }
 
     /// The list with the missing entries added and the released ones removed. Also returns, for each StatefulSet with
     /// unlisted addresses, the reason.
-    pub fn merge_with_ledger(&self, list: &SharedList) -> (Merged, BTreeMap<StatefulSetId, UnlistedCause>) {
+    pub fn merge_with_ledger(
+        &self,
+        list: &SharedList,
+    ) -> (Merged, BTreeMap<StatefulSetId, UnlistedCause>) {
         let mut listed: BTreeMap<IpAddr, Ownership> = BTreeMap::new();
         let mut released = BTreeSet::new();
         let mut held_back: BTreeSet<StatefulSetId> = BTreeSet::new();
@@ -116,7 +172,9 @@ impl PoolView {
             match (ownership, &entry.ordinal) {
                 (Ownership::Released, _) => drop(released.insert(entry.index)),
                 // Once the ledger knows this entry, the address may become the ordinal's own.
-                (Ownership::Others, Some((id, _))) if !self.is_observed => drop(held_back.insert(id.clone())),
+                (Ownership::Others, Some((id, _))) if !self.is_observed => {
+                    drop(held_back.insert(id.clone()))
+                }
                 _ => {}
             }
         }
@@ -128,13 +186,18 @@ impl PoolView {
                 continue;
             }
             // The Pod is about to be bound to another address.
-            let is_displaced = held.pod.as_ref().is_some_and(|(pod, _)| self.displaced.contains(pod));
+            let is_displaced = held
+                .pod
+                .as_ref()
+                .is_some_and(|(pod, _)| self.displaced.contains(pod));
             let why = match listed.get(address) {
                 Some(Ownership::Ours) => continue,
                 _ if is_displaced => UnlistedCause::Taken(*address),
                 Some(Ownership::Others) => UnlistedCause::Taken(*address),
                 // Agents refuse every allocation from a pool whose list has an address outside their ranges.
-                None if !self.usable.iter().any(|range| range.contains(*address)) => UnlistedCause::Outside(*address),
+                None if !self.usable.iter().any(|range| range.contains(*address)) => {
+                    UnlistedCause::Outside(*address)
+                }
                 None | Some(Ownership::Released) => UnlistedCause::Unwritten,
             };
             let id = &held.ordinal.0;
@@ -149,11 +212,19 @@ impl PoolView {
                 held_back.insert(id.clone());
             }
             if !held.is_superseded {
-                let worst = unlisted.entry(id.clone()).or_insert(UnlistedCause::Unwritten);
+                let worst = unlisted
+                    .entry(id.clone())
+                    .or_insert(UnlistedCause::Unwritten);
                 *worst = (*worst).max(why);
             }
         }
-        let merged = merge_entries(&self.live.status, &released, missing, &held_back, STATUS_MAX);
+        let merged = merge_entries(
+            &self.live.status,
+            &released,
+            missing,
+            &held_back,
+            STATUS_MAX,
+        );
         for (id, count) in &merged.too_large {
             unlisted.insert(id.clone(), UnlistedCause::NoRoom(*count));
         }
@@ -182,13 +253,23 @@ impl UnlistedCause {
 
     pub fn format_message(self, pool: &Key) -> String {
         match self {
-            UnlistedCause::Unwritten => format!("the status of {pool} does not list the reserved addresses yet"),
-            UnlistedCause::Taken(address) => format!("the status of {pool} assigns {address} to another owner"),
+            UnlistedCause::Unwritten => {
+                format!("the status of {pool} does not list the reserved addresses yet")
+            }
+            UnlistedCause::Taken(address) => {
+                format!("the status of {pool} assigns {address} to another owner")
+            }
             UnlistedCause::Outside(address) => {
-                format!("{address} is outside the ranges that Antrea currently allocates from in {pool}")
+                format!(
+                    "{address} is outside the ranges that Antrea currently allocates from in {pool}"
+                )
             }
             UnlistedCause::NoRoom(count) => {
-                let (addresses, them) = if count == 1 { ("address does", "it") } else { ("addresses do", "them") };
+                let (addresses, them) = if count == 1 {
+                    ("address does", "it")
+                } else {
+                    ("addresses do", "them")
+                };
                 format!(
                     "{count} {addresses} not fit into the status of {pool} (limit: {STATUS_MAX} bytes), so \
                      antrea-agent cannot see {them}"
@@ -200,7 +281,11 @@ impl UnlistedCause {
 
 /// The ranges that Antrea's allocator uses with the pool's current spec. Empty if the pool is invalid.
 fn usable_ranges(live: &Live, accepted: Accepted) -> Vec<Range> {
-    let translated = live.object.as_ref().ok().and_then(|pool| translate_over(accepted, pool, None).ok());
+    let translated = live
+        .object
+        .as_ref()
+        .ok()
+        .and_then(|pool| translate_over(accepted, pool, None).ok());
     match translated.and_then(|translated| translated.action) {
         Some(Action::PutPool(put)) => pool_spec::usable_in(Mode::Antrea, &put).unwrap_or_default(),
         _ => Vec::new(),
@@ -210,8 +295,15 @@ fn usable_ranges(live: &Live, accepted: Accepted) -> Vec<Range> {
 /// All entries but those that are to be removed. The ledger needs Holdfast's own entries, too: they show which ordinals
 /// have an address already.
 fn build_observation(entries: &[Entry], ownership: &[Ownership]) -> Vec<Observed> {
-    let observed = |it: &Entry| Observed { address: it.address, owner: it.owner.clone(), ordinal: it.ordinal.clone() };
-    let kept = entries.iter().zip(ownership).filter(|(_, ownership)| **ownership != Ownership::Released);
+    let observed = |it: &Entry| Observed {
+        address: it.address,
+        owner: it.owner.clone(),
+        ordinal: it.ordinal.clone(),
+    };
+    let kept = entries
+        .iter()
+        .zip(ownership)
+        .filter(|(_, ownership)| **ownership != Ownership::Released);
     kept.map(|(entry, _)| observed(entry)).collect()
 }
 
@@ -233,9 +325,19 @@ mod tests {
         let (entries, _) = parse_entries(&status);
         let ownership = [Ownership::Ours, Ownership::Released, Ownership::Others];
         let observed = build_observation(&entries, &ownership);
-        let observed: Vec<_> =
-            observed.iter().map(|it| (it.address.to_string(), &*it.owner, it.ordinal.clone())).collect();
-        let of = |set: &str, index| Some((StatefulSetId { namespace: "db".into(), name: set.into() }, index));
+        let observed: Vec<_> = observed
+            .iter()
+            .map(|it| (it.address.to_string(), &*it.owner, it.ordinal.clone()))
+            .collect();
+        let of = |set: &str, index| {
+            Some((
+                StatefulSetId {
+                    namespace: "db".into(),
+                    name: set.into(),
+                },
+                index,
+            ))
+        };
         let expected = [
             ("10.0.0.2".to_owned(), "StatefulSet db/s", of("s", 0)),
             ("10.0.0.4".to_owned(), "Pod db/t-0", of("t", 0)),

@@ -71,13 +71,18 @@ impl SharedList {
         held: &BTreeMap<IpAddr, ReservedAddress>,
         was_held: impl Fn(IpAddr, &OrdinalId) -> bool,
     ) -> Vec<Ownership> {
-        if self.last_read_version.as_ref().is_some_and(|before| is_newer(before, version)) {
+        if self
+            .last_read_version
+            .as_ref()
+            .is_some_and(|before| is_newer(before, version))
+        {
             // etcd was restored to an older state. Versions count up from there, so those noted here mean nothing.
             *self = SharedList::default();
         }
         let items = listed_items(status);
         let is_held = |address, ordinal: &OrdinalId| {
-            held.get(&address).is_some_and(|held: &ReservedAddress| held.ordinal == *ordinal)
+            held.get(&address)
+                .is_some_and(|held: &ReservedAddress| held.ordinal == *ordinal)
         };
         let mut ownership = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -88,12 +93,21 @@ impl SharedList {
             let is_held = is_held(entry.address, ordinal);
             let key = (entry.address, ordinal.clone());
             let was_own = self.own.get(&key).is_some_and(|own| own.is_listed);
-            if !is_held && !was_own && (self.last_read_version.is_some() || !was_held(entry.address, ordinal)) {
+            if !is_held
+                && !was_own
+                && (self.last_read_version.is_some() || !was_held(entry.address, ordinal))
+            {
                 ownership.push(Ownership::Others);
                 continue;
             }
-            self.own
-                .insert(key, OwnEntry { last: items[entry.index].clone(), version: version.clone(), is_listed: true });
+            self.own.insert(
+                key,
+                OwnEntry {
+                    last: items[entry.index].clone(),
+                    version: version.clone(),
+                    is_listed: true,
+                },
+            );
             ownership.push(match (is_held, &entry.pod) {
                 (true, _) => Ownership::Ours,
                 (false, None) => Ownership::Released,
@@ -102,8 +116,10 @@ impl SharedList {
             });
         }
         self.last_read_version = Some(version.clone());
-        let listed: BTreeSet<(IpAddr, &OrdinalId)> =
-            entries.iter().filter_map(|entry| Some((entry.address, entry.ordinal.as_ref()?))).collect();
+        let listed: BTreeSet<(IpAddr, &OrdinalId)> = entries
+            .iter()
+            .filter_map(|entry| Some((entry.address, entry.ordinal.as_ref()?)))
+            .collect();
         self.own.retain(|(address, ordinal), own| {
             // An entry that was written over this very version cannot be in it yet.
             if !listed.contains(&(*address, ordinal)) && is_newer(version, &own.version) {
@@ -120,26 +136,51 @@ impl SharedList {
 
     /// Builds a missing entry. If it was listed before and the same Pod is still bound, it is restored unchanged.
     pub fn build_entry(&self, address: IpAddr, held: &ReservedAddress) -> Value {
-        let last = self.own.get(&(address, held.ordinal.clone())).map(|own| &own.last);
+        let last = self
+            .own
+            .get(&(address, held.ordinal.clone()))
+            .map(|own| &own.last);
         let pod = |entry: &Value| {
             let pod = entry.pointer("/owner/pod")?;
-            Some(Key::pod(&pod.get("namespace")?.as_str()?.into(), &pod.get("name")?.as_str()?.into()))
+            Some(Key::pod(
+                &pod.get("namespace")?.as_str()?.into(),
+                &pod.get("name")?.as_str()?.into(),
+            ))
         };
-        let same_pod = |entry: &&Value| held.pod.as_ref().is_some_and(|(bound, _)| pod(entry).as_ref() == Some(bound));
-        last.filter(same_pod).cloned().unwrap_or_else(|| build_reserved_entry(address, &held.ordinal))
+        let same_pod = |entry: &&Value| {
+            held.pod
+                .as_ref()
+                .is_some_and(|(bound, _)| pod(entry).as_ref() == Some(bound))
+        };
+        last.filter(same_pod)
+            .cloned()
+            .unwrap_or_else(|| build_reserved_entry(address, &held.ordinal))
     }
 
     /// Records entries before they are written over this version, because the response may get lost.
     pub fn record_pending_write(&mut self, version: &Name, missing: &[Missing]) {
-        for Missing { address, ordinal, entry, .. } in missing {
-            let own = OwnEntry { last: entry.clone(), version: version.clone(), is_listed: true };
+        for Missing {
+            address,
+            ordinal,
+            entry,
+            ..
+        } in missing
+        {
+            let own = OwnEntry {
+                last: entry.clone(),
+                version: version.clone(),
+                is_listed: true,
+            };
             self.own.insert((*address, ordinal.clone()), own);
         }
     }
 
     /// Rolls back entries whose write failed. `listed_before` has the addresses that were listed before that write.
     pub fn roll_back_write(&mut self, missing: &[Missing], listed_before: &BTreeSet<IpAddr>) {
-        for Missing { address, ordinal, .. } in missing {
+        for Missing {
+            address, ordinal, ..
+        } in missing
+        {
             let key = (*address, ordinal.clone());
             if !listed_before.contains(address) {
                 self.own.remove(&key);
@@ -151,7 +192,11 @@ impl SharedList {
 
     /// The addresses of these entries that were ever listed for their ordinals.
     pub fn filter_listed_before(&self, missing: &[Missing]) -> BTreeSet<IpAddr> {
-        missing.iter().filter(|it| self.was_listed(it.address, &it.ordinal)).map(|it| it.address).collect()
+        missing
+            .iter()
+            .filter(|it| self.was_listed(it.address, &it.ordinal))
+            .map(|it| it.address)
+            .collect()
     }
 }
 
@@ -173,14 +218,34 @@ mod tests {
     use super::*;
 
     fn of(set: &str, index: u32) -> OrdinalId {
-        (StatefulSetId { namespace: "db".into(), name: set.into() }, index)
+        (
+            StatefulSetId {
+                namespace: "db".into(),
+                name: set.into(),
+            },
+            index,
+        )
     }
 
     fn held(list: &[(u8, &str, u32)]) -> BTreeMap<IpAddr, ReservedAddress> {
-        let pod = |set: &str, index| (Key::pod(&"db".into(), &format!("{set}-{index}").into()), "uid".into());
+        let pod = |set: &str, index| {
+            (
+                Key::pod(&"db".into(), &format!("{set}-{index}").into()),
+                "uid".into(),
+            )
+        };
         let one = |(last, set, index): &(u8, &str, u32)| {
             let (ordinal, pod) = (of(set, *index), Some(pod(set, *index)));
-            (ip(*last), ReservedAddress { ordinal, pod, is_superseded: false, is_used: true, since: 1 })
+            (
+                ip(*last),
+                ReservedAddress {
+                    ordinal,
+                    pod,
+                    is_superseded: false,
+                    is_used: true,
+                    since: 1,
+                },
+            )
         };
         list.iter().map(one).collect()
     }
@@ -194,7 +259,12 @@ mod tests {
     }
 
     fn missing(last: u8, set: &str, index: u32) -> Vec<Missing> {
-        vec![Missing { address: ip(last), ordinal: of(set, index), entry: own(last, set, index), since: 1 }]
+        vec![Missing {
+            address: ip(last),
+            ordinal: of(set, index),
+            entry: own(last, set, index),
+            since: 1,
+        }]
     }
 
     /// The entry after an agent has set up the Pod.
@@ -213,11 +283,18 @@ mod tests {
 
     impl Pool {
         fn new() -> Pool {
-            Pool { list: SharedList::default(), version: 10 }
+            Pool {
+                list: SharedList::default(),
+                version: 10,
+            }
         }
 
         /// Reads the next version of the pool.
-        fn read(&mut self, entries: &[Value], held: &BTreeMap<IpAddr, ReservedAddress>) -> Vec<Ownership> {
+        fn read(
+            &mut self,
+            entries: &[Value],
+            held: &BTreeMap<IpAddr, ReservedAddress>,
+        ) -> Vec<Ownership> {
             self.version += 1;
             self.read_version(self.version, entries, held, false)
         }
@@ -232,7 +309,13 @@ mod tests {
             let status = json!({"ipAddresses": entries});
             let (entries, bad) = parse_entries(&status);
             assert_eq!(bad, [""; 0]);
-            self.list.classify_entries(&status, &version.to_string().into(), &entries, held, |_, _| was_held)
+            self.list.classify_entries(
+                &status,
+                &version.to_string().into(),
+                &entries,
+                held,
+                |_, _| was_held,
+            )
         }
 
         fn version(&self) -> Name {
@@ -243,12 +326,24 @@ mod tests {
     #[test]
     fn an_entry_is_ours_if_the_ledger_agrees_whoever_wrote_it() {
         let mut pool = Pool::new();
-        let entries = [own(2, "s", 0), own(3, "s", 1), allocated(4, "s", 2), own(5, "s", 7), own(6, "t", 0)];
+        let entries = [
+            own(2, "s", 0),
+            own(3, "s", 1),
+            allocated(4, "s", 2),
+            own(5, "s", 7),
+            own(6, "t", 0),
+        ];
         let held = held(&[(2, "s", 0), (3, "s", 2), (4, "s", 2), (9, "s", 7)]);
         let ownership = pool.read(&entries, &held);
         assert_eq!(
             ownership,
-            [Ownership::Ours, Ownership::Others, Ownership::Ours, Ownership::Others, Ownership::Others]
+            [
+                Ownership::Ours,
+                Ownership::Others,
+                Ownership::Ours,
+                Ownership::Others,
+                Ownership::Others
+            ]
         );
     }
 
@@ -258,11 +353,20 @@ mod tests {
         let (both, none) = (held(&[(2, "s", 0), (3, "s", 1)]), held(&[]));
         let entries = [own(2, "s", 0), allocated(3, "s", 1)];
         assert_eq!(pool.read(&entries, &both), [Ownership::Ours; 2]);
-        assert_eq!(pool.read(&entries, &none), [Ownership::Released, Ownership::Others]);
+        assert_eq!(
+            pool.read(&entries, &none),
+            [Ownership::Released, Ownership::Others]
+        );
         // The Pod is gone, and the agent has removed it from the entry.
-        assert_eq!(pool.read(&[own(2, "s", 0), own(3, "s", 1)], &none), [Ownership::Released; 2]);
+        assert_eq!(
+            pool.read(&[own(2, "s", 0), own(3, "s", 1)], &none),
+            [Ownership::Released; 2]
+        );
         // The ledger has given the address to another ordinal meanwhile.
-        assert_eq!(pool.read(&[own(2, "s", 0)], &held(&[(2, "t", 0)])), [Ownership::Released]);
+        assert_eq!(
+            pool.read(&[own(2, "s", 0)], &held(&[(2, "t", 0)])),
+            [Ownership::Released]
+        );
         // Once the list was seen without the entry, an equal one is another owner's.
         pool.read(&[], &none);
         assert_eq!(pool.read(&[own(2, "s", 0)], &none), [Ownership::Others]);
@@ -277,7 +381,10 @@ mod tests {
         pool.list.record_pending_write(&pool.version(), &entries);
         // The old version is read again, the ledger releases the address, and then the write shows.
         pool.read_version(pool.version, &[], &held(&[]), false);
-        assert_eq!(pool.read(&[own(2, "s", 0)], &held(&[])), [Ownership::Released]);
+        assert_eq!(
+            pool.read(&[own(2, "s", 0)], &held(&[])),
+            [Ownership::Released]
+        );
         // A write that failed leaves nothing behind.
         let mut pool = Pool::new();
         pool.read(&[], &ours);
@@ -285,7 +392,10 @@ mod tests {
         pool.list.record_pending_write(&pool.version(), &entries);
         pool.list.roll_back_write(&entries, &listed_before);
         assert!(!pool.list.was_listed(ip(2), &of("s", 0)));
-        assert_eq!(pool.read(&[own(2, "s", 0)], &held(&[])), [Ownership::Others]);
+        assert_eq!(
+            pool.read(&[own(2, "s", 0)], &held(&[])),
+            [Ownership::Others]
+        );
     }
 
     #[test]
@@ -300,17 +410,29 @@ mod tests {
         // Nor does a write whose answer was lost.
         pool.list.record_pending_write(&pool.version(), &entries);
         assert_eq!(pool.read(&[own(2, "t", 0)], &ours), [Ownership::Released]);
-        assert_eq!(pool.read(&[own(2, "s", 0)], &held(&[])), [Ownership::Others]);
+        assert_eq!(
+            pool.read(&[own(2, "s", 0)], &held(&[])),
+            [Ownership::Others]
+        );
     }
 
     #[test]
     fn a_previous_leaders_entries_are_recognized_by_history_in_the_first_version_only() {
         let none = held(&[]);
         let mut pool = Pool::new();
-        assert_eq!(pool.read_version(11, &[own(2, "s", 0)], &none, true), [Ownership::Released]);
+        assert_eq!(
+            pool.read_version(11, &[own(2, "s", 0)], &none, true),
+            [Ownership::Released]
+        );
         let mut pool = Pool::new();
-        assert_eq!(pool.read_version(11, &[own(2, "s", 0)], &none, false), [Ownership::Others]);
-        assert_eq!(pool.read_version(12, &[own(2, "s", 0), own(3, "s", 1)], &none, true), [Ownership::Others; 2]);
+        assert_eq!(
+            pool.read_version(11, &[own(2, "s", 0)], &none, false),
+            [Ownership::Others]
+        );
+        assert_eq!(
+            pool.read_version(12, &[own(2, "s", 0), own(3, "s", 1)], &none, true),
+            [Ownership::Others; 2]
+        );
     }
 
     #[test]
@@ -318,12 +440,19 @@ mod tests {
         let mut pool = Pool::new();
         let (ours, none) = (held(&[(2, "s", 0)]), held(&[]));
         pool.read(&[], &ours);
-        pool.list.record_pending_write(&pool.version(), &missing(2, "s", 0));
+        pool.list
+            .record_pending_write(&pool.version(), &missing(2, "s", 0));
         // The write is lost, and versions restart from a lower one.
-        assert_eq!(pool.read_version(5, &[own(3, "s", 1)], &ours, true), [Ownership::Released]);
+        assert_eq!(
+            pool.read_version(5, &[own(3, "s", 1)], &ours, true),
+            [Ownership::Released]
+        );
         // So it is not mistaken for an entry that is listed already, when another writer has an equal one.
         assert_eq!(pool.read_version(6, &[], &none, false), []);
-        assert_eq!(pool.read_version(7, &[own(2, "s", 0)], &none, false), [Ownership::Others]);
+        assert_eq!(
+            pool.read_version(7, &[own(2, "s", 0)], &none, false),
+            [Ownership::Others]
+        );
     }
 
     #[test]
@@ -332,12 +461,21 @@ mod tests {
         let ours = held(&[(2, "s", 0), (3, "s", 1)]);
         pool.read(&[allocated(2, "s", 0), own(3, "s", 1)], &ours);
         pool.read(&[], &ours);
-        assert_eq!(pool.list.build_entry(ip(2), &ours[&ip(2)]), allocated(2, "s", 0));
+        assert_eq!(
+            pool.list.build_entry(ip(2), &ours[&ip(2)]),
+            allocated(2, "s", 0)
+        );
         assert_eq!(pool.list.build_entry(ip(3), &ours[&ip(3)]), own(3, "s", 1));
         // No Pod is bound any more, or another ordinal holds the address.
-        let nobody = ReservedAddress { pod: None, ..ours[&ip(2)].clone() };
+        let nobody = ReservedAddress {
+            pod: None,
+            ..ours[&ip(2)].clone()
+        };
         assert_eq!(pool.list.build_entry(ip(2), &nobody), own(2, "s", 0));
-        let other = ReservedAddress { ordinal: of("t", 0), ..ours[&ip(2)].clone() };
+        let other = ReservedAddress {
+            ordinal: of("t", 0),
+            ..ours[&ip(2)].clone()
+        };
         assert_eq!(pool.list.build_entry(ip(2), &other), own(2, "t", 0));
     }
 }

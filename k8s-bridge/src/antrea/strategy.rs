@@ -49,7 +49,11 @@ impl Strategy for Antrea {
     type ExtraState = ExtraState;
 
     async fn write_spec(&self, pass: &mut Pass<ExtraState>) -> Next {
-        if pass.key.kind == Kind::IpPool { Next::Status } else { Next::UpToDate }
+        if pass.key.kind == Kind::IpPool {
+            Next::Status
+        } else {
+            Next::UpToDate
+        }
     }
 
     async fn write_status(&self, pass: &mut Pass<ExtraState>) -> Next {
@@ -58,15 +62,26 @@ impl Strategy for Antrea {
                 report_unlisted(pass, 0, BTreeMap::new());
                 return Next::Gone;
             };
-            let Some(view) = self.build_view(pass, live) else { return Next::UpToDate };
+            let Some(view) = self.build_view(pass, live) else {
+                return Next::UpToDate;
+            };
             let (merged, unlisted) = view.merge_with_ledger(&pass.state.extra.list);
             report_unlisted(pass, view.revision, unlisted);
-            let Some(status) = merged.status else { return self.observe_if_due(pass, &view).await };
+            let Some(status) = merged.status else {
+                return self.observe_if_due(pass, &view).await;
+            };
             let bytes = json_bytes(&status);
             // Agents wait for a new entry before they start a Pod. Nothing waits for a removal.
-            let namespaces: BTreeSet<Name> =
-                merged.added.iter().map(|added| added.ordinal.0.namespace.clone()).collect();
-            let awaited = if namespaces.is_empty() { Awaited::ByNobody } else { Awaited::ByPods(namespaces) };
+            let namespaces: BTreeSet<Name> = merged
+                .added
+                .iter()
+                .map(|added| added.ordinal.0.namespace.clone())
+                .collect();
+            let awaited = if namespaces.is_empty() {
+                Awaited::ByNobody
+            } else {
+                Awaited::ByPods(namespaces)
+            };
             if let Some(at) = pass.reserve_status_write(bytes, awaited, Instant::now()) {
                 return match self.observe_if_due(pass, &view).await {
                     Next::At(earlier) => Next::At(earlier.min(at)),
@@ -75,7 +90,10 @@ impl Strategy for Antrea {
             }
             let version = &view.live.resource_version;
             let listed_before = pass.state.extra.list.filter_listed_before(&merged.added);
-            pass.state.extra.list.record_pending_write(version, &merged.added);
+            pass.state
+                .extra
+                .list
+                .record_pending_write(version, &merged.added);
             let began = Instant::now();
             match put_status(&pass.context.objects.client, &pass.key, version, &status).await {
                 Ok(live) => {
@@ -84,7 +102,10 @@ impl Strategy for Antrea {
                 }
                 Err(failure) => {
                     if matches!(failure, Failure::Conflict) {
-                        pass.state.extra.list.roll_back_write(&merged.added, &listed_before);
+                        pass.state
+                            .extra
+                            .list
+                            .roll_back_write(&merged.added, &listed_before);
                     }
                     if let Some(next) = pass.handle_failure(failure).await {
                         return next;
@@ -107,7 +128,10 @@ impl Antrea {
     }
 
     fn build_view(&self, pass: &mut Pass<ExtraState>, live: Arc<Live>) -> Option<PoolView> {
-        let id = PoolId { kind: PoolKind::IpPool, name: pass.key.name.clone() };
+        let id = PoolId {
+            kind: PoolKind::IpPool,
+            name: pass.key.name.clone(),
+        };
         let list = &mut pass.state.extra.list;
         let view = PoolView::new(&self.ledger, &pass.context.objects.cache, list, &id, live)?;
         warn_bad_entries(pass, &view);
@@ -119,14 +143,24 @@ impl Antrea {
             return Next::UpToDate;
         }
         let (now, memory) = (Instant::now(), &mut pass.state.extra);
-        if let Some(at) = memory.observed_at.map(|at| at + OBSERVE_INTERVAL).filter(|at| *at > now)
+        if let Some(at) = memory
+            .observed_at
+            .map(|at| at + OBSERVE_INTERVAL)
+            .filter(|at| *at > now)
             && !view.may_block_reservation(&self.ledger)
         {
             return Next::At(at);
         }
         memory.observed_at = Some(now);
         let context = &pass.context;
-        record_foreign_entries(&self.ledger, &context.objects.cache, &context.feedback.report, &pass.key, view).await
+        record_foreign_entries(
+            &self.ledger,
+            &context.objects.cache,
+            &context.feedback.report,
+            &pass.key,
+            view,
+        )
+        .await
     }
 }
 
@@ -135,7 +169,12 @@ fn warn_bad_entries(pass: &mut Pass<ExtraState>, view: &PoolView) {
     for why in view.bad_entries.difference(&pass.state.extra.bad_entries) {
         warn!(pool = %pass.key, why, "ignoring an invalid entry in IPPool status.ipAddresses");
         let note = format!("ignoring an entry in status.ipAddresses: {why}");
-        let event = Event::new(pass.key.clone(), view.live.uid.clone(), EventReason::BadEntry, note);
+        let event = Event::new(
+            pass.key.clone(),
+            view.live.uid.clone(),
+            EventReason::BadEntry,
+            note,
+        );
         pass.context.feedback.recorder.record(event);
     }
     pass.state.extra.bad_entries.clone_from(&view.bad_entries);
@@ -143,14 +182,25 @@ fn warn_bad_entries(pass: &mut Pass<ExtraState>, view: &PoolView) {
 
 /// Records the StatefulSets whose addresses are not listed, so that their Reservations report it. Emits a Warning where
 /// an operator must act.
-fn report_unlisted(pass: &Pass<ExtraState>, revision: Revision, unlisted: BTreeMap<StatefulSetId, UnlistedCause>) {
+fn report_unlisted(
+    pass: &Pass<ExtraState>,
+    revision: Revision,
+    unlisted: BTreeMap<StatefulSetId, UnlistedCause>,
+) {
     let (context, pool) = (&pass.context, &pass.key);
     let lack = |unlisted: UnlistedCause| MissingReason {
         why: unlisted.format_message(pool),
         is_persistent: unlisted.is_persistent(),
     };
-    let lacks = unlisted.into_iter().map(|(id, unlisted)| (id, lack(unlisted))).collect();
-    for Change { id, before, now } in context.feedback.unlisted.record_comparison(&pool.name, revision, lacks) {
+    let lacks = unlisted
+        .into_iter()
+        .map(|(id, unlisted)| (id, lack(unlisted)))
+        .collect();
+    for Change { id, before, now } in context
+        .feedback
+        .unlisted
+        .record_comparison(&pool.name, revision, lacks)
+    {
         let key = Key::stateful_set(&id);
         context.queues.queue_write(&key);
         if before == now {
@@ -158,10 +208,15 @@ fn report_unlisted(pass: &Pass<ExtraState>, revision: Revision, unlisted: BTreeM
         }
         let (reason, note) = match now {
             Some(why) => (EventReason::Waiting, format!("waiting: {why}")),
-            None => (EventReason::NoLongerWaiting, "no longer waiting for addresses".to_owned()),
+            None => (
+                EventReason::NoLongerWaiting,
+                "no longer waiting for addresses".to_owned(),
+            ),
         };
         context.feedback.report.change(|state| {
-            if before.is_some_and(|before| state.refused.get(&key) == Some(&format!("waiting: {before}"))) {
+            if before.is_some_and(|before| {
+                state.refused.get(&key) == Some(&format!("waiting: {before}"))
+            }) {
                 state.refused.remove(&key);
             }
             if reason == EventReason::Waiting {
@@ -170,6 +225,9 @@ fn report_unlisted(pass: &Pass<ExtraState>, revision: Revision, unlisted: BTreeM
         });
         let uid = context.objects.cache.uid(&key).unwrap_or_default();
         // Each new leader finds this again.
-        context.feedback.recorder.record(Event::new(key, uid, reason, note).into_repetition(None));
+        context
+            .feedback
+            .recorder
+            .record(Event::new(key, uid, reason, note).into_repetition(None));
     }
 }

@@ -63,15 +63,24 @@ mod tests {
         // An object that fails again is counted once.
         failures.add(&key(0), Timestamp::UNIX_EPOCH, "again".into());
         failures.add(&key(149), Timestamp::UNIX_EPOCH, "again".into());
-        assert_eq!((failures.total(), failures.listed().count()), (150, Failures::LISTED_MAX));
-        let whys: Vec<&str> = failures.listed().map(|(_, (_, why))| why.as_str()).collect();
+        assert_eq!(
+            (failures.total(), failures.listed().count()),
+            (150, Failures::LISTED_MAX)
+        );
+        let whys: Vec<&str> = failures
+            .listed()
+            .map(|(_, (_, why))| why.as_str())
+            .collect();
         assert_eq!(whys[0], "again");
         assert!(whys[1..].iter().all(|why| why.len() == 1_024));
         // There is room again for one that is not listed.
         failures.remove(&key(1));
         failures.remove(&key(120));
         failures.add(&key(149), Timestamp::UNIX_EPOCH, "again".into());
-        assert_eq!((failures.total(), failures.listed().count()), (148, Failures::LISTED_MAX));
+        assert_eq!(
+            (failures.total(), failures.listed().count()),
+            (148, Failures::LISTED_MAX)
+        );
         assert!(failures.listed().any(|(object, _)| *object == key(149)));
     }
 }

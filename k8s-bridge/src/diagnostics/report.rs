@@ -89,7 +89,10 @@ pub struct Backlog {
 
 impl Backlog {
     fn sum(backlogs: impl Iterator<Item = Backlog> + Clone) -> (usize, Option<Instant>) {
-        (backlogs.clone().map(|of| of.objects).sum(), backlogs.filter_map(|of| of.since).min())
+        (
+            backlogs.clone().map(|of| of.objects).sum(),
+            backlogs.filter_map(|of| of.since).min(),
+        )
     }
 }
 
@@ -184,7 +187,10 @@ impl Report {
 
     fn set_watch_state(&self, kind: Kind, down: Option<String>) {
         self.change(|state| {
-            let watch = state.watches.get(&kind).filter(|watch| watch.down.is_some() == down.is_some());
+            let watch = state
+                .watches
+                .get(&kind)
+                .filter(|watch| watch.down.is_some() == down.is_some());
             let since = watch.map_or_else(Timestamp::now, |watch| watch.since);
             state.watches.insert(kind, Watch { since, down });
         });
@@ -198,16 +204,25 @@ impl Report {
     /// Sets the phase of the bridge and of all its lanes.
     pub fn enter(&self, phase: Phase) {
         self.change(|state| {
-            state.lanes.values_mut().for_each(|lane| lane.phase = phase.clone());
+            state
+                .lanes
+                .values_mut()
+                .for_each(|lane| lane.phase = phase.clone());
             state.phase = phase;
         });
     }
 
     /// Registers the lanes of a leader session. All start in [`Phase::Listing`].
     pub fn begin_lanes(&self, lanes: impl IntoIterator<Item = Lane>) {
-        let begun = LaneState { phase: Phase::Listing, ..LaneState::default() };
+        let begun = LaneState {
+            phase: Phase::Listing,
+            ..LaneState::default()
+        };
         self.change(|state| {
-            state.lanes = lanes.into_iter().map(|lane| (lane, begun.clone())).collect();
+            state.lanes = lanes
+                .into_iter()
+                .map(|lane| (lane, begun.clone()))
+                .collect();
             state.phase = Phase::Listing;
         });
     }
@@ -215,20 +230,32 @@ impl Report {
     /// Sets the phase of a lane. A lane's task may briefly outlive its leader session; its calls are then ignored.
     pub fn enter_lane(&self, lane: Lane, phase: Phase) {
         self.change(|state| {
-            let Some(lane) = state.lanes.get_mut(&lane) else { return };
+            let Some(lane) = state.lanes.get_mut(&lane) else {
+                return;
+            };
             lane.phase = phase;
-            state.phase = state.lanes.values().map(|lane| &lane.phase).min().cloned().unwrap_or_default();
+            state.phase = state
+                .lanes
+                .values()
+                .map(|lane| &lane.phase)
+                .min()
+                .cloned()
+                .unwrap_or_default();
         });
     }
 
     /// Records a lane's pending writes, and the subset that the rate limit delays.
     pub fn set_backlog(&self, lane: Lane, unwritten: Backlog, held_back: Backlog) {
         self.change(|state| {
-            let Some(lane) = state.lanes.get_mut(&lane) else { return };
+            let Some(lane) = state.lanes.get_mut(&lane) else {
+                return;
+            };
             (lane.unwritten, lane.held_back) = (unwritten, held_back);
             let lanes = state.lanes.values();
-            (state.unwritten, state.behind_since) = Backlog::sum(lanes.clone().map(|lane| lane.unwritten));
-            (state.held_back, state.held_back_since) = Backlog::sum(lanes.map(|lane| lane.held_back));
+            (state.unwritten, state.behind_since) =
+                Backlog::sum(lanes.clone().map(|lane| lane.unwritten));
+            (state.held_back, state.held_back_since) =
+                Backlog::sum(lanes.map(|lane| lane.held_back));
         });
     }
 
@@ -241,8 +268,15 @@ impl Report {
     /// Records that the cluster does not meet the requirements of the mode, and why.
     pub fn record_preflight_failure(&self, why: &impl ToString) {
         self.change(|state| {
-            let since = if let Phase::Unfit { since, .. } = state.phase { since } else { Timestamp::now() };
-            state.phase = Phase::Unfit { since, why: why.to_string() };
+            let since = if let Phase::Unfit { since, .. } = state.phase {
+                since
+            } else {
+                Timestamp::now()
+            };
+            state.phase = Phase::Unfit {
+                since,
+                why: why.to_string(),
+            };
         });
     }
 
@@ -278,7 +312,13 @@ mod tests {
         report.watch_is_down(Kind::Pod, &"one");
         let first = watch();
         report.watch_is_down(Kind::Pod, &"two");
-        assert_eq!(watch(), Watch { since: first.since, down: Some("two".into()) });
+        assert_eq!(
+            watch(),
+            Watch {
+                since: first.since,
+                down: Some("two".into())
+            }
+        );
         report.watch_is_up(Kind::Pod);
         let up = watch();
         assert!(up.since > first.since && up.down.is_none(), "{up:?}");
@@ -297,11 +337,23 @@ mod tests {
         report.enter_lane(Lane::Addresses, Phase::Working);
         assert_eq!(report.state().phase, Phase::Working);
         let now = Instant::now();
-        let (none, two) = (Backlog::default(), Backlog { objects: 2, since: Some(now) });
-        let three = Backlog { objects: 3, since: Some(now + std::time::Duration::from_secs(1)) };
+        let (none, two) = (
+            Backlog::default(),
+            Backlog {
+                objects: 2,
+                since: Some(now),
+            },
+        );
+        let three = Backlog {
+            objects: 3,
+            since: Some(now + std::time::Duration::from_secs(1)),
+        };
         report.set_backlog(Lane::Addresses, two, none);
         report.set_backlog(Lane::Placement, three, three);
-        assert_eq!((report.state().unwritten, report.state().behind_since), (5, Some(now)));
+        assert_eq!(
+            (report.state().unwritten, report.state().behind_since),
+            (5, Some(now))
+        );
         report.set_backlog(Lane::Addresses, none, none);
         assert_eq!((report.state().unwritten, report.state().held_back), (3, 3));
         report.end_session();
@@ -313,10 +365,21 @@ mod tests {
     fn all_skipped_claims_are_counted_and_the_first_are_listed() {
         let mut passed_over = PassedOver::default();
         for number in 0..300_u64 {
-            passed_over.add(Key::cluster(Kind::IpPool, "p".into()), format!("{number:03}{}", "\u{fc}".repeat(600)));
+            passed_over.add(
+                Key::cluster(Kind::IpPool, "p".into()),
+                format!("{number:03}{}", "\u{fc}".repeat(600)),
+            );
         }
-        assert_eq!((passed_over.total, passed_over.listed.len()), (300, PassedOver::LISTED_MAX));
-        assert!(passed_over.listed.iter().all(|(_, why)| why.len() == 1_023 && why.ends_with('\u{fc}')));
+        assert_eq!(
+            (passed_over.total, passed_over.listed.len()),
+            (300, PassedOver::LISTED_MAX)
+        );
+        assert!(
+            passed_over
+                .listed
+                .iter()
+                .all(|(_, why)| why.len() == 1_023 && why.ends_with('\u{fc}'))
+        );
         assert!(passed_over.listed[255].1.starts_with("255"));
     }
 }

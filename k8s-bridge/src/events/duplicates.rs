@@ -47,7 +47,8 @@ pub struct DuplicateMonitor {
 
 impl DuplicateMonitor {
     pub async fn run(self) {
-        let (mut since, mut last_scan) = (BTreeMap::<Duplicate, Timestamp>::new(), Timestamp::now());
+        let (mut since, mut last_scan) =
+            (BTreeMap::<Duplicate, Timestamp>::new(), Timestamp::now());
         loop {
             tokio::time::sleep(SCAN_INTERVAL).await;
             let now = Timestamp::now();
@@ -57,20 +58,41 @@ impl DuplicateMonitor {
             };
             since = self.find_duplicates().map(with_time).collect();
             let (mut by_pool, mut count) = (BTreeMap::new(), 0);
-            for ((address, scope, pods), since) in since.iter().filter(|(_, since)| **since <= now) {
-                let note = format!("{} and {} both use {address}: delete one of them", pods[0].0, pods[1].0);
+            for ((address, scope, pods), since) in since.iter().filter(|(_, since)| **since <= now)
+            {
+                let note = format!(
+                    "{} and {} both use {address}: delete one of them",
+                    pods[0].0, pods[1].0
+                );
                 let reminder = last_repetition_due(*since, now);
-                for (key, uid) in pods.iter().filter(|_| reminder.unwrap_or(*since) > last_scan) {
-                    let event = Event::new(key.clone(), uid.clone(), EventReason::DuplicateAddress, note.clone());
-                    self.feedback.recorder.record(event.into_repetition(reminder));
+                for (key, uid) in pods
+                    .iter()
+                    .filter(|_| reminder.unwrap_or(*since) > last_scan)
+                {
+                    let event = Event::new(
+                        key.clone(),
+                        uid.clone(),
+                        EventReason::DuplicateAddress,
+                        note.clone(),
+                    );
+                    self.feedback
+                        .recorder
+                        .record(event.into_repetition(reminder));
                 }
                 if let Scope::Pool(name) = scope {
-                    by_pool.entry(Key::cluster(Kind::IpPool, name.clone())).or_insert(note);
+                    by_pool
+                        .entry(Key::cluster(Kind::IpPool, name.clone()))
+                        .or_insert(note);
                 }
                 count += 1;
             }
-            self.feedback.report.change(|state| state.duplicate_addresses = count);
-            self.feedback.set_duplicates(by_pool).iter().for_each(|pool| self.queues.queue_write(pool));
+            self.feedback
+                .report
+                .change(|state| state.duplicate_addresses = count);
+            self.feedback
+                .set_duplicates(by_pool)
+                .iter()
+                .for_each(|pool| self.queues.queue_write(pool));
             last_scan = now;
         }
     }
@@ -78,32 +100,58 @@ impl DuplicateMonitor {
     fn find_duplicates(&self) -> impl Iterator<Item = Duplicate> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (address, key, live) in self.objects.cache.list_shared_addresses() {
-            let pods = self.find_scope(address, &live).map(|scope| groups.entry((address, scope)).or_default());
-            pods.filter(|it| it.len() < PODS_MAX).into_iter().for_each(|it| it.push((key.clone(), live.uid.clone())));
+            let pods = self
+                .find_scope(address, &live)
+                .map(|scope| groups.entry((address, scope)).or_default());
+            pods.filter(|it| it.len() < PODS_MAX)
+                .into_iter()
+                .for_each(|it| it.push((key.clone(), live.uid.clone())));
         }
         groups.retain(|(address, _), pods| pods.len() > 1 && !self.is_migration(*address, pods));
-        groups.into_iter().map(|((address, scope), pods)| (address, scope, pods))
+        groups
+            .into_iter()
+            .map(|((address, scope), pods)| (address, scope, pods))
     }
 
     /// Whether the ledger has attached the IP to all these Pods, which it does only in a VM's live migration: R26.6.
     fn is_migration(&self, address: IpAddr, pods: &[(Key, Name)]) -> bool {
         self.ledger.read(|ledger| {
-            pods.iter().all(|(_, uid)| ledger.attachments_of(address).any(|(_, row)| row.pod.uid == *uid))
+            pods.iter().all(|(_, uid)| {
+                ledger
+                    .attachments_of(address)
+                    .any(|(_, row)| row.pod.uid == *uid)
+            })
         })
     }
 
     /// `None` for a Pod whose Node is fenced, and so powered off.
     fn find_scope(&self, address: IpAddr, live: &Live) -> Option<Scope> {
-        let Ok(Object::Pod(pod)) = &live.object else { return None };
+        let Ok(Object::Pod(pod)) = &live.object else {
+            return None;
+        };
         let node = pod.spec.node_name.as_ref()?;
         let (is_fenced, pool) = self.ledger.read(|ledger| {
-            (ledger.tables().nodes().get(node).is_some_and(|row| row.fenced), ledger.pool_with(address).cloned())
+            (
+                ledger
+                    .tables()
+                    .nodes()
+                    .get(node)
+                    .is_some_and(|row| row.fenced),
+                ledger.pool_with(address).cloned(),
+            )
         });
         match pool {
             _ if is_fenced => None,
-            Some(PoolId { kind: PoolKind::IpPool, name }) => Some(Scope::Pool(name)),
+            Some(PoolId {
+                kind: PoolKind::IpPool,
+                name,
+            }) => Some(Scope::Pool(name)),
             _ => {
-                let network = pod.reported_addresses().into_iter().find(|it| it.address == address)?.network;
+                let network = pod
+                    .reported_addresses()
+                    .into_iter()
+                    .find(|it| it.address == address)?
+                    .network;
                 Some(network.map_or(Scope::Cluster, |network| {
                     address_uniqueness_scope(&network, self.find_plugin(&network), node)
                 }))
@@ -113,8 +161,14 @@ impl DuplicateMonitor {
 
     fn find_plugin(&self, network: &str) -> Option<Value> {
         let (namespace, name) = network.split_once('/')?;
-        let key = Key { kind: Kind::Network, namespace: namespace.into(), name: name.into() };
-        let Ok(Object::Network(network)) = &self.objects.cache.get(&key)?.object else { return None };
+        let key = Key {
+            kind: Kind::Network,
+            namespace: namespace.into(),
+            name: name.into(),
+        };
+        let Ok(Object::Network(network)) = &self.objects.cache.get(&key)?.object else {
+            return None;
+        };
         main_plugin(&mut network.config().ok()?).map(Value::take)
     }
 }
@@ -122,10 +176,15 @@ impl DuplicateMonitor {
 /// Copies of a network in several Namespaces share their link. host-local gives out the same range on each Node, which
 /// is right for a bridge without an uplink.
 fn address_uniqueness_scope(network: &str, plugin: Option<Value>, node: &Name) -> Scope {
-    let Some(plugin) = plugin else { return Scope::Network(network.to_owned(), Some(node.clone())) };
+    let Some(plugin) = plugin else {
+        return Scope::Network(network.to_owned(), Some(node.clone()));
+    };
     let link = plugin["master"].as_str().or(plugin["bridge"].as_str());
-    let name =
-        link.map_or_else(|| network.to_owned(), |link| format!("{link} {} {}", plugin["vlan"], plugin["vlanId"]));
-    let is_local = plugin["ipam"]["type"] == "host-local" && (plugin["type"] == "bridge" || plugin["type"] == "ptp");
+    let name = link.map_or_else(
+        || network.to_owned(),
+        |link| format!("{link} {} {}", plugin["vlan"], plugin["vlanId"]),
+    );
+    let is_local = plugin["ipam"]["type"] == "host-local"
+        && (plugin["type"] == "bridge" || plugin["type"] == "ptp");
     Scope::Network(name, is_local.then(|| node.clone()))
 }

@@ -22,12 +22,23 @@ pub struct Event {
 impl Event {
     /// Creates a first occurrence.
     pub fn new(regarding: Key, uid: Name, reason: EventReason, note: String) -> Event {
-        Event { regarding, uid, reason, note, priority: reason.priority(), due: None }
+        Event {
+            regarding,
+            uid,
+            reason,
+            note,
+            priority: reason.priority(),
+            due: None,
+        }
     }
 
     /// Marks the Event as a repetition of one that this or a previous leader emitted. `due` is its scheduled time, if
     /// any.
     pub fn into_repetition(self, due: Option<Timestamp>) -> Event {
-        Event { priority: EventPriority::Remember, due, ..self }
+        Event {
+            priority: EventPriority::Remember,
+            due,
+            ..self
+        }
     }
 }

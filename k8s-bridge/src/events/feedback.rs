@@ -44,23 +44,34 @@ impl Feedback {
     }
 
     pub fn refusal(&self, key: &Key) -> Option<Refusal> {
-        self.refusals.lock().get(key).map(|(refusal, _)| refusal.clone())
+        self.refusals
+            .lock()
+            .get(key)
+            .map(|(refusal, _)| refusal.clone())
     }
 
     pub fn list_refused(&self) -> Vec<(Key, Timestamp)> {
-        self.refusals.lock().iter().map(|(key, (_, since))| (key.clone(), *since)).collect()
+        self.refusals
+            .lock()
+            .iter()
+            .map(|(key, (_, since))| (key.clone(), *since))
+            .collect()
     }
 
     /// Returns whether the refusal is new or has changed.
     pub fn set_refusal(&self, key: &Key, refusal: Refusal, since: Timestamp) -> bool {
         let message = refusal.message.clone();
         let mut refusals = self.refusals.lock();
-        if refusals.get(key).is_some_and(|(before, _)| *before == refusal) {
+        if refusals
+            .get(key)
+            .is_some_and(|(before, _)| *before == refusal)
+        {
             return false;
         }
         refusals.insert(key.clone(), (refusal, since));
         drop(refusals);
-        self.report.change(|state| state.refused.insert(key.clone(), message));
+        self.report
+            .change(|state| state.refused.insert(key.clone(), message));
         true
     }
 
@@ -80,22 +91,35 @@ impl Feedback {
     /// Returns the pools whose message has changed.
     pub fn set_duplicates(&self, now: BTreeMap<Key, String>) -> Vec<Key> {
         let mut all = self.duplicates.lock();
-        let changed = all.keys().chain(now.keys()).filter(|pool| all.get(pool) != now.get(pool)).cloned().collect();
+        let changed = all
+            .keys()
+            .chain(now.keys())
+            .filter(|pool| all.get(pool) != now.get(pool))
+            .cloned()
+            .collect();
         *all = now;
         changed
     }
 
     /// Warns that an owner got other IPs than it had, and counts it. Each pair is a previous IP and its replacement.
     pub fn report_renumbering(&self, key: &Key, uid: &Name, pairs: &[(IpAddr, IpAddr)]) {
-        let mut listed: Vec<String> =
-            pairs.iter().take(PAIRS_MAX).map(|(had, has)| format!("{has} instead of {had}")).collect();
+        let mut listed: Vec<String> = pairs
+            .iter()
+            .take(PAIRS_MAX)
+            .map(|(had, has)| format!("{has} instead of {had}"))
+            .collect();
         if pairs.len() > PAIRS_MAX {
             listed.push(format!("and {} more", pairs.len() - PAIRS_MAX));
         }
 
         self.report.metrics.renumbered.inc();
         let note = format!("got other IPs than it had: {}", listed.join(", "));
-        self.recorder.record(Event::new(key.clone(), uid.clone(), EventReason::Renumbered, note));
+        self.recorder.record(Event::new(
+            key.clone(),
+            uid.clone(),
+            EventReason::Renumbered,
+            note,
+        ));
     }
 
     /// Forgets an object that is gone.

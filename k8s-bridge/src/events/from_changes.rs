@@ -53,7 +53,10 @@ struct Changes {
 }
 
 /// The Events for the changes of one entry. Their UIDs are empty, because changes have none.
-pub fn from_changes(changes: &[Change], why_excluded: impl Fn(&Name) -> Option<String>) -> Vec<Event> {
+pub fn from_changes(
+    changes: &[Change],
+    why_excluded: impl Fn(&Name) -> Option<String>,
+) -> Vec<Event> {
     let mut all = Changes::default();
     for change in changes {
         all.add(&change.event);
@@ -65,8 +68,12 @@ pub fn from_changes(changes: &[Change], why_excluded: impl Fn(&Name) -> Option<S
         for event in &mut events[before..] {
             match id.owner() {
                 ReservationOwner::StatefulSet(_) => {}
-                ReservationOwner::Network { network, .. } => event.note = format!("network {network}: {}", event.note),
-                ReservationOwner::IpamClaim(_) => event.note = event.note.replace(" for ordinal 0", ""),
+                ReservationOwner::Network { network, .. } => {
+                    event.note = format!("network {network}: {}", event.note)
+                }
+                ReservationOwner::IpamClaim(_) => {
+                    event.note = event.note.replace(" for ordinal 0", "")
+                }
             }
         }
     }
@@ -90,49 +97,121 @@ impl Changes {
     fn add(&mut self, event: &statemachine::Event) {
         use statemachine::Event;
         match event {
-            Event::Granted { address, pool, holder } => match holder {
+            Event::Granted {
+                address,
+                pool,
+                holder,
+            } => match holder {
                 Holder::Ordinal { id, ordinal, .. } => {
-                    self.set_changes_mut(id).granted.push((pool.clone(), *address, *ordinal));
+                    self.set_changes_mut(id)
+                        .granted
+                        .push((pool.clone(), *address, *ordinal));
                 }
-                Holder::Egress { name } => drop(self.egress_changes_mut(name).granted.insert(*address, pool.clone())),
+                Holder::Egress { name } => drop(
+                    self.egress_changes_mut(name)
+                        .granted
+                        .insert(*address, pool.clone()),
+                ),
                 _ => {}
             },
-            Event::Released { address, pool, holder, .. } => match holder {
+            Event::Released {
+                address,
+                pool,
+                holder,
+                ..
+            } => match holder {
                 Holder::Ordinal { id, ordinal, .. } => {
-                    self.set_changes_mut(id).released.push((pool.clone(), *address, *ordinal));
+                    self.set_changes_mut(id)
+                        .released
+                        .push((pool.clone(), *address, *ordinal));
                 }
-                Holder::Egress { name } => drop(self.egress_changes_mut(name).released.insert(*address)),
+                Holder::Egress { name } => {
+                    drop(self.egress_changes_mut(name).released.insert(*address))
+                }
                 _ => {}
             },
-            Event::Transferred { address, pool, to: Holder::Ordinal { id, ordinal, former }, .. } => {
+            Event::Transferred {
+                address,
+                pool,
+                to:
+                    Holder::Ordinal {
+                        id,
+                        ordinal,
+                        former,
+                    },
+                ..
+            } => {
                 let set = self.set_changes_mut(id);
-                let list = if *former { &mut set.superseded } else { &mut set.regained };
+                let list = if *former {
+                    &mut set.superseded
+                } else {
+                    &mut set.regained
+                };
                 list.push((pool.clone(), *address, *ordinal));
             }
-            Event::Placed { address, egress, from, to, why } => {
-                self.egress_changes_mut(egress).moved.insert(*address, (from.clone(), Some(to.clone()), *why));
+            Event::Placed {
+                address,
+                egress,
+                from,
+                to,
+                why,
+            } => {
+                self.egress_changes_mut(egress)
+                    .moved
+                    .insert(*address, (from.clone(), Some(to.clone()), *why));
             }
-            Event::Unplaced { address, egress, from, why } if *why != MoveReason::AddressGone => {
-                self.egress_changes_mut(egress).moved.insert(*address, (Some(from.clone()), None, *why));
+            Event::Unplaced {
+                address,
+                egress,
+                from,
+                why,
+            } if *why != MoveReason::AddressGone => {
+                self.egress_changes_mut(egress)
+                    .moved
+                    .insert(*address, (Some(from.clone()), None, *why));
             }
-            Event::Waits { object, waiting, .. } => self.add_waits(object, waiting),
-            Event::Met { object: ObjectId::Pool(pool), .. } => {
-                self.add_pool_event(pool, EventReason::InForce, "the ranges in the spec are in effect".to_owned());
+            Event::Waits {
+                object, waiting, ..
+            } => self.add_waits(object, waiting),
+            Event::Met {
+                object: ObjectId::Pool(pool),
+                ..
+            } => {
+                self.add_pool_event(
+                    pool,
+                    EventReason::InForce,
+                    "the ranges in the spec are in effect".to_owned(),
+                );
             }
-            Event::Met { object: ObjectId::Reservation(id), .. } => {
+            Event::Met {
+                object: ObjectId::Reservation(id),
+                ..
+            } => {
                 let set = self.set_changes_mut(id);
                 set.waits.clear();
                 set.is_met = true;
             }
-            Event::Declined { address, pod, mac, cooling_until, .. } => {
+            Event::Declined {
+                address,
+                pod,
+                mac,
+                cooling_until,
+                ..
+            } => {
                 let next = if cooling_until.is_some() {
                     "the Pod gets another IP at its next try, if one is free"
                 } else {
                     "the Pod keeps this IP, and cannot start while that host answers"
                 };
-                let note = format!("{address} is in use by the host with MAC address {mac}; {next}");
+                let note =
+                    format!("{address} is in use by the host with MAC address {mac}; {next}");
                 let about = Key::pod(&pod.namespace, &pod.name);
-                self.others.push(super::Event::new(about, "".into(), EventReason::AddressConflict, note));
+                self.others.push(super::Event::new(
+                    about,
+                    "".into(),
+                    EventReason::AddressConflict,
+                    note,
+                ));
             }
             Event::Deleted(ObjectId::Egress(name)) => self.egress_changes_mut(name).gone = true,
             Event::Put(ObjectId::Egress(name)) => {
@@ -151,12 +230,18 @@ impl Changes {
                 set.waits = waiting.to_vec();
                 set.is_met = false;
             }
-            ObjectId::Egress(name) => self.egress_changes_mut(name).waits.extend_from_slice(waiting),
+            ObjectId::Egress(name) => self
+                .egress_changes_mut(name)
+                .waits
+                .extend_from_slice(waiting),
             ObjectId::Pool(pool) => {
                 self.add_pool_event(
                     pool,
                     EventReason::NotInForce,
-                    format!("the ranges in the spec are not in effect: {}", join_reasons(waiting)),
+                    format!(
+                        "the ranges in the spec are not in effect: {}",
+                        join_reasons(waiting)
+                    ),
                 );
             }
             _ => {}
@@ -164,7 +249,8 @@ impl Changes {
     }
 
     fn add_pool_event(&mut self, pool: &PoolId, reason: EventReason, note: String) {
-        self.others.push(Event::new(Key::pool(pool), "".into(), reason, note));
+        self.others
+            .push(Event::new(Key::pool(pool), "".into(), reason, note));
     }
 }
 
@@ -174,11 +260,22 @@ pub fn format_waiting_note(waiting: &[Waiting]) -> String {
 }
 
 fn join_reasons(waiting: &[Waiting]) -> String {
-    waiting.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+    waiting
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 fn push_set_events(about: &Key, set: SetChanges, events: &mut Vec<Event>) {
-    let SetChanges { granted, regained, superseded, released, waits: waiting, is_met } = set;
+    let SetChanges {
+        granted,
+        regained,
+        superseded,
+        released,
+        waits: waiting,
+        is_met,
+    } = set;
     let mut add = |reason, note| events.push(Event::new(about.clone(), "".into(), reason, note));
     let moved = !superseded.is_empty() || !regained.is_empty();
     let now = [granted, regained].concat();
@@ -186,20 +283,35 @@ fn push_set_events(about: &Key, set: SetChanges, events: &mut Vec<Event>) {
         let former = match superseded.len() {
             0 => String::new(),
             1 => format!("; keeping {} while Pods use it", format_blocks(superseded)),
-            _ => format!("; keeping {} while Pods use them", format_blocks(superseded)),
+            _ => format!(
+                "; keeping {} while Pods use them",
+                format_blocks(superseded)
+            ),
         };
-        add(EventReason::Moved, format!("moved to {}{former}", format_blocks(now)));
+        add(
+            EventReason::Moved,
+            format!("moved to {}{former}", format_blocks(now)),
+        );
     } else if !now.is_empty() {
-        add(EventReason::Reserved, format!("reserved {}", format_blocks(now)));
+        add(
+            EventReason::Reserved,
+            format!("reserved {}", format_blocks(now)),
+        );
     }
     if !released.is_empty() {
-        add(EventReason::Released, format!("released {}", format_blocks(released)));
+        add(
+            EventReason::Released,
+            format!("released {}", format_blocks(released)),
+        );
     }
     if !waiting.is_empty() {
         add(EventReason::Waiting, format_waiting_note(&waiting));
     }
     if is_met {
-        add(EventReason::NoLongerWaiting, "no longer waiting for addresses".to_owned());
+        add(
+            EventReason::NoLongerWaiting,
+            "no longer waiting for addresses".to_owned(),
+        );
     }
 }
 
@@ -214,8 +326,11 @@ fn format_blocks(mut held: Vec<OrdinalAddress>) -> String {
         }
     }
     let more = blocks.len().saturating_sub(BLOCKS_MAX);
-    let mut text: Vec<String> =
-        blocks.into_iter().take(BLOCKS_MAX).map(|(first, last)| format_block(&first, &last)).collect();
+    let mut text: Vec<String> = blocks
+        .into_iter()
+        .take(BLOCKS_MAX)
+        .map(|(first, last)| format_block(&first, &last))
+        .collect();
     if more > 0 {
         text.push(format!("and {more} more"));
     }
@@ -223,7 +338,9 @@ fn format_blocks(mut held: Vec<OrdinalAddress>) -> String {
 }
 
 fn is_consecutive(last: &OrdinalAddress, next: &OrdinalAddress) -> bool {
-    last.0 == next.0 && address::offset(last.1, 1) == Some(next.1) && last.2.checked_add(1) == Some(next.2)
+    last.0 == next.0
+        && address::offset(last.1, 1) == Some(next.1)
+        && last.2.checked_add(1) == Some(next.2)
 }
 
 fn format_block((pool, first, from): &OrdinalAddress, (_, last, to): &OrdinalAddress) -> String {
@@ -240,7 +357,13 @@ fn push_egress_events(
     why_excluded: impl Fn(&Name) -> Option<String>,
     events: &mut Vec<Event>,
 ) {
-    let EgressChanges { granted, mut moved, released, waits: waiting, .. } = egress;
+    let EgressChanges {
+        granted,
+        mut moved,
+        released,
+        waits: waiting,
+        ..
+    } = egress;
     let mut add = |reason, note| events.push(Event::new(about.clone(), "".into(), reason, note));
     for address in released {
         add(EventReason::AddressReleased, format!("released {address}"));
@@ -248,21 +371,39 @@ fn push_egress_events(
     for (address, pool) in granted {
         match moved.remove(&address) {
             Some((_, Some(to), _)) => {
-                add(EventReason::Allocated, format!("allocated {address} from {pool}, assigned to Node {to}"));
+                add(
+                    EventReason::Allocated,
+                    format!("allocated {address} from {pool}, assigned to Node {to}"),
+                );
             }
-            _ => add(EventReason::Allocated, format!("allocated {address} from {pool}")),
+            _ => add(
+                EventReason::Allocated,
+                format!("allocated {address} from {pool}"),
+            ),
         }
     }
     for (address, (from, to, why)) in moved {
-        let detail = from.as_ref().filter(|_| why == MoveReason::NodeExcluded).and_then(&why_excluded);
+        let detail = from
+            .as_ref()
+            .filter(|_| why == MoveReason::NodeExcluded)
+            .and_then(&why_excluded);
         let why = detail.as_deref().unwrap_or(describe_move_reason(why));
         match (from, to) {
             (Some(from), Some(to)) => {
-                add(EventReason::Moved, format!("{address} moved from Node {from} to Node {to}: {why}"));
+                add(
+                    EventReason::Moved,
+                    format!("{address} moved from Node {from} to Node {to}: {why}"),
+                );
             }
-            (None, Some(to)) => add(EventReason::Placed, format!("{address} assigned to Node {to}")),
+            (None, Some(to)) => add(
+                EventReason::Placed,
+                format!("{address} assigned to Node {to}"),
+            ),
             (Some(from), None) => {
-                add(EventReason::Unplaced, format!("{address} removed from Node {from} and is now unassigned: {why}"));
+                add(
+                    EventReason::Unplaced,
+                    format!("{address} removed from Node {from} and is now unassigned: {why}"),
+                );
             }
             (None, None) => {}
         }
@@ -278,7 +419,9 @@ fn describe_move_reason(why: MoveReason) -> &'static str {
         MoveReason::NodeNotReady => "the Node is not ready",
         MoveReason::NoAgent => "the Node's agent has no active session",
         MoveReason::NodeGone => "the Node was deleted",
-        MoveReason::NodeMismatch => "the Node no longer matches the pool's selector, or is not Linux",
+        MoveReason::NodeMismatch => {
+            "the Node no longer matches the pool's selector, or is not Linux"
+        }
         MoveReason::OverCapacity => "the Node's egress IP capacity was lowered",
         MoveReason::NodeDrained => "the Node is drained",
         MoveReason::NodeExcluded => "the Node is cordoned or cannot serve the pool",
@@ -298,17 +441,30 @@ mod tests {
     use super::*;
 
     fn changes(events: Vec<Event>) -> Vec<Change> {
-        let change = |event| Change { revision: 1, index: 1, at: 0, cause: Cause::Deadline, event };
+        let change = |event| Change {
+            revision: 1,
+            index: 1,
+            at: 0,
+            cause: Cause::Deadline,
+            event,
+        };
         events.into_iter().map(change).collect()
     }
 
     fn lines(events: Vec<Event>) -> Vec<String> {
-        let line = |event: super::Event| format!("{} {}: {}", event.regarding, event.reason, event.note);
-        from_changes(&changes(events), |_| None).into_iter().map(line).collect()
+        let line =
+            |event: super::Event| format!("{} {}: {}", event.regarding, event.reason, event.note);
+        from_changes(&changes(events), |_| None)
+            .into_iter()
+            .map(line)
+            .collect()
     }
 
     fn pool(name: &str) -> PoolId {
-        PoolId { kind: PoolKind::IpPool, name: name.into() }
+        PoolId {
+            kind: PoolKind::IpPool,
+            name: name.into(),
+        }
     }
 
     fn ip(last: u8) -> IpAddr {
@@ -316,69 +472,136 @@ mod tests {
     }
 
     fn of(ordinal: u32, former: bool) -> Holder {
-        Holder::Ordinal { id: StatefulSetId { namespace: "db".into(), name: "pg".into() }, ordinal, former }
+        Holder::Ordinal {
+            id: StatefulSetId {
+                namespace: "db".into(),
+                name: "pg".into(),
+            },
+            ordinal,
+            former,
+        }
     }
 
     #[test]
     fn a_reservation_leads_to_one_event_that_names_its_blocks() {
-        let granted =
-            |(ordinal, last)| Event::Granted { address: ip(last), pool: pool("a"), holder: of(ordinal, false) };
+        let granted = |(ordinal, last)| Event::Granted {
+            address: ip(last),
+            pool: pool("a"),
+            holder: of(ordinal, false),
+        };
         let events = [(0, 2), (1, 3), (2, 4), (3, 9)].map(granted).to_vec();
         assert_eq!(
             lines(events),
-            ["StatefulSet db/pg Reserved: reserved 10.0.0.2-4 from IPPool a for ordinals 0-2; 10.0.0.9 from IPPool \
-                 a for ordinal 3"]
+            [
+                "StatefulSet db/pg Reserved: reserved 10.0.0.2-4 from IPPool a for ordinals 0-2; 10.0.0.9 from IPPool \
+                 a for ordinal 3"
+            ]
         );
     }
 
     #[test]
     fn a_move_is_not_a_reservation() {
         let events = vec![
-            Event::Transferred { address: ip(2), pool: pool("a"), from: of(0, false), to: of(0, true) },
-            Event::Granted { address: ip(20), pool: pool("b"), holder: of(0, false) },
+            Event::Transferred {
+                address: ip(2),
+                pool: pool("a"),
+                from: of(0, false),
+                to: of(0, true),
+            },
+            Event::Granted {
+                address: ip(20),
+                pool: pool("b"),
+                holder: of(0, false),
+            },
         ];
         assert_eq!(
             lines(events),
-            ["StatefulSet db/pg Moved: moved to 10.0.0.20 from IPPool b for ordinal 0; keeping 10.0.0.2 from \
-                 IPPool a for ordinal 0 while Pods use it"]
+            [
+                "StatefulSet db/pg Moved: moved to 10.0.0.20 from IPPool b for ordinal 0; keeping 10.0.0.2 from \
+                 IPPool a for ordinal 0 while Pods use it"
+            ]
         );
-        let events =
-            vec![Event::Released { address: ip(2), pool: pool("a"), holder: of(0, true), cooling_until: None }];
-        assert_eq!(lines(events), ["StatefulSet db/pg Released: released 10.0.0.2 from IPPool a for ordinal 0"]);
+        let events = vec![Event::Released {
+            address: ip(2),
+            pool: pool("a"),
+            holder: of(0, true),
+            cooling_until: None,
+        }];
+        assert_eq!(
+            lines(events),
+            ["StatefulSet db/pg Released: released 10.0.0.2 from IPPool a for ordinal 0"]
+        );
     }
 
     #[test]
     fn a_reservation_that_waits_says_how_many_addresses_are_free() {
-        let id = StatefulSetId { namespace: "db".into(), name: "pg".into() };
-        let room = PoolRoom { pool: pool("a"), needed: 5, free: 3, largest_free_run: 2 };
-        let waiting = vec![Waiting::Exhausted { family: Family::V4, tried: vec![room] }];
-        let events = vec![Event::Waits { object: ObjectId::Reservation(id), item: None, waiting }];
+        let id = StatefulSetId {
+            namespace: "db".into(),
+            name: "pg".into(),
+        };
+        let room = PoolRoom {
+            pool: pool("a"),
+            needed: 5,
+            free: 3,
+            largest_free_run: 2,
+        };
+        let waiting = vec![Waiting::Exhausted {
+            family: Family::V4,
+            tried: vec![room],
+        }];
+        let events = vec![Event::Waits {
+            object: ObjectId::Reservation(id),
+            item: None,
+            waiting,
+        }];
         assert_eq!(
             lines(events),
-            ["StatefulSet db/pg Waiting: waiting: no pool has enough IPv4 addresses; IPPool a: 5 needed, 3 free, \
-                 largest free run 2"]
+            [
+                "StatefulSet db/pg Waiting: waiting: no pool has enough IPv4 addresses; IPPool a: 5 needed, 3 free, \
+                 largest free run 2"
+            ]
         );
     }
 
     #[test]
     fn the_end_of_a_wait_emits_an_event() {
-        let id = StatefulSetId { namespace: "db".into(), name: "pg".into() };
+        let id = StatefulSetId {
+            namespace: "db".into(),
+            name: "pg".into(),
+        };
         let object = || ObjectId::Reservation(id.clone());
-        let met = || Event::Met { object: object(), item: None };
-        let waits = || Event::Waits { object: object(), item: None, waiting: vec![Waiting::NotAdopted] };
-        let granted = Event::Granted { address: ip(2), pool: pool("a"), holder: of(0, false) };
+        let met = || Event::Met {
+            object: object(),
+            item: None,
+        };
+        let waits = || Event::Waits {
+            object: object(),
+            item: None,
+            waiting: vec![Waiting::NotAdopted],
+        };
+        let granted = Event::Granted {
+            address: ip(2),
+            pool: pool("a"),
+            holder: of(0, false),
+        };
         let ends = "StatefulSet db/pg NoLongerWaiting: no longer waiting for addresses";
         let reserved = "StatefulSet db/pg Reserved: reserved 10.0.0.2 from IPPool a for ordinal 0";
         assert_eq!(lines(vec![granted, met()]), [reserved, ends]);
         // Only the newest state counts.
         assert_eq!(lines(vec![waits(), met()]), [ends]);
         let told = lines(vec![met(), waits()]);
-        assert!(told.len() == 1 && told[0].starts_with("StatefulSet db/pg Waiting"), "{told:?}");
+        assert!(
+            told.len() == 1 && told[0].starts_with("StatefulSet db/pg Waiting"),
+            "{told:?}"
+        );
     }
 
     #[test]
     fn an_egress_gets_events_about_its_address_and_its_node() {
-        let external = PoolId { kind: PoolKind::ExternalIpPool, name: "e".into() };
+        let external = PoolId {
+            kind: PoolKind::ExternalIpPool,
+            name: "e".into(),
+        };
         let holder = Holder::Egress { name: "web".into() };
         let placed = |from: Option<&str>, why| Event::Placed {
             address: ip(2),
@@ -387,7 +610,11 @@ mod tests {
             to: "b".into(),
             why,
         };
-        let granted = Event::Granted { address: ip(2), pool: external, holder };
+        let granted = Event::Granted {
+            address: ip(2),
+            pool: external,
+            holder,
+        };
         let egress = |line: &str| vec![format!("Egress web {line}")];
         assert_eq!(
             lines(vec![granted, placed(None, MoveReason::Homeless)]),
@@ -397,13 +624,23 @@ mod tests {
             lines(vec![placed(Some("a"), MoveReason::NodeNotReady)]),
             egress("Moved: 10.0.0.2 moved from Node a to Node b: the Node is not ready")
         );
-        let unplaced = |why| Event::Unplaced { address: ip(2), egress: "web".into(), from: "a".into(), why };
+        let unplaced = |why| Event::Unplaced {
+            address: ip(2),
+            egress: "web".into(),
+            from: "a".into(),
+            why,
+        };
         assert_eq!(
             lines(vec![unplaced(MoveReason::NodeGone)]),
-            egress("Unplaced: 10.0.0.2 removed from Node a and is now unassigned: the Node was deleted")
+            egress(
+                "Unplaced: 10.0.0.2 removed from Node a and is now unassigned: the Node was deleted"
+            )
         );
         // A deleted Egress gets no Event.
         let gone = Event::Deleted(ObjectId::Egress("web".into()));
-        assert_eq!(lines(vec![gone, unplaced(MoveReason::AddressGone)]), [""; 0]);
+        assert_eq!(
+            lines(vec![gone, unplaced(MoveReason::AddressGone)]),
+            [""; 0]
+        );
     }
 }

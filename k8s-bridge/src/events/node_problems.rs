@@ -47,7 +47,11 @@ impl Reported {
     fn take_due(&mut self) -> bool {
         let is_due = self.emitted.as_ref().is_none_or(|(problems, at)| {
             self.at.saturating_duration_since(*at)
-                >= if *problems == self.problems { REPEAT_INTERVAL } else { EVENT_INTERVAL_MIN }
+                >= if *problems == self.problems {
+                    REPEAT_INTERVAL
+                } else {
+                    EVENT_INTERVAL_MIN
+                }
         });
         if is_due && !self.problems.is_empty() {
             self.emitted = Some((self.problems.clone(), self.at));
@@ -60,7 +64,11 @@ impl NodeProblems {
     /// Resets the state for a new leader session.
     pub(crate) fn start_session(&self, objects: &Arc<Objects>, feedback: &Arc<Feedback>) {
         let (objects, feedback) = (Arc::downgrade(objects), Arc::downgrade(feedback));
-        *self.0.lock() = State { objects, feedback, nodes: BTreeMap::new() };
+        *self.0.lock() = State {
+            objects,
+            feedback,
+            nodes: BTreeMap::new(),
+        };
     }
 
     /// Replaces the problems of a Node, and emits a Warning for each if they are new.
@@ -71,14 +79,23 @@ impl NodeProblems {
         }
         let (objects, feedback) = (state.objects.upgrade(), state.feedback.upgrade());
         let emitted = state.nodes.remove(node).and_then(|it| it.emitted);
-        let mut reported = Reported { problems, at: now, emitted };
+        let mut reported = Reported {
+            problems,
+            at: now,
+            emitted,
+        };
         let key = Key::cluster(Kind::Node, node.clone());
         // Until the Nodes are listed there is no UID, by which `kubectl describe` finds the Event.
         if let Some((uid, feedback)) = objects.and_then(|it| it.cache.uid(&key)).zip(feedback)
             && reported.take_due()
         {
             for note in reported.problems.iter().cloned() {
-                feedback.recorder.record(Event::new(key.clone(), uid.clone(), EventReason::NodeMisconfigured, note));
+                feedback.recorder.record(Event::new(
+                    key.clone(),
+                    uid.clone(),
+                    EventReason::NodeMisconfigured,
+                    note,
+                ));
             }
         }
         state.nodes.insert(node.clone(), reported);
@@ -87,9 +104,13 @@ impl NodeProblems {
     /// The Nodes that have problems, ascending.
     pub fn list(&self, now: Instant) -> Vec<(Name, Vec<String>)> {
         let mut state = self.0.lock();
-        state.nodes.retain(|_, it| now.saturating_duration_since(it.at) < EXPIRY);
+        state
+            .nodes
+            .retain(|_, it| now.saturating_duration_since(it.at) < EXPIRY);
         let faulty = state.nodes.iter().filter(|(_, it)| !it.problems.is_empty());
-        faulty.map(|(node, it)| (node.clone(), it.problems.clone())).collect()
+        faulty
+            .map(|(node, it)| (node.clone(), it.problems.clone()))
+            .collect()
     }
 }
 
@@ -102,7 +123,9 @@ pub(crate) async fn record_warnings(
     while let Some((node, note)) = warnings.recv().await {
         let key = Key::cluster(Kind::Node, node);
         let uid = objects.cache.uid(&key).unwrap_or_default();
-        feedback.recorder.record(Event::new(key, uid, EventReason::NodeMisconfigured, note));
+        feedback
+            .recorder
+            .record(Event::new(key, uid, EventReason::NodeMisconfigured, note));
     }
 }
 
@@ -117,18 +140,32 @@ mod tests {
             all.report(&node.into(), vec!["no uplink".to_owned()], start);
         }
         all.report(&"a".into(), Vec::new(), start);
-        assert_eq!(all.list(start), [("b".into(), vec!["no uplink".to_owned()])]);
+        assert_eq!(
+            all.list(start),
+            [("b".into(), vec!["no uplink".to_owned()])]
+        );
         assert_eq!(all.list(start + EXPIRY), []);
     }
 
     #[test]
     fn events_follow_changes_within_the_rate_limit_and_are_repeated() {
         let start = Instant::now();
-        let mut reported = Reported { problems: Vec::new(), at: start, emitted: None };
-        for (second, problem, is_due) in
-            [(0, "a", true), (3, "b", false), (12, "b", true), (1_000, "b", false), (1_812, "b", true)]
-        {
-            (reported.problems, reported.at) = (vec![problem.to_owned()], start + Duration::from_secs(second));
+        let mut reported = Reported {
+            problems: Vec::new(),
+            at: start,
+            emitted: None,
+        };
+        for (second, problem, is_due) in [
+            (0, "a", true),
+            (3, "b", false),
+            (12, "b", true),
+            (1_000, "b", false),
+            (1_812, "b", true),
+        ] {
+            (reported.problems, reported.at) = (
+                vec![problem.to_owned()],
+                start + Duration::from_secs(second),
+            );
             assert_eq!(reported.take_due(), is_due, "at {second} s");
         }
     }

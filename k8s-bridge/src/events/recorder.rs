@@ -40,8 +40,17 @@ impl Recorder {
         let (informational, to_know) = mpsc::channel(QUEUE_CAPACITY);
         let (repetitions, to_remember) = mpsc::channel(QUEUE_CAPACITY);
         (
-            Recorder { action_required, informational, repetitions, report },
-            EventReceivers { action_required: to_act, informational: to_know, repetitions: to_remember },
+            Recorder {
+                action_required,
+                informational,
+                repetitions,
+                report,
+            },
+            EventReceivers {
+                action_required: to_act,
+                informational: to_know,
+                repetitions: to_remember,
+            },
         )
     }
 
@@ -68,7 +77,12 @@ impl Recorder {
 }
 
 fn log_event(event: &Event) {
-    let Event { regarding: about, reason, note, .. } = event;
+    let Event {
+        regarding: about,
+        reason,
+        note,
+        ..
+    } = event;
     if event.priority == EventPriority::Remember {
         debug!(%about, %reason, "{note}");
     } else {

@@ -33,7 +33,11 @@ pub struct Reminders {
 
 impl Reminders {
     pub fn new(ledger: TermLedger, objects: Arc<Objects>, feedback: Arc<Feedback>) -> Reminders {
-        Reminders { ledger, objects, feedback }
+        Reminders {
+            ledger,
+            objects,
+            feedback,
+        }
     }
 
     /// Re-emits Events as they fall due, until the future is dropped. It scans once per `period`.
@@ -52,7 +56,11 @@ impl Reminders {
     /// Re-emits every Event that fell due in `(after, until]`. Blocks while the Event queue is full.
     async fn emit_due(&self, after: Timestamp, until: Timestamp) {
         let due = |since| last_repetition_due(since, until).filter(|due| *due > after);
-        let refused = self.feedback.list_refused().into_iter().filter_map(|(key, since)| Some((key, due(since)?)));
+        let refused = self
+            .feedback
+            .list_refused()
+            .into_iter()
+            .filter_map(|(key, since)| Some((key, due(since)?)));
         for (key, due) in refused.collect::<Vec<_>>() {
             self.feedback.recorder.wait_for_capacity().await;
             if let Some(refusal) = self.feedback.refusal(&key) {
@@ -63,10 +71,23 @@ impl Reminders {
             self.feedback.recorder.wait_for_capacity().await;
             // The reasons may have changed since the wait began, and it may be over.
             let waiting = self.ledger.read(|ledger| ledger.reservation_waiting(&id));
-            let unlisted = || self.feedback.unlisted.list_persistent().remove(&id).map(|why| format!("waiting: {why}"));
-            let note = if waiting.is_empty() { unlisted() } else { Some(format_waiting_note(&waiting)) };
+            let unlisted = || {
+                self.feedback
+                    .unlisted
+                    .list_persistent()
+                    .remove(&id)
+                    .map(|why| format!("waiting: {why}"))
+            };
+            let note = if waiting.is_empty() {
+                unlisted()
+            } else {
+                Some(format_waiting_note(&waiting))
+            };
             if let Some(note) = note {
-                let note = id.network().map(|network| format!("network {network}: {note}")).unwrap_or(note);
+                let note = id
+                    .network()
+                    .map(|network| format!("network {network}: {note}"))
+                    .unwrap_or(note);
                 self.emit_reminder(Key::stateful_set(&id), EventReason::Waiting, note, due);
             }
         }
@@ -74,23 +95,36 @@ impl Reminders {
 
     fn emit_reminder(&self, key: Key, reason: EventReason, note: String, due: Timestamp) {
         let uid = self.objects.cache.uid(&key).unwrap_or_default();
-        self.feedback.recorder.record(Event::new(key, uid, reason, note).into_repetition(Some(due)));
+        self.feedback
+            .recorder
+            .record(Event::new(key, uid, reason, note).into_repetition(Some(due)));
     }
 
     /// The waiting StatefulSets whose reminder is due. A wait counts from the last change of its row, which is the same
     /// on every leader.
-    fn find_due_waits(&self, due: impl Fn(Timestamp) -> Option<Timestamp>) -> Vec<(StatefulSetId, Timestamp)> {
+    fn find_due_waits(
+        &self,
+        due: impl Fn(Timestamp) -> Option<Timestamp>,
+    ) -> Vec<(StatefulSetId, Timestamp)> {
         let unlisted = self.feedback.unlisted.list_persistent();
         let is_due = |id: &StatefulSetId, row: &ReservationRow| {
-            let waits = (row.waiting.is_some() || unlisted.contains_key(id)) && row.source == Source::Kubernetes;
-            if waits { due(to_timestamp(row.stamp.at)) } else { None }
+            let waits = (row.waiting.is_some() || unlisted.contains_key(id))
+                && row.source == Source::Kubernetes;
+            if waits {
+                due(to_timestamp(row.stamp.at))
+            } else {
+                None
+            }
         };
         let mut found = Vec::new();
         let mut after = Bound::Unbounded;
         loop {
             let last = self.ledger.read(|ledger| {
                 let mut last = None;
-                let rows = ledger.tables().reservations().range((after.clone(), Bound::Unbounded));
+                let rows = ledger
+                    .tables()
+                    .reservations()
+                    .range((after.clone(), Bound::Unbounded));
                 for (id, row) in rows.take(CHUNK) {
                     found.extend(is_due(id, row).map(|due| (id.clone(), due)));
                     last = Some(id.clone());
@@ -106,7 +140,10 @@ impl Reminders {
 }
 
 fn to_timestamp(at: Millis) -> Timestamp {
-    i64::try_from(at).ok().and_then(|at| Timestamp::from_millisecond(at).ok()).unwrap_or(Timestamp::MAX)
+    i64::try_from(at)
+        .ok()
+        .and_then(|at| Timestamp::from_millisecond(at).ok())
+        .unwrap_or(Timestamp::MAX)
 }
 
 #[cfg(test)]
@@ -135,7 +172,14 @@ mod tests {
         let (recorder, events) = Recorder::new(report.clone());
         let objects = Arc::new(Objects::new(Api::new().client()));
         let feedback = Arc::new(Feedback::new(recorder, report));
-        (Reminders::new(TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"), objects, feedback), events)
+        (
+            Reminders::new(
+                TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"),
+                objects,
+                feedback,
+            ),
+            events,
+        )
     }
 
     fn declare<T: Watchable>(ledger: &InMemory, object: &Value) {
@@ -154,7 +198,9 @@ mod tests {
     /// The Events between two times.
     async fn told(of: &mut (Reminders, EventReceivers), after: i64, until: i64) -> Vec<Event> {
         of.0.emit_due(at(after), at(until)).await;
-        std::iter::from_fn(|| of.1.repetitions.try_recv().ok()).map(|(_, event)| event).collect()
+        std::iter::from_fn(|| of.1.repetitions.try_recv().ok())
+            .map(|(_, event)| event)
+            .collect()
     }
 
     #[tokio::test]
@@ -195,12 +241,20 @@ mod tests {
     #[tokio::test]
     async fn a_refusal_is_repeated_until_the_object_is_accepted() {
         let mut leader = elected(&InMemory::new());
-        let key = Key::stateful_set(&StatefulSetId { namespace: "db".into(), name: "pg".into() });
-        let refusal = Refusal { reason: ConditionReason::MALFORMED, message: "no".into(), generation: None };
+        let key = Key::stateful_set(&StatefulSetId {
+            namespace: "db".into(),
+            name: "pg".into(),
+        });
+        let refusal = Refusal {
+            reason: ConditionReason::MALFORMED,
+            message: "no".into(),
+            generation: None,
+        };
         assert!(leader.0.feedback.set_refusal(&key, refusal.clone(), at(0)));
         // The same refusal goes on.
         assert!(!leader.0.feedback.set_refusal(&key, refusal, at(8)));
-        let again = Event::new(key.clone(), "".into(), EventReason::Refused, "no".into()).into_repetition(Some(at(10)));
+        let again = Event::new(key.clone(), "".into(), EventReason::Refused, "no".into())
+            .into_repetition(Some(at(10)));
         assert_eq!(told(&mut leader, 9, 11).await, [again]);
         assert!(leader.0.feedback.clear_refusal(&key));
         assert_eq!(told(&mut leader, 11, 500).await, []);
@@ -210,8 +264,15 @@ mod tests {
     async fn thousands_that_are_due_at_once_wait_for_room() {
         let (reminders, mut events) = elected(&InMemory::new());
         for number in 0..3_000 {
-            let key = Key::stateful_set(&StatefulSetId { namespace: "db".into(), name: format!("{number}").into() });
-            let refusal = Refusal { reason: ConditionReason::MALFORMED, message: "no".into(), generation: None };
+            let key = Key::stateful_set(&StatefulSetId {
+                namespace: "db".into(),
+                name: format!("{number}").into(),
+            });
+            let refusal = Refusal {
+                reason: ConditionReason::MALFORMED,
+                message: "no".into(),
+                generation: None,
+            };
             reminders.feedback.set_refusal(&key, refusal, at(0));
         }
         let count = async {

@@ -33,11 +33,19 @@ mod tests {
 
     #[test]
     fn intervals_grow_to_a_maximum_below_the_event_ttl() {
-        let at = |minutes: i64| Timestamp::from_second(1_796_025_600 + 60 * minutes).expect("is a time");
-        let due = |minutes| last_repetition_due(at(0), at(minutes)).map(|due| due.duration_since(at(0)).as_mins());
-        let times: Vec<i64> = (0..=200).filter(|minutes| due(*minutes) == Some(*minutes)).collect();
+        let at =
+            |minutes: i64| Timestamp::from_second(1_796_025_600 + 60 * minutes).expect("is a time");
+        let due = |minutes| {
+            last_repetition_due(at(0), at(minutes)).map(|due| due.duration_since(at(0)).as_mins())
+        };
+        let times: Vec<i64> = (0..=200)
+            .filter(|minutes| due(*minutes) == Some(*minutes))
+            .collect();
         assert_eq!(times, [10, 30, 70, 110, 150, 190]);
-        assert_eq!((due(-5), due(9), due(29), due(69), due(109)), (None, None, Some(10), Some(30), Some(70)));
+        assert_eq!(
+            (due(-5), due(9), due(29), due(69), due(109)),
+            (None, None, Some(10), Some(30), Some(70))
+        );
         assert!(INTERVAL_MAX < SignedDuration::from_hours(1));
     }
 }

@@ -25,8 +25,19 @@ pub struct SeriesKey {
 
 impl SeriesKey {
     pub fn from_event(event: &Event) -> SeriesKey {
-        let Event { regarding: about, uid, reason, note, .. } = event;
-        SeriesKey { about: about.clone(), uid: uid.clone(), reason: *reason, note: note.clone() }
+        let Event {
+            regarding: about,
+            uid,
+            reason,
+            note,
+            ..
+        } = event;
+        SeriesKey {
+            about: about.clone(),
+            uid: uid.clone(),
+            reason: *reason,
+            note: note.clone(),
+        }
     }
 }
 
@@ -51,12 +62,18 @@ pub struct Series {
 
 impl Series {
     pub fn contains(&self, identity: &SeriesKey, now: Timestamp) -> bool {
-        self.written.get(identity).is_some_and(|it| now.duration_since(it.last) < SERIES_WINDOW)
+        self.written
+            .get(identity)
+            .is_some_and(|it| now.duration_since(it.last) < SERIES_WINDOW)
     }
 
     /// Increments the series of an Event. Returns `false` if there is none, and the Event must be created.
     pub fn increment(&mut self, identity: &SeriesKey, now: Timestamp) -> bool {
-        match self.written.get_mut(identity).filter(|it| now.duration_since(it.last) < SERIES_WINDOW) {
+        match self
+            .written
+            .get_mut(identity)
+            .filter(|it| now.duration_since(it.last) < SERIES_WINDOW)
+        {
             Some(written) => {
                 written.count = written.count.saturating_add(1);
                 written.last = now;
@@ -68,22 +85,34 @@ impl Series {
 
     /// Records a created Event, and drops the series that have expired.
     pub fn add(&mut self, identity: SeriesKey, namespace: String, name: String, now: Timestamp) {
-        self.written.retain(|_, it| it.count > it.written_count || now.duration_since(it.last) < SERIES_WINDOW);
+        self.written.retain(|_, it| {
+            it.count > it.written_count || now.duration_since(it.last) < SERIES_WINDOW
+        });
         self.written.insert(
             identity,
-            WrittenEvent { namespace, name, count: 1, last: now, written_count: 1, count_written_at: now },
+            WrittenEvent {
+                namespace,
+                name,
+                count: 1,
+                last: now,
+                written_count: 1,
+                count_written_at: now,
+            },
         );
     }
 
     /// When the next count update is due, if any.
     pub fn next_update_at(&self) -> Option<Timestamp> {
-        self.iter_pending_updates().map(|(_, written)| written.count_written_at + COUNT_UPDATE_INTERVAL).min()
+        self.iter_pending_updates()
+            .map(|(_, written)| written.count_written_at + COUNT_UPDATE_INTERVAL)
+            .min()
     }
 
     /// Takes a series whose count update is due.
     pub fn take_due_update(&mut self, now: Timestamp) -> Option<WrittenEvent> {
-        let (identity, _) =
-            self.iter_pending_updates().find(|(_, it)| it.count_written_at + COUNT_UPDATE_INTERVAL <= now)?;
+        let (identity, _) = self
+            .iter_pending_updates()
+            .find(|(_, it)| it.count_written_at + COUNT_UPDATE_INTERVAL <= now)?;
         let identity = identity.clone();
         let written = self.written.get_mut(&identity)?;
         (written.written_count, written.count_written_at) = (written.count, now);
@@ -91,7 +120,9 @@ impl Series {
     }
 
     fn iter_pending_updates(&self) -> impl Iterator<Item = (&SeriesKey, &WrittenEvent)> {
-        self.written.iter().filter(|(_, it)| it.count > it.written_count)
+        self.written
+            .iter()
+            .filter(|(_, it)| it.count > it.written_count)
     }
 }
 
@@ -102,7 +133,12 @@ mod tests {
     use super::*;
 
     fn event(note: &str) -> Event {
-        Event::new(Key::cluster(Kind::IpPool, "p".into()), "u".into(), EventReason::NotInForce, note.to_owned())
+        Event::new(
+            Key::cluster(Kind::IpPool, "p".into()),
+            "u".into(),
+            EventReason::NotInForce,
+            note.to_owned(),
+        )
     }
 
     fn at(seconds: i64) -> Timestamp {
@@ -118,10 +154,16 @@ mod tests {
         assert_eq!(series.next_update_at(), None);
         assert!(series.increment(&identity, at(1)));
         assert!(series.increment(&identity, at(2)));
-        assert_eq!((series.next_update_at(), series.take_due_update(at(4))), (Some(at(5)), None));
+        assert_eq!(
+            (series.next_update_at(), series.take_due_update(at(4))),
+            (Some(at(5)), None)
+        );
         let due = series.take_due_update(at(5)).expect("is due");
         assert_eq!((due.count, due.last, &*due.name), (3, at(2), "p.1"));
-        assert_eq!((series.next_update_at(), series.take_due_update(at(60))), (None, None));
+        assert_eq!(
+            (series.next_update_at(), series.take_due_update(at(60))),
+            (None, None)
+        );
         // Another note makes another Event.
         assert!(!series.increment(&SeriesKey::from_event(&event("held")), at(6)));
         // After six minutes a new Event begins.

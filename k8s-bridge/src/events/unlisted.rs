@@ -63,19 +63,36 @@ impl Unlisted {
         let compared = pools.entry(pool.clone()).or_default();
         compared.revision = revision;
         let before = std::mem::replace(&mut compared.sets, sets);
-        let lasting =
-            |lack: Option<&MissingReason>| lack.filter(|lack| lack.is_persistent).map(|lack| lack.why.clone());
+        let lasting = |lack: Option<&MissingReason>| {
+            lack.filter(|lack| lack.is_persistent)
+                .map(|lack| lack.why.clone())
+        };
         let all: BTreeSet<&StatefulSetId> = before.keys().chain(compared.sets.keys()).collect();
-        let changed = all.into_iter().map(|id| (id, before.get(id), compared.sets.get(id)));
+        let changed = all
+            .into_iter()
+            .map(|id| (id, before.get(id), compared.sets.get(id)));
         let changed = changed.filter(|(_, before, now)| before != now);
-        changed.map(|(id, before, now)| Change { id: id.clone(), before: lasting(before), now: lasting(now) }).collect()
+        changed
+            .map(|(id, before, now)| Change {
+                id: id.clone(),
+                before: lasting(before),
+                now: lasting(now),
+            })
+            .collect()
     }
 
     /// `granted_at` is the revision of the StatefulSet's newest grant in the pool.
-    pub fn listing_state(&self, pool: &Name, id: &StatefulSetId, granted_at: Revision) -> ListingState {
+    pub fn listing_state(
+        &self,
+        pool: &Name,
+        id: &StatefulSetId,
+        granted_at: Revision,
+    ) -> ListingState {
         match self.0.lock().get(pool) {
             Some(compared) if compared.revision >= granted_at => {
-                compared.sets.get(id).map_or(ListingState::Listed, |lack| ListingState::Missing(lack.why.clone()))
+                compared.sets.get(id).map_or(ListingState::Listed, |lack| {
+                    ListingState::Missing(lack.why.clone())
+                })
             }
             _ => ListingState::NotCompared,
         }
@@ -84,8 +101,13 @@ impl Unlisted {
     /// The StatefulSets whose addresses stay missing until an operator acts, with the reasons.
     pub fn list_persistent(&self) -> BTreeMap<StatefulSetId, String> {
         let pools = self.0.lock();
-        let lacks = pools.values().flat_map(|compared| &compared.sets).filter(|(_, lack)| lack.is_persistent);
-        lacks.map(|(id, lack)| (id.clone(), lack.why.clone())).collect()
+        let lacks = pools
+            .values()
+            .flat_map(|compared| &compared.sets)
+            .filter(|(_, lack)| lack.is_persistent);
+        lacks
+            .map(|(id, lack)| (id.clone(), lack.why.clone()))
+            .collect()
     }
 }
 
@@ -96,30 +118,54 @@ mod tests {
     #[test]
     fn a_grant_after_the_last_comparison_is_not_known_yet() {
         let (unlisted, pool) = (Unlisted::default(), Name::from("p"));
-        let set = |name: &str| StatefulSetId { namespace: "db".into(), name: name.into() };
-        let lacks = |is_persistent| MissingReason { why: "no room".to_owned(), is_persistent };
+        let set = |name: &str| StatefulSetId {
+            namespace: "db".into(),
+            name: name.into(),
+        };
+        let lacks = |is_persistent| MissingReason {
+            why: "no room".to_owned(),
+            is_persistent,
+        };
         let change = |name: &str, before: Option<&str>, now: Option<&str>| Change {
             id: set(name),
             before: before.map(str::to_owned),
             now: now.map(str::to_owned),
         };
-        assert_eq!(unlisted.listing_state(&pool, &set("a"), 1), ListingState::NotCompared);
-        let first = BTreeMap::from([(set("a"), lacks(true))]);
-        assert_eq!(unlisted.record_comparison(&pool, 5, first.clone()), [change("a", None, Some("no room"))]);
-        assert_eq!(unlisted.listing_state(&pool, &set("a"), 5), ListingState::Missing("no room".to_owned()));
         assert_eq!(
-            (unlisted.listing_state(&pool, &set("b"), 5), unlisted.listing_state(&pool, &set("b"), 6)),
+            unlisted.listing_state(&pool, &set("a"), 1),
+            ListingState::NotCompared
+        );
+        let first = BTreeMap::from([(set("a"), lacks(true))]);
+        assert_eq!(
+            unlisted.record_comparison(&pool, 5, first.clone()),
+            [change("a", None, Some("no room"))]
+        );
+        assert_eq!(
+            unlisted.listing_state(&pool, &set("a"), 5),
+            ListingState::Missing("no room".to_owned())
+        );
+        assert_eq!(
+            (
+                unlisted.listing_state(&pool, &set("b"), 5),
+                unlisted.listing_state(&pool, &set("b"), 6)
+            ),
             (ListingState::Listed, ListingState::NotCompared)
         );
         assert_eq!(unlisted.record_comparison(&pool, 6, first), []);
-        assert_eq!(unlisted.list_persistent(), BTreeMap::from([(set("a"), "no room".to_owned())]));
+        assert_eq!(
+            unlisted.list_persistent(),
+            BTreeMap::from([(set("a"), "no room".to_owned())])
+        );
         let other = BTreeMap::from([(set("b"), lacks(false))]);
         assert_eq!(
             unlisted.record_comparison(&pool, 7, other),
             [change("a", Some("no room"), None), change("b", None, None)]
         );
         assert_eq!(
-            (unlisted.listing_state(&pool, &set("a"), 7), unlisted.list_persistent()),
+            (
+                unlisted.listing_state(&pool, &set("a"), 7),
+                unlisted.list_persistent()
+            ),
             (ListingState::Listed, BTreeMap::new())
         );
     }

@@ -39,11 +39,17 @@ const ATTEMPTS: u32 = 5;
 
 /// Writes Events until the future is dropped. The most urgent go first, and repetitions last.
 pub async fn write(unwritten: EventReceivers, objects: Arc<Objects>, report: Arc<Report>) {
-    let EventReceivers { mut action_required, mut informational, mut repetitions } = unwritten;
+    let EventReceivers {
+        mut action_required,
+        mut informational,
+        mut repetitions,
+    } = unwritten;
     let mut writer = Writer::new(objects, report);
     loop {
-        let next =
-            writer.series.next_update_at().map(|at| at.duration_since(Timestamp::now()).max(SignedDuration::ZERO));
+        let next = writer.series.next_update_at().map(|at| {
+            at.duration_since(Timestamp::now())
+                .max(SignedDuration::ZERO)
+        });
         let a_count_is_due = async {
             match next {
                 Some(wait) => sleep(wait.unsigned_abs()).await,
@@ -74,10 +80,22 @@ pub async fn create(
 ) -> Result<(), RequestError> {
     let mut hasher = DefaultHasher::new();
     (&regarding.uid, reason, note).hash(&mut hasher);
-    let mut event = build_unnamed_event(Timestamp::now(), regarding, reason, note, &reporting_instance());
+    let mut event = build_unnamed_event(
+        Timestamp::now(),
+        regarding,
+        reason,
+        note,
+        &reporting_instance(),
+    );
     set_name(&mut event, hasher.finish());
-    let events = Api::<api::Event>::namespaced(client, event.metadata.namespace.as_deref().unwrap_or_default());
-    let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
+    let events = Api::<api::Event>::namespaced(
+        client,
+        event.metadata.namespace.as_deref().unwrap_or_default(),
+    );
+    let params = PostParams {
+        field_manager: Some(FIELD_MANAGER.to_owned()),
+        ..PostParams::default()
+    };
     with_timeout(async {
         match events.create(&params, &event).await {
             Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
@@ -88,7 +106,10 @@ pub async fn create(
 }
 
 fn reporting_instance() -> String {
-    let name = hostname::get().ok().and_then(|name| name.into_string().ok()).filter(|name| !name.is_empty());
+    let name = hostname::get()
+        .ok()
+        .and_then(|name| name.into_string().ok())
+        .filter(|name| !name.is_empty());
     truncate_text(&name.unwrap_or_else(|| "holdfast".to_owned()), INSTANCE_MAX).to_owned()
 }
 
@@ -134,8 +155,12 @@ impl Writer {
     /// Whether an Event can be created. A terminating Namespace rejects new objects.
     fn has_active_namespace(&self, event: &Event) -> bool {
         let name = &event.regarding.namespace;
-        let takes_events =
-            || self.objects.cache.namespace(name).is_some_and(|it| it.metadata.deletion_timestamp.is_none());
+        let takes_events = || {
+            self.objects
+                .cache
+                .namespace(name)
+                .is_some_and(|it| it.metadata.deletion_timestamp.is_none())
+        };
         name.is_empty() || takes_events()
     }
 
@@ -148,19 +173,32 @@ impl Writer {
         let mut event = to_api_event(at, event, &self.instance);
         let namespace = event.metadata.namespace.clone().unwrap_or_default();
         let events = Api::<api::Event>::namespaced(self.objects.client.clone(), &namespace);
-        let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
+        let params = PostParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PostParams::default()
+        };
         for attempt in 0..ATTEMPTS {
             wait_for_rate_limit(&self.rate_limit).await;
             match timeout(EVENT_TIMEOUT, events.create(&params, &event)).await {
                 Ok(Ok(_)) => {
                     self.report.change(|state| state.events += 1);
-                    self.series.add(identity, namespace, event.metadata.name.unwrap_or_default(), at);
+                    self.series.add(
+                        identity,
+                        namespace,
+                        event.metadata.name.unwrap_or_default(),
+                        at,
+                    );
                     return true;
                 }
                 Ok(Err(kube::Error::Api(status))) if status.code == 409 => {
                     // On a retry, an earlier attempt may have succeeded and its response been lost.
                     if may_be_known || attempt > 0 {
-                        self.series.add(identity, namespace, event.metadata.name.unwrap_or_default(), at);
+                        self.series.add(
+                            identity,
+                            namespace,
+                            event.metadata.name.unwrap_or_default(),
+                            at,
+                        );
                         return true;
                     }
                     // A new occurrence with the same content needs another name.
@@ -168,7 +206,11 @@ impl Writer {
                     continue;
                 }
                 Ok(Err(kube::Error::Api(status))) if status.code < 500 && status.code != 429 => {
-                    debug!(code = status.code, why = status.message, "the API server rejected an Event");
+                    debug!(
+                        code = status.code,
+                        why = status.message,
+                        "the API server rejected an Event"
+                    );
                     return false;
                 }
                 Ok(Err(error)) => debug!(%error, "failed to create an Event; retrying"),
@@ -182,9 +224,17 @@ impl Writer {
     async fn write_count(&mut self, written: WrittenEvent) {
         wait_for_rate_limit(&self.rate_limit).await;
         let events = Api::<api::Event>::namespaced(self.objects.client.clone(), &written.namespace);
-        let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+        let params = PatchParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PatchParams::default()
+        };
         let series = json!({"series": {"count": written.count, "lastObservedTime": micro_time(written.last)}});
-        match timeout(EVENT_TIMEOUT, events.patch(&written.name, &params, &Patch::Merge(&series))).await {
+        match timeout(
+            EVENT_TIMEOUT,
+            events.patch(&written.name, &params, &Patch::Merge(&series)),
+        )
+        .await
+        {
             Ok(Ok(_)) => {}
             // The next count includes this one.
             Ok(Err(error)) => debug!(%error, "failed to update an Event's series count"),
@@ -199,7 +249,14 @@ async fn wait_for_rate_limit(rate_limit: &RateLimit) {
 
 /// A hash of an Event's content. Another build may compute a different one, and then emits the Event once more.
 fn hash_content(event: &Event) -> u64 {
-    let Event { regarding, uid, reason, note, due, .. } = event;
+    let Event {
+        regarding,
+        uid,
+        reason,
+        note,
+        due,
+        ..
+    } = event;
     let mut hasher = DefaultHasher::new();
     (regarding, uid, reason, note, due.map(Timestamp::as_second)).hash(&mut hasher);
     hasher.finish()
@@ -207,7 +264,11 @@ fn hash_content(event: &Event) -> u64 {
 
 /// Names an Event after its object and a number.
 fn set_name(event: &mut api::Event, number: impl LowerHex) {
-    let object = event.regarding.as_ref().and_then(|object| object.name.as_deref()).unwrap_or_default();
+    let object = event
+        .regarding
+        .as_ref()
+        .and_then(|object| object.name.as_deref())
+        .unwrap_or_default();
     let suffix = format!(".{number:016x}");
     let base = truncate_text(object, NAME_MAX - suffix.len()).trim_end_matches(['.', '-']);
     event.metadata.name = Some(format!("{base}{suffix}"));
@@ -215,7 +276,13 @@ fn set_name(event: &mut api::Event, number: impl LowerHex) {
 
 fn to_api_event(at: Timestamp, event: Event, instance: &str) -> api::Event {
     let number = hash_content(&event);
-    let Event { regarding: key, uid, reason, note, .. } = event;
+    let Event {
+        regarding: key,
+        uid,
+        reason,
+        note,
+        ..
+    } = event;
     let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let regarding = ObjectReference {
         api_version: Some(key.kind.api_version().to_owned()),
@@ -240,12 +307,24 @@ fn build_unnamed_event(
 ) -> api::Event {
     api::Event {
         metadata: ObjectMeta {
-            namespace: Some(regarding.namespace.clone().unwrap_or_else(|| "default".to_owned())),
+            namespace: Some(
+                regarding
+                    .namespace
+                    .clone()
+                    .unwrap_or_else(|| "default".to_owned()),
+            ),
             ..ObjectMeta::default()
         },
         regarding: Some(regarding),
         event_time: Some(micro_time(at)),
-        type_: Some(if reason.is_warning() { "Warning" } else { "Normal" }.to_owned()),
+        type_: Some(
+            if reason.is_warning() {
+                "Warning"
+            } else {
+                "Normal"
+            }
+            .to_owned(),
+        ),
         reason: Some(reason.to_string()),
         action: Some(reason.to_string()),
         note: Some(truncate_text(note, NOTE_MAX).to_owned()),
@@ -275,31 +354,60 @@ mod tests {
 
     #[test]
     fn an_event_names_its_object_and_keeps_the_bounds_of_the_api() {
-        let about =
-            Key { kind: Kind::StatefulSet, namespace: "db".into(), name: format!("{}.x", "a".repeat(235)).into() };
+        let about = Key {
+            kind: Kind::StatefulSet,
+            namespace: "db".into(),
+            name: format!("{}.x", "a".repeat(235)).into(),
+        };
         let event = Event::new(about, "u-1".into(), EventReason::Waiting, "ü".repeat(600));
         let at = Timestamp::from_second(1_796_025_600).expect("is a time");
         let made = serde_json::to_value(to_api_event(at, event, "pod-0")).expect("is JSON");
-        let text = |path: &str| made.pointer(path).and_then(serde_json::Value::as_str).unwrap_or_default().to_owned();
+        let text = |path: &str| {
+            made.pointer(path)
+                .and_then(serde_json::Value::as_str)
+                .unwrap_or_default()
+                .to_owned()
+        };
         assert_eq!(text("/metadata/namespace"), "db");
         let name = text("/metadata/name");
         let (object, number) = name.rsplit_once('.').expect("it has an end");
         assert_eq!((object, number.len()), (&*"a".repeat(235), 16));
-        assert_eq!((text("/regarding/kind"), text("/regarding/apiVersion")), ("StatefulSet".into(), "apps/v1".into()));
-        assert_eq!((text("/regarding/namespace"), text("/regarding/uid")), ("db".into(), "u-1".into()));
-        assert_eq!((text("/type"), text("/reason"), text("/note").len()), ("Warning".into(), "Waiting".into(), 1_024));
+        assert_eq!(
+            (text("/regarding/kind"), text("/regarding/apiVersion")),
+            ("StatefulSet".into(), "apps/v1".into())
+        );
+        assert_eq!(
+            (text("/regarding/namespace"), text("/regarding/uid")),
+            ("db".into(), "u-1".into())
+        );
+        assert_eq!(
+            (text("/type"), text("/reason"), text("/note").len()),
+            ("Warning".into(), "Waiting".into(), 1_024)
+        );
         assert_eq!(text("/eventTime"), "2026-11-30T08:00:00.000000Z");
         assert_eq!(text("/reportingController"), "holdfast.dev/bridge");
-        assert_eq!((text("/reportingInstance"), text("/action")), ("pod-0".into(), "Waiting".into()));
+        assert_eq!(
+            (text("/reportingInstance"), text("/action")),
+            ("pod-0".into(), "Waiting".into())
+        );
     }
 
     #[test]
     fn an_event_about_a_cluster_scoped_object_is_in_the_default_namespace() {
-        let event = Event::new(Key::cluster(Kind::IpPool, "web".into()), "".into(), EventReason::InForce, "x".into());
+        let event = Event::new(
+            Key::cluster(Kind::IpPool, "web".into()),
+            "".into(),
+            EventReason::InForce,
+            "x".into(),
+        );
         let made = to_api_event(Timestamp::UNIX_EPOCH, event, "pod-0");
         let regarding = made.regarding.expect("is there");
         assert_eq!(
-            (made.metadata.namespace.as_deref(), regarding.namespace, regarding.uid),
+            (
+                made.metadata.namespace.as_deref(),
+                regarding.namespace,
+                regarding.uid
+            ),
             (Some("default"), None, None)
         );
     }

@@ -38,7 +38,11 @@ pub enum Blocker {
 }
 
 pub fn as_policy(live: &Live) -> Option<&CiliumPolicy> {
-    if let Ok(Object::CiliumPolicy(policy)) = &live.object { Some(policy) } else { None }
+    if let Ok(Object::CiliumPolicy(policy)) = &live.object {
+        Some(policy)
+    } else {
+        None
+    }
 }
 
 /// A selector that contradicts itself. Cilium drops the traffic of a policy without a gateway.
@@ -52,9 +56,16 @@ fn select_node(ledger: &Ledger, node: &Name) -> Result<Value, Blocker> {
     let hostname = nodes.get(node).and_then(|row| row.labels.get(HOSTNAME));
 
     // A label that two Nodes share would also select the one that lacks the IP.
-    let is_unique =
-        |hostname: &&Name| nodes.values().filter(|row| row.labels.get(HOSTNAME) == Some(hostname)).count() == 1;
-    let hostname = hostname.filter(is_unique).ok_or_else(|| Blocker::AmbiguousNode(node.clone()))?;
+    let is_unique = |hostname: &&Name| {
+        nodes
+            .values()
+            .filter(|row| row.labels.get(HOSTNAME) == Some(hostname))
+            .count()
+            == 1
+    };
+    let hostname = hostname
+        .filter(is_unique)
+        .ok_or_else(|| Blocker::AmbiguousNode(node.clone()))?;
     Ok(json!({"matchLabels": {HOSTNAME: hostname}}))
 }
 
@@ -62,7 +73,9 @@ fn select_node(ledger: &Ledger, node: &Name) -> Result<Value, Blocker> {
 pub fn find_selected_node(ledger: &Ledger, policy: &CiliumPolicy) -> Option<Name> {
     let hostname = policy.spec.egress_gateway.node_selector["matchLabels"][HOSTNAME].as_str()?;
     let mut nodes = ledger.tables().nodes().iter();
-    nodes.find(|(_, row)| row.labels.get(HOSTNAME).is_some_and(|it| it == hostname)).map(|(name, _)| name.clone())
+    nodes
+        .find(|(_, row)| row.labels.get(HOSTNAME).is_some_and(|it| it == hostname))
+        .map(|(name, _)| name.clone())
 }
 
 pub fn has_policy_egresses(ledger: &Ledger) -> bool {
@@ -70,9 +83,16 @@ pub fn has_policy_egresses(ledger: &Ledger) -> bool {
 }
 
 /// The Egresses of policies whose names start with `prefix`.
-fn list_egresses<'a>(ledger: &'a Ledger, prefix: &str) -> impl Iterator<Item = (&'a Name, &'a EgressRow)> + use<'a> {
+fn list_egresses<'a>(
+    ledger: &'a Ledger,
+    prefix: &str,
+) -> impl Iterator<Item = (&'a Name, &'a EgressRow)> + use<'a> {
     let first = Name::from(format!("{EGRESS_PREFIX}{prefix}"));
-    let rows = ledger.tables().egresses().range(first.clone()..).take_while(move |(name, _)| name.starts_with(&*first));
+    let rows = ledger
+        .tables()
+        .egresses()
+        .range(first.clone()..)
+        .take_while(move |(name, _)| name.starts_with(&*first));
     rows.filter(|(_, row)| row.source == Source::Kubernetes)
 }
 
@@ -82,20 +102,34 @@ fn resolve_request(ledger: &Ledger, policy: &CiliumPolicy) -> Option<CiliumReque
     let named = policy.spec.egress_gateway.address();
     match parse_cilium_request(policy) {
         Ok(request) => request.map(|CiliumRequest { pool, address }| {
-            let row = ledger.tables().pools().get(&PoolId { kind: PoolKind::ExternalIpPool, name: pool.clone() });
+            let row = ledger.tables().pools().get(&PoolId {
+                kind: PoolKind::ExternalIpPool,
+                name: pool.clone(),
+            });
             // The pool may be a moment behind the policy.
             let is_in_pool = |named: &IpAddr| {
                 row.is_none_or(|row| {
                     let wanted = pool_spec::usable(&row.wanted).unwrap_or_default();
                     // An edit that still waits has taken nothing away.
-                    row.ranges.iter().chain(&wanted).any(|it| it.contains(*named))
+                    row.ranges
+                        .iter()
+                        .chain(&wanted)
+                        .any(|it| it.contains(*named))
                 })
             };
-            CiliumRequest { pool, address: address.or(named.filter(is_in_pool)) }
+            CiliumRequest {
+                pool,
+                address: address.or(named.filter(is_in_pool)),
+            }
         }),
         Err(_) if is_managed_policy(policy) => {
-            let pool = ledger.pool_with(named?).filter(|pool| pool.kind == PoolKind::ExternalIpPool)?;
-            Some(CiliumRequest { pool: pool.name.clone(), address: named })
+            let pool = ledger
+                .pool_with(named?)
+                .filter(|pool| pool.kind == PoolKind::ExternalIpPool)?;
+            Some(CiliumRequest {
+                pool: pool.name.clone(),
+                address: named,
+            })
         }
         Err(_) => None,
     }
@@ -107,15 +141,27 @@ fn find_egress<'a>(
     policy: &CiliumPolicy,
     request: &CiliumRequest,
 ) -> Option<(&'a Name, &'a EgressRow)> {
-    let candidates = list_egresses(ledger, if request.address.is_some() { "" } else { &policy.metadata.name });
+    let candidates = list_egresses(
+        ledger,
+        if request.address.is_some() {
+            ""
+        } else {
+            &policy.metadata.name
+        },
+    );
     let matching = candidates.filter(|(_, row)| {
-        let Some(item) = row.items.first().filter(|item| item.pool.as_ref() == Some(&request.pool)) else {
+        let Some(item) = row
+            .items
+            .first()
+            .filter(|item| item.pool.as_ref() == Some(&request.pool))
+        else {
             return false;
         };
         match request.address {
             Some(address) => item.granted().or(item.asked) == Some(address),
             None => {
-                policy.metadata.uid.as_ref() == Some(&row.uid) && (item.granted().is_some() || item.asked.is_none())
+                policy.metadata.uid.as_ref() == Some(&row.uid)
+                    && (item.granted().is_some() || item.asked.is_none())
             }
         }
     });
@@ -124,27 +170,56 @@ fn find_egress<'a>(
 }
 
 /// The Egress of each policy that requests an IP, whether or not the ledger has it yet. Each is listed once.
-pub fn plan_egresses<'a>(ledger: &Ledger, policies: &[&'a CiliumPolicy]) -> Vec<(&'a CiliumPolicy, PutEgress)> {
-    let in_use: BTreeSet<IpAddr> = policies.iter().flat_map(|policy| policy.named_addresses()).collect();
+pub fn plan_egresses<'a>(
+    ledger: &Ledger,
+    policies: &[&'a CiliumPolicy],
+) -> Vec<(&'a CiliumPolicy, PutEgress)> {
+    let in_use: BTreeSet<IpAddr> = policies
+        .iter()
+        .flat_map(|policy| policy.named_addresses())
+        .collect();
     let mut planned = Vec::new();
     let mut names = BTreeSet::new();
     let mut requested = BTreeSet::new();
 
     for policy in policies {
-        let Some(request) = resolve_request(ledger, policy) else { continue };
-        if request.address.is_some_and(|address| !requested.insert((request.pool.clone(), address))) {
+        let Some(request) = resolve_request(ledger, policy) else {
+            continue;
+        };
+        if request
+            .address
+            .is_some_and(|address| !requested.insert((request.pool.clone(), address)))
+        {
             continue;
         }
 
         let (name, uid) = find_egress(ledger, policy, &request).map_or_else(
-            || (choose_name(ledger, policy, request.address, &in_use), policy.metadata.uid.clone().unwrap_or_default()),
+            || {
+                (
+                    choose_name(ledger, policy, request.address, &in_use),
+                    policy.metadata.uid.clone().unwrap_or_default(),
+                )
+            },
             |(name, row)| (name.clone(), row.uid.clone()),
         );
         if names.insert(name.clone()) {
-            let items = vec![EgressItem { pool: Some(request.pool), address: request.address }];
+            let items = vec![EgressItem {
+                pool: Some(request.pool),
+                address: request.address,
+            }];
             let created = policy.metadata.creation_timestamp.map(Timestamp::as_second);
             let rest = OpaqueFields::default().to_text();
-            planned.push((*policy, PutEgress { name, uid, created, plural: false, items, rest }));
+            planned.push((
+                *policy,
+                PutEgress {
+                    name,
+                    uid,
+                    created,
+                    plural: false,
+                    items,
+                    rest,
+                },
+            ));
         }
     }
 
@@ -153,7 +228,12 @@ pub fn plan_egresses<'a>(ledger: &Ledger, policies: &[&'a CiliumPolicy]) -> Vec<
 
 /// The name of a policy's new Egress. If an IP is set aside for the policy, it is the name that gets that IP back.
 /// `named` are the IPs that policies name.
-fn choose_name(ledger: &Ledger, policy: &CiliumPolicy, address: Option<IpAddr>, named: &BTreeSet<IpAddr>) -> Name {
+fn choose_name(
+    ledger: &Ledger,
+    policy: &CiliumPolicy,
+    address: Option<IpAddr>,
+    named: &BTreeSet<IpAddr>,
+) -> Name {
     let tables = ledger.tables();
     let former = |row: CoolingRow| match row.former {
         Holder::Egress { name } if !tables.egresses().contains_key(&name) => Some(name),
@@ -168,10 +248,15 @@ fn choose_name(ledger: &Ledger, policy: &CiliumPolicy, address: Option<IpAddr>, 
             .and_then(former)
             .filter(|name| name.starts_with(EGRESS_PREFIX))
     } else {
-        let own = tables.cooling().iter().filter_map(|(_, row)| Some((row.since, former(row)?)));
-        own.filter(|(_, name)| EgressOwner::parse(name) == EgressOwner::CiliumPolicy(&policy.metadata.name))
-            .max()
-            .map(|(_, name)| name)
+        let own = tables
+            .cooling()
+            .iter()
+            .filter_map(|(_, row)| Some((row.since, former(row)?)));
+        own.filter(|(_, name)| {
+            EgressOwner::parse(name) == EgressOwner::CiliumPolicy(&policy.metadata.name)
+        })
+        .max()
+        .map(|(_, name)| name)
     };
     if let Some(name) = returning {
         return name;
@@ -181,22 +266,45 @@ fn choose_name(ledger: &Ledger, policy: &CiliumPolicy, address: Option<IpAddr>, 
     let is_taken = |name: &Name| {
         tables.egresses().get(name).is_some_and(|row| {
             policy.metadata.uid.as_ref() == Some(&row.uid)
-                || row.items.iter().any(|item| item.granted().is_none_or(|it| named.contains(&it)))
+                || row
+                    .items
+                    .iter()
+                    .any(|item| item.granted().is_none_or(|it| named.contains(&it)))
         })
     };
     let plain = format!("{EGRESS_PREFIX}{}", policy.metadata.name);
     let numbered = (2..).map(|number| Name::from(format!("{plain}:{number}")));
-    std::iter::once(Name::from(&plain)).chain(numbered).find(|name| !is_taken(name)).expect("a number is free")
+    std::iter::once(Name::from(&plain))
+        .chain(numbered)
+        .find(|name| !is_taken(name))
+        .expect("a number is free")
 }
 
 /// The Egresses that are not planned, and whose IP no policy names. `policies` must be all of the cluster's.
-pub fn find_unused_egresses(ledger: &Ledger, policies: &[&CiliumPolicy], planned: &[PutEgress]) -> Vec<DeleteEgress> {
-    let named: BTreeSet<IpAddr> = policies.iter().flat_map(|policy| policy.named_addresses()).collect();
+pub fn find_unused_egresses(
+    ledger: &Ledger,
+    policies: &[&CiliumPolicy],
+    planned: &[PutEgress],
+) -> Vec<DeleteEgress> {
+    let named: BTreeSet<IpAddr> = policies
+        .iter()
+        .flat_map(|policy| policy.named_addresses())
+        .collect();
     let planned: BTreeSet<&Name> = planned.iter().map(|put| &put.name).collect();
     let unused = list_egresses(ledger, "").filter(|(name, row)| {
-        !planned.contains(name) && !row.items.iter().filter_map(EgressItemRow::granted).any(|it| named.contains(&it))
+        !planned.contains(name)
+            && !row
+                .items
+                .iter()
+                .filter_map(EgressItemRow::granted)
+                .any(|it| named.contains(&it))
     });
-    unused.map(|(name, row)| DeleteEgress { name: name.clone(), uid: row.uid.clone() }).collect()
+    unused
+        .map(|(name, row)| DeleteEgress {
+            name: name.clone(),
+            uid: row.uid.clone(),
+        })
+        .collect()
 }
 
 /// The `spec.egressGateway` to apply to a policy. `None` if it needs no write.
@@ -207,13 +315,19 @@ pub fn compute_gateway_update(
     live: &Live,
     realised: impl Fn(&Name) -> Option<Realisations>,
 ) -> (Option<Value>, Option<Blocker>) {
-    let Some(policy) = as_policy(live) else { return (None, None) };
-    let Some(request) = resolve_request(ledger, policy) else { return (withdraw_gateway(live, policy), None) };
+    let Some(policy) = as_policy(live) else {
+        return (None, None);
+    };
+    let Some(request) = resolve_request(ledger, policy) else {
+        return (withdraw_gateway(live, policy), None);
+    };
 
     let mut hosted = Ok(None);
     if let Some((egress, _)) = find_egress(ledger, policy, &request) {
         // Until this leader has reports, it cannot tell whether the selected Node still hosts the IP.
-        let Some(states) = realised(egress) else { return (None, None) };
+        let Some(states) = realised(egress) else {
+            return (None, None);
+        };
         hosted = find_host(ledger, policy, egress, &states);
     } else if !rules::supports_cilium_policies(ledger.tables().clock().rules) {
         // It would drop traffic until the cluster version rises.
@@ -253,8 +367,16 @@ pub(crate) fn compute_hosted_since(
     let (_, address) = find_host(ledger, policy, egress, &states).ok()??;
 
     let since = Timestamp::from_millisecond(states.get(&address)?.since.try_into().ok()?).ok()?;
-    let written = policy.metadata.annotations.get(HOSTED_SINCE).and_then(|text| text.parse::<Timestamp>().ok());
-    Some(written.filter(|written| *written >= since).map_or((since, true), |written| (written, false)))
+    let written = policy
+        .metadata
+        .annotations
+        .get(HOSTED_SINCE)
+        .and_then(|text| text.parse::<Timestamp>().ok());
+    Some(
+        written
+            .filter(|written| *written >= since)
+            .map_or((since, true), |written| (written, false)),
+    )
 }
 
 /// The selector of the Node that has confirmed the IP of a policy's Egress, and that IP.
@@ -265,18 +387,30 @@ fn find_host(
     states: &Realisations,
 ) -> Result<Option<(Value, IpAddr)>, Blocker> {
     let Some(address) = ledger.tables().egresses()[egress].items[0].granted() else {
-        let lasting = ledger.item_waiting(egress, 0).filter(|it| !matches!(it, Waiting::Queued | Waiting::NotAdopted));
+        let lasting = ledger
+            .item_waiting(egress, 0)
+            .filter(|it| !matches!(it, Waiting::Queued | Waiting::NotAdopted));
         return lasting.map_or(Ok(None), |waiting| Err(Blocker::Waiting(waiting.into())));
     };
 
     // Cilium would reach a destination of the other family from the Node's own IP.
-    if let Some(cidr) = policy.spec.destination_cidrs.iter().find(|cidr| cidr.contains(':') != address.is_ipv6()) {
-        return Err(Blocker::OtherFamily { cidr: cidr.clone(), address });
+    if let Some(cidr) = policy
+        .spec
+        .destination_cidrs
+        .iter()
+        .find(|cidr| cidr.contains(':') != address.is_ipv6())
+    {
+        return Err(Blocker::OtherFamily {
+            cidr: cidr.clone(),
+            address,
+        });
     }
 
     // A placement is not enough: only the agent's report shows that the Node has the IP.
     match states.get(&address).map(|it| &it.state) {
-        Some(Realised::On(node) | Realised::Impaired(node, _)) => Ok(Some((select_node(ledger, node)?, address))),
+        Some(Realised::On(node) | Realised::Impaired(node, _)) => {
+            Ok(Some((select_node(ledger, node)?, address)))
+        }
         Some(Realised::Unplaced | Realised::Pending(_) | Realised::Blocked(_)) | None => Ok(None),
     }
 }
@@ -284,7 +418,11 @@ fn find_host(
 /// Takes back our fields from a policy that requests no IP. The CRD requires a selector, and without an IP Cilium would
 /// send from the Node's own. So a selector that is still ours selects no Node, and a user's selector keeps the IP.
 fn withdraw_gateway(live: &Live, policy: &CiliumPolicy) -> Option<Value> {
-    let is_ours = |field| live.managers.iter().any(|it| it.is_holdfast() && it.owns(&["spec", "egressGateway", field]));
+    let is_ours = |field| {
+        live.managers
+            .iter()
+            .any(|it| it.is_holdfast() && it.owns(&["spec", "egressGateway", field]))
+    };
     let now = &policy.spec.egress_gateway;
     if is_ours("nodeSelector") {
         (is_ours("egressIP") || now.node_selector != select_no_node())
@@ -306,29 +444,56 @@ mod tests {
 
     fn policy(name: &str, annotations: &Value, egress_ip: &str) -> CiliumPolicy {
         let metadata = json!({"name": name, "uid": name, "annotations": annotations});
-        serde_json::from_value(json!({"metadata": metadata, "spec": {"egressGateway": {"egressIP": egress_ip}}}))
-            .expect("a policy")
+        serde_json::from_value(
+            json!({"metadata": metadata, "spec": {"egressGateway": {"egressIP": egress_ip}}}),
+        )
+        .expect("a policy")
     }
 
     #[test]
     fn a_policy_that_chose_an_ip_shares_it_with_one_that_was_allocated_it_first() {
-        let spec = json!({"ipRanges": [{"start": "10.0.0.1", "end": "10.0.0.9"}], "nodeSelector": {}});
-        let (_, pool) = ExternalIpPools::reduce_for_cache(json!({"metadata": {"name": "p", "uid": "1"}, "spec": spec}))
-            .expect("is kept");
+        let spec =
+            json!({"ipRanges": [{"start": "10.0.0.1", "end": "10.0.0.9"}], "nodeSelector": {}});
+        let (_, pool) = ExternalIpPools::reduce_for_cache(
+            json!({"metadata": {"name": "p", "uid": "1"}, "spec": spec}),
+        )
+        .expect("is kept");
         let ledger = InMemory::new();
         ledger.apply(vec![pool.desired_action().expect("it is declared")]);
         let plan = |policies: &[&CiliumPolicy]| {
-            ledger.read(|it| plan_egresses(it, policies).into_iter().map(|(_, put)| put).collect::<Vec<_>>())
+            ledger.read(|it| {
+                plan_egresses(it, policies)
+                    .into_iter()
+                    .map(|(_, put)| put)
+                    .collect::<Vec<_>>()
+            })
         };
         let any = json!({"holdfast.dev/external-ip-pool": "p"});
-        let chooser =
-            policy("a", &json!({"holdfast.dev/external-ip-pool": "p", "holdfast.dev/egress-ip": "10.0.0.1"}), "");
-        ledger.apply(plan(&[&policy("z", &any, ""), &chooser]).into_iter().map(Action::PutEgress).collect());
+        let chooser = policy(
+            "a",
+            &json!({"holdfast.dev/external-ip-pool": "p", "holdfast.dev/egress-ip": "10.0.0.1"}),
+            "",
+        );
+        ledger.apply(
+            plan(&[&policy("z", &any, ""), &chooser])
+                .into_iter()
+                .map(Action::PutEgress)
+                .collect(),
+        );
 
         let policies = [&policy("z", &any, "10.0.0.1"), &chooser];
         let planned = plan(&policies);
-        assert_eq!(planned.iter().map(|put| &*put.name).collect::<Vec<_>>(), ["cilium:z"]);
+        assert_eq!(
+            planned.iter().map(|put| &*put.name).collect::<Vec<_>>(),
+            ["cilium:z"]
+        );
         let unused = ledger.read(|it| find_unused_egresses(it, &policies, &planned));
-        assert_eq!(unused.iter().map(|delete| &*delete.name).collect::<Vec<_>>(), ["cilium:a"]);
+        assert_eq!(
+            unused
+                .iter()
+                .map(|delete| &*delete.name)
+                .collect::<Vec<_>>(),
+            ["cilium:a"]
+        );
     }
 }

@@ -50,17 +50,40 @@ pub struct ClusterParts {
 impl ClusterParts {
     /// Adds or updates a Node.
     pub fn put_node(&mut self, node: &Node) {
-        let of_kind = |kind: &'static str| node.status.addresses.iter().filter(move |it| &*it.kind == kind);
+        let of_kind = |kind: &'static str| {
+            node.status
+                .addresses
+                .iter()
+                .filter(move |it| &*it.kind == kind)
+        };
         let listed = of_kind("InternalIP").chain(of_kind("ExternalIP"));
-        let addresses: Vec<_> = listed.filter_map(|it| address::parse(&it.address).ok()).collect();
+        let addresses: Vec<_> = listed
+            .filter_map(|it| address::parse(&it.address).ok())
+            .collect();
         let mut conditions = node.status.conditions.iter();
-        let shuts_down = conditions.any(|it| &*it.kind == "Ready" && it.message.contains(SHUTTING_DOWN));
-        let networks: Vec<IpNet> = node.spec.pod_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect();
+        let shuts_down =
+            conditions.any(|it| &*it.kind == "Ready" && it.message.contains(SHUTTING_DOWN));
+        let networks: Vec<IpNet> = node
+            .spec
+            .pod_cidrs
+            .iter()
+            .filter_map(|cidr| cidr.parse().ok())
+            .collect();
         let cordoned = node.spec.unschedulable;
-        let detected = Node::CALICO_ADDRESSES.iter().filter_map(|key| node.metadata.annotations.get(*key));
+        let detected = Node::CALICO_ADDRESSES
+            .iter()
+            .filter_map(|key| node.metadata.annotations.get(*key));
         let detected = detected.filter_map(|cidr| address::parse(cidr.split('/').next()?).ok());
         let calico_addresses = detected.filter(|it| !addresses.contains(it)).collect();
-        let now = (ClusterNode { addresses, leaving: cordoned || shuts_down, cordoned, calico_addresses }, networks);
+        let now = (
+            ClusterNode {
+                addresses,
+                leaving: cordoned || shuts_down,
+                cordoned,
+                calico_addresses,
+            },
+            networks,
+        );
         self.has_changed |= self.nodes.get(&node.metadata.name) != Some(&now);
         self.nodes.insert(node.metadata.name.clone(), now);
     }
@@ -94,7 +117,11 @@ impl ClusterParts {
     pub fn snapshot(&self) -> Cluster {
         let of_pods = self.nodes.values().flat_map(|(_, networks)| networks);
         let networks: BTreeSet<IpNet> = of_pods.chain(&self.services).map(IpNet::trunc).collect();
-        let nodes = self.nodes.iter().map(|(name, (node, _))| (name.clone(), node.clone())).collect();
+        let nodes = self
+            .nodes
+            .iter()
+            .map(|(name, (node, _))| (name.clone(), node.clone()))
+            .collect();
         let services: BTreeSet<IpNet> = self.services.iter().map(IpNet::trunc).collect();
         Cluster {
             nodes,

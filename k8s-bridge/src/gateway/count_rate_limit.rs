@@ -20,11 +20,20 @@ pub struct CountRateLimit {
 
 impl CountRateLimit {
     /// Records new counts, and returns the ones that may be written now.
-    pub fn admit(&mut self, counts: impl IntoIterator<Item = (Name, u32)>, now: Instant) -> BTreeMap<Name, u32> {
+    pub fn admit(
+        &mut self,
+        counts: impl IntoIterator<Item = (Name, u32)>,
+        now: Instant,
+    ) -> BTreeMap<Name, u32> {
         let mut due = BTreeMap::new();
         let ended = self.ends.partition_point(|(end, _)| *end <= now);
         for (_, egress) in self.ends.drain(..ended) {
-            due.extend(self.held.remove(&egress).flatten().map(|count| (egress, count)));
+            due.extend(
+                self.held
+                    .remove(&egress)
+                    .flatten()
+                    .map(|count| (egress, count)),
+            );
         }
         for (egress, count) in counts {
             if let Some(held) = self.held.get_mut(&egress) {
@@ -54,8 +63,13 @@ mod tests {
     fn each_egress_changes_once_in_an_interval_and_ends_with_its_last_count() {
         let (mut limit, begin) = (CountRateLimit::default(), Instant::now());
         let mut pass = |seconds, counts: &[(&str, u32)]| {
-            let counts = counts.iter().map(|(name, count)| (Name::from(*name), *count));
-            format!("{:?}", limit.admit(counts, begin + Duration::from_secs(seconds)))
+            let counts = counts
+                .iter()
+                .map(|(name, count)| (Name::from(*name), *count));
+            format!(
+                "{:?}",
+                limit.admit(counts, begin + Duration::from_secs(seconds))
+            )
         };
         assert_eq!(pass(0, &[("a", 1)]), r#"{"a": 1}"#);
         assert_eq!(pass(1, &[("a", 2), ("b", 7)]), r#"{"b": 7}"#);

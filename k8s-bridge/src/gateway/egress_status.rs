@@ -55,10 +55,18 @@ impl GatewayStatus {
     /// Updates the Pod counts of some Egresses. After the first call, every other Egress counts 0.
     pub fn update_pod_counts(&self, counts: BTreeMap<Name, u32>) {
         let mut selected = self.selected.lock();
-        let mut changed = if selected.is_none() { self.objects.cache.keys(Kind::Egress) } else { Vec::new() };
+        let mut changed = if selected.is_none() {
+            self.objects.cache.keys(Kind::Egress)
+        } else {
+            Vec::new()
+        };
         let all = selected.get_or_insert_default();
         for (name, count) in counts {
-            let before = if count == 0 { all.remove(&name) } else { all.insert(name.clone(), count) };
+            let before = if count == 0 {
+                all.remove(&name)
+            } else {
+                all.insert(name.clone(), count)
+            };
             if before.unwrap_or_default() != count {
                 changed.push(Key::cluster(Kind::Egress, name));
             }
@@ -82,7 +90,9 @@ impl GatewayStatus {
             if let Some((_, realised)) = latest.filter(|(of, _)| *of == term) {
                 self.replace_and_enqueue(&self.realised, realised);
                 // Any number of them may share the IP of one Egress.
-                self.queues.mirror.add_all(self.objects.cache.keys(Kind::CiliumPolicy));
+                self.queues
+                    .mirror
+                    .add_all(self.objects.cache.keys(Kind::CiliumPolicy));
                 self.queues.cilium.notify_one();
             }
         }
@@ -93,8 +103,13 @@ impl GatewayStatus {
         let changed: Vec<Key> = match &*findings {
             None => self.objects.cache.keys(Kind::Egress),
             Some(before) => {
-                let names = before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name));
-                names.map(|name| Key::cluster(Kind::Egress, name.clone())).collect()
+                let names = before
+                    .keys()
+                    .chain(now.keys())
+                    .filter(|name| before.get(*name) != now.get(*name));
+                names
+                    .map(|name| Key::cluster(Kind::Egress, name.clone()))
+                    .collect()
             }
         };
         *findings = Some(now);
@@ -104,5 +119,7 @@ impl GatewayStatus {
 
 fn find_for_egress<T: Clone + Default>(findings: &ByEgress<T>, egress: &Name) -> Option<T> {
     let findings = findings.lock();
-    findings.as_ref().map(|all| all.get(egress).cloned().unwrap_or_default())
+    findings
+        .as_ref()
+        .map(|all| all.get(egress).cloned().unwrap_or_default())
 }

@@ -43,5 +43,7 @@ pub(crate) use view::Source;
 pub use view::{GatewayView, Notice, Update};
 
 pub use holdfast_k8s_objects::steering::{Balance, Steering};
-pub use holdfast_k8s_selection::{ByDestination, Overlaps, PodAddress, PodSelection, Rule, RunningPod, Selection};
+pub use holdfast_k8s_selection::{
+    ByDestination, Overlaps, PodAddress, PodSelection, Rule, RunningPod, Selection,
+};
 pub use holdfast_k8s_status::{Realisation, Realised, TrafficFault};

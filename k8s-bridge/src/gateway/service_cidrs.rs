@@ -27,14 +27,19 @@ pub fn poll_service_cidrs(client: Client) -> impl Stream<Item = Option<Vec<IpNet
 /// `None` if the API server does not serve this resource, as before Kubernetes 1.33. That is not an empty list, because
 /// a proxy may answer 404 too.
 async fn list_service_cidrs(client: Client) -> Result<Option<Vec<IpNet>>, RequestError> {
-    let list = match with_timeout(Api::<ServiceCIDR>::all(client).list(&ListParams::default())).await {
-        Err(error) if error.status_code() == Some(404) => {
-            debug!("the API server does not serve ServiceCIDRs");
-            return Ok(None);
-        }
-        list => list?,
-    };
-    let cidrs = list.items.into_iter().filter_map(|it| it.spec?.cidrs).flatten();
+    let list =
+        match with_timeout(Api::<ServiceCIDR>::all(client).list(&ListParams::default())).await {
+            Err(error) if error.status_code() == Some(404) => {
+                debug!("the API server does not serve ServiceCIDRs");
+                return Ok(None);
+            }
+            list => list?,
+        };
+    let cidrs = list
+        .items
+        .into_iter()
+        .filter_map(|it| it.spec?.cidrs)
+        .flatten();
     Ok(Some(cidrs.filter_map(|cidr| cidr.parse().ok()).collect()))
 }
 
@@ -50,6 +55,9 @@ mod tests {
         server.answer_lists(&[404, 403]);
         assert_eq!(list_service_cidrs(server.client()).await.ok(), Some(None));
         assert!(list_service_cidrs(server.client()).await.is_err());
-        assert_eq!(list_service_cidrs(server.client()).await.ok(), Some(Some(Vec::new())));
+        assert_eq!(
+            list_service_cidrs(server.client()).await.ok(),
+            Some(Some(Vec::new()))
+        );
     }
 }

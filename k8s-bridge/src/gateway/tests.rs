@@ -40,7 +40,15 @@ impl Fixture {
         let (updates, watch_events) = (view.subscribe(), unbounded_channel().0);
         let api = Api::new();
         let findings = findings(&api);
-        let mut fixture = Fixture { api, ledger: InMemory::new(), view, updates, source: None, findings, watch_events };
+        let mut fixture = Fixture {
+            api,
+            ledger: InMemory::new(),
+            view,
+            updates,
+            source: None,
+            findings,
+            watch_events,
+        };
         fixture.begin_session();
         fixture
     }
@@ -50,8 +58,11 @@ impl Fixture {
         self.source = None;
         let source = self.source.insert(Source::new(self.view.clone()));
         self.findings = findings(&self.api);
-        let tracker =
-            Tracker::new(TermLedger::new(AnyLedger::new(self.ledger.clone()), 1, "c"), source, self.findings.clone());
+        let tracker = Tracker::new(
+            TermLedger::new(AnyLedger::new(self.ledger.clone()), 1, "c"),
+            source,
+            self.findings.clone(),
+        );
         let (sender, receiver) = unbounded_channel();
         tokio::spawn(tracker.run(self.api.client(), receiver));
         self.watch_events = sender;
@@ -62,19 +73,27 @@ impl Fixture {
     }
 
     fn send(&self, watch_event: WatchEvent) {
-        self.watch_events.send(watch_event).expect("the tracker runs");
+        self.watch_events
+            .send(watch_event)
+            .expect("the tracker runs");
     }
 
     /// Sends an informer event for an object. Returns the object's ledger actions.
     fn show<T: Watchable>(&self, object: Value) -> Vec<Action> {
         let object: Watched<T> = serde_json::from_value(object).expect("is an object");
         let asked = object.live.desired_action();
-        self.send(WatchEvent::Version { live: object.live, labels: object.labels });
+        self.send(WatchEvent::Version {
+            live: object.live,
+            labels: object.labels,
+        });
         asked.into_iter().collect()
     }
 
     async fn next(&mut self) -> Option<Update> {
-        timeout(Duration::from_secs(1), self.updates.recv()).await.ok().flatten()
+        timeout(Duration::from_secs(1), self.updates.recv())
+            .await
+            .ok()
+            .flatten()
     }
 
     /// The Pod changes in all updates until the tracker is idle.
@@ -83,10 +102,19 @@ impl Fixture {
         while let Some(update) = self.next().await {
             pod_updates.extend(update.whole.then(|| "whole".to_owned()));
             pod_updates.extend(update.pods.into_iter().map(|(address, pod)| match pod {
-                Some(pod) => format!("{address} {} {}", pod.uid, pod.egress.as_deref().unwrap_or("unselected")),
+                Some(pod) => format!(
+                    "{address} {} {}",
+                    pod.uid,
+                    pod.egress.as_deref().unwrap_or("unselected")
+                ),
                 None => format!("{address} ended"),
             }));
-            pod_updates.extend(update.awaited.into_iter().map(|(node, awaits)| format!("{node} awaits {awaits}")));
+            pod_updates.extend(
+                update
+                    .awaited
+                    .into_iter()
+                    .map(|(node, awaits)| format!("{node} awaits {awaits}")),
+            );
         }
         pod_updates.join(", ")
     }
@@ -94,12 +122,20 @@ impl Fixture {
     /// Explains a Pod of the Namespace `db`, once the tracker is idle.
     async fn why(&mut self, name: &str) -> String {
         self.pod_updates().await;
-        self.view.explain_pod("db", name).await.expect("Pods are listed").expect("it is there").why
+        self.view
+            .explain_pod("db", name)
+            .await
+            .expect("Pods are listed")
+            .expect("it is there")
+            .why
     }
 }
 
 fn findings(api: &Api) -> Arc<GatewayStatus> {
-    Arc::new(GatewayStatus::new(Arc::new(Objects::new(api.client())), Arc::default()))
+    Arc::new(GatewayStatus::new(
+        Arc::new(Objects::new(api.client())),
+        Arc::default(),
+    ))
 }
 
 fn pod(uid: &str, addresses: &[&str]) -> Value {
@@ -122,7 +158,8 @@ fn egress(applied_to: &Value) -> Value {
 async fn each_subscription_and_each_session_begins_with_a_snapshot() {
     let mut fixture = Fixture::new();
     let [mut mirror, mut of_host, mut finished] =
-        [("a", "10.0.0.2"), ("b", "10.0.0.3"), ("c", "10.0.0.4")].map(|(uid, address)| pod(uid, &[address]));
+        [("a", "10.0.0.2"), ("b", "10.0.0.3"), ("c", "10.0.0.4")]
+            .map(|(uid, address)| pod(uid, &[address]));
     mirror["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "hash"});
     of_host["spec"]["hostNetwork"] = true.into();
     finished["status"]["phase"] = "Succeeded".into();
@@ -131,10 +168,16 @@ async fn each_subscription_and_each_session_begins_with_a_snapshot() {
     }
     assert_eq!(fixture.next().await, None);
     fixture.send(WatchEvent::Listed(Kind::Pod));
-    assert_eq!(fixture.pod_updates().await, "whole, 10.0.0.2 hash unselected");
+    assert_eq!(
+        fixture.pod_updates().await,
+        "whole, 10.0.0.2 hash unselected"
+    );
     let former = std::mem::replace(&mut fixture.updates, fixture.view.subscribe());
     assert!(former.is_closed());
-    assert_eq!(fixture.pod_updates().await, "whole, 10.0.0.2 hash unselected");
+    assert_eq!(
+        fixture.pod_updates().await,
+        "whole, 10.0.0.2 hash unselected"
+    );
     // The session ends, and its tracker still runs.
     fixture.source = None;
     fixture.show::<Pods>(pod("d", &["10.0.0.5"]));
@@ -150,24 +193,53 @@ async fn a_pod_is_selected_by_the_live_or_the_accepted_egress() {
     fixture.show::<Pods>(pod("a", &["10.0.0.2"]));
     fixture.send(WatchEvent::Listed(Kind::Pod));
     assert_eq!(fixture.pod_updates().await, "whole, 10.0.0.2 a unselected");
-    let (web, team) = (json!({"matchLabels": {"app": "web"}}), json!({"matchLabels": {"team": "a"}}));
+    let (web, team) = (
+        json!({"matchLabels": {"app": "web"}}),
+        json!({"matchLabels": {"team": "a"}}),
+    );
     for (applied_to, expected) in [
         (json!({"podSelector": web}), "out"),
         (json!({}), "unselected"),
         (json!({"namespaceSelector": team}), "out"),
-        (json!({"podSelector": web, "namespaceSelector": web}), "unselected"),
-        (json!({"podSelector": web, "namespaceSelector": team}), "out"),
-        (json!({"podSelector": {"matchExpressions": [{"key": "app", "operator": "Is"}]}}), "unselected"),
+        (
+            json!({"podSelector": web, "namespaceSelector": web}),
+            "unselected",
+        ),
+        (
+            json!({"podSelector": web, "namespaceSelector": team}),
+            "out",
+        ),
+        (
+            json!({"podSelector": {"matchExpressions": [{"key": "app", "operator": "Is"}]}}),
+            "unselected",
+        ),
     ] {
         fixture.show::<Egresses>(egress(&applied_to));
-        assert_eq!(fixture.pod_updates().await, format!("10.0.0.2 a {expected}"), "{applied_to}");
+        assert_eq!(
+            fixture.pod_updates().await,
+            format!("10.0.0.2 a {expected}"),
+            "{applied_to}"
+        );
     }
-    fixture.ledger.apply(fixture.show::<Egresses>(egress(&json!({"podSelector": {}}))));
+    fixture
+        .ledger
+        .apply(fixture.show::<Egresses>(egress(&json!({"podSelector": {}}))));
     assert_eq!(fixture.pod_updates().await, "10.0.0.2 a out");
-    assert_eq!(fixture.ledger.read(|ledger| bandwidth(ledger, "out")), Some((8_000_000, 1_024)));
-    fixture.send(WatchEvent::Gone { key: Key::cluster(Kind::Egress, "out".into()), uid: "egress-1".into() });
+    assert_eq!(
+        fixture.ledger.read(|ledger| bandwidth(ledger, "out")),
+        Some((8_000_000, 1_024))
+    );
+    fixture.send(WatchEvent::Gone {
+        key: Key::cluster(Kind::Egress, "out".into()),
+        uid: "egress-1".into(),
+    });
     assert_eq!(fixture.next().await, None);
-    fixture.ledger.apply(vec![Action::DeleteEgress(DeleteEgress { name: "out".into(), uid: "egress-1".into() })]);
+    fixture
+        .ledger
+        .apply(vec![Action::DeleteEgress(DeleteEgress {
+            name: "out".into(),
+            uid: "egress-1".into(),
+        })]);
     assert_eq!(fixture.pod_updates().await, "10.0.0.2 a unselected");
 }
 
@@ -178,8 +250,12 @@ async fn an_attached_address_is_published_from_its_pods_first_event_until_detach
         "ipRanges": [{"start": "10.0.0.2", "end": "10.0.0.9"}],
         "subnetInfo": {"gateway": "10.0.0.1", "prefixLength": 24},
     });
-    fixture.ledger.apply(fixture.show::<IpPools>(json!({"metadata": {"name": "p"}, "spec": spec})));
-    fixture.ledger.apply(fixture.show::<Egresses>(egress(&json!({"podSelector": {}}))));
+    fixture
+        .ledger
+        .apply(fixture.show::<IpPools>(json!({"metadata": {"name": "p"}, "spec": spec})));
+    fixture
+        .ledger
+        .apply(fixture.show::<Egresses>(egress(&json!({"podSelector": {}}))));
     assert_eq!(fixture.next().await, None);
     fixture.ledger.attach("a", "a", "eth0");
     fixture.show::<Pods>(pod("b", &[]));
@@ -188,20 +264,45 @@ async fn an_attached_address_is_published_from_its_pods_first_event_until_detach
     fixture.show::<Pods>(pod("a", &[]));
     assert_eq!(fixture.pod_updates().await, "10.0.0.2 a out");
     fixture.ledger.attach("b", "b", "eth0");
-    assert_eq!(fixture.pod_updates().await, "10.0.0.3 b out, n awaits false");
-    fixture.send(WatchEvent::Gone { key: Key::pod(&"db".into(), &"a".into()), uid: "a".into() });
+    assert_eq!(
+        fixture.pod_updates().await,
+        "10.0.0.3 b out, n awaits false"
+    );
+    fixture.send(WatchEvent::Gone {
+        key: Key::pod(&"db".into(), &"a".into()),
+        uid: "a".into(),
+    });
     assert_eq!(fixture.next().await, None);
-    let id = AttachmentId { node: "n".into(), container: "a".into(), interface: "eth0".into() };
-    fixture.ledger.apply(vec![Action::Detach(Detach { id, boot: "boot".into() })]);
+    let id = AttachmentId {
+        node: "n".into(),
+        container: "a".into(),
+        interface: "eth0".into(),
+    };
+    fixture.ledger.apply(vec![Action::Detach(Detach {
+        id,
+        boot: "boot".into(),
+    })]);
     assert_eq!(fixture.pod_updates().await, "10.0.0.2 ended");
 
     // The next leader finds the attachment of `b`, but not its Pod.
     fixture.begin_session();
     fixture.send(WatchEvent::Listed(Kind::Pod));
-    let orphan = PodAddress { node: "n".into(), uid: "b".into(), is_orphan: true, ..PodAddress::default() };
-    assert_eq!(fixture.next().await.map(|it| it.pods), Some(vec![([10, 0, 0, 3].into(), Some(orphan))]));
+    let orphan = PodAddress {
+        node: "n".into(),
+        uid: "b".into(),
+        is_orphan: true,
+        ..PodAddress::default()
+    };
+    assert_eq!(
+        fixture.next().await.map(|it| it.pods),
+        Some(vec![([10, 0, 0, 3].into(), Some(orphan))])
+    );
     fixture.show::<Pods>(pod("c", &["10.0.0.3"]));
-    assert_eq!(fixture.pod_updates().await, "10.0.0.3 c out", "the attachment may be that of a backup");
+    assert_eq!(
+        fixture.pod_updates().await,
+        "10.0.0.3 c out",
+        "the attachment may be that of a backup"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -210,10 +311,13 @@ async fn a_node_awaits_a_selected_pod_whose_sandbox_has_died() {
     fixture.show::<Egresses>(egress(&json!({"podSelector": {}})));
     fixture.send(WatchEvent::Listed(Kind::Pod));
     assert_eq!(fixture.pod_updates().await, "whole");
-    for (status, expected) in [("True", "10.0.0.2 a out"), ("False", "n awaits true"), ("True", "n awaits false")] {
+    for (status, expected) in [
+        ("True", "10.0.0.2 a out"),
+        ("False", "n awaits true"),
+        ("True", "n awaits false"),
+    ] {
         let mut pod = pod("a", &["10.0.0.2"]);
-        pod["status"]["conditions"] =
-            json!([{"type": "Ready", "status": "False"}, {"type": "PodReadyToStartContainers", "status": status}]);
+        pod["status"]["conditions"] = json!([{"type": "Ready", "status": "False"}, {"type": "PodReadyToStartContainers", "status": status}]);
         fixture.show::<Pods>(pod);
         assert_eq!(fixture.pod_updates().await, expected);
     }
@@ -231,31 +335,56 @@ async fn the_cluster_is_sent_when_it_changes_even_if_service_cidrs_cannot_be_lis
             },
         })
     };
-    let cluster = |update: Option<Update>| update.and_then(|update| update.cluster).expect("a cluster is sent");
+    let cluster = |update: Option<Update>| {
+        update
+            .and_then(|update| update.cluster)
+            .expect("a cluster is sent")
+    };
     let mut fixture = Fixture::new();
-    fixture.api.put(SERVICE_CIDR, |it| *it = json!({"spec": {"cidrs": ["10.96.0.0/12"]}}));
+    fixture.api.put(SERVICE_CIDR, |it| {
+        *it = json!({"spec": {"cidrs": ["10.96.0.0/12"]}})
+    });
     fixture.api.answer_lists(&[403, 200, 500]);
     fixture.show::<Nodes>(node(false, ""));
     fixture.send(WatchEvent::Listed(Kind::Pod));
     let first = cluster(fixture.next().await);
-    assert_eq!(format!("{:?} {:?}", first.nodes["n"].addresses, first.networks), "[2.2.2.2, 1.1.1.1] [10.0.0.0/24]");
+    assert_eq!(
+        format!("{:?} {:?}", first.nodes["n"].addresses, first.networks),
+        "[2.2.2.2, 1.1.1.1] [10.0.0.0/24]"
+    );
     fixture.show::<Nodes>(node(false, "PLEG is not healthy"));
     assert_eq!(fixture.next().await, None);
-    for (cordoned, message, leaving) in [(true, "", true), (false, "", false), (false, "node is shutting down", true)] {
+    for (cordoned, message, leaving) in [
+        (true, "", true),
+        (false, "", false),
+        (false, "node is shutting down", true),
+    ] {
         fixture.show::<Nodes>(node(cordoned, message));
         let nodes = cluster(fixture.next().await).nodes;
-        assert_eq!((nodes["n"].cordoned, nodes["n"].leaving), (cordoned, leaving));
+        assert_eq!(
+            (nodes["n"].cordoned, nodes["n"].leaving),
+            (cordoned, leaving)
+        );
     }
     tokio::time::sleep(Duration::from_mins(5)).await;
     let last = cluster(fixture.next().await);
-    assert_eq!(format!("{:?} {:?}", last.networks, last.services), "[10.0.0.0/24, 10.96.0.0/12] [10.96.0.0/12]");
-    assert_eq!(fixture.next().await, None, "a list that fails takes nothing away");
+    assert_eq!(
+        format!("{:?} {:?}", last.networks, last.services),
+        "[10.0.0.0/24, 10.96.0.0/12] [10.96.0.0/12]"
+    );
+    assert_eq!(
+        fixture.next().await,
+        None,
+        "a list that fails takes nothing away"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_awaits_a_selected_pod_until_it_has_an_address_or_ends() {
     let mut fixture = Fixture::new();
-    fixture.show::<Egresses>(egress(&json!({"namespaceSelector": {"matchLabels": {"team": "a"}}})));
+    fixture.show::<Egresses>(egress(
+        &json!({"namespaceSelector": {"matchLabels": {"team": "a"}}}),
+    ));
     fixture.send(WatchEvent::Listed(Kind::Pod));
     let [mut unscheduled, mut deleted, mut failed] = [(); 3].map(|()| pod("a", &[]));
     unscheduled["spec"] = json!({});
@@ -263,11 +392,18 @@ async fn a_node_awaits_a_selected_pod_until_it_has_an_address_or_ends() {
     failed["status"]["phase"] = "Failed".into();
     fixture.show::<Pods>(unscheduled);
     assert_eq!(fixture.pod_updates().await, "whole");
-    for (end, expected) in [(deleted, ""), (failed, ""), (pod("a", &["10.0.0.2"]), "10.0.0.2 a out, ")] {
+    for (end, expected) in [
+        (deleted, ""),
+        (failed, ""),
+        (pod("a", &["10.0.0.2"]), "10.0.0.2 a out, "),
+    ] {
         fixture.show::<Pods>(pod("a", &[]));
         assert_eq!(fixture.pod_updates().await, "n awaits true");
         fixture.show::<Pods>(end);
-        assert_eq!(fixture.pod_updates().await, format!("{expected}n awaits false"));
+        assert_eq!(
+            fixture.pod_updates().await,
+            format!("{expected}n awaits false")
+        );
     }
 }
 
@@ -280,12 +416,31 @@ async fn the_static_node_of_an_egress_is_sent_even_if_it_is_invalid() {
         let mut out = egress(&json!({}));
         out["metadata"]["annotations"] = json!({"holdfast.dev/static-node": value});
         fixture.show::<Egresses>(out.clone());
-        assert_eq!(fixture.next().await.and_then(|it| it.cluster).expect("is sent").static_nodes["out"], value);
+        assert_eq!(
+            fixture
+                .next()
+                .await
+                .and_then(|it| it.cluster)
+                .expect("is sent")
+                .static_nodes["out"],
+            value
+        );
         fixture.show::<Egresses>(out);
         assert_eq!(fixture.next().await, None);
     }
-    fixture.send(WatchEvent::Gone { key: Key::cluster(Kind::Egress, "out".into()), uid: "egress-1".into() });
-    assert!(fixture.next().await.and_then(|it| it.cluster).expect("is sent").static_nodes.is_empty());
+    fixture.send(WatchEvent::Gone {
+        key: Key::cluster(Kind::Egress, "out".into()),
+        uid: "egress-1".into(),
+    });
+    assert!(
+        fixture
+            .next()
+            .await
+            .and_then(|it| it.cluster)
+            .expect("is sent")
+            .static_nodes
+            .is_empty()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -299,11 +454,15 @@ async fn a_host_network_pod_runs_until_its_deletion_or_the_end_of_the_session() 
     fixture.show::<Pods>(pod("d", &[]));
     fixture.send(WatchEvent::Listed(Kind::Pod));
     assert!(fixture.why("a").await.contains("hostNetwork"));
-    let running = |fixture: &Fixture| ["a", "b", "c", "d"].map(|uid| fixture.view.runs_on_host(uid));
+    let running =
+        |fixture: &Fixture| ["a", "b", "c", "d"].map(|uid| fixture.view.runs_on_host(uid));
     assert_eq!(running(&fixture), [true, true, true, false]);
     a["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
     fixture.show::<Pods>(a);
-    fixture.send(WatchEvent::Gone { key: Key::pod(&"db".into(), &"b".into()), uid: "b".into() });
+    fixture.send(WatchEvent::Gone {
+        key: Key::pod(&"db".into(), &"b".into()),
+        uid: "b".into(),
+    });
     // A graceful Node shutdown fails Pods, and does not delete them.
     c["status"]["phase"] = "Failed".into();
     fixture.show::<Pods>(c.clone());
@@ -320,8 +479,12 @@ async fn a_host_network_pod_runs_until_its_deletion_or_the_end_of_the_session() 
 async fn queries_count_pods_at_once_and_the_status_with_a_rate_limit() {
     let mut fixture = Fixture::new();
     let out = "out".into();
-    let counts =
-        |fixture: &Fixture| (fixture.view.selected_pods().get("out").copied(), fixture.findings.selected(&out));
+    let counts = |fixture: &Fixture| {
+        (
+            fixture.view.selected_pods().get("out").copied(),
+            fixture.findings.selected(&out),
+        )
+    };
     fixture.show::<Egresses>(egress(&json!({"podSelector": {}})));
     fixture.pod_updates().await;
     assert_eq!(counts(&fixture), (None, None));
@@ -335,7 +498,11 @@ async fn queries_count_pods_at_once_and_the_status_with_a_rate_limit() {
     assert_eq!(counts(&fixture), (Some(1), Some(1)));
     fixture.show::<Egresses>(egress(&json!({})));
     fixture.pod_updates().await;
-    assert_eq!(counts(&fixture).0, Some(0), "without a selector it selects nobody");
+    assert_eq!(
+        counts(&fixture).0,
+        Some(0),
+        "without a selector it selects nobody"
+    );
     fixture.source = None;
     assert!(fixture.view.selected_pods().is_empty());
 }
@@ -354,10 +521,17 @@ async fn a_pod_is_explained_while_the_pods_are_listed() {
         it
     };
     let db = json!({"matchLabels": {"app": "db"}});
-    let teams = json!({"matchExpressions": [{"key": "team", "operator": "In", "values": ["b", "c"]}]});
+    let teams =
+        json!({"matchExpressions": [{"key": "team", "operator": "In", "values": ["b", "c"]}]});
     fixture.show::<Egresses>(named("empty", json!({})));
-    fixture.show::<Egresses>(named("far", json!({"podSelector": db, "namespaceSelector": teams})));
-    fixture.show::<Egresses>(named("near", json!({"podSelector": db, "namespaceSelector": {}})));
+    fixture.show::<Egresses>(named(
+        "far",
+        json!({"podSelector": db, "namespaceSelector": teams}),
+    ));
+    fixture.show::<Egresses>(named(
+        "near",
+        json!({"podSelector": db, "namespaceSelector": {}}),
+    ));
     let expected = "No Egress selects it: it has the labels app=web, and its Namespace db has the labels team=a. \
         Egress near: podSelector \"app=db\" does not match the Pod; Egress far: podSelector \"app=db\" does not match \
         the Pod, and namespaceSelector \"team in (b,c)\" does not match the Namespace; Egress empty has no valid selector.";
@@ -365,20 +539,37 @@ async fn a_pod_is_explained_while_the_pods_are_listed() {
     for name in ["x", "y", "z"] {
         fixture.show::<Egresses>(named(name, json!({"podSelector": db})));
     }
-    assert!(fixture.why("a").await.ends_with("does not match the Namespace; and 1 more."));
+    assert!(
+        fixture
+            .why("a")
+            .await
+            .ends_with("does not match the Namespace; and 1 more.")
+    );
     let old = fixture.show::<Egresses>(named("old", json!({"podSelector": {}})));
-    assert!(fixture.why("a").await.starts_with("Egress old selects it, but the ledger has not accepted"));
+    assert!(
+        fixture
+            .why("a")
+            .await
+            .starts_with("Egress old selects it, but the ledger has not accepted")
+    );
     fixture.ledger.apply(old);
     assert_eq!(fixture.why("a").await, "Egress old selects it.");
-    fixture.ledger.apply(fixture.show::<Egresses>(named("young", json!({"podSelector": {}}))));
+    fixture
+        .ledger
+        .apply(fixture.show::<Egresses>(named("young", json!({"podSelector": {}}))));
     assert_eq!(
         fixture.why("a").await,
         "Egress old selects it. Egress young also matches, but the oldest Egress takes precedence."
     );
     let view = fixture.view.clone();
-    let found = tokio::spawn(async move { view.explain_pod("db", "a").await }).await.expect("does not panic");
+    let found = tokio::spawn(async move { view.explain_pod("db", "a").await })
+        .await
+        .expect("does not panic");
     let found = found.expect("Pods are listed").expect("it is there");
-    assert_eq!(format!("{} {:?} {:?}", found.node, found.addresses, found.egress), r#"n [10.0.0.2] Some("old")"#);
+    assert_eq!(
+        format!("{} {:?} {:?}", found.node, found.addresses, found.egress),
+        r#"n [10.0.0.2] Some("old")"#
+    );
     fixture.source = None;
     assert_eq!(fixture.view.explain_pod("db", "a").await, Err(NotListed));
 }
@@ -408,16 +599,29 @@ async fn a_pod_counts_for_each_egress_that_gets_a_destination() {
     fixture.show::<Pods>(pod("a", &["10.0.0.2"]));
     fixture.send(WatchEvent::Listed(Kind::Pod));
     for (name, annotations) in [
-        ("all", json!({"holdfast.dev/excluded-destinations": "198.18.0.0/15"})),
+        (
+            "all",
+            json!({"holdfast.dev/excluded-destinations": "198.18.0.0/15"}),
+        ),
         ("bank", json!({"holdfast.dev/destinations": "192.0.2.0/24"})),
         ("copy", json!({"holdfast.dev/destinations": "192.0.2.0/24"})),
     ] {
-        fixture.ledger.apply(fixture.show::<Egresses>(annotated(name, &annotations)));
+        fixture
+            .ledger
+            .apply(fixture.show::<Egresses>(annotated(name, &annotations)));
     }
     let expected = r#"Some("all") [(None, [198.18.0.0/15]), (Some("bank"), [192.0.2.0/24])]"#;
     assert_eq!(egresses(&mut fixture).await, expected);
-    assert_eq!(format!("{:?}", fixture.view.selected_pods()), r#"{"all": 1, "bank": 1, "copy": 0}"#);
-    let older = ["all", "bank", "copy"].map(|name| fixture.findings.older(&name.into()).expect("Pods are listed"));
+    assert_eq!(
+        format!("{:?}", fixture.view.selected_pods()),
+        r#"{"all": 1, "bank": 1, "copy": 0}"#
+    );
+    let older = ["all", "bank", "copy"].map(|name| {
+        fixture
+            .findings
+            .older(&name.into())
+            .expect("Pods are listed")
+    });
     assert_eq!(format!("{older:?}"), r#"[{}, {}, {"bank"}]"#);
     let expected = "Egress all selects it for all destinations except 198.18.0.0/15; Egress bank selects it for \
         192.0.2.0/24; Egress copy selects it for 192.0.2.0/24. The longest prefix takes precedence, and then the oldest \
@@ -426,15 +630,29 @@ async fn a_pod_counts_for_each_egress_that_gets_a_destination() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mistake_in_the_destinations_claims_all_for_a_new_egress_and_no_more_for_an_accepted_one() {
+async fn a_mistake_in_the_destinations_claims_all_for_a_new_egress_and_no_more_for_an_accepted_one()
+{
     let mut fixture = Fixture::new();
     fixture.show::<Pods>(pod("a", &["10.0.0.2"]));
     fixture.send(WatchEvent::Listed(Kind::Pod));
     let bank = |cidrs: &str| annotated("bank", &json!({"holdfast.dev/destinations": cidrs}));
-    assert!(fixture.show::<Egresses>(bank("192.0.2/24")).is_empty(), "it is refused");
+    assert!(
+        fixture.show::<Egresses>(bank("192.0.2/24")).is_empty(),
+        "it is refused"
+    );
     assert_eq!(egresses(&mut fixture).await, r#"Some("bank") []"#);
-    fixture.ledger.apply(fixture.show::<Egresses>(bank("192.0.2.0/24")));
-    assert_eq!(egresses(&mut fixture).await, r#"None [(Some("bank"), [192.0.2.0/24])]"#);
-    assert!(fixture.show::<Egresses>(bank("192.0.2.0/24, 198.18/15")).is_empty(), "it is refused");
+    fixture
+        .ledger
+        .apply(fixture.show::<Egresses>(bank("192.0.2.0/24")));
+    assert_eq!(
+        egresses(&mut fixture).await,
+        r#"None [(Some("bank"), [192.0.2.0/24])]"#
+    );
+    assert!(
+        fixture
+            .show::<Egresses>(bank("192.0.2.0/24, 198.18/15"))
+            .is_empty(),
+        "it is refused"
+    );
     assert_eq!(egresses(&mut fixture).await, "unchanged");
 }

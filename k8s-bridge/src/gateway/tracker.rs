@@ -82,8 +82,13 @@ impl Tracker {
     }
 
     /// Runs until the future is dropped or the informers end.
-    pub async fn run(mut self, client: Client, mut watch_events: mpsc::UnboundedReceiver<WatchEvent>) {
-        let (mut revision, mut subscribed) = (self.ledger.revision(), self.view.watch_new_subscribers());
+    pub async fn run(
+        mut self,
+        client: Client,
+        mut watch_events: mpsc::UnboundedReceiver<WatchEvent>,
+    ) {
+        let (mut revision, mut subscribed) =
+            (self.ledger.revision(), self.view.watch_new_subscribers());
         let mut services = poll_service_cidrs(client).boxed();
         // Without waiting for the first attempt, each new leader would briefly withdraw the Service CIDRs.
         let (mut services_were_tried, mut has_sent) = (false, false);
@@ -111,7 +116,10 @@ impl Tracker {
             // The ledger goes first, or a deleted Pod could be forgotten before its attachment is known.
             revision.mark_unchanged();
             let (now, is_importing) = self.ledger.read(|ledger| {
-                (ledger.tables().clock().revision, ledger.tables().adoption().is_some_and(|row| !row.complete))
+                (
+                    ledger.tables().clock().revision,
+                    ledger.tables().adoption().is_some_and(|row| !row.complete),
+                )
             });
             after = self.read_changes(after, now).await;
             for watch_event in batch {
@@ -133,7 +141,9 @@ impl Tracker {
     fn find_orphans(&mut self, began: Revision) {
         let node_of = |address| {
             self.ledger.read(|ledger| {
-                let mut older = ledger.attachments_of(address).filter(|(_, row)| row.stamp.revision <= began);
+                let mut older = ledger
+                    .attachments_of(address)
+                    .filter(|(_, row)| row.stamp.revision <= began);
                 older.next().map(|(id, _)| id.node.clone())
             })
         };
@@ -152,19 +162,41 @@ impl Tracker {
                 };
             }
         });
-        let counts = counts.into_iter().map(|(egress, count)| (egress, count.unwrap_or_default()));
-        self.findings.update_pod_counts(self.rate_limit.admit(counts, Instant::now()));
+        let counts = counts
+            .into_iter()
+            .map(|(egress, count)| (egress, count.unwrap_or_default()));
+        self.findings
+            .update_pod_counts(self.rate_limit.admit(counts, Instant::now()));
     }
 
-    fn handle_explain_request(&self, ExplainRequest { namespace, name, reply }: ExplainRequest) {
-        let on_host = self.host_pods.get(&Key::pod(&namespace, &name)).cloned().map(PodSelection::for_host_network);
+    fn handle_explain_request(
+        &self,
+        ExplainRequest {
+            namespace,
+            name,
+            reply,
+        }: ExplainRequest,
+    ) {
+        let on_host = self
+            .host_pods
+            .get(&Key::pod(&namespace, &name))
+            .cloned()
+            .map(PodSelection::for_host_network);
         // The caller may have given up.
-        let _ = reply.send(on_host.or_else(|| self.selection.explain(&namespace, &name, &self.selectorless)));
+        let _ = reply.send(on_host.or_else(|| {
+            self.selection
+                .explain(&namespace, &name, &self.selectorless)
+        }));
     }
 
     fn send_update(&mut self) {
         let (pods, awaited) = (self.selection.take_changes(), self.selection.take_awaited());
-        let change = Update { whole: false, pods, cluster: self.cluster.take_change(), awaited };
+        let change = Update {
+            whole: false,
+            pods,
+            cluster: self.cluster.take_change(),
+            awaited,
+        };
         let whole = || Update {
             whole: true,
             pods: self.selection.whole(),
@@ -183,7 +215,13 @@ impl Tracker {
         let revision = self.ledger.read(|ledger| {
             let tables = ledger.tables();
             egresses.extend(tables.egresses().keys().cloned());
-            addresses.extend(tables.attachments().values().flat_map(|row| &row.addresses).map(|it| it.address));
+            addresses.extend(
+                tables
+                    .attachments()
+                    .values()
+                    .flat_map(|row| &row.addresses)
+                    .map(|it| it.address),
+            );
             tables.clock().revision
         });
         for name in egresses {
@@ -200,7 +238,9 @@ impl Tracker {
     /// Reads the ledger's changes after a revision, at least up to `now`. Returns the last revision read.
     async fn read_changes(&mut self, mut after: Revision, now: Revision) -> Revision {
         while after < now {
-            let Ok(changes) = self.ledger.changes(after, BATCH) else { return self.read_ledger().await };
+            let Ok(changes) = self.ledger.changes(after, BATCH) else {
+                return self.read_ledger().await;
+            };
             let Some(last) = changes.last() else { break };
             after = last.revision;
             for change in changes {
@@ -208,7 +248,11 @@ impl Tracker {
                     Event::Put(ObjectId::Egress(name)) | Event::Deleted(ObjectId::Egress(name)) => {
                         self.refresh_egress_rules(&name);
                     }
-                    Event::Attached { address, .. } | Event::Detached { had: Some((address, _)), .. } => {
+                    Event::Attached { address, .. }
+                    | Event::Detached {
+                        had: Some((address, _)),
+                        ..
+                    } => {
                         self.read_attachment(address);
                     }
                     _ => {}
@@ -221,7 +265,12 @@ impl Tracker {
 
     /// All attachments of an address are of one Pod, or of one VM: R21.1.
     fn read_attachment(&mut self, address: IpAddr) {
-        let uid = self.ledger.read(|ledger| ledger.attachments_of(address).next().map(|(_, row)| row.pod.uid.clone()));
+        let uid = self.ledger.read(|ledger| {
+            ledger
+                .attachments_of(address)
+                .next()
+                .map(|(_, row)| row.pod.uid.clone())
+        });
         self.selection.put_attachment(address, uid);
     }
 
@@ -230,33 +279,60 @@ impl Tracker {
     fn refresh_egress_rules(&mut self, name: &Name) {
         let row = self.ledger.read(|ledger| {
             let tables = ledger.tables();
-            tables.egresses().get(name).map(|row| (row.created.clone(), tables.egress_rest(name)))
+            tables
+                .egresses()
+                .get(name)
+                .map(|row| (row.created.clone(), tables.egress_rest(name)))
         });
         let row = row.map(|(created, rest)| (created, OpaqueFields::from_text(&rest)));
-        let written = self.live_rules.get(name).cloned().map(|(written, is_readable)| match &row {
-            // Without this, a mistake in the destinations would send all traffic from the accepted IPs.
-            Some((_, accepted)) if !is_readable => Rule { steering: accepted.steering.clone().into(), ..written },
-            _ => written,
-        });
-        let recorded = row.and_then(|(created, fields)| build_rule(created, &fields.applied_to, fields.steering));
+        let written = self
+            .live_rules
+            .get(name)
+            .cloned()
+            .map(|(written, is_readable)| match &row {
+                // Without this, a mistake in the destinations would send all traffic from the accepted IPs.
+                Some((_, accepted)) if !is_readable => Rule {
+                    steering: accepted.steering.clone().into(),
+                    ..written
+                },
+                _ => written,
+            });
+        let recorded = row
+            .and_then(|(created, fields)| build_rule(created, &fields.applied_to, fields.steering));
         let written = written.filter(|written| recorded.as_ref() != Some(written));
-        let accepted = recorded.map(|recorded| Rule { is_accepted: true, ..recorded });
-        self.selection.put_egress(name, accepted.into_iter().chain(written).collect());
+        let accepted = recorded.map(|recorded| Rule {
+            is_accepted: true,
+            ..recorded
+        });
+        self.selection
+            .put_egress(name, accepted.into_iter().chain(written).collect());
     }
 
     fn handle_watch_event(&mut self, watch_event: WatchEvent) {
-        if let Some(events) = self.node_events.as_ref().filter(|_| watch_event.has_kind(Kind::Node)) {
+        if let Some(events) = self
+            .node_events
+            .as_ref()
+            .filter(|_| watch_event.has_kind(Kind::Node))
+        {
             drop(events.send(watch_event.clone()));
         }
         match watch_event {
             WatchEvent::Version { live, labels } => match &live.object {
-                Ok(Object::Namespace(it)) => self.selection.put_namespace(it.metadata.name.clone(), labels),
+                Ok(Object::Namespace(it)) => self
+                    .selection
+                    .put_namespace(it.metadata.name.clone(), labels),
                 Ok(Object::Node(node)) => {
                     self.cluster.put_node(node);
-                    self.view.put_network_state(self.source, &node.metadata.name, node.has_unready_network());
+                    self.view.put_network_state(
+                        self.source,
+                        &node.metadata.name,
+                        node.has_unready_network(),
+                    );
                 }
                 Ok(Object::Pod(pod)) => self.handle_pod(&live.uid, pod, labels),
-                Ok(Object::Egress(egress)) => self.handle_egress(&egress.metadata.name, Some(egress)),
+                Ok(Object::Egress(egress)) => {
+                    self.handle_egress(&egress.metadata.name, Some(egress))
+                }
                 _ => {}
             },
             WatchEvent::Gone { key, uid } => match key.kind {
@@ -277,11 +353,21 @@ impl Tracker {
     }
 
     fn handle_egress(&mut self, name: &Name, egress: Option<&Egress>) {
-        self.cluster.put_static_node(name, egress.and_then(|it| it.metadata.annotations.get(annotations::STATIC_NODE)));
+        self.cluster.put_static_node(
+            name,
+            egress.and_then(|it| it.metadata.annotations.get(annotations::STATIC_NODE)),
+        );
         let written = egress.and_then(|egress| {
-            let created = CreationKey { seconds: created_at(&egress.metadata), revision: 0, name: name.clone() };
+            let created = CreationKey {
+                seconds: created_at(&egress.metadata),
+                revision: 0,
+                name: name.clone(),
+            };
             let (steering, is_readable) = translate::parse_steering_leniently(egress);
-            Some((build_rule(created, &egress.spec.applied_to, steering)?, is_readable))
+            Some((
+                build_rule(created, &egress.spec.applied_to, steering)?,
+                is_readable,
+            ))
         });
         if egress.is_some() && written.is_none() {
             self.selectorless.insert(name.clone());
@@ -297,7 +383,10 @@ impl Tracker {
 
     /// Handles an update of a hostNetwork Pod, or the deletion of any Pod.
     fn handle_host_network_pod(&mut self, key: Key, uid: &Name, pod: Option<&Pod>) {
-        match pod.filter(|pod| !translate::pod_is_gone(pod)).and_then(|pod| pod.spec.node_name.clone()) {
+        match pod
+            .filter(|pod| !translate::pod_is_gone(pod))
+            .and_then(|pod| pod.spec.node_name.clone())
+        {
             Some(node) => self.host_pods.insert(key, node),
             None => self.host_pods.remove(&key),
         };
@@ -318,13 +407,20 @@ impl Tracker {
                 Some(pod),
             );
         }
-        let Some(node) = pod.spec.node_name.clone() else { return };
+        let Some(node) = pod.spec.node_name.clone() else {
+            return;
+        };
         let running = RunningPod {
             uid: uid.clone(),
             namespace: pod.metadata.namespace(),
             name: pod.metadata.name.clone(),
             node,
-            addresses: pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok()).collect(),
+            addresses: pod
+                .status
+                .pod_ips
+                .iter()
+                .filter_map(|it| address::parse(&it.ip).ok())
+                .collect(),
             needs_sandbox: pod.status.needs_sandbox,
             is_terminating: pod.metadata.deletion_timestamp.is_some(),
             created: created_at(&pod.metadata),
@@ -337,11 +433,19 @@ impl Tracker {
 }
 
 fn created_at(metadata: &ObjectMeta) -> i64 {
-    metadata.creation_timestamp.map_or(0, jiff::Timestamp::as_second)
+    metadata
+        .creation_timestamp
+        .map_or(0, jiff::Timestamp::as_second)
 }
 
 /// Builds a rule that is not accepted yet. `None` if the Egress selects nothing.
 fn build_rule(created: CreationKey, applied_to: &AppliedTo, steering: Steering) -> Option<Rule> {
     let (namespaces, pods) = translate::egress_selectors(&created.name, applied_to)?;
-    Some(Rule { created, is_accepted: false, namespaces, pods, steering: steering.into() })
+    Some(Rule {
+        created,
+        is_accepted: false,
+        namespaces,
+        pods,
+        steering: steering.into(),
+    })
 }

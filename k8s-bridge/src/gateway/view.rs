@@ -92,7 +92,10 @@ impl GatewayView {
     pub fn publish(&self, term: u64, realised: BTreeMap<(Name, IpAddr), Realisation>) {
         let mut by_egress = BTreeMap::<Name, Realisations>::new();
         for ((egress, address), realisation) in realised {
-            by_egress.entry(egress).or_default().insert(address, realisation);
+            by_egress
+                .entry(egress)
+                .or_default()
+                .insert(address, realisation);
         }
         self.published.send_modify(|published| {
             if published.as_ref().is_none_or(|(latest, _)| *latest <= term) {
@@ -104,19 +107,32 @@ impl GatewayView {
     /// Passes a notice to the bridge.
     pub fn notify(&self, notice: Notice) {
         match notice {
-            Notice::Exclusion(node, why) => drop(self.subscription.lock().exclusion_reasons.insert(node, why)),
+            Notice::Exclusion(node, why) => {
+                drop(self.subscription.lock().exclusion_reasons.insert(node, why))
+            }
             Notice::Warning(node, text) => {
-                drop(self.subscription.lock().warnings.as_ref().map(|it| it.try_send((node, text))));
+                drop(
+                    self.subscription
+                        .lock()
+                        .warnings
+                        .as_ref()
+                        .map(|it| it.try_send((node, text))),
+                );
             }
             Notice::BgpConflicts(all) => {
-                self.bgp_conflicts.send_if_modified(|it| std::mem::replace(it, all) != *it);
+                self.bgp_conflicts
+                    .send_if_modified(|it| std::mem::replace(it, all) != *it);
             }
         }
     }
 
     /// The reason for a Node's last exclusion from a pool.
     pub(crate) fn exclusion_reason(&self, node: &Name) -> Option<String> {
-        self.subscription.lock().exclusion_reasons.get(node).cloned()
+        self.subscription
+            .lock()
+            .exclusion_reasons
+            .get(node)
+            .cloned()
     }
 
     /// Subscribes to the warnings about Nodes, and ends the previous subscription.
@@ -138,10 +154,24 @@ impl GatewayView {
     }
 
     /// Explains which Egress selects a Pod. `None` if the Pod is missing, unscheduled or terminated.
-    pub async fn explain_pod(&self, namespace: &str, name: &str) -> Result<Option<PodSelection>, NotListed> {
-        let explainer = self.subscription.lock().queries.explainer.clone().ok_or(NotListed)?;
+    pub async fn explain_pod(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<PodSelection>, NotListed> {
+        let explainer = self
+            .subscription
+            .lock()
+            .queries
+            .explainer
+            .clone()
+            .ok_or(NotListed)?;
         let (reply, answer) = oneshot::channel();
-        let request = ExplainRequest { namespace: namespace.into(), name: name.into(), reply };
+        let request = ExplainRequest {
+            namespace: namespace.into(),
+            name: name.into(),
+            reply,
+        };
         // Either channel closes only when the leader session ends.
         explainer.send(request).await.map_err(|_| NotListed)?;
         answer.await.map_err(|_| NotListed)
@@ -172,7 +202,11 @@ impl GatewayView {
         }
 
         let nodes = &mut subscription.unready_networks;
-        let has_changed = if is_unready { nodes.insert(node.clone()) } else { nodes.remove(node) };
+        let has_changed = if is_unready {
+            nodes.insert(node.clone())
+        } else {
+            nodes.remove(node)
+        };
         subscription.has_unready_networks &= !has_changed;
     }
 
@@ -212,9 +246,20 @@ impl GatewayView {
     /// Sends a delta, or a snapshot if the subscriber has not had one from this source.
     pub(super) fn send_update(&self, source: u64, change: Update, whole: impl FnOnce() -> Update) {
         let mut subscription = self.subscription.lock();
-        let Some(updates) = subscription.updates.as_ref().filter(|_| subscription.source == source) else { return };
-        let update = if subscription.has_snapshot { change } else { whole() };
-        let has_news = update.cluster.is_some() || !update.pods.is_empty() || !update.awaited.is_empty();
+        let Some(updates) = subscription
+            .updates
+            .as_ref()
+            .filter(|_| subscription.source == source)
+        else {
+            return;
+        };
+        let update = if subscription.has_snapshot {
+            change
+        } else {
+            whole()
+        };
+        let has_news =
+            update.cluster.is_some() || !update.pods.is_empty() || !update.awaited.is_empty();
         if has_news && updates.send(update).is_err() {
             subscription.updates = None;
         }

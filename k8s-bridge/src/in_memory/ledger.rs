@@ -43,7 +43,14 @@ impl InMemory {
     pub fn restore(&self) {
         let mut rows = self.0.rows.write();
         let restored = Rows::from_rows(rows.tables().rows().map(|(key, row)| match row {
-            Row::Adoption(row) => (key, Row::Adoption(AdoptionRow { complete: false, restored: true, ..row })),
+            Row::Adoption(row) => (
+                key,
+                Row::Adoption(AdoptionRow {
+                    complete: false,
+                    restored: true,
+                    ..row
+                }),
+            ),
             row => (key, row),
         }));
         *rows = restored.expect("the rows are sound");
@@ -67,8 +74,11 @@ impl InMemory {
 
     /// Applies these actions as one entry.
     pub fn apply(&self, actions: Vec<Action>) {
-        let commands =
-            actions.into_iter().map(|action| Command { source: Source::Kubernetes, only_in_term: None, action });
+        let commands = actions.into_iter().map(|action| Command {
+            source: Source::Kubernetes,
+            only_in_term: None,
+            action,
+        });
         for outcome in self.apply_entry(commands.collect()) {
             outcome.expect("is accepted");
         }
@@ -85,9 +95,17 @@ impl InMemory {
             capacity: None,
             kubelet: Kubelet::Ready,
         };
-        let agent = PutAgent { node: "n".into(), machine: "machine".into(), boot: "boot".into() };
+        let agent = PutAgent {
+            node: "n".into(),
+            machine: "machine".into(),
+            boot: "boot".into(),
+        };
         let attach = Attach {
-            id: AttachmentId { node: "n".into(), container: uid.into(), interface: interface.into() },
+            id: AttachmentId {
+                node: "n".into(),
+                container: uid.into(),
+                interface: interface.into(),
+            },
             boot: "boot".into(),
             pod: PodRef {
                 namespace: "db".into(),
@@ -102,7 +120,11 @@ impl InMemory {
             addresses: Vec::new(),
             namespace_labels: Labels::new(),
         };
-        self.apply(vec![Action::PutNode(node), Action::PutAgent(agent), Action::Attach(attach)]);
+        self.apply(vec![
+            Action::PutNode(node),
+            Action::PutAgent(agent),
+            Action::Attach(attach),
+        ]);
     }
 
     /// The number of applied entries.
@@ -114,7 +136,12 @@ impl InMemory {
         self.0.entries.fetch_add(1, Ordering::Relaxed);
         let mut rows = self.0.rows.write();
         let index = rows.tables().clock().revision + 100;
-        let applied = rows.apply(&Entry { index, term: 1, proposed_at: 1_796_025_600_000, commands });
+        let applied = rows.apply(&Entry {
+            index,
+            term: 1,
+            proposed_at: 1_796_025_600_000,
+            commands,
+        });
         self.0.changes.lock().extend(applied.changes);
         self.0.revision.send_replace(rows.tables().clock().revision);
         applied.outcomes
@@ -156,17 +183,30 @@ impl Ledger for InMemory {
 
     fn recent_releases(&self, owner: &Holder) -> Vec<(IpAddr, PoolId, Holder)> {
         let changes = self.0.changes.lock();
-        let released = changes.iter().rev().filter_map(|change| match &change.event {
-            Event::Released { address, pool, holder, .. } if owner_text(holder) == owner_text(owner) => {
-                Some((*address, pool.clone(), holder.clone()))
-            }
-            _ => None,
-        });
+        let released = changes
+            .iter()
+            .rev()
+            .filter_map(|change| match &change.event {
+                Event::Released {
+                    address,
+                    pool,
+                    holder,
+                    ..
+                } if owner_text(holder) == owner_text(owner) => {
+                    Some((*address, pool.clone(), holder.clone()))
+                }
+                _ => None,
+            });
         released.collect()
     }
 
     fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap> {
         let changes = self.0.changes.lock();
-        Ok(changes.iter().filter(|change| change.revision > after).take(limit).cloned().collect())
+        Ok(changes
+            .iter()
+            .filter(|change| change.revision > after)
+            .take(limit)
+            .cloned()
+            .collect())
     }
 }

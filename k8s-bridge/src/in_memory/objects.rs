@@ -9,5 +9,12 @@ pub fn to_cached<T: Watchable>(object: &Value) -> (Key, Live) {
     let wire = serde_json::from_value(object.clone()).expect("is an object");
     let (metadata, live) = T::reduce_for_cache(wire).expect("is an object");
     let namespace = metadata.namespace.clone().unwrap_or_default();
-    (Key { kind: T::KIND, namespace, name: metadata.name }, live)
+    (
+        Key {
+            kind: T::KIND,
+            namespace,
+            name: metadata.name,
+        },
+        live,
+    )
 }

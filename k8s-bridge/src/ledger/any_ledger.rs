@@ -87,7 +87,10 @@ impl<L: Ledger> DynLedger for Adapter<L> {
     }
 }
 
-#[deny(clippy::missing_trait_methods, reason = "a default method would hide that of the wrapped ledger")]
+#[deny(
+    clippy::missing_trait_methods,
+    reason = "a default method would hide that of the wrapped ledger"
+)]
 impl Ledger for AnyLedger {
     fn cluster(&self) -> Option<String> {
         self.0.cluster()
@@ -101,14 +104,18 @@ impl Ledger for AnyLedger {
         self.0.leads_now(term)
     }
 
-    fn propose(&self, commands: Vec<Command>) -> impl Future<Output = Result<Outcomes, Unproposed>> + Send {
+    fn propose(
+        &self,
+        commands: Vec<Command>,
+    ) -> impl Future<Output = Result<Outcomes, Unproposed>> + Send {
         self.0.propose(commands)
     }
 
     fn read<T>(&self, read: impl FnOnce(&statemachine::Ledger) -> T) -> T {
         let mut read = Some(read);
         let mut result = None;
-        self.0.read(&mut |ledger| result = read.take().map(|read| read(ledger)));
+        self.0
+            .read(&mut |ledger| result = read.take().map(|read| read(ledger)));
         result.expect("`Ledger::read` calls its argument exactly once")
     }
 

@@ -27,7 +27,10 @@ pub trait Ledger: Clone + Send + Sync + 'static {
     fn leads_now(&self, term: u64) -> bool;
 
     /// Proposes the commands as one log entry, and waits until it is applied locally. Fails on a follower.
-    fn propose(&self, commands: Vec<Command>) -> impl Future<Output = Result<Outcomes, Unproposed>> + Send;
+    fn propose(
+        &self,
+        commands: Vec<Command>,
+    ) -> impl Future<Output = Result<Outcomes, Unproposed>> + Send;
 
     /// Reads the local state. No entry is applied while `read` runs, so `read` must be short.
     fn read<T>(&self, read: impl FnOnce(&statemachine::Ledger) -> T) -> T;

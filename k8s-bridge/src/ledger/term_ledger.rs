@@ -6,7 +6,9 @@ use std::sync::Arc;
 use holdfast_statemachine as statemachine;
 use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Action, Change, Command, Mode, Name, PoolId, Rejection, Revision, Source, rules};
+use holdfast_statemachine::{
+    Action, Change, Command, Mode, Name, PoolId, Rejection, Revision, Source, rules,
+};
 use tokio::sync::watch;
 
 use crate::diagnostics::trace::Trace;
@@ -35,7 +37,12 @@ impl TermLedger {
     /// `cluster` is the Raft cluster's ID.
     pub fn new(ledger: AnyLedger, term: u64, cluster: &str) -> TermLedger {
         let start_revision = ledger.read(|ledger| ledger.tables().clock().revision);
-        TermLedger { ledger, term, start_revision, cluster: cluster.into() }
+        TermLedger {
+            ledger,
+            term,
+            start_revision,
+            cluster: cluster.into(),
+        }
     }
 
     pub fn term(&self) -> u64 {
@@ -52,7 +59,11 @@ impl TermLedger {
     }
 
     fn build_command(&self, action: Action) -> Command {
-        Command { source: Source::Kubernetes, only_in_term: Some(self.term), action }
+        Command {
+            source: Source::Kubernetes,
+            only_in_term: Some(self.term),
+            action,
+        }
     }
 
     /// Dry-runs an action.
@@ -67,16 +78,26 @@ impl TermLedger {
 
     /// Whether the action would change nothing.
     pub async fn is_applied(&self, action: &Action) -> bool {
-        self.preview(action).await.is_ok_and(|changes| changes.is_empty())
+        self.preview(action)
+            .await
+            .is_ok_and(|changes| changes.is_empty())
     }
 
     /// Proposes actions as one entry. The outcomes are in the order of the actions.
     pub async fn propose(&self, actions: Vec<Action>) -> Result<Outcomes, Unproposed> {
-        let commands = actions.into_iter().map(|action| self.build_command(action)).collect();
+        let commands = actions
+            .into_iter()
+            .map(|action| self.build_command(action))
+            .collect();
         let outcomes = self.ledger.propose(commands).await?;
         // All commands name the same term, so the entry refuses all of them or none.
-        let is_stale = |outcome: &Result<_, Rejection>| matches!(outcome, Err(Rejection::StaleTerm { .. }));
-        if outcomes.iter().any(is_stale) { Err(Unproposed::NotLeader) } else { Ok(outcomes) }
+        let is_stale =
+            |outcome: &Result<_, Rejection>| matches!(outcome, Err(Rejection::StaleTerm { .. }));
+        if outcomes.iter().any(is_stale) {
+            Err(Unproposed::NotLeader)
+        } else {
+            Ok(outcomes)
+        }
     }
 
     pub fn read<T>(&self, read: impl FnOnce(&statemachine::Ledger) -> T) -> T {
@@ -86,7 +107,9 @@ impl TermLedger {
     /// The UID under which the ledger records an object, if Kubernetes declared it.
     pub fn recorded_uid(&self, object: &ObjectId) -> Option<Name> {
         let recorded = self.read(|ledger| ledger.recorded(object));
-        recorded.filter(|(source, _)| *source == Source::Kubernetes).map(|(_, uid)| uid)
+        recorded
+            .filter(|(source, _)| *source == Source::Kubernetes)
+            .map(|(_, uid)| uid)
     }
 
     pub fn revision(&self) -> watch::Receiver<Revision> {
@@ -114,7 +137,9 @@ impl TermLedger {
         self.read(|ledger| {
             let tables = ledger.tables();
             rules::returns_addresses(tables.clock().rules)
-                && tables.adoption().is_none_or(|row| row.mode == Mode::Standalone)
+                && tables
+                    .adoption()
+                    .is_none_or(|row| row.mode == Mode::Standalone)
         })
     }
 

@@ -45,16 +45,26 @@ impl StaleReasons {
             if self.totals && rules::avoids_conflicts(tables.clock().rules) {
                 keys.extend(tables.pools().keys().map(Key::pool));
             } else if self.pools {
-                let waiting = tables.pools().iter().filter(|(_, row)| row.waiting.is_some());
+                let waiting = tables
+                    .pools()
+                    .iter()
+                    .filter(|(_, row)| row.waiting.is_some());
                 keys.extend(waiting.map(|(id, _)| Key::pool(id)));
             }
             if self.egresses {
                 let has_steady_node = |address| {
-                    tables.placements().get(&address).is_some_and(|placement| !self.nodes.contains(&placement.node))
+                    tables
+                        .placements()
+                        .get(&address)
+                        .is_some_and(|placement| !self.nodes.contains(&placement.node))
                 };
-                let gives_reason =
-                    |item: &EgressItemRow| item.pool.is_some() && !item.granted().is_some_and(has_steady_node);
-                let egresses = tables.egresses().iter().filter(|(_, row)| row.items.iter().any(gives_reason));
+                let gives_reason = |item: &EgressItemRow| {
+                    item.pool.is_some() && !item.granted().is_some_and(has_steady_node)
+                };
+                let egresses = tables
+                    .egresses()
+                    .iter()
+                    .filter(|(_, row)| row.items.iter().any(gives_reason));
                 keys.extend(egresses.map(|(name, _)| Key::egress(name)));
             }
             keys
@@ -68,7 +78,8 @@ impl StaleReasons {
             return Vec::new();
         }
         ledger.read(|ledger| {
-            let has_headroom = |row: &ReservationRow| row.spec.as_ref().is_some_and(|spec| spec.headroom > 0);
+            let has_headroom =
+                |row: &ReservationRow| row.spec.as_ref().is_some_and(|spec| spec.headroom > 0);
             let rows = ledger.tables().reservations().iter();
             rows.filter(|(_, row)| row.waiting.is_some() || has_headroom(row))
                 .map(|(id, _)| Key::stateful_set(id))
@@ -80,7 +91,9 @@ impl StaleReasons {
 /// The Pod that holds an address for one of its interfaces: R21.12.
 pub fn attached_pod(holder: &Holder) -> Option<Key> {
     match holder {
-        Holder::Pod { pod, .. } if pod.interface.is_some() => Some(Key::pod(&pod.namespace, &pod.name)),
+        Holder::Pod { pod, .. } if pod.interface.is_some() => {
+            Some(Key::pod(&pod.namespace, &pod.name))
+        }
         _ => None,
     }
 }
@@ -115,27 +128,42 @@ impl Affected {
 
     /// The objects whose status is stale, apart from condition reasons.
     pub fn keys(self, ledger: &TermLedger) -> BTreeSet<Key> {
-        let Affected { mut keys, ordinals, reopened, reattached, .. } = self;
+        let Affected {
+            mut keys,
+            ordinals,
+            reopened,
+            reattached,
+            ..
+        } = self;
         if !reattached.is_empty() {
             ledger.read(|ledger| {
-                keys.extend(reattached.iter().filter_map(
-                    |address| match ledger.tables().grants().get(address)?.holder {
-                        Holder::Ordinal { id, .. } if id.claim_name().is_some() => Some(Key::stateful_set(&id)),
+                keys.extend(reattached.iter().filter_map(|address| {
+                    match ledger.tables().grants().get(address)?.holder {
+                        Holder::Ordinal { id, .. } if id.claim_name().is_some() => {
+                            Some(Key::stateful_set(&id))
+                        }
                         _ => None,
-                    },
-                ));
+                    }
+                }));
             });
         }
         if !reopened.is_empty() {
             ledger.read(|ledger| {
-                keys.extend(reopened.iter().filter_map(|address| ledger.pool_with(*address)).map(Key::pool));
+                keys.extend(
+                    reopened
+                        .iter()
+                        .filter_map(|address| ledger.pool_with(*address))
+                        .map(Key::pool),
+                );
             });
         }
         if !ordinals.is_empty() {
             ledger.read(|ledger| {
                 for (id, ordinal) in &ordinals {
                     let held = ledger.addresses_of_ordinal(id, *ordinal);
-                    let grants = held.iter().filter_map(|address| ledger.tables().grants().get(address));
+                    let grants = held
+                        .iter()
+                        .filter_map(|address| ledger.tables().grants().get(address));
                     keys.extend(grants.map(|grant| Key::pool(&grant.pool)));
                 }
             });
@@ -210,7 +238,10 @@ impl Affected {
                 | Event::Withheld { .. }
         );
         match event {
-            Event::Put(object) | Event::Deleted(object) | Event::Waits { object, .. } | Event::Met { object, .. } => {
+            Event::Put(object)
+            | Event::Deleted(object)
+            | Event::Waits { object, .. }
+            | Event::Met { object, .. } => {
                 self.add_object(object);
             }
             Event::Granted { pool, holder, .. } => {
@@ -240,10 +271,15 @@ impl Affected {
                 self.reasons.egresses = true;
             }
             Event::Pinned { egress, .. } => self.add_egress(egress),
-            Event::Drained { .. } | Event::Excluded { .. } | Event::Settings | Event::Liveness(_) => {
+            Event::Drained { .. }
+            | Event::Excluded { .. }
+            | Event::Settings
+            | Event::Liveness(_) => {
                 self.reasons.egresses = true;
             }
-            Event::SessionBegun { node, .. } | Event::SessionChanged { node, .. } | Event::SessionEnded { node } => {
+            Event::SessionBegun { node, .. }
+            | Event::SessionChanged { node, .. }
+            | Event::SessionEnded { node } => {
                 self.add_object(&ObjectId::Node(node.clone()));
             }
             Event::Retired { pool, .. } => self.add_pool(pool),
@@ -254,7 +290,11 @@ impl Affected {
                 self.reopened.insert(*address);
             }
             Event::Retained { id, .. } => drop(self.reservations.insert(id.clone())),
-            Event::Attached { address, .. } | Event::Detached { had: Some((address, _)), .. } => {
+            Event::Attached { address, .. }
+            | Event::Detached {
+                had: Some((address, _)),
+                ..
+            } => {
                 self.reattached.insert(*address);
             }
             // No status shows these.
@@ -281,19 +321,44 @@ mod tests {
     use super::*;
 
     fn of(event: Event) -> (Vec<String>, usize, bool) {
-        let change = Change { revision: 1, index: 1, at: 0, cause: Cause::Deadline, event };
-        let Affected { keys, ordinals, reasons, .. } = Affected::from_changes(&[change]);
-        (keys.iter().map(ToString::to_string).collect(), ordinals.len(), reasons.egresses)
+        let change = Change {
+            revision: 1,
+            index: 1,
+            at: 0,
+            cause: Cause::Deadline,
+            event,
+        };
+        let Affected {
+            keys,
+            ordinals,
+            reasons,
+            ..
+        } = Affected::from_changes(&[change]);
+        (
+            keys.iter().map(ToString::to_string).collect(),
+            ordinals.len(),
+            reasons.egresses,
+        )
     }
 
     #[test]
     fn a_change_affects_the_objects_that_show_it() {
-        let pool = |kind, name: &str| PoolId { kind, name: name.into() };
+        let pool = |kind, name: &str| PoolId {
+            kind,
+            name: name.into(),
+        };
         let ip_pool = || pool(PoolKind::IpPool, "p");
         let external = || pool(PoolKind::ExternalIpPool, "e");
         let address = [10, 0, 0, 2].into();
-        let id = StatefulSetId { namespace: "db".into(), name: "pg".into() };
-        let ordinal = |former| Holder::Ordinal { id: id.clone(), ordinal: 0, former };
+        let id = StatefulSetId {
+            namespace: "db".into(),
+            name: "pg".into(),
+        };
+        let ordinal = |former| Holder::Ordinal {
+            id: id.clone(),
+            ordinal: 0,
+            former,
+        };
         let egress = |name: &str| Holder::Egress { name: name.into() };
         let pod = PodRef {
             namespace: "db".into(),
@@ -303,30 +368,86 @@ mod tests {
             interface: None,
         };
         let keys = |keys: &[&str]| keys.iter().map(|key| (*key).to_owned()).collect::<Vec<_>>();
-        let waits = |object| Event::Waits { object, item: None, waiting: Vec::new() };
+        let waits = |object| Event::Waits {
+            object,
+            item: None,
+            waiting: Vec::new(),
+        };
         for (event, expected) in [
-            (Event::Put(ObjectId::Pool(ip_pool())), (keys(&["IPPool p"]), 0, false)),
-            (Event::Put(ObjectId::Pool(external())), (keys(&["ExternalIPPool e"]), 0, true)),
-            (Event::Put(ObjectId::Node("n".into())), (keys(&[]), 0, true)),
-            (waits(ObjectId::Egress("web".into())), (keys(&["Egress web"]), 0, false)),
-            (waits(ObjectId::Reservation(id.clone())), (keys(&[]), 0, false)),
-            (Event::Granted { address, pool: ip_pool(), holder: ordinal(false) }, (keys(&["IPPool p"]), 1, false)),
             (
-                Event::Granted { address, pool: external(), holder: egress("web") },
+                Event::Put(ObjectId::Pool(ip_pool())),
+                (keys(&["IPPool p"]), 0, false),
+            ),
+            (
+                Event::Put(ObjectId::Pool(external())),
+                (keys(&["ExternalIPPool e"]), 0, true),
+            ),
+            (Event::Put(ObjectId::Node("n".into())), (keys(&[]), 0, true)),
+            (
+                waits(ObjectId::Egress("web".into())),
+                (keys(&["Egress web"]), 0, false),
+            ),
+            (
+                waits(ObjectId::Reservation(id.clone())),
+                (keys(&[]), 0, false),
+            ),
+            (
+                Event::Granted {
+                    address,
+                    pool: ip_pool(),
+                    holder: ordinal(false),
+                },
+                (keys(&["IPPool p"]), 1, false),
+            ),
+            (
+                Event::Granted {
+                    address,
+                    pool: external(),
+                    holder: egress("web"),
+                },
                 (keys(&["ExternalIPPool e", "Egress web"]), 0, true),
             ),
             (
-                Event::Transferred { address, pool: external(), from: egress("a"), to: egress("b") },
+                Event::Transferred {
+                    address,
+                    pool: external(),
+                    from: egress("a"),
+                    to: egress("b"),
+                },
                 (keys(&["ExternalIPPool e", "Egress a", "Egress b"]), 0, true),
             ),
             (
-                Event::Released { address, pool: ip_pool(), holder: ordinal(true), cooling_until: None },
+                Event::Released {
+                    address,
+                    pool: ip_pool(),
+                    holder: ordinal(true),
+                    cooling_until: None,
+                },
                 (keys(&["IPPool p"]), 1, false),
             ),
-            (Event::Bound { id: id.clone(), ordinal: 0, pod: pod.clone() }, (keys(&[]), 1, false)),
-            (Event::Unbound { id: id.clone(), ordinal: 0, pod }, (keys(&[]), 1, false)),
             (
-                Event::Unplaced { address, egress: "web".into(), from: "n".into(), why: MoveReason::NodeGone },
+                Event::Bound {
+                    id: id.clone(),
+                    ordinal: 0,
+                    pod: pod.clone(),
+                },
+                (keys(&[]), 1, false),
+            ),
+            (
+                Event::Unbound {
+                    id: id.clone(),
+                    ordinal: 0,
+                    pod,
+                },
+                (keys(&[]), 1, false),
+            ),
+            (
+                Event::Unplaced {
+                    address,
+                    egress: "web".into(),
+                    from: "n".into(),
+                    why: MoveReason::NodeGone,
+                },
                 (keys(&["Egress web"]), 0, true),
             ),
             (Event::Cooled { address }, (keys(&[]), 0, false)),
@@ -337,23 +458,92 @@ mod tests {
 
     #[test]
     fn grants_waits_and_retention_affect_the_reservation() {
-        let id = StatefulSetId { namespace: "db".into(), name: "pg".into() };
-        let (address, pool) = ([10, 0, 0, 2].into(), PoolId { kind: PoolKind::IpPool, name: "p".into() });
+        let id = StatefulSetId {
+            namespace: "db".into(),
+            name: "pg".into(),
+        };
+        let (address, pool) = (
+            [10, 0, 0, 2].into(),
+            PoolId {
+                kind: PoolKind::IpPool,
+                name: "p".into(),
+            },
+        );
         let object = ObjectId::Reservation(id.clone());
-        let ordinal = Holder::Ordinal { id: id.clone(), ordinal: 0, former: false };
+        let ordinal = Holder::Ordinal {
+            id: id.clone(),
+            ordinal: 0,
+            former: false,
+        };
         let other = Holder::Egress { name: "web".into() };
         for (event, is_shown) in [
-            (Event::Waits { object: object.clone(), item: None, waiting: Vec::new() }, true),
-            (Event::Met { object: object.clone(), item: None }, true),
+            (
+                Event::Waits {
+                    object: object.clone(),
+                    item: None,
+                    waiting: Vec::new(),
+                },
+                true,
+            ),
+            (
+                Event::Met {
+                    object: object.clone(),
+                    item: None,
+                },
+                true,
+            ),
             (Event::Deleted(object), true),
-            (Event::Granted { address, pool: pool.clone(), holder: ordinal.clone() }, true),
-            (Event::Transferred { address, pool: pool.clone(), from: ordinal.clone(), to: other.clone() }, true),
-            (Event::Released { address, pool: pool.clone(), holder: ordinal, cooling_until: None }, true),
-            (Event::Retained { id: id.clone(), ordinal: 0, until: Some(1) }, true),
-            (Event::Granted { address, pool, holder: other }, false),
+            (
+                Event::Granted {
+                    address,
+                    pool: pool.clone(),
+                    holder: ordinal.clone(),
+                },
+                true,
+            ),
+            (
+                Event::Transferred {
+                    address,
+                    pool: pool.clone(),
+                    from: ordinal.clone(),
+                    to: other.clone(),
+                },
+                true,
+            ),
+            (
+                Event::Released {
+                    address,
+                    pool: pool.clone(),
+                    holder: ordinal,
+                    cooling_until: None,
+                },
+                true,
+            ),
+            (
+                Event::Retained {
+                    id: id.clone(),
+                    ordinal: 0,
+                    until: Some(1),
+                },
+                true,
+            ),
+            (
+                Event::Granted {
+                    address,
+                    pool,
+                    holder: other,
+                },
+                false,
+            ),
             (Event::Cooled { address }, false),
         ] {
-            let change = Change { revision: 1, index: 1, at: 0, cause: Cause::Deadline, event };
+            let change = Change {
+                revision: 1,
+                index: 1,
+                at: 0,
+                cause: Cause::Deadline,
+                event,
+            };
             let affected = Affected::from_changes(std::slice::from_ref(&change)).reservations;
             assert_eq!(affected.contains(&id), is_shown, "{change:?}");
         }

@@ -14,15 +14,25 @@ use crate::ledger::term_ledger::TermLedger;
 const ATTEMPTS: usize = 4;
 
 /// Another writer's change is undone at once, however often it comes, because traffic is lost or leaks until then.
-pub async fn write_gateway<M: Default>(ledger: &TermLedger, gateway: &GatewayStatus, pass: &mut Pass<M>) -> Next {
+pub async fn write_gateway<M: Default>(
+    ledger: &TermLedger,
+    gateway: &GatewayStatus,
+    pass: &mut Pass<M>,
+) -> Next {
     for _ in 0..ATTEMPTS {
-        let Some(live) = pass.newest_version() else { return Next::Gone };
-        let (update, _) =
-            ledger.read(|ledger| compute_gateway_update(ledger, &live, |egress| gateway.realised(egress)));
-        let hosted_since = ledger.read(|ledger| compute_hosted_since(ledger, &live, |egress| gateway.realised(egress)));
+        let Some(live) = pass.newest_version() else {
+            return Next::Gone;
+        };
+        let (update, _) = ledger.read(|ledger| {
+            compute_gateway_update(ledger, &live, |egress| gateway.realised(egress))
+        });
+        let hosted_since = ledger
+            .read(|ledger| compute_hosted_since(ledger, &live, |egress| gateway.realised(egress)));
         let update = update.or_else(|| {
-            let present =
-                &as_policy(&live).filter(|_| hosted_since.is_some_and(|(_, is_new)| is_new))?.spec.egress_gateway;
+            let present = &as_policy(&live)
+                .filter(|_| hosted_since.is_some_and(|(_, is_new)| is_new))?
+                .spec
+                .egress_gateway;
             Some(json!({"nodeSelector": present.node_selector, "egressIP": present.address()?}))
         });
         let Some(update) = update else {
@@ -30,20 +40,39 @@ pub async fn write_gateway<M: Default>(ledger: &TermLedger, gateway: &GatewaySta
             return Next::UpToDate;
         };
         let now = Instant::now();
-        let refused_until = pass.state.spec_refusal.as_ref().map(|refusal| refusal.retry_at).filter(|at| *at > now);
+        let refused_until = pass
+            .state
+            .spec_refusal
+            .as_ref()
+            .map(|refusal| refusal.retry_at)
+            .filter(|at| *at > now);
         if let Some(at) = refused_until.or_else(|| pass.reserve_write(Part::Spec, now)) {
             return Next::At(at);
         }
-        match apply_gateway(&pass.context.objects.client, &pass.key, &live, update, hosted_since.map(|(time, _)| time))
-            .await
+        match apply_gateway(
+            &pass.context.objects.client,
+            &pass.key,
+            &live,
+            update,
+            hosted_since.map(|(time, _)| time),
+        )
+        .await
         {
             // The placement may have changed meanwhile, so the loop looks again.
             Ok(written) => {
                 pass.state.reset_backoff();
-                pass.context.feedback.report.change(|state| state.spec_writes += 1);
+                pass.context
+                    .feedback
+                    .report
+                    .change(|state| state.spec_writes += 1);
                 let address = |live: &Live| as_policy(live)?.spec.egress_gateway.address();
-                if let Some((had, has)) = address(&live).zip(address(&written)).filter(|(had, has)| had != has) {
-                    pass.context.feedback.report_renumbering(&pass.key, &live.uid, &[(had, has)]);
+                if let Some((had, has)) = address(&live)
+                    .zip(address(&written))
+                    .filter(|(had, has)| had != has)
+                {
+                    pass.context
+                        .feedback
+                        .report_renumbering(&pass.key, &live.uid, &[(had, has)]);
                 }
                 pass.state.answered(written);
             }

@@ -43,9 +43,23 @@ pub struct Feed {
 }
 
 impl Feed {
-    pub fn new(ledger: TermLedger, objects: Arc<Objects>, queues: Arc<WorkQueues>, feedback: Arc<Feedback>) -> Feed {
+    pub fn new(
+        ledger: TermLedger,
+        objects: Arc<Objects>,
+        queues: Arc<WorkQueues>,
+        feedback: Arc<Feedback>,
+    ) -> Feed {
         let (entry, reasons) = (Vec::new(), StaleReasons::default());
-        Feed { ledger, objects, queues, feedback, gateway: None, entry, reasons, reasons_at: None }
+        Feed {
+            ledger,
+            objects,
+            queues,
+            feedback,
+            gateway: None,
+            entry,
+            reasons,
+            reasons_at: None,
+        }
     }
 
     /// Lets Events say why a Node cannot serve a pool.
@@ -105,14 +119,22 @@ impl Feed {
                         self.queues.mirror.add_all(self.objects.cache.keys(kind));
                     }
                     let reservations = self.ledger.read(|ledger| {
-                        ledger.tables().reservations().keys().map(Key::stateful_set).collect::<Vec<_>>()
+                        ledger
+                            .tables()
+                            .reservations()
+                            .keys()
+                            .map(Key::stateful_set)
+                            .collect::<Vec<_>>()
                     });
                     for key in reservations {
                         self.queues.queue_write(&key);
                     }
-                    let pods: Vec<Key> = self
-                        .ledger
-                        .read(|ledger| ledger.grants_of_pods().filter_map(|row| attached_pod(&row.holder)).collect());
+                    let pods: Vec<Key> = self.ledger.read(|ledger| {
+                        ledger
+                            .grants_of_pods()
+                            .filter_map(|row| attached_pod(&row.holder))
+                            .collect()
+                    });
                     self.queues.reconcile.add_all(pods);
                     now
                 }
@@ -124,7 +146,9 @@ impl Feed {
     /// This comes before the objects are queued, so that their next passes find the traces.
     fn forward_traces(&self, changes: &[Change]) {
         for entry in changes.chunk_by(|one, next| one.index == next.index) {
-            let Some(trace) = self.ledger.trace(entry[0].index) else { continue };
+            let Some(trace) = self.ledger.trace(entry[0].index) else {
+                continue;
+            };
             for key in Affected::from_changes(entry).keys(&self.ledger) {
                 self.queues.traces.add(key, trace.clone());
             }
@@ -134,24 +158,32 @@ impl Feed {
     fn queue_affected(&mut self, changes: &[Change]) {
         let mut affected = Affected::from_changes(changes);
         if !affected.reasons.is_empty() {
-            self.reasons_at.get_or_insert(Instant::now() + REASON_REFRESH_DELAY);
+            self.reasons_at
+                .get_or_insert(Instant::now() + REASON_REFRESH_DELAY);
             self.reasons.merge(std::mem::take(&mut affected.reasons));
         }
         for key in affected.reservations.iter().map(Key::stateful_set) {
             self.queues.queue_write(&key);
             self.queues.queue_record(&key);
         }
-        self.queues.reconcile.add_all(affected.pods_to_reconcile(&self.ledger));
+        self.queues
+            .reconcile
+            .add_all(affected.pods_to_reconcile(&self.ledger));
 
         let keys = affected.keys(&self.ledger);
         // A claim's IPs can change once its last attachment has ended.
-        self.queues.reconcile.add_all(keys.iter().filter(|key| key.kind == Kind::IpamClaim).cloned());
+        self.queues.reconcile.add_all(
+            keys.iter()
+                .filter(|key| key.kind == Kind::IpamClaim)
+                .cloned(),
+        );
         self.queues.mirror.add_all(keys);
     }
 
     /// Queues the unchanged objects whose desired actions differ after these ledger changes.
     fn queue_reconciles(&self, changes: &[Change]) {
-        let has = |is: fn(&statemachine::Event) -> bool| changes.iter().any(|change| is(&change.event));
+        let has =
+            |is: fn(&statemachine::Event) -> bool| changes.iter().any(|change| is(&change.event));
         if has(|event| matches!(event, statemachine::Event::Rules { .. })) {
             for kind in [
                 Kind::IpPool,
@@ -167,14 +199,24 @@ impl Feed {
             self.queues.cilium.notify_one();
         }
         for change in changes {
-            if let statemachine::Event::Granted { holder: Holder::Egress { name }, .. } = &change.event {
+            if let statemachine::Event::Granted {
+                holder: Holder::Egress { name },
+                ..
+            } = &change.event
+            {
                 self.queues.queue_record(&Key::egress(name));
             }
         }
         if has(|event| matches!(event, statemachine::Event::Fenced { .. })) {
             let mut pods = self.objects.cache.list(Kind::Pod);
-            pods.retain(|(_, live)| live.object.as_ref().is_ok_and(|pod| pod.metadata().deletion_timestamp.is_some()));
-            self.queues.reconcile.add_all(pods.into_iter().map(|(key, _)| key));
+            pods.retain(|(_, live)| {
+                live.object
+                    .as_ref()
+                    .is_ok_and(|pod| pod.metadata().deletion_timestamp.is_some())
+            });
+            self.queues
+                .reconcile
+                .add_all(pods.into_iter().map(|(key, _)| key));
         }
     }
 
@@ -182,7 +224,11 @@ impl Feed {
     /// (`is_last`), because the ledger announces its revision entry by entry.
     fn record_events(&mut self, changes: Vec<Change>, is_last: bool) {
         for change in changes {
-            if self.entry.last().is_some_and(|last| last.index != change.index) {
+            if self
+                .entry
+                .last()
+                .is_some_and(|last| last.index != change.index)
+            {
                 self.record_entry_events();
             }
             self.entry.push(change);
@@ -195,16 +241,26 @@ impl Feed {
     fn record_entry_events(&mut self) {
         // The ledger does not know that a Pod outside a StatefulSet will ask for the same address again.
         for change in &mut self.entry {
-            if let statemachine::Event::Declined { address, pod, cooling_until, .. } = &mut change.event {
+            if let statemachine::Event::Declined {
+                address,
+                pod,
+                cooling_until,
+                ..
+            } = &mut change.event
+            {
                 let live = self.objects.cache.get(&Key::pod(&pod.namespace, &pod.name));
                 cooling_until.take_if(|_| {
-                    live.is_some_and(|it| it.object.as_ref().is_ok_and(|it| translate::requests_address(it, *address)))
+                    live.is_some_and(|it| {
+                        it.object
+                            .as_ref()
+                            .is_ok_and(|it| translate::requests_address(it, *address))
+                    })
                 });
             }
         }
-        for event in
-            from_changes(&std::mem::take(&mut self.entry), |node| self.gateway.as_ref()?.exclusion_reason(node))
-        {
+        for event in from_changes(&std::mem::take(&mut self.entry), |node| {
+            self.gateway.as_ref()?.exclusion_reason(node)
+        }) {
             let uid = self.uid(&event.regarding);
             self.feedback.recorder.record(Event { uid, ..event });
         }
@@ -212,7 +268,15 @@ impl Feed {
 
     /// The UID of an object, as it was seen or as the ledger records it. It is empty if neither has it.
     fn uid(&self, key: &Key) -> Name {
-        let recorded = || self.ledger.read(|ledger| ledger.recorded(&key.object()?)).map(|(_, uid)| uid);
-        self.objects.cache.uid(key).or_else(recorded).unwrap_or_default()
+        let recorded = || {
+            self.ledger
+                .read(|ledger| ledger.recorded(&key.object()?))
+                .map(|(_, uid)| uid)
+        };
+        self.objects
+            .cache
+            .uid(key)
+            .or_else(recorded)
+            .unwrap_or_default()
     }
 }

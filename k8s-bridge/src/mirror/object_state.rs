@@ -54,10 +54,13 @@ impl<M: Default> ObjectState<M> {
         // etcd restore that lost our write. If the write was not lost, the next one conflicts, and the object is
         // fetched.
         let is_listed_again = self.last_cached.as_ref().is_some_and(|last_cached| {
-            !Arc::ptr_eq(last_cached, &cached) && !is_newer(&cached.resource_version, &last_cached.resource_version)
+            !Arc::ptr_eq(last_cached, &cached)
+                && !is_newer(&cached.resource_version, &last_cached.resource_version)
         });
         let answered = self.answered.as_ref().filter(|_| !is_listed_again);
-        if let Some(answered) = answered.filter(|it| is_newer(&it.resource_version, &cached.resource_version)) {
+        if let Some(answered) =
+            answered.filter(|it| is_newer(&it.resource_version, &cached.resource_version))
+        {
             self.last_cached = Some(cached);
             return answered.clone();
         }
@@ -65,7 +68,11 @@ impl<M: Default> ObjectState<M> {
         self.last_cached = Some(cached.clone());
         self.answered = None;
         // Statuses may be large, so both share one copy of the same version.
-        if self.written.as_ref().is_some_and(|it| it.resource_version == cached.resource_version) {
+        if self
+            .written
+            .as_ref()
+            .is_some_and(|it| it.resource_version == cached.resource_version)
+        {
             self.written = Some(cached.clone());
         }
         cached
@@ -79,8 +86,11 @@ impl<M: Default> ObjectState<M> {
     /// Forgets everything if the name belongs to another object now.
     fn reset_if_replaced(&mut self, uid: &Name) {
         if self.uid != *uid {
-            *self =
-                ObjectState { uid: uid.clone(), traces: std::mem::take(&mut self.traces), ..ObjectState::default() };
+            *self = ObjectState {
+                uid: uid.clone(),
+                traces: std::mem::take(&mut self.traces),
+                ..ObjectState::default()
+            };
         }
     }
 

@@ -11,17 +11,29 @@ const UNKNOWN_WRITER: &str = "an unknown writer";
 ///
 /// `written` is the object as the last write of this leader session left it, if there was one.
 pub fn find_status_writer(there: &Live, written: Option<&Live>, cluster: &str) -> Option<Name> {
-    let others =
-        || there.managers.iter().filter(|manager| is_other_manager(manager, "status") && manager.owns(&["status"]));
+    let others = || {
+        there
+            .managers
+            .iter()
+            .filter(|manager| is_other_manager(manager, "status") && manager.owns(&["status"]))
+    };
     if let Some(written) = written {
         return (there.status != written.status)
             .then(|| newest_manager(others()).unwrap_or_else(|| UNKNOWN_WRITER.into()));
     }
     // A write before Holdfast's first one overwrote nothing.
-    if there.status.pointer("/holdfast/cluster").and_then(|it| it.as_str()) != Some(cluster) {
+    if there
+        .status
+        .pointer("/holdfast/cluster")
+        .and_then(|it| it.as_str())
+        != Some(cluster)
+    {
         return None;
     }
-    let ours = there.managers.iter().filter(|it| it.is_holdfast() && &*it.subresource == "status");
+    let ours = there
+        .managers
+        .iter()
+        .filter(|it| it.is_holdfast() && &*it.subresource == "status");
     let ours = ours.filter_map(|manager| manager.time).max();
     newest_manager(others().filter(|manager| manager.time > ours))
 }
@@ -29,8 +41,16 @@ pub fn find_status_writer(there: &Live, written: Option<&Live>, cluster: &str) -
 /// The writer that changed the spec of an object since Holdfast last wrote anything of it. One that only removed a
 /// field left no trace.
 pub fn find_spec_writer(there: &Live) -> Name {
-    let ours = there.managers.iter().filter(|manager| manager.is_holdfast()).filter_map(|it| it.time).max();
-    let since = there.managers.iter().filter(|manager| is_other_manager(manager, "") && manager.time > ours);
+    let ours = there
+        .managers
+        .iter()
+        .filter(|manager| manager.is_holdfast())
+        .filter_map(|it| it.time)
+        .max();
+    let since = there
+        .managers
+        .iter()
+        .filter(|manager| is_other_manager(manager, "") && manager.time > ours);
     newest_manager(since).unwrap_or_else(|| UNKNOWN_WRITER.into())
 }
 
@@ -39,7 +59,9 @@ fn is_other_manager(manager: &Manager, subresource: &str) -> bool {
 }
 
 fn newest_manager<'a>(managers: impl Iterator<Item = &'a Manager>) -> Option<Name> {
-    managers.max_by_key(|manager| manager.time).map(|manager| manager.manager.clone())
+    managers
+        .max_by_key(|manager| manager.time)
+        .map(|manager| manager.manager.clone())
 }
 
 #[cfg(test)]
@@ -72,13 +94,25 @@ mod tests {
         let written = live(5, &json!([early]));
         let edited = live(4, &json!([before, early, late]));
         let name = |name: &str| Some(Name::from(name));
-        assert_eq!(find_status_writer(&edited, Some(&written), "c"), name("kubectl-edit"));
-        assert_eq!(find_status_writer(&live(5, &json!([early, late])), Some(&written), "c"), None);
+        assert_eq!(
+            find_status_writer(&edited, Some(&written), "c"),
+            name("kubectl-edit")
+        );
+        assert_eq!(
+            find_status_writer(&live(5, &json!([early, late])), Some(&written), "c"),
+            None
+        );
         // A writer that only removed something manages no field.
-        assert_eq!(find_status_writer(&live(4, &json!([early])), Some(&written), "c"), name(UNKNOWN_WRITER));
+        assert_eq!(
+            find_status_writer(&live(4, &json!([early])), Some(&written), "c"),
+            name(UNKNOWN_WRITER)
+        );
         // A new leader session learns it from `managedFields`.
         assert_eq!(find_status_writer(&edited, None, "c"), name("kubectl-edit"));
-        assert_eq!(find_status_writer(&live(5, &json!([before, early])), None, "c"), None);
+        assert_eq!(
+            find_status_writer(&live(5, &json!([before, early])), None, "c"),
+            None
+        );
         assert_eq!(find_status_writer(&edited, None, "another"), None);
     }
 
@@ -87,8 +121,14 @@ mod tests {
         let spec = |name: &str, time: &str| json!({"manager": name, "time": time, "fieldsV1": {"f:spec": {}}});
         let ours = manager("holdfast", "2026-01-02T00:00:00Z");
         let before = spec("kubectl-create", "2026-01-01T00:00:00Z");
-        assert_eq!(&*find_spec_writer(&live(5, &json!([before, ours]))), UNKNOWN_WRITER);
+        assert_eq!(
+            &*find_spec_writer(&live(5, &json!([before, ours]))),
+            UNKNOWN_WRITER
+        );
         let after = spec("kubectl-edit", "2026-01-03T00:00:00Z");
-        assert_eq!(&*find_spec_writer(&live(5, &json!([before, ours, after]))), "kubectl-edit");
+        assert_eq!(
+            &*find_spec_writer(&live(5, &json!([before, ours, after]))),
+            "kubectl-edit"
+        );
     }
 }

@@ -55,7 +55,15 @@ impl Context {
         let (spec_budget, status_budget) = (RateLimit::new(200, 400), RateLimit::new(200, 400));
         let byte_budget = ByteRateLimit::new(status_rate);
         let pods_budget = pace_tenants.then(|| PodRateLimit::new(status_rate));
-        Context { objects, queues, feedback, spec_budget, status_budget, byte_budget, pods_budget }
+        Context {
+            objects,
+            queues,
+            feedback,
+            spec_budget,
+            status_budget,
+            byte_budget,
+            pods_budget,
+        }
     }
 }
 
@@ -69,7 +77,10 @@ impl LoadSource for Context {
             spec_budget: self.spec_budget.utilization(now),
             status_budget: self.status_budget.utilization(now),
             byte_budget: self.byte_budget.utilization(now),
-            pods_budget: self.pods_budget.as_ref().map_or(0.0, |budget| budget.utilization(now)),
+            pods_budget: self
+                .pods_budget
+                .as_ref()
+                .map_or(0.0, |budget| budget.utilization(now)),
         }
     }
 }
@@ -104,7 +115,10 @@ pub struct Pass<M> {
 impl<M: Default> Pass<M> {
     /// The newest known version of the object. `None` if it is gone.
     pub fn newest_version(&mut self) -> Option<Arc<Live>> {
-        Some(self.state.resolve_newest(self.context.objects.cache.get(&self.key)?))
+        Some(
+            self.state
+                .resolve_newest(self.context.objects.cache.get(&self.key)?),
+        )
     }
 
     /// The time until which a request is delayed. `None` if it may be sent now.
@@ -129,11 +143,23 @@ impl<M: Default> Pass<M> {
     /// The byte rate limit delays only writes that nobody waits for and, if tenants are rate-limited, those for Pods
     /// whose Namespaces are over their own limit. The caller retries with the newest status at the returned time, or
     /// earlier if the object changes. `now` is when the computation of the status began.
-    pub fn reserve_status_write(&mut self, bytes: usize, awaited: Awaited, now: Instant) -> Option<Instant> {
-        let ObjectState { pace, not_before, awaited_by, .. } = &mut self.state;
+    pub fn reserve_status_write(
+        &mut self,
+        bytes: usize,
+        awaited: Awaited,
+        now: Instant,
+    ) -> Option<Instant> {
+        let ObjectState {
+            pace,
+            not_before,
+            awaited_by,
+            ..
+        } = &mut self.state;
         let passes_at = match (&awaited, &self.context.pods_budget) {
             (Awaited::ByNobody, _) => None,
-            (Awaited::ByPods(namespaces), Some(budget)) => Some(budget.available_at(now, bytes, namespaces)),
+            (Awaited::ByPods(namespaces), Some(budget)) => {
+                Some(budget.available_at(now, bytes, namespaces))
+            }
             (Awaited::ByPods(_), None) | (Awaited::ByOthers, _) => Some(now),
         };
         *awaited_by = BTreeSet::new();
@@ -158,20 +184,33 @@ impl<M: Default> Pass<M> {
     /// Records a successful status write whose request started at `began`.
     pub fn record_status_write(&mut self, bytes: usize, began: Instant) {
         let took = began.elapsed();
-        self.context.feedback.report.metrics.status_write.observe(took.as_secs_f64());
+        self.context
+            .feedback
+            .report
+            .metrics
+            .status_write
+            .observe(took.as_secs_f64());
         for trace in std::mem::take(&mut self.state.traces) {
             trace.status_written(&self.key, took);
         }
         self.state.reset_backoff();
-        self.state.pace.record_write(&self.context.byte_budget, bytes, began);
+        self.state
+            .pace
+            .record_write(&self.context.byte_budget, bytes, began);
         let awaited_by = std::mem::take(&mut self.state.awaited_by);
-        if let Some(budget) = self.context.pods_budget.as_ref().filter(|_| !awaited_by.is_empty()) {
+        if let Some(budget) = self
+            .context
+            .pods_budget
+            .as_ref()
+            .filter(|_| !awaited_by.is_empty())
+        {
             budget.charge(began, bytes, &awaited_by);
         }
         if self.key.kind == Kind::IpPool {
             let now = Instant::now();
             // A slow API server gets a delay of half its response time.
-            self.state.not_before = Some((began + POOL_WRITE_INTERVAL).max(now + (now - began) / 2));
+            self.state.not_before =
+                Some((began + POOL_WRITE_INTERVAL).max(now + (now - began) / 2));
         }
         self.context.feedback.report.change(|state| {
             state.status_writes += 1;
@@ -181,14 +220,26 @@ impl<M: Default> Pass<M> {
 
     /// Records that the API server rejects the spec of this Egress. Its status is still written, and reports that. Each
     /// new reason emits an Event.
-    pub fn handle_spec_refusal(&mut self, uid: &Name, after: Option<Duration>, why: String) -> Next {
+    pub fn handle_spec_refusal(
+        &mut self,
+        uid: &Name,
+        after: Option<Duration>,
+        why: String,
+    ) -> Next {
         let previous = self.state.spec_refusal.take();
         let refusal = SpecRefusal::new(previous.as_ref(), why, after, Instant::now());
-        let Feedback { report, recorder, .. } = &*self.context.feedback;
+        let Feedback {
+            report, recorder, ..
+        } = &*self.context.feedback;
         report.object_failed(&self.key, &format_args!("spec: {}", refusal.why));
         if previous.is_none_or(|previous| previous.why != refusal.why) {
             let note = format!("failed to write the allocated IP to spec: {}", refusal.why);
-            recorder.record(Event::new(self.key.clone(), uid.clone(), EventReason::SpecNotWritten, note));
+            recorder.record(Event::new(
+                self.key.clone(),
+                uid.clone(),
+                EventReason::SpecNotWritten,
+                note,
+            ));
         }
         self.state.spec_refusal = Some(refusal);
         Next::Status
@@ -196,7 +247,10 @@ impl<M: Default> Pass<M> {
 
     /// The next step once the status is up to date: none, unless the spec must be retried.
     pub fn next_after_status(&self) -> Next {
-        self.state.spec_refusal.as_ref().map_or(Next::UpToDate, |refusal| Next::At(refusal.retry_at))
+        self.state
+            .spec_refusal
+            .as_ref()
+            .map_or(Next::UpToDate, |refusal| Next::At(refusal.retry_at))
     }
 
     /// Returns the next step, or `None` if the newest version was fetched and the caller should retry at once.
@@ -234,7 +288,10 @@ impl<M: Default> Pass<M> {
 
     /// Queues another pass at this time, whatever the result of this one.
     pub fn requeue_at(&self, at: Instant, now: Instant) {
-        self.context.queues.mirror.add_after(self.key.clone(), at.saturating_duration_since(now));
+        self.context
+            .queues
+            .mirror
+            .add_after(self.key.clone(), at.saturating_duration_since(now));
     }
 
     fn conflict_mut(&mut self, part: Part) -> &mut WriteConflict {
@@ -253,8 +310,13 @@ impl<M: Default> Pass<M> {
         if let Some(until) = self.conflict_mut(part).record_up_to_date(now) {
             return self.requeue_at(until, now);
         }
-        if self.state.spec_conflict.other_writer().is_none() && self.state.status_conflict.other_writer().is_none() {
-            self.context.feedback.report.change(|state| state.contested.remove(&self.key));
+        if self.state.spec_conflict.other_writer().is_none()
+            && self.state.status_conflict.other_writer().is_none()
+        {
+            self.context
+                .feedback
+                .report
+                .change(|state| state.contested.remove(&self.key));
         }
     }
 
@@ -263,7 +325,9 @@ impl<M: Default> Pass<M> {
         let now = Instant::now();
         let conflict_begins = self.conflict_mut(part).record_repair(now, by);
         let paused_until = self.conflict_mut(part).paused_until(now);
-        let Feedback { report, recorder, .. } = &*self.context.feedback;
+        let Feedback {
+            report, recorder, ..
+        } = &*self.context.feedback;
         report.change(|state| {
             state.repairs += 1;
             if paused_until.is_some() {
@@ -271,7 +335,10 @@ impl<M: Default> Pass<M> {
             }
         });
         let (reason, change) = match part {
-            Part::Spec => (EventReason::SpecRestored, "removed the allocated IP from spec"),
+            Part::Spec => (
+                EventReason::SpecRestored,
+                "removed the allocated IP from spec",
+            ),
             Part::Status => (EventReason::StatusRestored, "changed the status"),
         };
         let note = format!("{by} {change}; restored it from the ledger");
@@ -281,7 +348,12 @@ impl<M: Default> Pass<M> {
                 "{by} keeps overwriting fields that Holdfast manages; restoring them is now rate-limited to \
                      once a minute"
             );
-            recorder.record(Event::new(self.key.clone(), uid.clone(), EventReason::Contested, note));
+            recorder.record(Event::new(
+                self.key.clone(),
+                uid.clone(),
+                EventReason::Contested,
+                note,
+            ));
         }
         if let Some(until) = paused_until {
             self.requeue_at(until, now);

@@ -65,34 +65,62 @@ struct LastWrite {
 fn list_held(ledger: &Ledger, key: &Key, live: &Live) -> Vec<(IpAddr, GrantRow)> {
     let tables = ledger.tables();
     let of_egress = |name: &str| -> Vec<IpAddr> {
-        let row = tables.egresses().get(name).filter(|row| row.uid == live.uid);
-        row.into_iter().flat_map(|row| &row.items).filter_map(EgressItemRow::granted).collect()
+        let row = tables
+            .egresses()
+            .get(name)
+            .filter(|row| row.uid == live.uid);
+        row.into_iter()
+            .flat_map(|row| &row.items)
+            .filter_map(EgressItemRow::granted)
+            .collect()
     };
 
     let addresses = match key.object() {
         Some(ObjectId::Reservation(id)) => {
-            let own = ledger.reservations_of(&id).into_iter().filter(|id| tables.reservations()[id].uid == live.uid);
-            own.flat_map(|id| ledger.holdings(&id)).filter(|it| !it.former).map(|it| it.address).collect()
+            let own = ledger
+                .reservations_of(&id)
+                .into_iter()
+                .filter(|id| tables.reservations()[id].uid == live.uid);
+            own.flat_map(|id| ledger.holdings(&id))
+                .filter(|it| !it.former)
+                .map(|it| it.address)
+                .collect()
         }
         Some(ObjectId::Pod(namespace, name)) => {
             let mut all = ledger.addresses_of_pod(&namespace, &name, &live.uid);
-            all.retain(|address| ledger.is_bound(&live.uid) || tables.identities().contains_key(address));
+            all.retain(|address| {
+                ledger.is_bound(&live.uid) || tables.identities().contains_key(address)
+            });
             all
         }
         Some(ObjectId::Egress(name)) => of_egress(&name),
         None => {
             let first = Name::from(format!("{POLICY_PREFIX}{}", key.name));
-            let names = tables.egresses().range(first.clone()..).map(|(name, _)| name);
-            names.take_while(|name| name.starts_with(&*first)).flat_map(|name| of_egress(name)).collect()
+            let names = tables
+                .egresses()
+                .range(first.clone()..)
+                .map(|(name, _)| name);
+            names
+                .take_while(|name| name.starts_with(&*first))
+                .flat_map(|name| of_egress(name))
+                .collect()
         }
         Some(ObjectId::Pool(_) | ObjectId::Node(_)) => Vec::new(),
     };
-    addresses.into_iter().filter_map(|address| Some((address, tables.grants().get(&address)?))).collect()
+    addresses
+        .into_iter()
+        .filter_map(|address| Some((address, tables.grants().get(&address)?)))
+        .collect()
 }
 
 /// The record that an object should have. The entry of an empty slot stays, so that a replacement is reported. It remains
 /// a preference only while its address is set aside for the object.
-fn build_record(ledger: &Ledger, object: &Object, held: &[(IpAddr, GrantRow)], mut record: Record) -> Record {
+fn build_record(
+    ledger: &Ledger,
+    object: &Object,
+    held: &[(IpAddr, GrantRow)],
+    mut record: Record,
+) -> Record {
     let is_set_aside = |item: &SetAside| {
         ledger
             .tables()
@@ -101,15 +129,24 @@ fn build_record(ledger: &Ledger, object: &Object, held: &[(IpAddr, GrantRow)], m
             .is_some_and(|row| owner_text(&row.former) == owner_text(&item.owner))
     };
     let preferences = record::list_preferences(object, &record);
-    let set_aside: BTreeSet<IpAddr> = preferences.into_iter().filter(is_set_aside).map(|item| item.address).collect();
+    let set_aside: BTreeSet<IpAddr> = preferences
+        .into_iter()
+        .filter(is_set_aside)
+        .map(|item| item.address)
+        .collect();
 
-    for (_, pool) in record.values_mut().filter(|(address, _)| !set_aside.contains(address)) {
+    for (_, pool) in record
+        .values_mut()
+        .filter(|(address, _)| !set_aside.contains(address))
+    {
         *pool = None;
     }
-    record.extend(
-        held.iter()
-            .map(|(address, grant)| (Slot::of(&grant.holder, *address), (*address, Some(grant.pool.name.clone())))),
-    );
+    record.extend(held.iter().map(|(address, grant)| {
+        (
+            Slot::of(&grant.holder, *address),
+            (*address, Some(grant.pool.name.clone())),
+        )
+    }));
     record
 }
 
@@ -120,12 +157,20 @@ impl RecordWriter {
         queues: Arc<WorkQueues>,
         feedback: Arc<Feedback>,
     ) -> RecordWriter {
-        RecordWriter { ledger, objects, queues, feedback }
+        RecordWriter {
+            ledger,
+            objects,
+            queues,
+            feedback,
+        }
     }
 
     /// Writes whatever is due until the future is dropped.
     pub async fn run(self) {
-        tokio::join!(self.run_queue(&self.queues.records), self.run_queue(&self.queues.pod_records));
+        tokio::join!(
+            self.run_queue(&self.queues.records),
+            self.run_queue(&self.queues.pod_records)
+        );
     }
 
     /// There is one request at a time, so that these writes never hold up others for long.
@@ -136,23 +181,36 @@ impl RecordWriter {
 
         loop {
             for key in queue.take_due().await {
-                let Some(live) = self.objects.cache.get(&key).filter(|_| self.ledger.returns_addresses()) else {
+                let Some(live) = self
+                    .objects
+                    .cache
+                    .get(&key)
+                    .filter(|_| self.ledger.returns_addresses())
+                else {
                     progress.remove(&key);
                     queue.reset_backoff(&key);
                     continue;
                 };
                 let progress = progress.entry(key.clone()).or_default();
                 if progress.uid != live.uid {
-                    *progress = Progress { uid: live.uid.clone(), ..Progress::default() };
+                    *progress = Progress {
+                        uid: live.uid.clone(),
+                        ..Progress::default()
+                    };
                 }
 
-                match self.reconcile_record(&key, &live, progress, &rate_limit).await {
+                match self
+                    .reconcile_record(&key, &live, progress, &rate_limit)
+                    .await
+                {
                     Ok(None) | Err(Failure::Gone(_)) => queue.reset_backoff(&key),
                     Ok(Some(delay)) => queue.add_after(key, delay),
                     Err(Failure::Conflict) => queue.retry(key),
                     Err(Failure::Refused(_, why) | Failure::Unavailable(_, why)) => {
                         warn!(object = %key, why, "failed to record the object's IPs; retrying with backoff");
-                        self.feedback.report.failed(&format_args!("{RECORD} of {key}: {why}"));
+                        self.feedback
+                            .report
+                            .failed(&format_args!("{RECORD} of {key}: {why}"));
                         queue.retry(key);
                     }
                 }
@@ -174,7 +232,9 @@ impl RecordWriter {
         progress: &mut Progress,
         rate_limit: &RateLimit,
     ) -> Result<Option<Duration>, Failure> {
-        let Ok(object) = &live.object else { return Ok(None) };
+        let Ok(object) = &live.object else {
+            return Ok(None);
+        };
         let metadata = object.metadata();
         let written = metadata.annotations.get(RECORD);
         if written.is_some() && !self.queues.read_records.contains(key, &live.uid) {
@@ -185,7 +245,11 @@ impl RecordWriter {
         let old = record::parse(metadata).unwrap_or_default();
         let held = self.ledger.read(|ledger| list_held(ledger, key, live));
         // A StatefulSet is warned for its Pods.
-        if !(key.kind == Kind::Pod && held.iter().any(|(_, grant)| matches!(grant.holder, Holder::Ordinal { .. }))) {
+        if !(key.kind == Kind::Pod
+            && held
+                .iter()
+                .any(|(_, grant)| matches!(grant.holder, Holder::Ordinal { .. })))
+        {
             self.warn_if_renumbered(key, &held, &old, progress);
         }
 
@@ -199,16 +263,22 @@ impl RecordWriter {
             return Ok(None);
         }
 
-        let wanted = self.ledger.read(|ledger| build_record(ledger, object, &held, old));
-        let recheck =
-            (wanted.values().filter(|(_, pool)| pool.is_some()).count() > held.len()).then_some(RECHECK_INTERVAL);
+        let wanted = self
+            .ledger
+            .read(|ledger| build_record(ledger, object, &held, old));
+        let recheck = (wanted.values().filter(|(_, pool)| pool.is_some()).count() > held.len())
+            .then_some(RECHECK_INTERVAL);
         let value = record::format(metadata, &wanted);
         if value.as_deref() == written.map(Name::as_str) {
             return Ok(recheck);
         }
 
-        let repeated = progress.last_write.as_ref().filter(|last| last.value == value);
-        let wait = repeated.map(|last| (last.at + pause(last.repeats)).saturating_duration_since(Instant::now()));
+        let repeated = progress
+            .last_write
+            .as_ref()
+            .filter(|last| last.value == value);
+        let wait = repeated
+            .map(|last| (last.at + pause(last.repeats)).saturating_duration_since(Instant::now()));
         if wait.is_some_and(|wait| !wait.is_zero()) {
             return Ok(wait);
         }
@@ -216,16 +286,36 @@ impl RecordWriter {
 
         sleep_until(rate_limit.reserve(Instant::now())).await;
         self.queues.read_records.insert(key, &live.uid);
-        patch_annotation(&self.objects.client, key, &live.uid, RECORD, value.as_deref()).await?;
-        progress.last_write = Some(LastWrite { value, at: Instant::now(), repeats });
+        patch_annotation(
+            &self.objects.client,
+            key,
+            &live.uid,
+            RECORD,
+            value.as_deref(),
+        )
+        .await?;
+        progress.last_write = Some(LastWrite {
+            value,
+            at: Instant::now(),
+            repeats,
+        });
         Ok(recheck)
     }
 
-    fn warn_if_renumbered(&self, key: &Key, held: &[(IpAddr, GrantRow)], old: &Record, progress: &mut Progress) {
+    fn warn_if_renumbered(
+        &self,
+        key: &Key,
+        held: &[(IpAddr, GrantRow)],
+        old: &Record,
+        progress: &mut Progress,
+    ) {
         let pairs = find_renumbered(&self.ledger, held, old, progress.checked);
         if !pairs.is_empty() {
             self.feedback.report_renumbering(key, &progress.uid, &pairs);
         }
-        progress.checked = held.iter().map(|(_, grant)| grant.stamp.revision).fold(progress.checked, Revision::max);
+        progress.checked = held
+            .iter()
+            .map(|(_, grant)| grant.stamp.revision)
+            .fold(progress.checked, Revision::max);
     }
 }

@@ -22,12 +22,20 @@ pub fn find_renumbered(
 ) -> Vec<(IpAddr, IpAddr)> {
     let mut pairs = Vec::new();
     let mut lookups = 0;
-    for (address, grant) in held.iter().filter(|(_, grant)| grant.stamp.revision > checked) {
-        let mut had = record.get(&Slot::of(&grant.holder, *address)).map(|(had, _)| *had);
-        if had.is_none() && grant.stamp.revision > ledger.start_revision() && lookups < LOOKUPS_MAX {
+    for (address, grant) in held
+        .iter()
+        .filter(|(_, grant)| grant.stamp.revision > checked)
+    {
+        let mut had = record
+            .get(&Slot::of(&grant.holder, *address))
+            .map(|(had, _)| *had);
+        if had.is_none() && grant.stamp.revision > ledger.start_revision() && lookups < LOOKUPS_MAX
+        {
             lookups += 1;
             had = find_previous_address(ledger, *address, grant, held.len());
-            had = had.or_else(|| ledger.read(|ledger| find_address_of_predecessor(ledger, *address, grant)));
+            had = had.or_else(|| {
+                ledger.read(|ledger| find_address_of_predecessor(ledger, *address, grant))
+            });
         }
         pairs.extend(had.filter(|had| had != address).map(|had| (had, *address)));
     }
@@ -35,24 +43,45 @@ pub fn find_renumbered(
 }
 
 /// `count` is the number of addresses that the owner holds.
-fn find_previous_address(ledger: &TermLedger, address: IpAddr, grant: &GrantRow, count: usize) -> Option<IpAddr> {
+fn find_previous_address(
+    ledger: &TermLedger,
+    address: IpAddr,
+    grant: &GrantRow,
+    count: usize,
+) -> Option<IpAddr> {
     let slot = Slot::of(&grant.holder, address);
     // An Egress has at most one IP of each pool.
     let is_by_pool = count > 1 && matches!(grant.holder, Holder::Egress { .. });
 
     let released = ledger.recent_releases(&grant.holder).into_iter();
     // An ordinal releases a superseded address after it has got the replacement.
-    let mut released = released.filter(|(.., holder)| !matches!(holder, Holder::Ordinal { former: true, .. }));
-    let (had, ..) =
-        released.find(|(had, pool, holder)| Slot::of(holder, *had) == slot && (!is_by_pool || *pool == grant.pool))?;
+    let mut released =
+        released.filter(|(.., holder)| !matches!(holder, Holder::Ordinal { former: true, .. }));
+    let (had, ..) = released.find(|(had, pool, holder)| {
+        Slot::of(holder, *had) == slot && (!is_by_pool || *pool == grant.pool)
+    })?;
     Some(had)
 }
 
 /// The address that is still set aside for a Pod's identity. The history has it under another Pod's name.
-fn find_address_of_predecessor(ledger: &Ledger, address: IpAddr, grant: &GrantRow) -> Option<IpAddr> {
-    let successor = ledger.tables().identities().get(&address)?.successor_of(&grant.holder);
+fn find_address_of_predecessor(
+    ledger: &Ledger,
+    address: IpAddr,
+    grant: &GrantRow,
+) -> Option<IpAddr> {
+    let successor = ledger
+        .tables()
+        .identities()
+        .get(&address)?
+        .successor_of(&grant.holder);
     let slot = Slot::of(&successor, address);
 
     let mut candidates = ledger.list_addresses_set_aside_for(&successor).into_iter();
-    candidates.find(|had| ledger.tables().cooling().get(had).is_some_and(|row| Slot::of(&row.former, *had) == slot))
+    candidates.find(|had| {
+        ledger
+            .tables()
+            .cooling()
+            .get(had)
+            .is_some_and(|row| Slot::of(&row.former, *had) == slot)
+    })
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_k8s_client::{
-    Absent, CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Live, Pods, REQUEST_TIMEOUT, StatefulSets,
-    Watchable, Watched, cause, or_absent,
+    Absent, CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Live, Pods,
+    REQUEST_TIMEOUT, StatefulSets, Watchable, Watched, cause, or_absent,
 };
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{FIELD_MANAGER, Kind};
@@ -36,14 +36,28 @@ pub async fn get(objects: &Objects, key: &Key) -> Result<Arc<Live>, Failure> {
 }
 
 /// Writes the status of an object, if the object still has this version.
-pub async fn put_status(client: &Client, key: &Key, version: &str, status: &Value) -> Result<Arc<Live>, Failure> {
-    async fn put<T: Watchable>(api: Api<Watched<T>>, key: &Key, body: &Body<'_>) -> Result<Arc<Live>, Failure>
+pub async fn put_status(
+    client: &Client,
+    key: &Key,
+    version: &str,
+    status: &Value,
+) -> Result<Arc<Live>, Failure> {
+    async fn put<T: Watchable>(
+        api: Api<Watched<T>>,
+        key: &Key,
+        body: &Body<'_>,
+    ) -> Result<Arc<Live>, Failure>
     where
         Watched<T>: Resource<DynamicType = ()>,
     {
-        let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
+        let params = PostParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PostParams::default()
+        };
         let answer = async {
-            let answer = api.replace_subresource("status", &key.name, &params, body).await;
+            let answer = api
+                .replace_subresource("status", &key.name, &params, body)
+                .await;
             or_absent::<Watched<T>, _>(answer, &(), &key.name)
         };
         Ok(await_response(answer).await?.live)
@@ -53,7 +67,10 @@ pub async fn put_status(client: &Client, key: &Key, version: &str, status: &Valu
     let body = Body {
         api_version: key.kind.api_version(),
         kind: key.kind.name(),
-        metadata: Metadata { name: &key.name, resource_version: version },
+        metadata: Metadata {
+            name: &key.name,
+            resource_version: version,
+        },
         status,
     };
 
@@ -61,15 +78,28 @@ pub async fn put_status(client: &Client, key: &Key, version: &str, status: &Valu
         Kind::IpPool => put::<IpPools>(Api::all(client.clone()), key, &body).await,
         Kind::ExternalIpPool => put::<ExternalIpPools>(Api::all(client.clone()), key, &body).await,
         Kind::Egress => put::<Egresses>(Api::all(client.clone()), key, &body).await,
-        Kind::IpamClaim => put::<IpamClaims>(Api::namespaced(client.clone(), &key.namespace), key, &body).await,
-        _ => Err(Failure::Unavailable(None, "status updates are not supported for this kind".to_owned())),
+        Kind::IpamClaim => {
+            put::<IpamClaims>(Api::namespaced(client.clone(), &key.namespace), key, &body).await
+        }
+        _ => Err(Failure::Unavailable(
+            None,
+            "status updates are not supported for this kind".to_owned(),
+        )),
     }
 }
 
 /// Writes these fields of the spec of an Egress, if the Egress still has this version.
-pub async fn patch_spec(client: &Client, key: &Key, version: &str, fields: &Value) -> Result<Arc<Live>, Failure> {
+pub async fn patch_spec(
+    client: &Client,
+    key: &Key,
+    version: &str,
+    fields: &Value,
+) -> Result<Arc<Live>, Failure> {
     let api: Api<Watched<Egresses>> = Watched::<Egresses>::api(client.clone());
-    let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+    let params = PatchParams {
+        field_manager: Some(FIELD_MANAGER.to_owned()),
+        ..PatchParams::default()
+    };
     let patch = Patch::Merge(json!({"metadata": {"resourceVersion": version}, "spec": fields}));
 
     let answer = async {
@@ -90,11 +120,18 @@ pub async fn patch_annotation(
     annotation: &str,
     value: Option<&str>,
 ) -> Result<(), Failure> {
-    async fn patch<T: Watchable>(api: Api<Watched<T>>, key: &Key, body: Value) -> Result<(), Failure>
+    async fn patch<T: Watchable>(
+        api: Api<Watched<T>>,
+        key: &Key,
+        body: Value,
+    ) -> Result<(), Failure>
     where
         Watched<T>: Resource<DynamicType = ()>,
     {
-        let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+        let params = PatchParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PatchParams::default()
+        };
         let body = Patch::Merge(body);
         let answer = async {
             let answer = if T::KIND.is_optional() {
@@ -109,10 +146,19 @@ pub async fn patch_annotation(
 
     let body = json!({"metadata": {"uid": uid, "annotations": {annotation: value}}});
     match key.kind {
-        Kind::StatefulSet => patch::<StatefulSets>(Api::namespaced(client.clone(), &key.namespace), key, body).await,
-        Kind::Pod => patch::<Pods>(Api::namespaced(client.clone(), &key.namespace), key, body).await,
-        Kind::IpamClaim => patch::<IpamClaims>(Api::namespaced(client.clone(), &key.namespace), key, body).await,
-        _ => Err(Failure::Unavailable(None, "annotations are not written on this kind".to_owned())),
+        Kind::StatefulSet => {
+            patch::<StatefulSets>(Api::namespaced(client.clone(), &key.namespace), key, body).await
+        }
+        Kind::Pod => {
+            patch::<Pods>(Api::namespaced(client.clone(), &key.namespace), key, body).await
+        }
+        Kind::IpamClaim => {
+            patch::<IpamClaims>(Api::namespaced(client.clone(), &key.namespace), key, body).await
+        }
+        _ => Err(Failure::Unavailable(
+            None,
+            "annotations are not written on this kind".to_owned(),
+        )),
     }
 }
 
@@ -172,7 +218,10 @@ pub async fn await_response<T>(
         Ok(Ok(answer)) => answer.map_err(Failure::Gone),
         Ok(Err(error)) => Err(classify_error(&error)),
         // A webhook may keep the API server waiting for up to 30 s.
-        Err(_) => Err(Failure::Refused(None, format!("request timed out after {} s", REQUEST_TIMEOUT.as_secs()))),
+        Err(_) => Err(Failure::Refused(
+            None,
+            format!("request timed out after {} s", REQUEST_TIMEOUT.as_secs()),
+        )),
     }
 }
 
@@ -181,7 +230,10 @@ fn classify_error(error: &kube::Error) -> Failure {
         if status.code == 409 {
             return Failure::Conflict;
         }
-        let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
+        let seconds = status
+            .details
+            .as_ref()
+            .map_or(0, |details| details.retry_after_seconds);
         let after = (seconds > 0).then(|| Duration::from_secs(seconds.into()));
         return match status.code {
             // The API server is overloaded, or does not answer behind a proxy.

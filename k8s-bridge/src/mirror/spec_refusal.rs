@@ -19,10 +19,22 @@ pub struct SpecRefusal {
 
 impl SpecRefusal {
     /// The backoff continues from `previous`, and is at least the API server's `after`, up to the maximum backoff.
-    pub fn new(previous: Option<&SpecRefusal>, mut why: String, after: Option<Duration>, now: Instant) -> SpecRefusal {
+    pub fn new(
+        previous: Option<&SpecRefusal>,
+        mut why: String,
+        after: Option<Duration>,
+        now: Instant,
+    ) -> SpecRefusal {
         why.truncate(why.floor_char_boundary(WHY_MAX));
         let failures = previous.map_or(0, |previous| previous.failures.saturating_add(1));
-        let retry_at = now + pause(failures).max(after.unwrap_or_default()).min(PAUSE_MAX);
-        SpecRefusal { why, retry_at, failures }
+        let retry_at = now
+            + pause(failures)
+                .max(after.unwrap_or_default())
+                .min(PAUSE_MAX);
+        SpecRefusal {
+            why,
+            retry_at,
+            failures,
+        }
     }
 }

@@ -6,9 +6,9 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
-    Awaited, SpecDiff, addresses_were_chosen, awaited, chosen_address_was_removed, compare, complete,
-    differs_only_in_pruned_count, is_newer, is_newer_in, is_up_to_date, json_bytes, pruned_count, put_egress_ready,
-    put_selected_pods, spec_is_not_written, time_of,
+    Awaited, SpecDiff, addresses_were_chosen, awaited, chosen_address_was_removed, compare,
+    complete, differs_only_in_pruned_count, is_newer, is_newer_in, is_up_to_date, json_bytes,
+    pruned_count, put_egress_ready, put_selected_pods, spec_is_not_written, time_of,
 };
 use holdfast_statemachine::Name;
 use jiff::Timestamp;
@@ -43,29 +43,55 @@ impl Standalone {
 
     fn has_status_from_later_leader(&self, live: &Live, wanted: &WantedStatus) -> bool {
         let (there, managers, cluster) = (&live.status, &live.managers, self.ledger.cluster());
-        wanted.index.is_some_and(|at| is_newer(there, managers, cluster, at))
+        wanted
+            .index
+            .is_some_and(|at| is_newer(there, managers, cluster, at))
             || is_newer_in("term", there, managers, cluster, self.ledger.term())
     }
 
     /// The fields that the spec of an Egress lacks, and who removed them if somebody did. `None` if it lacks none.
     fn compute_spec_patch(&self, key: &Key, live: &Live) -> Option<(Value, Option<Name>)> {
-        let Ok(Object::Egress(egress)) = &live.object else { return None };
-        let row = self
-            .ledger
-            .read(|ledger| ledger.tables().egresses().get(&key.name).filter(|row| row.uid == live.uid).cloned())?;
+        let Ok(Object::Egress(egress)) = &live.object else {
+            return None;
+        };
+        let row = self.ledger.read(|ledger| {
+            ledger
+                .tables()
+                .egresses()
+                .get(&key.name)
+                .filter(|row| row.uid == live.uid)
+                .cloned()
+        })?;
         let chosen = addresses_were_chosen(&egress.spec, &live.managers);
-        let SpecDiff::Patch(fields) = compare(&egress.spec, chosen, &row) else { return None };
-        let was_removed = chosen_address_was_removed(&egress.spec, &live.status, self.ledger.cluster(), &row);
-        Some((fields, was_removed.then(|| other_writer::find_spec_writer(live))))
+        let SpecDiff::Patch(fields) = compare(&egress.spec, chosen, &row) else {
+            return None;
+        };
+        let was_removed =
+            chosen_address_was_removed(&egress.spec, &live.status, self.ledger.cluster(), &row);
+        Some((
+            fields,
+            was_removed.then(|| other_writer::find_spec_writer(live)),
+        ))
     }
 
     /// The completed desired status. `None` if the ledger has none for this object.
     fn compute_status(&self, pass: &Pass<Option<Value>>, live: &Arc<Live>) -> Option<WantedStatus> {
         let time = time_of(Timestamp::now().as_second());
         let gateway = self.gateway.as_deref();
-        let mut wanted = wanted_status(&self.ledger, &pass.context.feedback, gateway, &pass.key, live, &time)?;
+        let mut wanted = wanted_status(
+            &self.ledger,
+            &pass.context.feedback,
+            gateway,
+            &pass.key,
+            live,
+            &time,
+        )?;
         if let Some(findings) = gateway.filter(|_| pass.key.kind == Kind::Egress) {
-            put_selected_pods(&mut wanted.status, findings.selected(&pass.key.name), &live.status);
+            put_selected_pods(
+                &mut wanted.status,
+                findings.selected(&pass.key.name),
+                &live.status,
+            );
         }
         if let Some(refusal) = &pass.state.spec_refusal {
             spec_is_not_written(&mut wanted.status, &refusal.why, live.generation, &time);
@@ -85,19 +111,28 @@ impl Strategy for Standalone {
     async fn write_spec(&self, pass: &mut Pass<Option<Value>>) -> Next {
         match (pass.key.kind, &self.gateway) {
             (Kind::Egress, _) => {}
-            (Kind::CiliumPolicy, Some(gateway)) => return write_gateway(&self.ledger, gateway, pass).await,
+            (Kind::CiliumPolicy, Some(gateway)) => {
+                return write_gateway(&self.ledger, gateway, pass).await;
+            }
             (Kind::CiliumPolicy, None) => return Next::Gone,
             _ => return Next::Status,
         }
         for _ in 0..ATTEMPTS {
-            let Some(live) = pass.newest_version() else { return Next::Gone };
+            let Some(live) = pass.newest_version() else {
+                return Next::Gone;
+            };
             let Some((fields, other)) = self.compute_spec_patch(&pass.key, &live) else {
                 pass.record_up_to_date(Part::Spec);
                 pass.state.spec_refusal = None;
                 return Next::Status;
             };
             let now = Instant::now();
-            if pass.state.spec_refusal.as_ref().is_some_and(|refusal| refusal.retry_at > now) {
+            if pass
+                .state
+                .spec_refusal
+                .as_ref()
+                .is_some_and(|refusal| refusal.retry_at > now)
+            {
                 return Next::Status;
             }
             if other.is_some()
@@ -109,18 +144,30 @@ impl Strategy for Standalone {
             if let Some(at) = pass.reserve_write(Part::Spec, now) {
                 return Next::At(at);
             }
-            match patch_spec(&pass.context.objects.client, &pass.key, &live.resource_version, &fields).await {
+            match patch_spec(
+                &pass.context.objects.client,
+                &pass.key,
+                &live.resource_version,
+                &fields,
+            )
+            .await
+            {
                 Ok(live) => {
                     pass.state.reset_backoff();
                     pass.state.spec_refusal = None;
-                    pass.context.feedback.report.change(|state| state.spec_writes += 1);
+                    pass.context
+                        .feedback
+                        .report
+                        .change(|state| state.spec_writes += 1);
                     if let Some(other) = other {
                         pass.record_repair(Part::Spec, &live.uid, &other);
                     }
                     pass.state.answered(live);
                     return Next::Status;
                 }
-                Err(Failure::Refused(after, why)) => return pass.handle_spec_refusal(&live.uid, after, why),
+                Err(Failure::Refused(after, why)) => {
+                    return pass.handle_spec_refusal(&live.uid, after, why);
+                }
                 Err(failure) => {
                     if let Some(next) = pass.handle_failure(failure).await {
                         return next;
@@ -129,8 +176,14 @@ impl Strategy for Standalone {
             }
         }
         // Either the Egress changes constantly, or a webhook rejects the write with 409.
-        let Some(live) = pass.newest_version() else { return Next::Gone };
-        pass.handle_spec_refusal(&live.uid, None, format!("all {ATTEMPTS} attempts failed with a conflict"))
+        let Some(live) = pass.newest_version() else {
+            return Next::Gone;
+        };
+        pass.handle_spec_refusal(
+            &live.uid,
+            None,
+            format!("all {ATTEMPTS} attempts failed with a conflict"),
+        )
     }
 
     async fn write_status(&self, pass: &mut Pass<Option<Value>>) -> Next {
@@ -138,23 +191,35 @@ impl Strategy for Standalone {
             return write_claim_status(&self.ledger, pass).await;
         }
         for _ in 0..ATTEMPTS {
-            let Some(live) = pass.newest_version() else { return Next::Gone };
+            let Some(live) = pass.newest_version() else {
+                return Next::Gone;
+            };
             let now = Instant::now();
             if let Some(at) = pass.state.not_before.filter(|at| *at > now) {
                 return Next::At(at);
             }
-            let Some(wanted) = self.compute_status(pass, &live) else { return Next::UpToDate };
+            let Some(wanted) = self.compute_status(pass, &live) else {
+                return Next::UpToDate;
+            };
             if self.has_status_from_later_leader(&live, &wanted) {
                 debug!(object = %pass.key, "status is newer than this replica's ledger; skipping the update");
                 return Next::UpToDate;
             }
             if is_up_to_date(&live.status, &wanted.status)
-                || differs_only_in_pruned_count(&live.status, &wanted.status, pass.state.pruned_count)
+                || differs_only_in_pruned_count(
+                    &live.status,
+                    &wanted.status,
+                    pass.state.pruned_count,
+                )
             {
                 pass.record_up_to_date(Part::Status);
                 return pass.next_after_status();
             }
-            let other = other_writer::find_status_writer(&live, pass.state.written.as_deref(), self.ledger.cluster());
+            let other = other_writer::find_status_writer(
+                &live,
+                pass.state.written.as_deref(),
+                self.ledger.cluster(),
+            );
             if other.is_some()
                 && let Some(until) = pass.state.status_conflict.paused_until(now)
             {
@@ -170,7 +235,14 @@ impl Strategy for Standalone {
                 return Next::At(at);
             }
             let began = Instant::now();
-            match put_status(&pass.context.objects.client, &pass.key, &live.resource_version, &wanted.status).await {
+            match put_status(
+                &pass.context.objects.client,
+                &pass.key,
+                &live.resource_version,
+                &wanted.status,
+            )
+            .await
+            {
                 Ok(live) => {
                     pass.record_status_write(bytes, began);
                     if let Some(other) = other {

@@ -16,10 +16,19 @@ pub struct StatusPace {
 
 impl StatusPace {
     /// The time until which a status of this size is delayed. `None` if it may be written now.
-    pub fn reserve_write(&mut self, rate_limit: &ByteRateLimit, bytes: usize, now: Instant) -> Option<Instant> {
+    pub fn reserve_write(
+        &mut self,
+        rate_limit: &ByteRateLimit,
+        bytes: usize,
+        now: Instant,
+    ) -> Option<Instant> {
         let until = match self.next_write_at.filter(|at| *at > now) {
             Some(at) => at,
-            None => self.slot.get_or_insert_with(|| (rate_limit.reserve(now, bytes), bytes)).0,
+            None => {
+                self.slot
+                    .get_or_insert_with(|| (rate_limit.reserve(now, bytes), bytes))
+                    .0
+            }
         };
         self.is_held_back = until > now;
         self.is_held_back.then_some(until)
@@ -67,7 +76,10 @@ mod tests {
         assert_eq!(pace.reserve_write(&rate_limit, LARGE, at(8)), Some(at(13)));
         // The reserved time stays the same across passes, whatever others reserve.
         rate_limit.reserve(begin, 19 * LARGE);
-        assert_eq!(pace.reserve_write(&rate_limit, 2 * LARGE, at(9)), Some(at(13)));
+        assert_eq!(
+            pace.reserve_write(&rate_limit, 2 * LARGE, at(9)),
+            Some(at(13))
+        );
         assert_eq!(pace.reserve_write(&rate_limit, 2 * LARGE, at(13)), None);
         assert!(!pace.is_held_back());
     }

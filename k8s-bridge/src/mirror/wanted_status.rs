@@ -6,9 +6,10 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
-    IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff, addresses_were_chosen, compare,
-    cut_to_size, egress_status, external_ip_pool_status, ip_pool_status, loses_pods, pool_changed, pool_entries,
-    put_duplicate, realised_status, refuse, steered,
+    IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff,
+    addresses_were_chosen, compare, cut_to_size, egress_status, external_ip_pool_status,
+    ip_pool_status, loses_pods, pool_changed, pool_entries, put_duplicate, realised_status, refuse,
+    steered,
 };
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Name, PoolId, PoolKind};
@@ -57,20 +58,35 @@ pub fn wanted_status(
         Kind::Egress => match gateway {
             None => wanted_egress_status(ledger, key, live, None),
             Some(findings) => {
-                wanted_egress_status(ledger, key, live, Some(&findings.realised(&key.name)?)).map(|mut wanted| {
-                    loses_pods(&mut wanted.status, findings.older(&key.name).as_ref(), &live.status, now);
-                    wanted
-                })
+                wanted_egress_status(ledger, key, live, Some(&findings.realised(&key.name)?)).map(
+                    |mut wanted| {
+                        loses_pods(
+                            &mut wanted.status,
+                            findings.older(&key.name).as_ref(),
+                            &live.status,
+                            now,
+                        );
+                        wanted
+                    },
+                )
             }
         },
         _ => None,
     };
-    let Some(mut refusal) = feedback.refusal(key) else { return from_rows };
-    let as_it_is =
-        || WantedStatus { status: live.status.clone(), index: None, observed: Observed::Unchanged, is_whole: true };
+    let Some(mut refusal) = feedback.refusal(key) else {
+        return from_rows;
+    };
+    let as_it_is = || WantedStatus {
+        status: live.status.clone(),
+        index: None,
+        observed: Observed::Unchanged,
+        is_whole: true,
+    };
     let mut wanted = from_rows.unwrap_or_else(as_it_is);
     if wanted.index.is_some() {
-        refusal.message.push_str("; the last accepted spec stays in effect");
+        refusal
+            .message
+            .push_str("; the last accepted spec stays in effect");
     }
     refuse(&mut wanted.status, key.kind, &refusal, now);
     Some(wanted)
@@ -78,21 +94,39 @@ pub fn wanted_status(
 
 /// `is_known` says whether the ledger reflects this generation of the object.
 fn observed_generation(live: &Live, is_known: bool) -> Observed {
-    live.generation.filter(|_| is_known).map_or(Observed::Unchanged, Observed::Generation)
+    live.generation
+        .filter(|_| is_known)
+        .map_or(Observed::Unchanged, Observed::Generation)
 }
 
 fn to_json_value(status: &impl Serialize) -> Value {
-    serde_json::to_value(status).expect("a status holds only numbers, texts and lists, which are JSON")
+    serde_json::to_value(status)
+        .expect("a status holds only numbers, texts and lists, which are JSON")
 }
 
-fn wanted_external_ip_pool_status(ledger: &TermLedger, key: &Key, live: &Live) -> Option<WantedStatus> {
-    let id = PoolId { kind: PoolKind::ExternalIpPool, name: key.name.clone() };
+fn wanted_external_ip_pool_status(
+    ledger: &TermLedger,
+    key: &Key,
+    live: &Live,
+) -> Option<WantedStatus> {
+    let id = PoolId {
+        kind: PoolKind::ExternalIpPool,
+        name: key.name.clone(),
+    };
     let desired_pool = live.desired_pool();
     let cluster = ledger.cluster();
     let (status, index, is_known) = ledger.read(|ledger| {
-        let row = ledger.tables().pools().get(&id).filter(|row| row.wanted.uid == live.uid)?;
+        let row = ledger
+            .tables()
+            .pools()
+            .get(&id)
+            .filter(|row| row.wanted.uid == live.uid)?;
         let status = external_ip_pool_status(ledger, &id, row, cluster);
-        Some((status, pool_changed(ledger, &id, row).index, desired_pool.as_ref() == Some(&row.wanted)))
+        Some((
+            status,
+            pool_changed(ledger, &id, row).index,
+            desired_pool.as_ref() == Some(&row.wanted),
+        ))
     })?;
     Some(WantedStatus {
         status: to_json_value(&status),
@@ -103,17 +137,34 @@ fn wanted_external_ip_pool_status(ledger: &TermLedger, key: &Key, live: &Live) -
 }
 
 fn wanted_ip_pool_status(ledger: &TermLedger, key: &Key, live: &Live) -> Option<WantedStatus> {
-    let id = PoolId { kind: PoolKind::IpPool, name: key.name.clone() };
+    let id = PoolId {
+        kind: PoolKind::IpPool,
+        name: key.name.clone(),
+    };
     let desired_pool = live.desired_pool();
     for attempt in 0..=ATTEMPTS {
-        let chunk = if attempt < ATTEMPTS { CHUNK } else { usize::MAX };
+        let chunk = if attempt < ATTEMPTS {
+            CHUNK
+        } else {
+            usize::MAX
+        };
         match read_ip_pool(ledger, &id, &live.uid, desired_pool.as_ref(), chunk) {
             Read::Whole(read) => {
-                let IpPoolRead { mut status, index, is_known } = *read;
+                let IpPoolRead {
+                    mut status,
+                    index,
+                    is_known,
+                } = *read;
                 let is_whole = cut_to_size(&mut status, STATUS_MAX);
-                let is_whole = is_whole.expect("entries hold only texts and numbers, which are JSON");
+                let is_whole =
+                    is_whole.expect("entries hold only texts and numbers, which are JSON");
                 let observed = observed_generation(live, is_known);
-                return Some(WantedStatus { status: to_json_value(&status), index: Some(index), observed, is_whole });
+                return Some(WantedStatus {
+                    status: to_json_value(&status),
+                    index: Some(index),
+                    observed,
+                    is_whole,
+                });
             }
             Read::Unknown => return None,
             Read::Changed => {}
@@ -137,14 +188,24 @@ struct IpPoolRead {
 }
 
 /// Reads a pool in chunks, between which entries may be applied. All chunks are of one state of the pool.
-fn read_ip_pool(ledger: &TermLedger, id: &PoolId, uid: &Name, desired_pool: Option<&PutPool>, chunk: usize) -> Read {
+fn read_ip_pool(
+    ledger: &TermLedger,
+    id: &PoolId,
+    uid: &Name,
+    desired_pool: Option<&PutPool>,
+    chunk: usize,
+) -> Read {
     let mut all: Vec<IpAddressState> = Vec::new();
     let mut first_index = None;
     let cluster = ledger.cluster();
     loop {
         let after: Option<IpAddr> = all.last().map(|entry| entry.ip_address);
         let read = ledger.read(|ledger| {
-            let row = ledger.tables().pools().get(id).filter(|row| row.wanted.uid == *uid)?;
+            let row = ledger
+                .tables()
+                .pools()
+                .get(id)
+                .filter(|row| row.wanted.uid == *uid)?;
             let index = pool_changed(ledger, id, row).index;
             let part = pool_entries(ledger, row, after, chunk);
             let whole = (part.len() < chunk).then(|| IpPoolRead {
@@ -154,7 +215,9 @@ fn read_ip_pool(ledger: &TermLedger, id: &PoolId, uid: &Name, desired_pool: Opti
             });
             Some((index, part, whole))
         });
-        let Some((index, mut part, whole)) = read else { return Read::Unknown };
+        let Some((index, mut part, whole)) = read else {
+            return Read::Unknown;
+        };
         if *first_index.get_or_insert(index) != index {
             return Read::Changed;
         }
@@ -174,7 +237,11 @@ fn wanted_egress_status(
 ) -> Option<WantedStatus> {
     let (cluster, term) = (ledger.cluster(), ledger.term());
     let (row, rest, mut status) = ledger.read(|ledger| {
-        let row = ledger.tables().egresses().get(&key.name).filter(|row| row.uid == live.uid)?;
+        let row = ledger
+            .tables()
+            .egresses()
+            .get(&key.name)
+            .filter(|row| row.uid == live.uid)?;
         let rest = ledger.tables().egress_rest(&key.name);
         let status = match realised {
             Some(realised) => realised_status(ledger, row, realised, cluster, term),
@@ -182,7 +249,9 @@ fn wanted_egress_status(
         };
         Some((row.clone(), rest, status))
     })?;
-    status.conditions.extend(steered(&rest, realised.is_some(), row.stamp.at));
+    status
+        .conditions
+        .extend(steered(&rest, realised.is_some(), row.stamp.at));
     let is_known = match (&live.object, live.desired_action()) {
         (Ok(Object::Egress(egress)), Some(Action::PutEgress(put))) => {
             let chosen = addresses_were_chosen(&egress.spec, &live.managers);
@@ -191,5 +260,10 @@ fn wanted_egress_status(
         _ => false,
     };
     let observed = observed_generation(live, is_known);
-    Some(WantedStatus { status: to_json_value(&status), index: Some(row.stamp.index), observed, is_whole: true })
+    Some(WantedStatus {
+        status: to_json_value(&status),
+        index: Some(row.stamp.index),
+        observed,
+        is_whole: true,
+    })
 }

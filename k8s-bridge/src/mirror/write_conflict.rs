@@ -29,13 +29,20 @@ impl WriteConflict {
     /// The time until which repairs are rate-limited.
     pub fn paused_until(&self, now: Instant) -> Option<Instant> {
         self.other_writer.as_ref()?;
-        self.repairs.back().map(|last| *last + CONFLICT_WINDOW).filter(|until| *until > now)
+        self.repairs
+            .back()
+            .map(|last| *last + CONFLICT_WINDOW)
+            .filter(|until| *until > now)
     }
 
     /// Notes a repair after a change of `by`. Returns whether it begins a conflict.
     pub fn record_repair(&mut self, now: Instant, by: &Name) -> bool {
         self.repairs.push_back(now);
-        while self.repairs.front().is_some_and(|first| *first + CONFLICT_WINDOW <= now) {
+        while self
+            .repairs
+            .front()
+            .is_some_and(|first| *first + CONFLICT_WINDOW <= now)
+        {
             self.repairs.pop_front();
         }
         let begins = self.other_writer.is_none() && self.repairs.len() >= CONFLICT_REPAIRS;
@@ -70,7 +77,10 @@ mod tests {
             assert_eq!(conflict.paused_until(at(second)), None);
         }
         assert!(conflict.record_repair(at(4), &by));
-        assert_eq!((conflict.other_writer(), conflict.paused_until(at(5))), (Some(&by), Some(at(64))));
+        assert_eq!(
+            (conflict.other_writer(), conflict.paused_until(at(5))),
+            (Some(&by), Some(at(64)))
+        );
         assert_eq!(conflict.record_up_to_date(at(63)), Some(at(64)));
         // Another change is repaired a minute later, and the conflict goes on.
         assert_eq!(conflict.paused_until(at(64)), None);
@@ -86,7 +96,10 @@ mod tests {
         let by = Name::from("x");
         let mut conflict = WriteConflict::default();
         for n in 0..20 {
-            assert!(!conflict.record_repair(begin + Duration::from_secs(n * 15), &by), "{n}");
+            assert!(
+                !conflict.record_repair(begin + Duration::from_secs(n * 15), &by),
+                "{n}"
+            );
         }
     }
 }

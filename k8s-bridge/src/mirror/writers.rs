@@ -132,7 +132,9 @@ impl<S: Strategy> Writers<S> {
 
     fn spawn_passes(&mut self) {
         while self.passes.len() < CONCURRENT_PASSES_MAX {
-            let Some((key, part)) = self.pop_next() else { return };
+            let Some((key, part)) = self.pop_next() else {
+                return;
+            };
             if let Some(again) = self.busy.get_mut(&key) {
                 // The key was in both queues. A pass over the spec leads to one over the status anyway, so only a spec
                 // is queued again. Otherwise the two would alternate for ever.
@@ -141,21 +143,36 @@ impl<S: Strategy> Writers<S> {
             }
             self.busy.insert(key.clone(), false);
             let mut state = self.states.remove(&key).unwrap_or_default();
-            self.context.queues.traces.drain_into(&key, &mut state.traces);
-            let mut pass = Pass { context: self.context.clone(), key, state };
+            self.context
+                .queues
+                .traces
+                .drain_into(&key, &mut state.traces);
+            let mut pass = Pass {
+                context: self.context.clone(),
+                key,
+                state,
+            };
             let strategy = self.strategy.clone();
             self.passes.spawn(async move {
                 let next = match part {
                     Part::Spec => strategy.write_spec(&mut pass).await,
                     Part::Status => strategy.write_status(&mut pass).await,
                 };
-                PassResult { key: pass.key, state: pass.state, next }
+                PassResult {
+                    key: pass.key,
+                    state: pass.state,
+                    next,
+                }
             });
         }
     }
 
     fn handle_pass_result(&mut self, passed: PassResult<S::ExtraState>) {
-        let PassResult { key, mut state, next } = passed;
+        let PassResult {
+            key,
+            mut state,
+            next,
+        } = passed;
         if next == Next::UpToDate {
             state.traces.clear();
         }
@@ -177,7 +194,10 @@ impl<S: Strategy> Writers<S> {
             Next::UpToDate | Next::Gone if self.specs.members.contains(&key) => {}
             Next::UpToDate | Next::Gone => {
                 self.unwritten.remove(&key);
-                self.context.feedback.report.change(|state| state.failures.remove(&key));
+                self.context
+                    .feedback
+                    .report
+                    .change(|state| state.failures.remove(&key));
             }
         }
         if again {
@@ -190,6 +210,10 @@ impl<S: Strategy> Writers<S> {
             objects: waiting.since.len(),
             since: waiting.oldest.first().map(|(since, _)| *since),
         };
-        self.context.feedback.report.set_backlog(self.lane, backlog(&self.unwritten), backlog(&self.held_back));
+        self.context.feedback.report.set_backlog(
+            self.lane,
+            backlog(&self.unwritten),
+            backlog(&self.held_back),
+        );
     }
 }

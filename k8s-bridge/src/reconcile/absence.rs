@@ -55,22 +55,29 @@ impl Reconciler {
     /// The objects that the ledger records but the cache does not have.
     pub(crate) fn find_unlisted(&self) -> Vec<Key> {
         let nothing = BTreeMap::new();
-        let recorded = self.ledger.read(|ledger| translate::gone(ledger.tables(), &Source::Kubernetes, &nothing));
+        let recorded = self
+            .ledger
+            .read(|ledger| translate::gone(ledger.tables(), &Source::Kubernetes, &nothing));
         let keys = recorded.iter().map(|(object, _)| Key::of(object));
-        keys.filter(|key| key.object().is_some() && self.objects.cache.uid(key).is_none()).collect()
+        keys.filter(|key| key.object().is_some() && self.objects.cache.uid(key).is_none())
+            .collect()
     }
 
     /// Queues a lane's unlisted objects for a deletion check.
     pub fn queue_deletion_checks(&self, lane: Lane) {
         let naming = self.list_naming_objects().into_iter();
-        self.queues
-            .reconcile
-            .add_all(naming.filter(|key| Lane::of(key.kind) == lane && key.kind != Kind::CiliumPolicy));
+        self.queues.reconcile.add_all(
+            naming.filter(|key| Lane::of(key.kind) == lane && key.kind != Kind::CiliumPolicy),
+        );
 
         let mut missing = self.find_unlisted();
         missing.retain(|key| Lane::of(key.kind) == lane);
         if !missing.is_empty() {
-            info!(lane = lane.name(), objects = missing.len(), "checking whether unlisted objects were deleted");
+            info!(
+                lane = lane.name(),
+                objects = missing.len(),
+                "checking whether unlisted objects were deleted"
+            );
             self.deletion_checks.add_all(missing);
         }
     }
@@ -91,10 +98,15 @@ impl Reconciler {
     /// Releases the addresses of the objects that are confirmed deleted. The others are queued again.
     pub(crate) async fn release_if_gone(&self, keys: Vec<Key>) -> Result<(), Deposed> {
         let listed = self.list_pods(&keys).await;
-        let objects: Vec<ObjectId> = keys.iter().flat_map(|key| self.list_object_ids(key)).collect();
+        let objects: Vec<ObjectId> = keys
+            .iter()
+            .flat_map(|key| self.list_object_ids(key))
+            .collect();
         let asked = stream::iter(objects).map(|object| self.confirm_deletion(object, &listed));
-        let mut gone =
-            asked.buffer_unordered(CONCURRENT_REQUESTS_MAX).filter_map(std::future::ready).ready_chunks(ENTRY_MAX);
+        let mut gone = asked
+            .buffer_unordered(CONCURRENT_REQUESTS_MAX)
+            .filter_map(std::future::ready)
+            .ready_chunks(ENTRY_MAX);
         while let Some(gone) = gone.next().await {
             self.release_deleted(gone).await?;
         }
@@ -106,27 +118,38 @@ impl Reconciler {
         let since = self.ledger.read(|ledger| ledger.tables().clock().revision);
         let mut missing = BTreeMap::<Name, usize>::new();
         for key in keys.iter().filter(|key| key.kind == Kind::Pod) {
-            if key.object().is_some_and(|object| self.ledger.recorded_uid(&object).is_some()) {
+            if key
+                .object()
+                .is_some_and(|object| self.ledger.recorded_uid(&object).is_some())
+            {
                 *missing.entry(key.namespace.clone()).or_default() += 1;
             }
         }
         let many = missing.into_iter().filter(|(_, pods)| *pods > BY_NAME_MAX);
         let lists = many.map(|(namespace, _)| async move {
             let pods = Api::<Watched<Pods>>::namespaced(self.objects.client.clone(), &namespace);
-            let found = list_all(&pods, |pod| [(Name::from(pod.name_any()), pod.live.uid.clone())]).await;
-            let found = found
-                .map(BTreeMap::from_iter)
-                .map_err(|error| error.with_context(format!("failed to list Pods in Namespace {namespace}")));
+            let found = list_all(&pods, |pod| {
+                [(Name::from(pod.name_any()), pod.live.uid.clone())]
+            })
+            .await;
+            let found = found.map(BTreeMap::from_iter).map_err(|error| {
+                error.with_context(format!("failed to list Pods in Namespace {namespace}"))
+            });
             (namespace, found)
         });
-        PodLists { since, pods: join_all(lists).await.into_iter().collect() }
+        PodLists {
+            since,
+            pods: join_all(lists).await.into_iter().collect(),
+        }
     }
 
     /// The ledger's record of an object that is confirmed deleted. `None` if it exists, is not recorded, or was
     /// requeued.
     async fn confirm_deletion(&self, object: ObjectId, listed: &PodLists) -> Option<Gone> {
         let key = Key::of(&object);
-        let (recorded, now) = self.ledger.read(|ledger| (ledger.recorded(&object), ledger.tables().clock().revision));
+        let (recorded, now) = self
+            .ledger
+            .read(|ledger| (ledger.recorded(&object), ledger.tables().clock().revision));
         let Some((_, uid)) = recorded.filter(|(source, _)| *source == Source::Kubernetes) else {
             // Nothing is held for the object, whether it is gone or not.
             self.objects.cache.forget_removed_pod(&key, None);
@@ -149,7 +172,10 @@ impl Reconciler {
         };
 
         let is_reservation = matches!(object, ObjectId::Reservation(_));
-        if found.as_ref().is_some_and(|found| *found == uid || is_reservation) {
+        if found
+            .as_ref()
+            .is_some_and(|found| *found == uid || is_reservation)
+        {
             // Its watch will report it. A StatefulSet with another UID inherits the reservation of the previous one.
             self.queues.reconcile.retry(key);
             return None;
@@ -169,8 +195,15 @@ impl Reconciler {
         }
 
         // A lost Pod's containers may still run. Only with its record does the ledger keep its addresses: R19.9.
-        let lost = self.find_lost_pod(&key, |recorded| *recorded == uid).into_iter().collect();
-        if !self.record_lost_pods(lost).await.is_ok_and(|unrecorded| unrecorded.is_empty()) {
+        let lost = self
+            .find_lost_pod(&key, |recorded| *recorded == uid)
+            .into_iter()
+            .collect();
+        if !self
+            .record_lost_pods(lost)
+            .await
+            .is_ok_and(|unrecorded| unrecorded.is_empty())
+        {
             self.queues.reconcile.retry(key);
             return None;
         }
@@ -195,7 +228,11 @@ impl Reconciler {
             return None;
         }
 
-        Some(Gone { object, uid, unchanged_since: revision })
+        Some(Gone {
+            object,
+            uid,
+            unchanged_since: revision,
+        })
     }
 
     /// The UID of the object that exists under this name, and the ledger's revision before that was looked up. `now`
@@ -210,7 +247,10 @@ impl Reconciler {
         if key.kind == Kind::Pod
             && let Some(pods) = listed.pods.get(&key.namespace)
         {
-            let uid = pods.as_ref().map(|pods| pods.get(&key.name).cloned()).map_err(ToString::to_string);
+            let uid = pods
+                .as_ref()
+                .map(|pods| pods.get(&key.name).cloned())
+                .map_err(ToString::to_string);
             return (uid, listed.since);
         }
 
@@ -219,8 +259,13 @@ impl Reconciler {
             return (Ok(None), now);
         }
 
-        let response = with_timeout(self.objects.fetch(key)).await.map_err(|error| error.to_string());
-        (response.map(|fetched| fetched.ok().map(|live| live.uid.clone())), now)
+        let response = with_timeout(self.objects.fetch(key))
+            .await
+            .map_err(|error| error.to_string());
+        (
+            response.map(|fetched| fetched.ok().map(|live| live.uid.clone())),
+            now,
+        )
     }
 
     /// The ordinals that may lose their addresses with an object that is gone.
@@ -236,24 +281,40 @@ impl Reconciler {
     /// ordinal's, as `proposals` explains.
     fn find_address_used_by_other_ordinal(&self, object: &ObjectId) -> Option<(IpAddr, Key)> {
         let (id, held) = self.find_ordinals_at_risk(object)?;
-        let spec = self.ledger.read(|ledger| ledger.tables().reservations().get(&id)?.spec.clone());
+        let spec = self
+            .ledger
+            .read(|ledger| ledger.tables().reservations().get(&id)?.spec.clone());
         let spec = spec.filter(|spec| !spec.fixed.is_empty())?;
-        let kept = if matches!(object, ObjectId::Reservation(_)) { 0..0 } else { spec.wanted() };
+        let kept = if matches!(object, ObjectId::Reservation(_)) {
+            0..0
+        } else {
+            spec.wanted()
+        };
         let used = self.objects.cache.list_requested_ips_in_use(&id.namespace);
-        held.iter().filter(|(ordinal, _)| !kept.contains(ordinal)).find_map(|(ordinal, addresses)| {
-            let own = Key::pod(&id.namespace, &id.pod_name(*ordinal));
-            let other = |address: &IpAddr| used.get(address).filter(|pod| **pod != own).cloned();
-            addresses.keys().find_map(|address| Some((*address, other(address)?)))
-        })
+        held.iter()
+            .filter(|(ordinal, _)| !kept.contains(ordinal))
+            .find_map(|(ordinal, addresses)| {
+                let own = Key::pod(&id.namespace, &id.pod_name(*ordinal));
+                let other =
+                    |address: &IpAddr| used.get(address).filter(|pod| **pod != own).cloned();
+                addresses
+                    .keys()
+                    .find_map(|address| Some((*address, other(address)?)))
+            })
     }
 
     /// Binds Pods that may use addresses of a deleted object. Returns whether no other Pod can use them.
     async fn try_bind_unobserved_pods(&self, object: &ObjectId) -> bool {
-        let Some((id, held)) = self.find_ordinals_at_risk(object).filter(|(id, _)| may_have_unobserved_pods(id)) else {
+        let Some((id, held)) = self
+            .find_ordinals_at_risk(object)
+            .filter(|(id, _)| may_have_unobserved_pods(id))
+        else {
             return true;
         };
         let namespace = id.namespace.clone();
-        let unknown = self.bind_unobserved_pods(&namespace, &AddressesAtRisk::from([(id, held)])).await;
+        let unknown = self
+            .bind_unobserved_pods(&namespace, &AddressesAtRisk::from([(id, held)]))
+            .await;
         for why in unknown.values() {
             let object = Key::of(object);
             warn!(%object, why, "failed to check whether Pods still use the object's addresses; retrying");
@@ -263,7 +324,10 @@ impl Reconciler {
     }
 
     async fn release_deleted(&self, gone: Vec<Gone>) -> Result<(), Deposed> {
-        let objects: Vec<(ObjectId, Name)> = gone.iter().map(|gone| (gone.object.clone(), gone.uid.clone())).collect();
+        let objects: Vec<(ObjectId, Name)> = gone
+            .iter()
+            .map(|gone| (gone.object.clone(), gone.uid.clone()))
+            .collect();
         for (object, _) in &objects {
             info!(object = %Key::of(object), "object deleted; releasing it in the ledger");
         }
@@ -273,13 +337,21 @@ impl Reconciler {
                 ObjectId::Pod(namespace, name) => ledger.bound_to(namespace, name),
                 _ => None,
             });
-            bound.flat_map(|(id, held)| held.into_keys().map(move |ordinal| (id.clone(), ordinal))).collect::<Vec<_>>()
+            bound
+                .flat_map(|(id, held)| held.into_keys().map(move |ordinal| (id.clone(), ordinal)))
+                .collect::<Vec<_>>()
         }));
 
-        match self.ledger.propose(vec![Action::Sweep(Sweep { gone })]).await {
+        match self
+            .ledger
+            .propose(vec![Action::Sweep(Sweep { gone })])
+            .await
+        {
             Ok(_) => {}
             Err(Unproposed::NotLeader) => return Err(Deposed),
-            Err(Unproposed::Again(why) | Unproposed::TooLarge(why)) => self.feedback.report.failed(&why),
+            Err(Unproposed::Again(why) | Unproposed::TooLarge(why)) => {
+                self.feedback.report.failed(&why)
+            }
         }
 
         for (object, uid) in objects {

@@ -37,12 +37,21 @@ impl Desired {
         invalid_annotations: Vec<FieldProblem>,
     ) -> Option<Desired> {
         let mut remaining: VecDeque<Action> = actions.into_iter().collect();
-        Some(Desired { key, live, action: remaining.pop_front()?, remaining, invalid_annotations })
+        Some(Desired {
+            key,
+            live,
+            action: remaining.pop_front()?,
+            remaining,
+            invalid_annotations,
+        })
     }
 
     /// Moves to the next action. Returns whether there is one.
     pub fn advance(&mut self) -> bool {
-        self.remaining.pop_front().map(|next| self.action = next).is_some()
+        self.remaining
+            .pop_front()
+            .map(|next| self.action = next)
+            .is_some()
     }
 }
 
@@ -77,11 +86,16 @@ impl Reconciler {
                         self.forget_object(&key);
                         // The ledger may hold something for an earlier object of the name, whose deletion no watch
                         // showed.
-                        if objects.iter().filter_map(|it| self.ledger.recorded_uid(it)).any(|recorded| recorded != uid)
+                        if objects
+                            .iter()
+                            .filter_map(|it| self.ledger.recorded_uid(it))
+                            .any(|recorded| recorded != uid)
                         {
                             unproven.push(key.clone());
                         }
-                        let deletions = objects.into_iter().map(|object| build_deletion(object, uid.clone()));
+                        let deletions = objects
+                            .into_iter()
+                            .map(|object| build_deletion(object, uid.clone()));
                         desired.extend(Desired::from_actions(key, None, deletions, Vec::new()));
                     }
                     (Some(_), None) => unproven.push(key),
@@ -93,7 +107,9 @@ impl Reconciler {
             }
         }
         self.deletion_checks.add_all(unproven);
-        desired.sort_by_cached_key(|desired| proposal_order(desired, self.has_newer_template(desired)));
+        desired.sort_by_cached_key(|desired| {
+            proposal_order(desired, self.has_newer_template(desired))
+        });
         (lost, desired)
     }
 
@@ -102,7 +118,11 @@ impl Reconciler {
         let mut objects = Vec::from_iter(key.object());
         if let Some(ObjectId::Reservation(id)) = key.object() {
             let all = self.ledger.read(|ledger| ledger.reservations_of(&id));
-            objects.extend(all.into_iter().filter(|other| *other != id).map(ObjectId::Reservation));
+            objects.extend(
+                all.into_iter()
+                    .filter(|other| *other != id)
+                    .map(ObjectId::Reservation),
+            );
         }
         objects
     }
@@ -112,10 +132,13 @@ impl Reconciler {
         if key.kind != Kind::Pod {
             return false;
         }
-        let recorded = key.object().and_then(|object| self.ledger.recorded_uid(&object));
+        let recorded = key
+            .object()
+            .and_then(|object| self.ledger.recorded_uid(&object));
         let other = recorded.filter(|recorded| *recorded != live.uid);
         let behind = other.is_some_and(|uid| {
-            self.unobserved_pods.contains(key, &uid) || self.has_grants_outside_reservations(key, &uid)
+            self.unobserved_pods.contains(key, &uid)
+                || self.has_grants_outside_reservations(key, &uid)
         });
         if !behind {
             self.unobserved_pods.remove(key);
@@ -129,25 +152,49 @@ impl Reconciler {
         if key.kind != Kind::Pod {
             return false;
         }
-        self.ledger.read(|ledger| !ledger.granted_to_pod(&key.namespace, &key.name, uid).is_empty())
+        self.ledger.read(|ledger| {
+            !ledger
+                .granted_to_pod(&key.namespace, &key.name, uid)
+                .is_empty()
+        })
     }
 
     /// Whether a Pod requests fixed addresses other than its ordinal's: its template is newer than the ledger's. If it
     /// were bound first, it would seem to use the address that its StatefulSet releases next.
     fn has_newer_template(&self, desired: &Desired) -> bool {
-        let Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some((id, ordinal)), .. }), .. }) =
-            &desired.action
+        let Action::Grant(Grant {
+            owner:
+                Owner::Pod(PodOwner {
+                    ordinal: Some((id, ordinal)),
+                    ..
+                }),
+            ..
+        }) = &desired.action
         else {
             return false;
         };
-        let held = self.ledger.read(|ledger| ledger.addresses_of_ordinal(id, *ordinal));
-        let object = desired.live.as_ref().and_then(|live| live.object.as_ref().ok());
-        !held.is_empty() && object.is_some_and(|pod| translate::names_others(pod, |address| held.contains(address)))
+        let held = self
+            .ledger
+            .read(|ledger| ledger.addresses_of_ordinal(id, *ordinal));
+        let object = desired
+            .live
+            .as_ref()
+            .and_then(|live| live.object.as_ref().ok());
+        !held.is_empty()
+            && object
+                .is_some_and(|pod| translate::names_others(pod, |address| held.contains(address)))
     }
 
     /// Whether a Pod must be proposed after its StatefulSet, whose command is waiting for a Pod lookup.
     pub(super) fn is_waiting_for_stateful_set(&self, desired: &Desired) -> bool {
-        let Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some((id, _)), .. }), .. }) = &desired.action
+        let Action::Grant(Grant {
+            owner:
+                Owner::Pod(PodOwner {
+                    ordinal: Some((id, _)),
+                    ..
+                }),
+            ..
+        }) = &desired.action
         else {
             return false;
         };
@@ -160,7 +207,9 @@ impl Reconciler {
         let retention = self.build_retention_action(&key, live, import.is_some());
         // The identity comes first, because the Pod's own action may release its addresses.
         let actions = import.into_iter().chain(retention).chain(actions);
-        if let Some(desired) = Desired::from_actions(key.clone(), Some(live.clone()), actions, unread) {
+        if let Some(desired) =
+            Desired::from_actions(key.clone(), Some(live.clone()), actions, unread)
+        {
             return Some(desired);
         }
         // The object may have taken the name of one that is gone, and for which the ledger still holds something.
@@ -170,7 +219,9 @@ impl Reconciler {
             .ledger
             .recorded_uid(&object)
             // A new StatefulSet or IPAMClaim inherits the reservation, once its input is complete.
-            .filter(|_| !(matches!(object, ObjectId::Reservation(_)) && self.ledger.returns_addresses()))
+            .filter(|_| {
+                !(matches!(object, ObjectId::Reservation(_)) && self.ledger.returns_addresses())
+            })
             .filter(|uid| *uid != live.uid && !self.has_grants_outside_reservations(&key, uid))?;
         Desired::from_actions(key, None, [build_deletion(object, gone)], Vec::new())
     }
@@ -179,20 +230,35 @@ impl Reconciler {
     /// They come from an annotation that its author can write, and the ledger takes them in spite of selectors, quotas
     /// and exclusions (R25.10).
     fn without_forged_addresses(&self, mut grant: Grant, object: &Object) -> Grant {
-        let (Owner::Pod(owner), Object::Pod(pod)) = (&grant.owner, object) else { return grant };
-        if grant.addresses.is_empty() || owner.ordinal.as_ref().is_none_or(|(id, _)| id.network().is_none()) {
+        let (Owner::Pod(owner), Object::Pod(pod)) = (&grant.owner, object) else {
+            return grant;
+        };
+        if grant.addresses.is_empty()
+            || owner
+                .ordinal
+                .as_ref()
+                .is_none_or(|(id, _)| id.network().is_none())
+        {
             return grant;
         }
-        let started_on = pod.spec.node_name.as_ref().filter(|_| !pod.status.pod_ips.is_empty());
+        let started_on = pod
+            .spec
+            .node_name
+            .as_ref()
+            .filter(|_| !pod.status.pod_ips.is_empty());
         let verified = self.ledger.read(|ledger| {
             let has_other_ipam = || {
                 started_on.is_some_and(|node| {
                     let mut here = ledger.tables().attachments_on(node);
-                    !here.any(|(id, row)| row.pod.uid == owner.uid && owner.interface.as_ref() == Some(&id.interface))
+                    !here.any(|(id, row)| {
+                        row.pod.uid == owner.uid && owner.interface.as_ref() == Some(&id.interface)
+                    })
                 })
             };
             let shown = grant.addresses.iter().copied().filter(|address| {
-                ledger.attachments_of(*address).any(|(_, row)| row.pod.uid == owner.uid)
+                ledger
+                    .attachments_of(*address)
+                    .any(|(_, row)| row.pod.uid == owner.uid)
                     || (has_other_ipam() && ledger.withheld(*address).is_none())
             });
             shown.collect::<Vec<_>>()
@@ -204,12 +270,19 @@ impl Reconciler {
     /// Drops the addresses from a bind unless the ledger is wrong about one. Otherwise every Pod that starts would cost
     /// another entry and a row. A Pod is reconciled again whenever its ordinal's addresses change.
     fn without_known_addresses(&self, mut grant: Grant) -> Grant {
-        let Owner::Pod(pod) = &grant.owner else { return grant };
+        let Owner::Pod(pod) = &grant.owner else {
+            return grant;
+        };
         let is_news = self.ledger.read(|ledger| {
             let used = ledger.addresses_of_pod(&pod.namespace, &pod.name, &pod.uid);
-            let is_ours =
-                |address| ledger.pool_with(address).is_some() || ledger.tables().grants().contains_key(&address);
-            grant.addresses.iter().any(|address| is_ours(*address) && !used.contains(address))
+            let is_ours = |address| {
+                ledger.pool_with(address).is_some()
+                    || ledger.tables().grants().contains_key(&address)
+            };
+            grant
+                .addresses
+                .iter()
+                .any(|address| is_ours(*address) && !used.contains(address))
         });
         if !is_news {
             grant.addresses.clear();
@@ -227,15 +300,30 @@ impl Reconciler {
 
     /// Whether a Pod is being deleted, and its Node is fenced.
     pub(super) fn is_terminating_on_fenced_node(&self, live: &Live) -> bool {
-        let Ok(Object::Pod(pod)) = &live.object else { return false };
-        let node = pod.spec.node_name.as_ref().filter(|_| pod.metadata.deletion_timestamp.is_some());
-        node.is_some_and(|node| self.ledger.read(|it| it.tables().nodes().get(node).is_some_and(|row| row.fenced)))
+        let Ok(Object::Pod(pod)) = &live.object else {
+            return false;
+        };
+        let node = pod
+            .spec
+            .node_name
+            .as_ref()
+            .filter(|_| pod.metadata.deletion_timestamp.is_some());
+        node.is_some_and(|node| {
+            self.ledger
+                .read(|it| it.tables().nodes().get(node).is_some_and(|row| row.fenced))
+        })
     }
 
     /// Whether a StatefulSet holds addresses, and its Namespace may be what names their pools.
     fn holds_addresses_by_namespace(&self, key: &Key, object: &Object) -> bool {
-        let (Object::StatefulSet(set), Some(ObjectId::Reservation(id))) = (object, key.object()) else { return false };
-        translate::needs_namespace(set) && self.ledger.read(|ledger| !ledger.holdings_from(&id, 0, 1).is_empty())
+        let (Object::StatefulSet(set), Some(ObjectId::Reservation(id))) = (object, key.object())
+        else {
+            return false;
+        };
+        translate::needs_namespace(set)
+            && self
+                .ledger
+                .read(|ledger| !ledger.holdings_from(&id, 0, 1).is_empty())
     }
 
     /// An object's actions and invalid annotations. An object that cannot be parsed or translated is refused.
@@ -257,9 +345,15 @@ impl Reconciler {
         let accepted = if follows_claims {
             Accepted::default()
         } else {
-            self.ledger.read(|ledger| Accepted::of(ledger.tables(), object))
+            self.ledger
+                .read(|ledger| Accepted::of(ledger.tables(), object))
         };
-        let translated = match translate::translate_among(accepted, object, namespace.as_ref(), &*self.objects) {
+        let translated = match translate::translate_among(
+            accepted,
+            object,
+            namespace.as_ref(),
+            &*self.objects,
+        ) {
             Ok(translated) => translated,
             Err(problems) => {
                 self.refuse_malformed(key, live, &problems);
@@ -272,7 +366,9 @@ impl Reconciler {
         let in_force = self.ledger.read(|ledger| ledger.tables().clock().rules);
         let action = match (translated.action, object) {
             (Some(Action::PutNode(mut put)), Object::Node(node)) => {
-                let before = self.ledger.read(|ledger| ledger.tables().nodes().get(&put.name).map(|row| row.ready));
+                let before = self
+                    .ledger
+                    .read(|ledger| ledger.tables().nodes().get(&put.name).map(|row| row.ready));
                 let (ready, again) = self.readiness.evaluate(node, before, Timestamp::now());
                 if let Some(delay) = again {
                     self.queues.reconcile.add_after(key.clone(), delay);
@@ -287,15 +383,25 @@ impl Reconciler {
                         drop_replaced_choices(&mut put, chosen, row);
                     }
                 });
-                for warning in self.ledger.read(|ledger| translate::shared_with(ledger.tables(), &put)) {
+                for warning in self
+                    .ledger
+                    .read(|ledger| translate::shared_with(ledger.tables(), &put))
+                {
                     self.emit_warning(key, live, warning.reason, warning.text);
                 }
                 Some(Action::PutEgress(put))
             }
             (Some(_), Object::IpamClaim(_)) if !rules::supports_ipam_claims(in_force) => {
-                let not_yet = Rejection::NotYet { what: "an IPAMClaim".into(), needs: 3, in_force };
-                let refusal =
-                    Refusal { reason: (&not_yet).into(), message: not_yet.to_string(), generation: live.generation };
+                let not_yet = Rejection::NotYet {
+                    what: "an IPAMClaim".into(),
+                    needs: 3,
+                    in_force,
+                };
+                let refusal = Refusal {
+                    reason: (&not_yet).into(),
+                    message: not_yet.to_string(),
+                    generation: live.generation,
+                };
                 self.record_refusal(key, live, refusal);
                 return None;
             }
@@ -305,30 +411,45 @@ impl Reconciler {
             (Some(action), _) => Some(action),
             (None, _) => {
                 self.clear_refusal(key);
-                self.has_grants_on_fenced_node(key, live)
-                    .then(|| build_deletion(ObjectId::Pod(key.namespace.clone(), key.name.clone()), live.uid.clone()))
+                self.has_grants_on_fenced_node(key, live).then(|| {
+                    build_deletion(
+                        ObjectId::Pod(key.namespace.clone(), key.name.clone()),
+                        live.uid.clone(),
+                    )
+                })
             }
         };
         let action = action.map(|action| rules::fitted(translated.extension.of(action), in_force));
-        let actions = action.into_iter().chain(translated.further).map(|action| match action {
-            Action::Grant(grant) => {
-                Action::Grant(self.without_known_addresses(self.without_forged_addresses(grant, object)))
-            }
-            action => action,
-        });
+        let actions = action
+            .into_iter()
+            .chain(translated.further)
+            .map(|action| match action {
+                Action::Grant(grant) => Action::Grant(
+                    self.without_known_addresses(self.without_forged_addresses(grant, object)),
+                ),
+                action => action,
+            });
         Some((actions.collect(), translated.unread))
     }
 }
 
 fn build_deletion(object: ObjectId, uid: Name) -> Action {
-    translate::deletions(&[(object, uid)], &Source::Kubernetes, None).swap_remove(0).action
+    translate::deletions(&[(object, uid)], &Source::Kubernetes, None)
+        .swap_remove(0)
+        .action
 }
 
 /// Objects go kind by kind, and within a kind in the order of their creation. Pods that follow their StatefulSets go
 /// right after these, and IPAMClaims that have IPs right before. Deletions go last and kind by kind in the opposite order, Egresses first and pools last.
-fn proposal_order(desired: &Desired, has_newer_template: bool) -> (bool, i64, Option<Timestamp>, Key) {
+fn proposal_order(
+    desired: &Desired,
+    has_newer_template: bool,
+) -> (bool, i64, Option<Timestamp>, Key) {
     let is_deletion = desired.live.is_none();
-    let object = desired.live.as_ref().and_then(|live| live.object.as_ref().ok());
+    let object = desired
+        .live
+        .as_ref()
+        .and_then(|live| live.object.as_ref().ok());
     let kind = if has_newer_template {
         Kind::StatefulSet as i64 * 2 + 1
     } else if object.is_some_and(translate::is_claim_with_addresses) {
@@ -337,8 +458,15 @@ fn proposal_order(desired: &Desired, has_newer_template: bool) -> (bool, i64, Op
         desired.key.kind as i64 * 2
     };
     let created = object.and_then(|object| object.metadata().creation_timestamp);
-    (is_deletion, if is_deletion { -kind } else { kind }, created, desired.key.clone())
+    (
+        is_deletion,
+        if is_deletion { -kind } else { kind },
+        created,
+        desired.key.clone(),
+    )
 }
 
 /// The variants of [`Kind`] are in the order in which the ledger must learn of objects.
-const _: () = assert!((Kind::IpPool as i64) < Kind::Node as i64 && (Kind::Pod as i64) < Kind::StatefulSet as i64);
+const _: () = assert!(
+    (Kind::IpPool as i64) < Kind::Node as i64 && (Kind::Pod as i64) < Kind::StatefulSet as i64
+);

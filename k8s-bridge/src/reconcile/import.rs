@@ -10,7 +10,9 @@ use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::{Grant, Owner, PodOwner};
 use holdfast_statemachine::row::{Holder, PodRef};
 use holdfast_statemachine::set_aside::SetAside;
-use holdfast_statemachine::{Action, Family, Ledger, Millis, Mode, Name, PoolId, PoolKind, Source, pool_spec, rules};
+use holdfast_statemachine::{
+    Action, Family, Ledger, Millis, Mode, Name, PoolId, PoolKind, Source, pool_spec, rules,
+};
 
 use super::reconciler::Reconciler;
 
@@ -21,8 +23,13 @@ const PER_POD_MAX: usize = 32;
 const IMPORT_PERIOD: Millis = 60 * 60 * 1000;
 
 fn is_import_enabled(pool: &Live) -> bool {
-    let Ok(Object::IpPool(pool)) = &pool.object else { return false };
-    pool.metadata.annotations.get(annotations::IMPORT).is_some_and(|value| value == "true")
+    let Ok(Object::IpPool(pool)) = &pool.object else {
+        return false;
+    };
+    pool.metadata
+        .annotations
+        .get(annotations::IMPORT)
+        .is_some_and(|value| value == "true")
 }
 
 fn is_interface_name(name: &str) -> bool {
@@ -31,47 +38,90 @@ fn is_interface_name(name: &str) -> bool {
 
 /// The ordinal in which a Pod with these bindings is to keep an address, unless it has another. It would otherwise be
 /// allocated one together with the pool.
-fn find_waiting_ordinal(ledger: &Ledger, bindings: &[Action], address: IpAddr, pool: &PoolId) -> Option<Holder> {
+fn find_waiting_ordinal(
+    ledger: &Ledger,
+    bindings: &[Action],
+    address: IpAddr,
+    pool: &PoolId,
+) -> Option<Holder> {
     let candidates = bindings.iter().filter_map(|action| {
-        let Action::Grant(Grant { owner: Owner::Pod(owner), pools, addresses, .. }) = action else { return None };
-        let (id, ordinal) = owner.ordinal.as_ref().filter(|_| pools.contains(&pool.name))?;
+        let Action::Grant(Grant {
+            owner: Owner::Pod(owner),
+            pools,
+            addresses,
+            ..
+        }) = action
+        else {
+            return None;
+        };
+        let (id, ordinal) = owner
+            .ordinal
+            .as_ref()
+            .filter(|_| pools.contains(&pool.name))?;
         // The StatefulSet's own reservation may serve a secondary network.
         let is_shown = addresses.contains(&address);
         (is_shown || id.network().is_none()).then_some((is_shown, id, *ordinal))
     });
     let (_, id, ordinal) = candidates.max()?;
 
-    let is_waiting =
-        ledger.addresses_of_ordinal(id, ordinal).iter().all(|held| Family::of(*held) != Family::of(address));
-    is_waiting.then(|| Holder::Ordinal { id: id.clone(), ordinal, former: false })
+    let is_waiting = ledger
+        .addresses_of_ordinal(id, ordinal)
+        .iter()
+        .all(|held| Family::of(*held) != Family::of(address));
+    is_waiting.then(|| Holder::Ordinal {
+        id: id.clone(),
+        ordinal,
+        former: false,
+    })
 }
 
 impl Reconciler {
     /// The IPs that running Pods report in a pool that is about to import them. They are set aside before the pool is
     /// declared, because the same log entry serves the requests that wait for it.
     pub(super) fn list_import_preferences(&self, key: &Key, pool: &Live) -> Vec<SetAside> {
-        let is_new = is_import_enabled(pool) && !self.importing.contains(key, &self.describe_import_state(pool));
-        let Some(action) = pool.desired_action().filter(|_| is_new) else { return Vec::new() };
-        let Action::PutPool(put) = &*action.plain() else { return Vec::new() };
+        let is_new = is_import_enabled(pool)
+            && !self
+                .importing
+                .contains(key, &self.describe_import_state(pool));
+        let Some(action) = pool.desired_action().filter(|_| is_new) else {
+            return Vec::new();
+        };
+        let Action::PutPool(put) = &*action.plain() else {
+            return Vec::new();
+        };
         let ranges = pool_spec::usable_in(Mode::Standalone, put).unwrap_or_default();
 
         let mut preferences = Vec::new();
         for (key, live) in self.objects.cache.list(Kind::Pod) {
-            let Ok(object @ Object::Pod(pod)) = &live.object else { continue };
+            let Ok(object @ Object::Pod(pod)) = &live.object else {
+                continue;
+            };
             let mut reported = pod.reported_addresses();
             reported.truncate(PER_POD_MAX);
             reported.retain(|it| ranges.iter().any(|range| range.contains(it.address)));
-            if reported.is_empty() || !pod.has_sandbox() || self.is_terminating_on_fenced_node(&live) {
+            if reported.is_empty()
+                || !pod.has_sandbox()
+                || self.is_terminating_on_fenced_node(&live)
+            {
                 continue;
             }
 
             let namespace = self.objects.cache.namespace(&key.namespace);
-            let translated =
-                translate::translate_among(Accepted::default(), object, namespace.as_ref(), &*self.objects);
-            let bindings: Vec<Action> =
-                translated.into_iter().flat_map(|it| it.action.into_iter().chain(it.further)).collect();
+            let translated = translate::translate_among(
+                Accepted::default(),
+                object,
+                namespace.as_ref(),
+                &*self.objects,
+            );
+            let bindings: Vec<Action> = translated
+                .into_iter()
+                .flat_map(|it| it.action.into_iter().chain(it.further))
+                .collect();
             for shown in reported {
-                let interface = shown.interface.clone().filter(|name| is_interface_name(name));
+                let interface = shown
+                    .interface
+                    .clone()
+                    .filter(|name| is_interface_name(name));
                 let itself = PodRef {
                     namespace: key.namespace.clone(),
                     name: key.name.clone(),
@@ -81,8 +131,12 @@ impl Reconciler {
                 };
                 preferences.extend(self.ledger.read(|ledger| {
                     let owner = find_waiting_ordinal(ledger, &bindings, shown.address, &put.pool)
-                        .unwrap_or(Holder::Pod { pod: itself, source: Source::Kubernetes });
-                    let item = SetAside::new(shown.address, put.pool.clone(), owner).strictly_for(IMPORT_PERIOD);
+                        .unwrap_or(Holder::Pod {
+                            pod: itself,
+                            source: Source::Kubernetes,
+                        });
+                    let item = SetAside::new(shown.address, put.pool.clone(), owner)
+                        .strictly_for(IMPORT_PERIOD);
                     ledger.can_set_aside(&item).then_some(item)
                 }));
             }
@@ -98,20 +152,38 @@ impl Reconciler {
 
     /// The action that grants a Pod the free addresses that it reports.
     pub(super) fn build_import_action(&self, live: &Live) -> Option<Action> {
-        let Ok(Object::Pod(pod)) = &live.object else { return None };
+        let Ok(Object::Pod(pod)) = &live.object else {
+            return None;
+        };
         let mut items = Vec::new();
-        for shown in pod.reported_addresses().into_iter().take(PER_POD_MAX).filter(|_| !translate::pod_is_gone(pod)) {
+        for shown in pod
+            .reported_addresses()
+            .into_iter()
+            .take(PER_POD_MAX)
+            .filter(|_| !translate::pod_is_gone(pod))
+        {
             let pool = self.ledger.read(|ledger| {
                 let tables = ledger.tables();
-                let is_standalone = tables.adoption().is_some_and(|row| row.mode == Mode::Standalone);
+                let is_standalone = tables
+                    .adoption()
+                    .is_some_and(|row| row.mode == Mode::Standalone);
                 // A restored Pod still has the annotation of its former sandbox.
                 let is_free = !tables.grants().contains_key(&shown.address)
                     && (pod.has_sandbox() || !tables.cooling().contains_key(&shown.address));
-                let may = is_standalone && is_free && rules::reserves_by_network(tables.clock().rules);
-                ledger.pool_with(shown.address).filter(|pool| may && pool.kind == PoolKind::IpPool).cloned()
+                let may =
+                    is_standalone && is_free && rules::reserves_by_network(tables.clock().rules);
+                ledger
+                    .pool_with(shown.address)
+                    .filter(|pool| may && pool.kind == PoolKind::IpPool)
+                    .cloned()
             });
             let Some(pool) = pool else { continue };
-            if self.objects.cache.get(&Key::pool(&pool)).is_some_and(|pool| is_import_enabled(&pool)) {
+            if self
+                .objects
+                .cache
+                .get(&Key::pool(&pool))
+                .is_some_and(|pool| is_import_enabled(&pool))
+            {
                 let owner = PodOwner {
                     namespace: pod.metadata.namespace(),
                     name: pod.metadata.name.clone(),
@@ -128,11 +200,14 @@ impl Reconciler {
         }
         if !items.is_empty() {
             let (namespace, name) = (pod.metadata.namespace(), &pod.metadata.name);
-            let held = self.ledger.read(|ledger| ledger.granted_to_pod(&namespace, name, &live.uid).len());
+            let held = self
+                .ledger
+                .read(|ledger| ledger.granted_to_pod(&namespace, name, &live.uid).len());
             items.truncate(PER_POD_MAX.saturating_sub(held));
         }
         // Such a Pod still reports the addresses that the fence has freed.
-        (!items.is_empty() && !self.is_terminating_on_fenced_node(live)).then_some(Action::Adopt(Adopt::Held(items)))
+        (!items.is_empty() && !self.is_terminating_on_fenced_node(live))
+            .then_some(Action::Adopt(Adopt::Held(items)))
     }
 
     /// Queues all Pods once the ledger has an importing pool, and again when its ranges or the cluster version change.
@@ -144,7 +219,9 @@ impl Reconciler {
         let state = self.describe_import_state(pool);
         if !self.importing.contains(key, &state) {
             self.importing.insert(key, &state);
-            self.queues.reconcile.add_all(self.objects.cache.keys(Kind::Pod));
+            self.queues
+                .reconcile
+                .add_all(self.objects.cache.keys(Kind::Pod));
         }
     }
 }

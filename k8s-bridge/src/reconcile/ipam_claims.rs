@@ -52,13 +52,20 @@ impl ClaimPlan<'_> {
     /// The IP that the claim requests in a family. `None` if any will do.
     fn choose_address(&mut self, family: Family) -> Option<IpAddr> {
         let of_family = |address: &IpAddr| Family::of(*address) == family;
-        let held = self.ledger.claim_addresses(&self.reserve.id).into_iter().find(of_family);
+        let held = self
+            .ledger
+            .claim_addresses(&self.reserve.id)
+            .into_iter()
+            .find(of_family);
         let listed = self.reserve.spec.fixed.iter().copied().find(of_family);
         let written = listed.filter(|_| self.is_user_written);
 
         let attached = held.filter(|address| self.ledger.attachments_of(*address).next().is_some());
-        let running =
-            self.users.running.iter().find(|(address, _)| of_family(address) && self.may_be_in_pools(*address));
+        let running = self
+            .users
+            .running
+            .iter()
+            .find(|(address, _)| of_family(address) && self.may_be_in_pools(*address));
         if let Some(address) = attached.or(running.map(|(address, _)| *address)) {
             if self.is_cleared || written.is_some_and(|written| written != address) {
                 self.kept = Some(address);
@@ -67,10 +74,16 @@ impl ClaimPlan<'_> {
             return Some(address).filter(|_| listed.is_some() || held != Some(address));
         }
 
-        let requested =
-            self.users.requested.iter().copied().find(|address| of_family(address) && self.is_in_pools(*address));
+        let requested = self
+            .users
+            .requested
+            .iter()
+            .copied()
+            .find(|address| of_family(address) && self.is_in_pools(*address));
         let Some(held) = held else {
-            let address = requested.or(listed).or_else(|| self.find_inherited_address(family))?;
+            let address = requested
+                .or(listed)
+                .or_else(|| self.find_inherited_address(family))?;
             self.take_from_pod(address);
             return Some(address);
         };
@@ -79,13 +92,21 @@ impl ClaimPlan<'_> {
         match requested.or(written) {
             Some(wanted) if !(is_stuck && wanted == held) => {
                 // Claims that swap their IPs would otherwise wait for each other.
-                if wanted != held && self.is_held_by_claim(wanted) && self.is_wanted_by_other_claim(held) {
+                if wanted != held
+                    && self.is_held_by_claim(wanted)
+                    && self.is_wanted_by_other_claim(held)
+                {
                     self.give_up(held, None);
                 }
                 Some(wanted)
             }
             _ if self.is_cleared || is_stuck => {
-                self.give_up(held, Some(Holder::Observed { owner: self.reserve.id.describe_owner().into() }));
+                self.give_up(
+                    held,
+                    Some(Holder::Observed {
+                        owner: self.reserve.id.describe_owner().into(),
+                    }),
+                );
                 None
             }
             _ => listed.map(|_| held),
@@ -102,12 +123,19 @@ impl ClaimPlan<'_> {
     }
 
     fn is_in_pools(&self, address: IpAddr) -> bool {
-        self.ledger.pool_with(address).is_some_and(|pool| self.reserve.spec.named_pools().contains(pool))
+        self.ledger
+            .pool_with(address)
+            .is_some_and(|pool| self.reserve.spec.named_pools().contains(pool))
     }
 
     fn may_be_in_pools(&self, address: IpAddr) -> bool {
         self.is_in_pools(address)
-            || self.reserve.spec.named_pools().iter().any(|pool| !self.ledger.tables().pools().contains_key(pool))
+            || self
+                .reserve
+                .spec
+                .named_pools()
+                .iter()
+                .any(|pool| !self.ledger.tables().pools().contains_key(pool))
     }
 
     fn is_held_by_claim(&self, address: IpAddr) -> bool {
@@ -116,36 +144,56 @@ impl ClaimPlan<'_> {
 
     fn is_wanted_by_other_claim(&self, address: IpAddr) -> bool {
         let is_own = |user: &AddressUser| {
-            user.namespace == self.reserve.id.namespace && Some(&*user.name) == self.reserve.id.claim_name()
+            user.namespace == self.reserve.id.namespace
+                && Some(&*user.name) == self.reserve.id.claim_name()
         };
-        self.ledger.users_naming(address).any(|user| user.kind == UserKind::IpamClaim && !is_own(user))
+        self.ledger
+            .users_naming(address)
+            .any(|user| user.kind == UserKind::IpamClaim && !is_own(user))
     }
 
     /// Hands an address over from a Pod of the claim, if one holds it.
     fn take_from_pod(&mut self, address: IpAddr) {
-        let Some(GrantRow { pool, holder, .. }) = self.grant(address) else { return };
+        let Some(GrantRow { pool, holder, .. }) = self.grant(address) else {
+            return;
+        };
         let mut users = self.users.running.iter().chain(&self.users.inherited);
         if matches!(&holder, Holder::Pod { pod, .. } if users.any(|(_, uid)| *uid == pod.uid)) {
-            let claim = Holder::Ordinal { id: self.reserve.id.clone(), ordinal: 0, former: false };
-            self.taken.push(SetAside::new(address, pool, claim).strictly_for(RETURN_PERIOD).taken_from(holder));
+            let claim = Holder::Ordinal {
+                id: self.reserve.id.clone(),
+                ordinal: 0,
+                former: false,
+            };
+            self.taken.push(
+                SetAside::new(address, pool, claim)
+                    .strictly_for(RETURN_PERIOD)
+                    .taken_from(holder),
+            );
         }
     }
 
     /// Sets a held address aside for `heir`, or else for the claim itself.
     fn give_up(&mut self, address: IpAddr, heir: Option<Holder>) {
-        let Some(GrantRow { pool, holder, .. }) = self.grant(address) else { return };
-        self.given_up.push(SetAside::new(address, pool, heir.unwrap_or_else(|| holder.clone())).taken_from(holder));
+        let Some(GrantRow { pool, holder, .. }) = self.grant(address) else {
+            return;
+        };
+        self.given_up.push(
+            SetAside::new(address, pool, heir.unwrap_or_else(|| holder.clone())).taken_from(holder),
+        );
     }
 }
 
 impl Reconciler {
     /// The actions of a claim. The fixed addresses of `reserve` are those of its `status.ips`.
     pub(super) fn plan_claim(&self, key: &Key, live: &Live, reserve: Reserve) -> Vec<Action> {
-        let Ok(Object::IpamClaim(claim)) = &live.object else { return vec![Action::Reserve(reserve)] };
+        let Ok(Object::IpamClaim(claim)) = &live.object else {
+            return vec![Action::Reserve(reserve)];
+        };
         let users = self.find_claim_users(claim);
         let is_user_written = live.has_user_written_ips();
-        let is_cleared =
-            is_user_written && reserve.spec.fixed.is_empty() && !self.cleared_claims.contains(key, &live.uid);
+        let is_cleared = is_user_written
+            && reserve.spec.fixed.is_empty()
+            && !self.cleared_claims.contains(key, &live.uid);
         let is_deleting = claim.metadata.deletion_timestamp.is_some();
 
         let (fixed, taken, given_up, kept) = self.ledger.read(|ledger| {
@@ -160,52 +208,92 @@ impl Reconciler {
                 given_up: Vec::new(),
                 kept: None,
             };
-            let fixed: Vec<IpAddr> = Family::ALL.into_iter().filter_map(|family| plan.choose_address(family)).collect();
+            let fixed: Vec<IpAddr> = Family::ALL
+                .into_iter()
+                .filter_map(|family| plan.choose_address(family))
+                .collect();
             (fixed, plan.taken, plan.given_up, plan.kept)
         });
         if let Some(address) = kept {
-            let note = format!("status.ips cannot change while a Pod uses {address}: stop the VM, and change it again");
+            let note = format!(
+                "status.ips cannot change while a Pod uses {address}: stop the VM, and change it again"
+            );
             self.emit_warning(key, live, EventReason::Refused, note);
         }
 
-        let set_aside = |items: Vec<SetAside>| (!items.is_empty()).then_some(Action::SetAside(items));
-        let reserve = Action::Reserve(Reserve { spec: ReserveSpec { fixed, ..reserve.spec }, ..reserve });
-        [set_aside(taken), Some(reserve), set_aside(given_up)].into_iter().flatten().collect()
+        let set_aside =
+            |items: Vec<SetAside>| (!items.is_empty()).then_some(Action::SetAside(items));
+        let reserve = Action::Reserve(Reserve {
+            spec: ReserveSpec {
+                fixed,
+                ..reserve.spec
+            },
+            ..reserve
+        });
+        [set_aside(taken), Some(reserve), set_aside(given_up)]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     fn find_claim_users(&self, claim: &IpamClaim) -> ClaimUsers {
         let name = &claim.metadata.name;
-        let pods = self.objects.cache.find_pods(&claim.metadata.namespace(), |pod| {
-            let interface = translate::find_claimed_interface(&pod.metadata, name);
-            let is_user = interface.is_some() || translate::is_launcher_of_claim(&pod.metadata, name);
-            (is_user && !translate::pod_is_gone(pod)).then_some(interface)
-        });
+        let pods = self
+            .objects
+            .cache
+            .find_pods(&claim.metadata.namespace(), |pod| {
+                let interface = translate::find_claimed_interface(&pod.metadata, name);
+                let is_user =
+                    interface.is_some() || translate::is_launcher_of_claim(&pod.metadata, name);
+                (is_user && !translate::pod_is_gone(pod)).then_some(interface)
+            });
 
         let mut users = ClaimUsers::default();
         for (live, interface) in pods {
-            let Ok(Object::Pod(pod)) = &live.object else { continue };
-            let Some(interface) = interface else {
-                let unclaimed = translate::find_unclaimed_interface(&pod.metadata, claim, &*self.objects);
-                users.inherited.extend(unclaimed.into_iter().flat_map(|it| self.list_running_addresses(&live, &it)));
+            let Ok(Object::Pod(pod)) = &live.object else {
                 continue;
             };
-            users.running.extend(self.list_running_addresses(&live, &interface));
+            let Some(interface) = interface else {
+                let unclaimed =
+                    translate::find_unclaimed_interface(&pod.metadata, claim, &*self.objects);
+                users.inherited.extend(
+                    unclaimed
+                        .into_iter()
+                        .flat_map(|it| self.list_running_addresses(&live, &it)),
+                );
+                continue;
+            };
+            users
+                .running
+                .extend(self.list_running_addresses(&live, &interface));
 
-            let requested =
-                pod.metadata.annotations.get(annotations::FIXED).filter(|_| pod.metadata.deletion_timestamp.is_none());
-            users.requested.extend(requested.and_then(|text| annotations::fixed(text).ok()).unwrap_or_default());
+            let requested = pod
+                .metadata
+                .annotations
+                .get(annotations::FIXED)
+                .filter(|_| pod.metadata.deletion_timestamp.is_none());
+            users.requested.extend(
+                requested
+                    .and_then(|text| annotations::fixed(text).ok())
+                    .unwrap_or_default(),
+            );
         }
         users
     }
 
     /// The IPs that a Pod runs with on an interface, each with the Pod's UID.
     fn list_running_addresses(&self, live: &Live, interface: &Name) -> Vec<(IpAddr, Name)> {
-        let Ok(Object::Pod(pod)) = &live.object else { return Vec::new() };
+        let Ok(Object::Pod(pod)) = &live.object else {
+            return Vec::new();
+        };
         if !pod.has_sandbox() || self.is_terminating_on_fenced_node(live) {
             return Vec::new();
         }
 
-        let reported = pod.reported_addresses().into_iter().filter(|it| it.interface.as_ref() == Some(interface));
+        let reported = pod
+            .reported_addresses()
+            .into_iter()
+            .filter(|it| it.interface.as_ref() == Some(interface));
         reported.map(|it| (it.address, live.uid.clone())).collect()
     }
 
@@ -214,7 +302,8 @@ impl Reconciler {
         if Launcher::from_pod(pod).is_some() {
             let mut claims = self.objects.cache.keys(Kind::IpamClaim);
             claims.retain(|claim| {
-                claim.namespace == pod.namespace() && translate::is_launcher_of_claim(pod, &claim.name)
+                claim.namespace == pod.namespace()
+                    && translate::is_launcher_of_claim(pod, &claim.name)
             });
             self.queues.reconcile.add_all(claims);
         }
@@ -228,7 +317,9 @@ impl Reconciler {
             self.cleared_claims.remove(key);
         }
 
-        self.queues.reconciled_claims.insert(key, &live.resource_version);
+        self.queues
+            .reconciled_claims
+            .insert(key, &live.resource_version);
         self.queues.queue_write(key);
     }
 }

@@ -22,30 +22,54 @@ const ENTRY_MAX: usize = 256;
 impl Reconciler {
     /// The command for the Pod that the ledger records under `key`. `None` unless `is_gone` confirms the deletion of
     /// its UID and its containers may still run.
-    pub(super) fn find_lost_pod(&self, key: &Key, is_gone: impl FnOnce(&Name) -> bool) -> Option<LosePod> {
-        let uid = self.ledger.recorded_uid(&key.object().filter(|_| key.kind == Kind::Pod)?).filter(is_gone)?;
+    pub(super) fn find_lost_pod(
+        &self,
+        key: &Key,
+        is_gone: impl FnOnce(&Name) -> bool,
+    ) -> Option<LosePod> {
+        let uid = self
+            .ledger
+            .recorded_uid(&key.object().filter(|_| key.kind == Kind::Pod)?)
+            .filter(is_gone)?;
         let Remains { node, grace } = self.objects.cache.pod_remains(key, &uid)?;
         // The ledger treats an unknown Node as deleted, and may not know this one yet.
         let node = node.filter(|node| {
             let node = Key::cluster(Kind::Node, node.clone());
-            let is_known = node.object().is_some_and(|node| self.ledger.recorded_uid(&node).is_some());
+            let is_known = node
+                .object()
+                .is_some_and(|node| self.ledger.recorded_uid(&node).is_some());
             is_known || self.objects.cache.get(&node).is_none()
         });
-        Some(LosePod { namespace: key.namespace.clone(), name: key.name.clone(), uid, node, grace })
+        Some(LosePod {
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+            uid,
+            node,
+            grace,
+        })
     }
 
     /// Whether the ledger has the current state of the Nodes, which decides how long it keeps the addresses of lost
     /// Pods. Mode `antrea` watches no Nodes, and keeps none.
     fn are_nodes_synced(&self) -> bool {
-        self.feedback
-            .report
-            .change(|state| state.lanes.get(&Lane::Placement).is_none_or(|placement| placement.phase == Phase::Working))
+        self.feedback.report.change(|state| {
+            state
+                .lanes
+                .get(&Lane::Placement)
+                .is_none_or(|placement| placement.phase == Phase::Working)
+        })
     }
 
     /// Records lost Pods in the ledger. Returns and requeues the failed ones, whose addresses must not be freed yet.
-    pub(super) async fn record_lost_pods(&self, lost: Vec<LosePod>) -> Result<BTreeSet<Key>, Deposed> {
+    pub(super) async fn record_lost_pods(
+        &self,
+        lost: Vec<LosePod>,
+    ) -> Result<BTreeSet<Key>, Deposed> {
         if !self.are_nodes_synced() {
-            let unrecorded: BTreeSet<Key> = lost.iter().map(|it| Key::pod(&it.namespace, &it.name)).collect();
+            let unrecorded: BTreeSet<Key> = lost
+                .iter()
+                .map(|it| Key::pod(&it.namespace, &it.name))
+                .collect();
             for key in &unrecorded {
                 self.queues.reconcile.retry(key.clone());
             }
@@ -64,9 +88,13 @@ impl Reconciler {
                 Ok(outcomes) => {
                     for (pod, outcome) in keys.zip(outcomes) {
                         match outcome {
-                            Ok(_) => info!(object = %pod, "Pod deleted, but its containers may still be running"),
+                            Ok(_) => {
+                                info!(object = %pod, "Pod deleted, but its containers may still be running")
+                            }
                             Err(rejection) => {
-                                self.feedback.report.failed(&format_args!("{pod}: {rejection}"));
+                                self.feedback
+                                    .report
+                                    .failed(&format_args!("{pod}: {rejection}"));
                                 unrecorded.insert(pod);
                             }
                         }
@@ -74,7 +102,11 @@ impl Reconciler {
                 }
                 Err(Unproposed::NotLeader) => return Err(Deposed),
                 Err(Unproposed::Again(why) | Unproposed::TooLarge(why)) => {
-                    warn!(why, pods = entry.len(), "failed to record deleted Pods that may still be running; retrying");
+                    warn!(
+                        why,
+                        pods = entry.len(),
+                        "failed to record deleted Pods that may still be running; retrying"
+                    );
                     self.feedback.report.failed(&why);
                     unrecorded.extend(keys);
                 }
@@ -88,6 +120,8 @@ impl Reconciler {
 }
 
 fn lost_pod_key(action: &Action) -> Option<Key> {
-    let Action::LosePod(lose) = action else { return None };
+    let Action::LosePod(lose) = action else {
+        return None;
+    };
     Some(Key::pod(&lose.namespace, &lose.name))
 }

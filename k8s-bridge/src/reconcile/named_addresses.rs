@@ -17,12 +17,20 @@ use crate::watch::SyncState;
 const PER_POD_MAX: usize = 32;
 
 /// The command that records the addresses that an object names. `None` if the ledger has them.
-pub(super) fn plan_withholding(ledger: &Ledger, user: AddressUser, mut addresses: Vec<IpAddr>) -> Option<Action> {
+pub(super) fn plan_withholding(
+    ledger: &Ledger,
+    user: AddressUser,
+    mut addresses: Vec<IpAddr>,
+) -> Option<Action> {
     addresses.sort_unstable();
     addresses.dedup();
     addresses.truncate(Withhold::ADDRESSES_MAX);
 
-    let recorded = ledger.tables().named_addresses().get(&user).map_or(&[][..], |row| &row.addresses);
+    let recorded = ledger
+        .tables()
+        .named_addresses()
+        .get(&user)
+        .map_or(&[][..], |row| &row.addresses);
     (recorded != addresses).then(|| Action::Withhold(Withhold::new(user, addresses)))
 }
 
@@ -32,10 +40,18 @@ pub(super) fn plan_withholding_all(
     kind: UserKind,
     mut listed: BTreeMap<AddressUser, Vec<IpAddr>>,
 ) -> Vec<Action> {
-    for user in ledger.tables().named_addresses().keys().filter(|user| user.kind == kind) {
+    for user in ledger
+        .tables()
+        .named_addresses()
+        .keys()
+        .filter(|user| user.kind == kind)
+    {
         listed.entry(user.clone()).or_default();
     }
-    listed.into_iter().filter_map(|(user, addresses)| plan_withholding(ledger, user, addresses)).collect()
+    listed
+        .into_iter()
+        .filter_map(|(user, addresses)| plan_withholding(ledger, user, addresses))
+        .collect()
 }
 
 /// The kinds in the cache that name addresses.
@@ -49,7 +65,10 @@ const KINDS: [(Kind, UserKind); 3] = [
 fn list_named_addresses(live: &Live) -> Option<Vec<IpAddr>> {
     Some(match live.object.as_ref().ok()? {
         Object::Pod(pod) if pod.has_sandbox() && Launcher::from_pod(&pod.metadata).is_some() => {
-            let secondary = pod.reported_addresses().into_iter().filter(|it| it.network.is_some());
+            let secondary = pod
+                .reported_addresses()
+                .into_iter()
+                .filter(|it| it.network.is_some());
             secondary.map(|it| it.address).take(PER_POD_MAX).collect()
         }
         Object::IpamClaim(claim) => {
@@ -67,7 +86,11 @@ impl Reconciler {
         self.ledger.read(|ledger| {
             let keys = ledger.tables().named_addresses().keys().filter_map(|user| {
                 let (kind, _) = KINDS.into_iter().find(|(_, kind)| *kind == user.kind)?;
-                Some(Key { kind, namespace: user.namespace.clone(), name: user.name.clone() })
+                Some(Key {
+                    kind,
+                    namespace: user.namespace.clone(),
+                    name: user.name.clone(),
+                })
             });
             keys.collect()
         })
@@ -83,11 +106,15 @@ impl Reconciler {
         };
 
         let user = AddressUser::new(kind, key.namespace.clone(), key.name.clone());
-        self.ledger.read(|ledger| plan_withholding(ledger, user, addresses))
+        self.ledger
+            .read(|ledger| plan_withholding(ledger, user, addresses))
     }
 
     fn is_list_complete(&self, kind: Kind) -> bool {
         !kind.is_optional()
-            || matches!(self.objects.cache.sync_state(kind), Some(SyncState::Synced | SyncState::Missing))
+            || matches!(
+                self.objects.cache.sync_state(kind),
+                Some(SyncState::Synced | SyncState::Missing)
+            )
     }
 }

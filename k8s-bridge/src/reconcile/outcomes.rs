@@ -25,8 +25,12 @@ impl Reconciler {
     /// Handles an object whose desired state the ledger now reflects.
     pub(super) fn handle_accepted(&self, desired: &Desired) {
         self.queues.reconcile.reset_backoff(&desired.key);
-        self.objects.cache.forget_removed_pod(&desired.key, desired.live.as_ref().map(|live| &live.uid));
-        let Some(live) = &desired.live else { return self.objects.cache.forget_deleted(&desired.key) };
+        self.objects
+            .cache
+            .forget_removed_pod(&desired.key, desired.live.as_ref().map(|live| &live.uid));
+        let Some(live) = &desired.live else {
+            return self.objects.cache.forget_deleted(&desired.key);
+        };
         if desired.invalid_annotations.is_empty() {
             self.clear_refusal(&desired.key);
         } else {
@@ -51,10 +55,10 @@ impl Reconciler {
     pub(super) fn warn_holders_of_named(&self, actions: &[Action]) {
         for action in actions {
             let held = self.ledger.read(|ledger| ledger.list_held_withheld(action));
-            if let Some(pool) = held
-                .first()
-                .and_then(|(address, ..)| self.ledger.read(|ledger| ledger.pool_with(*address).map(Key::pool)))
-            {
+            if let Some(pool) = held.first().and_then(|(address, ..)| {
+                self.ledger
+                    .read(|ledger| ledger.pool_with(*address).map(Key::pool))
+            }) {
                 self.warn_holders(&pool, action);
             }
         }
@@ -72,28 +76,61 @@ impl Reconciler {
             };
             // The holder's lane may not have listed its kind yet.
             let recorded = || self.ledger.recorded_uid(&about.object()?);
-            let uid = self.objects.cache.uid(&about).or_else(recorded).unwrap_or_default();
+            let uid = self
+                .objects
+                .cache
+                .uid(&about)
+                .or_else(recorded)
+                .unwrap_or_default();
             let note = why.kept_by(address, &holder);
-            self.feedback.recorder.record(Event::new(about, uid, EventReason::AddressWithheld, note));
+            self.feedback.recorder.record(Event::new(
+                about,
+                uid,
+                EventReason::AddressWithheld,
+                note,
+            ));
         }
     }
 
-    pub(super) fn handle_rejected(&self, desired: &Desired, reason: ConditionReason, message: String) {
+    pub(super) fn handle_rejected(
+        &self,
+        desired: &Desired,
+        reason: ConditionReason,
+        message: String,
+    ) {
         let Some(live) = &desired.live else {
             // The ledger holds the name for another source, and nothing for the object that is gone.
             info!(object = %desired.key, why = message, "ignoring a deletion that does not affect the ledger");
             return self.objects.cache.forget_deleted(&desired.key);
         };
-        self.record_refusal(&desired.key, live, Refusal { reason, message, generation: live.generation });
-        self.queues.reconcile.add_after(desired.key.clone(), REFUSAL_RETRY_DELAY);
+        self.record_refusal(
+            &desired.key,
+            live,
+            Refusal {
+                reason,
+                message,
+                generation: live.generation,
+            },
+        );
+        self.queues
+            .reconcile
+            .add_after(desired.key.clone(), REFUSAL_RETRY_DELAY);
     }
 
     pub(super) fn refuse_malformed(&self, key: &Key, live: &Live, problems: &[FieldProblem]) {
-        let message = problems.iter().map(FieldProblem::message).collect::<Vec<_>>().join("; ");
+        let message = problems
+            .iter()
+            .map(FieldProblem::message)
+            .collect::<Vec<_>>()
+            .join("; ");
         self.record_refusal(
             key,
             live,
-            Refusal { reason: ConditionReason::MALFORMED, message, generation: live.generation },
+            Refusal {
+                reason: ConditionReason::MALFORMED,
+                message,
+                generation: live.generation,
+            },
         );
     }
 
@@ -103,7 +140,11 @@ impl Reconciler {
         // refused objects were invalid from their creation.
         let is_found_again = !self.feedback.report.is_working();
         let created = || live.object.as_ref().ok()?.metadata().creation_timestamp;
-        let since = if is_found_again { created().unwrap_or(now) } else { now };
+        let since = if is_found_again {
+            created().unwrap_or(now)
+        } else {
+            now
+        };
         if !self.feedback.set_refusal(key, refusal, since) {
             return;
         }
@@ -122,7 +163,12 @@ impl Reconciler {
         if self.feedback.clear_refusal(key) {
             let uid = self.objects.cache.uid(key).unwrap_or_default();
             let note = "the current spec is accepted".to_owned();
-            self.feedback.recorder.record(Event::new(key.clone(), uid, EventReason::Accepted, note));
+            self.feedback.recorder.record(Event::new(
+                key.clone(),
+                uid,
+                EventReason::Accepted,
+                note,
+            ));
             self.queues.queue_write(key);
         }
     }
@@ -140,8 +186,9 @@ impl Reconciler {
 
     /// Reports and requeues an object that would free an address which the Pod of another ordinal uses.
     pub(super) fn defer_release(&self, key: Key, address: IpAddr, user: &Key) {
-        let why =
-            format!("cannot release {address}: {user} still uses it, although it is reserved for another ordinal");
+        let why = format!(
+            "cannot release {address}: {user} still uses it, although it is reserved for another ordinal"
+        );
         warn!(object = %key, why, "address still in use; retrying");
         self.feedback.report.failed(&format_args!("{key}: {why}"));
         self.queues.reconcile.retry(key);
@@ -155,18 +202,34 @@ impl Reconciler {
         if pod.status.phase.as_deref() != Some("Running") || pod.status.pod_ips.is_empty() {
             return;
         }
-        let reserved = self.ledger.read(|ledger| ledger.addresses_of_pod(&key.namespace, &key.name, &live.uid));
-        let used: Vec<IpAddr> = pod.reported_addresses().into_iter().map(|it| it.address).collect();
+        let reserved = self
+            .ledger
+            .read(|ledger| ledger.addresses_of_pod(&key.namespace, &key.name, &live.uid));
+        let used: Vec<IpAddr> = pod
+            .reported_addresses()
+            .into_iter()
+            .map(|it| it.address)
+            .collect();
         // The status shows only the first interface of a Pod.
         let is_attached = |address: &IpAddr| {
-            self.ledger.read(|ledger| ledger.attachments_of(*address).any(|(_, row)| row.pod.uid == live.uid))
+            self.ledger.read(|ledger| {
+                ledger
+                    .attachments_of(*address)
+                    .any(|(_, row)| row.pod.uid == live.uid)
+            })
         };
-        let (attached, unused): (Vec<IpAddr>, Vec<IpAddr>) =
-            reserved.into_iter().filter(|it| !used.contains(it)).partition(is_attached);
+        let (attached, unused): (Vec<IpAddr>, Vec<IpAddr>) = reserved
+            .into_iter()
+            .filter(|it| !used.contains(it))
+            .partition(is_attached);
         if !unused.is_empty() {
             let unused: Vec<String> = unused.iter().map(ToString::to_string).collect();
             let used: Vec<String> = used.iter().map(ToString::to_string).collect();
-            let note = format!("the Pod uses {} instead of the reserved {}", used.join(", "), unused.join(", "));
+            let note = format!(
+                "the Pod uses {} instead of the reserved {}",
+                used.join(", "),
+                unused.join(", ")
+            );
             // If there is no room for the Event, the Pod's next change leads to another.
             if self.emit_warning(key, live, EventReason::AddressNotUsed, note) {
                 self.misaddressed.insert(key, &live.uid);
@@ -178,7 +241,15 @@ impl Reconciler {
     }
 
     /// Emits a Warning Event. Returns `false` if the queue was full.
-    pub(super) fn emit_warning(&self, key: &Key, live: &Live, reason: EventReason, note: String) -> bool {
-        self.feedback.recorder.record(Event::new(key.clone(), live.uid.clone(), reason, note))
+    pub(super) fn emit_warning(
+        &self,
+        key: &Key,
+        live: &Live,
+        reason: EventReason,
+        note: String,
+    ) -> bool {
+        self.feedback
+            .recorder
+            .record(Event::new(key.clone(), live.uid.clone(), reason, note))
     }
 }

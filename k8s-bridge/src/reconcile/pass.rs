@@ -23,7 +23,11 @@ impl Reconciler {
     /// Reconciles the keys that are due in a lane now, if any.
     pub async fn run_once(&self, lane: Lane) -> Result<(), Deposed> {
         let queue = self.queues.reconcile.for_lane(lane);
-        if queue.due_count() == 0 { Ok(()) } else { self.reconcile_keys(queue.take_due().await).await }
+        if queue.due_count() == 0 {
+            Ok(())
+        } else {
+            self.reconcile_keys(queue.take_due().await).await
+        }
     }
 
     /// Proposes the actions of these objects. A command that may free addresses in use is left to a later pass, after
@@ -49,12 +53,18 @@ impl Reconciler {
         while let Some(first) = desired.next() {
             let (is_deletion, kind) = (first.live.is_none(), first.key.kind);
             let mut step = vec![first];
-            while let Some(next) = desired.next_if(|next| (next.live.is_none(), next.key.kind) == (is_deletion, kind)) {
+            while let Some(next) =
+                desired.next_if(|next| (next.live.is_none(), next.key.kind) == (is_deletion, kind))
+            {
                 step.push(next);
             }
             self.propose(step).await?;
         }
-        self.feedback.report.metrics.reconcile.observe(began.elapsed().as_secs_f64());
+        self.feedback
+            .report
+            .metrics
+            .reconcile
+            .observe(began.elapsed().as_secs_f64());
         Ok(())
     }
 }

@@ -97,7 +97,12 @@ impl PodChecks {
             check.objects.insert(key.clone());
             namespaces.insert(namespace);
         }
-        let lookup = Lookup { ordinals, at, open: namespaces.len(), unknown: None };
+        let lookup = Lookup {
+            ordinals,
+            at,
+            open: namespaces.len(),
+            unknown: None,
+        };
         state.lookups.insert(key.clone(), lookup);
         drop(state);
         self.requested.notify_one();
@@ -142,7 +147,9 @@ impl PodChecks {
         }
         state.clock += 1;
         let at = state.clock;
-        state.unbound.extend(ordinals.into_iter().map(|ordinal| (ordinal, at)));
+        state
+            .unbound
+            .extend(ordinals.into_iter().map(|ordinal| (ordinal, at)));
     }
 
     /// Waits for a pending check in a Namespace that has none in progress.
@@ -158,7 +165,10 @@ impl PodChecks {
     /// The same, if there is one now.
     pub fn take_due(&self) -> Option<Check> {
         let mut state = self.state.lock();
-        let waiting = state.due.values().filter(|check| !state.running.contains(&check.namespace));
+        let waiting = state
+            .due
+            .values()
+            .filter(|check| !state.running.contains(&check.namespace));
         let namespace = waiting.min_by_key(|check| check.at)?.namespace.clone();
         state.running.insert(namespace.clone());
         state.due.remove(&namespace)
@@ -170,13 +180,22 @@ impl PodChecks {
         state.running.remove(&check.namespace);
         let mut closed = FinishedLookups::default();
         for key in check.objects {
-            let Some(lookup) = state.lookups.get_mut(&key) else { continue };
+            let Some(lookup) = state.lookups.get_mut(&key) else {
+                continue;
+            };
             lookup.open -= 1;
             let why = unknown.iter().find(|(id, _)| {
                 let first = ((*id).clone(), 0);
-                lookup.ordinals.range(first..).next().is_some_and(|(next, _)| next == *id)
+                lookup
+                    .ordinals
+                    .range(first..)
+                    .next()
+                    .is_some_and(|(next, _)| next == *id)
             });
-            lookup.unknown = lookup.unknown.take().or_else(|| why.map(|(_, why)| why.clone()));
+            lookup.unknown = lookup
+                .unknown
+                .take()
+                .or_else(|| why.map(|(_, why)| why.clone()));
             if lookup.open > 0 {
                 continue;
             }
@@ -193,7 +212,9 @@ impl PodChecks {
 }
 
 fn ordinals(at_risk: &AddressesAtRisk) -> impl Iterator<Item = Ordinal> {
-    at_risk.iter().flat_map(|(id, held)| held.keys().map(|ordinal| (id.clone(), *ordinal)))
+    at_risk
+        .iter()
+        .flat_map(|(id, held)| held.keys().map(|ordinal| (id.clone(), *ordinal)))
 }
 
 #[cfg(test)]
@@ -203,13 +224,24 @@ mod tests {
     use super::*;
 
     fn set(namespace: &str) -> StatefulSetId {
-        StatefulSetId { namespace: namespace.into(), name: "pg".into() }
+        StatefulSetId {
+            namespace: namespace.into(),
+            name: "pg".into(),
+        }
     }
 
     /// These ordinals of the StatefulSet `pg` in each of these Namespaces.
     fn at_risk(namespaces: &[&str], ordinals: &[u32]) -> AddressesAtRisk {
-        let held = || ordinals.iter().map(|ordinal| (*ordinal, BTreeMap::new())).collect();
-        namespaces.iter().map(|namespace| (set(namespace), held())).collect()
+        let held = || {
+            ordinals
+                .iter()
+                .map(|ordinal| (*ordinal, BTreeMap::new()))
+                .collect()
+        };
+        namespaces
+            .iter()
+            .map(|namespace| (set(namespace), held()))
+            .collect()
     }
 
     fn pool(name: &str) -> Key {
@@ -223,9 +255,18 @@ mod tests {
         let first = checks.take_due().expect("it is due");
         checks.request_lookup(&pool("b"), at_risk(&["x"], &[1]));
         checks.request_lookup(&pool("c"), at_risk(&["x", "y"], &[2]));
-        assert_eq!(&*checks.take_due().expect("another Namespace").namespace, "y");
-        assert!(checks.take_due().is_none(), "a Namespace is asked for once at a time");
-        assert_eq!(checks.finish_check(first, &LookupErrors::new()).succeeded, [pool("a")]);
+        assert_eq!(
+            &*checks.take_due().expect("another Namespace").namespace,
+            "y"
+        );
+        assert!(
+            checks.take_due().is_none(),
+            "a Namespace is asked for once at a time"
+        );
+        assert_eq!(
+            checks.finish_check(first, &LookupErrors::new()).succeeded,
+            [pool("a")]
+        );
         let second = checks.take_due().expect("it is due");
         assert_eq!(second.at_risk, at_risk(&["x"], &[1, 2]));
     }
@@ -238,8 +279,14 @@ mod tests {
         let unknown = LookupErrors::from([(set("x"), "no answer".to_owned())]);
         assert_eq!(checks.finish_check(x, &unknown), FinishedLookups::default());
         assert!(!checks.consume_result(&pool("a"), &at_risk(&["x"], &[0])));
-        assert_eq!(checks.finish_check(y, &LookupErrors::new()).failed, [(pool("a"), "no answer".to_owned())]);
-        assert!(!checks.consume_result(&pool("a"), &at_risk(&["y"], &[0])), "it has to ask again");
+        assert_eq!(
+            checks.finish_check(y, &LookupErrors::new()).failed,
+            [(pool("a"), "no answer".to_owned())]
+        );
+        assert!(
+            !checks.consume_result(&pool("a"), &at_risk(&["y"], &[0])),
+            "it has to ask again"
+        );
     }
 
     #[test]
@@ -248,14 +295,26 @@ mod tests {
         // The other lookup stays pending, so all unbindings are recorded.
         checks.request_lookup(&pool("other"), at_risk(&["y"], &[0]));
         let other = checks.take_due().expect("it is due");
-        for (ordinals, known) in [(&[0, 3][..], true), (&[1], false), (&[0, 2], false), (&[], true)] {
+        for (ordinals, known) in [
+            (&[0, 3][..], true),
+            (&[1], false),
+            (&[0, 2], false),
+            (&[], true),
+        ] {
             checks.record_unbinding([(set("x"), 3)]);
             checks.request_lookup(&pool("a"), at_risk(&["x"], &[0, 1, 3]));
             let check = checks.take_due().expect("it is due");
             checks.record_unbinding([(set("x"), 1)]);
             checks.finish_check(check, &LookupErrors::new());
-            assert_eq!(checks.consume_result(&pool("a"), &at_risk(&["x"], ordinals)), known, "{ordinals:?}");
-            assert!(!checks.consume_result(&pool("a"), &at_risk(&["x"], &[0])), "the answer is used up");
+            assert_eq!(
+                checks.consume_result(&pool("a"), &at_risk(&["x"], ordinals)),
+                known,
+                "{ordinals:?}"
+            );
+            assert!(
+                !checks.consume_result(&pool("a"), &at_risk(&["x"], &[0])),
+                "the answer is used up"
+            );
         }
         checks.finish_check(other, &LookupErrors::new());
     }

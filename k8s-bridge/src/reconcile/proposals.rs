@@ -33,7 +33,9 @@ impl Reconciler {
             let mut is_any_proposed = false;
             let mut left = desired.into_iter();
             while left.len() > 0 {
-                let ready = self.filter_proposable(left.by_ref().take(ENTRY_MAX).collect(), &mut refused).await;
+                let ready = self
+                    .filter_proposable(left.by_ref().take(ENTRY_MAX).collect(), &mut refused)
+                    .await;
                 if !ready.is_empty() {
                     is_any_proposed = true;
                     self.propose_entry(ready, &mut unfinished).await?;
@@ -45,13 +47,21 @@ impl Reconciler {
                 }
                 return Ok(());
             }
-            desired = refused.into_iter().map(|(desired, _)| desired).chain(unfinished).collect();
+            desired = refused
+                .into_iter()
+                .map(|(desired, _)| desired)
+                .chain(unfinished)
+                .collect();
         }
     }
 
     /// The actions that can be proposed now: they change something, and free no address that a Pod may use. If that is
     /// unknown, a Pod lookup is requested, and the object is reconciled again afterwards.
-    async fn filter_proposable(&self, desired: Vec<Desired>, refused: &mut Vec<(Desired, Rejection)>) -> Vec<Desired> {
+    async fn filter_proposable(
+        &self,
+        desired: Vec<Desired>,
+        refused: &mut Vec<(Desired, Rejection)>,
+    ) -> Vec<Desired> {
         let mut ready = Vec::new();
         let mut used = BTreeMap::new();
         for mut desired in desired {
@@ -60,7 +70,9 @@ impl Reconciler {
                 preview = self.ledger.preview(&desired.action).await;
             }
             if self.is_waiting_for_stateful_set(&desired) {
-                self.queues.reconcile.add_after(desired.key, STATEFUL_SET_WAIT);
+                self.queues
+                    .reconcile
+                    .add_after(desired.key, STATEFUL_SET_WAIT);
                 continue;
             }
             let changes = preview.as_ref().map_or(&[][..], Vec::as_slice);
@@ -89,7 +101,8 @@ impl Reconciler {
         if changes.is_empty() {
             return AddressesAtRisk::new();
         }
-        self.ledger.read(|ledger| addresses_at_risk(ledger, &desired.action, changes))
+        self.ledger
+            .read(|ledger| addresses_at_risk(ledger, &desired.action, changes))
     }
 
     /// An address that these changes free although the Pod of another ordinal uses it, with that Pod. That happens if
@@ -101,7 +114,12 @@ impl Reconciler {
         used: &mut BTreeMap<Name, BTreeMap<IpAddr, Key>>,
     ) -> Option<(IpAddr, Key)> {
         changes.iter().find_map(|change| {
-            let Event::Released { address, holder: Holder::Ordinal { id, ordinal, .. }, .. } = &change.event else {
+            let Event::Released {
+                address,
+                holder: Holder::Ordinal { id, ordinal, .. },
+                ..
+            } = &change.event
+            else {
                 return None;
             };
             let namespace = &id.namespace;
@@ -116,10 +134,18 @@ impl Reconciler {
 
     /// Proposes actions as one entry, or as several if they do not fit into one. Objects that have further actions
     /// are added to `unfinished`.
-    async fn propose_entry(&self, entry: Vec<Desired>, unfinished: &mut Vec<Desired>) -> Result<(), Deposed> {
+    async fn propose_entry(
+        &self,
+        entry: Vec<Desired>,
+        unfinished: &mut Vec<Desired>,
+    ) -> Result<(), Deposed> {
         let mut entries = VecDeque::from([entry]);
         while let Some(mut entry) = entries.pop_front() {
-            match self.ledger.propose(entry.iter().map(|desired| desired.action.clone()).collect()).await {
+            match self
+                .ledger
+                .propose(entry.iter().map(|desired| desired.action.clone()).collect())
+                .await
+            {
                 Ok(outcomes) => {
                     for (mut desired, outcome) in entry.into_iter().zip(outcomes) {
                         let has_more = outcome.is_ok() && desired.advance();
@@ -127,7 +153,11 @@ impl Reconciler {
                             Ok(_) if has_more => unfinished.push(desired),
                             Ok(_) => self.handle_accepted(&desired),
                             Err(rejection) => {
-                                self.handle_rejected(&desired, (&rejection).into(), rejection.to_string());
+                                self.handle_rejected(
+                                    &desired,
+                                    (&rejection).into(),
+                                    rejection.to_string(),
+                                );
                             }
                         }
                     }
@@ -143,7 +173,11 @@ impl Reconciler {
                     }
                 }
                 Err(Unproposed::Again(why)) => {
-                    warn!(why, objects = entry.len(), "Raft proposal failed; retrying with backoff");
+                    warn!(
+                        why,
+                        objects = entry.len(),
+                        "Raft proposal failed; retrying with backoff"
+                    );
                     self.feedback.report.failed(&why);
                     for desired in entry {
                         self.queues.reconcile.retry(desired.key);

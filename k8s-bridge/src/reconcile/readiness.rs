@@ -17,21 +17,39 @@ pub struct Readiness {
 impl Readiness {
     /// Whether a Node counts as ready, and the delay after which to evaluate it again. `before` is the previous result,
     /// or `None` for a new Node.
-    pub fn evaluate(self, node: &Node, before: Option<bool>, now: Timestamp) -> (bool, Option<Duration>) {
-        let condition = node.status.conditions.iter().find(|condition| &*condition.kind == "Ready");
+    pub fn evaluate(
+        self,
+        node: &Node,
+        before: Option<bool>,
+        now: Timestamp,
+    ) -> (bool, Option<Duration>) {
+        let condition = node
+            .status
+            .conditions
+            .iter()
+            .find(|condition| &*condition.kind == "Ready");
         let is_ready = condition.is_some_and(|condition| &*condition.status == "True");
         // Neither span applies to a Node that is new, or whose condition did not change.
-        let Some(before) = before.filter(|before| *before != is_ready) else { return (is_ready, None) };
+        let Some(before) = before.filter(|before| *before != is_ready) else {
+            return (is_ready, None);
+        };
         let span = if is_ready { self.stable } else { self.grace };
         let since = condition.and_then(|condition| condition.since);
         let left = since.map_or(Duration::ZERO, |since| remaining_time(since, span, now));
-        if left.is_zero() { (is_ready, None) } else { (before, Some(left)) }
+        if left.is_zero() {
+            (is_ready, None)
+        } else {
+            (before, Some(left))
+        }
     }
 }
 
 /// The remainder of a span that began at `since`. If that is in the future by this clock, the whole span remains.
 fn remaining_time(since: Timestamp, span: Duration, now: Timestamp) -> Duration {
-    let passed = now.duration_since(since).max(SignedDuration::ZERO).unsigned_abs();
+    let passed = now
+        .duration_since(since)
+        .max(SignedDuration::ZERO)
+        .unsigned_abs();
     span.saturating_sub(passed)
 }
 
@@ -42,7 +60,9 @@ mod tests {
     use super::*;
 
     fn node(status: &str, since: i64) -> Node {
-        let since = Timestamp::from_second(since).expect("is a time").to_string();
+        let since = Timestamp::from_second(since)
+            .expect("is a time")
+            .to_string();
         serde_json::from_value(json!({
             "metadata": {"name": "n"},
             "status": {"conditions": [{"type": "Ready", "status": status, "lastTransitionTime": since}]},
@@ -52,7 +72,10 @@ mod tests {
 
     #[test]
     fn a_change_counts_once_its_span_has_passed() {
-        let readiness = Readiness { grace: Duration::from_secs(30), stable: Duration::from_secs(10) };
+        let readiness = Readiness {
+            grace: Duration::from_secs(30),
+            stable: Duration::from_secs(10),
+        };
         let at = |seconds| Timestamp::from_second(seconds).expect("is a time");
         let left = |seconds| Some(Duration::from_secs(seconds));
         for (status, before, now, expected) in [
@@ -71,15 +94,26 @@ mod tests {
             // The other clock is ahead: the whole span is left.
             ("False", Some(true), 90, (true, left(30))),
         ] {
-            assert_eq!(readiness.evaluate(&node(status, 100), before, at(now)), expected, "{status} {before:?} {now}");
+            assert_eq!(
+                readiness.evaluate(&node(status, 100), before, at(now)),
+                expected,
+                "{status} {before:?} {now}"
+            );
         }
     }
 
     #[test]
     fn without_spans_a_node_counts_as_its_condition_says() {
         let now = Timestamp::from_second(100).expect("is a time");
-        assert_eq!(Readiness::default().evaluate(&node("False", 100), Some(true), now), (false, None));
-        let silent: Node = serde_json::from_value(json!({"metadata": {"name": "n"}})).expect("is a Node");
-        assert_eq!(Readiness::default().evaluate(&silent, Some(true), now), (false, None));
+        assert_eq!(
+            Readiness::default().evaluate(&node("False", 100), Some(true), now),
+            (false, None)
+        );
+        let silent: Node =
+            serde_json::from_value(json!({"metadata": {"name": "n"}})).expect("is a Node");
+        assert_eq!(
+            Readiness::default().evaluate(&silent, Some(true), now),
+            (false, None)
+        );
     }
 }

@@ -42,19 +42,32 @@ fn is_slot_taken(ledger: &Ledger, item: &SetAside) -> bool {
         Holder::Named { .. } | Holder::Egress { .. } | Holder::Observed { .. } => Vec::new(),
     };
     let slot = Slot::of(&item.owner, item.address);
-    held.into_iter()
-        .any(|address| ledger.tables().grants().get(&address).is_some_and(|it| Slot::of(&it.holder, address) == slot))
+    held.into_iter().any(|address| {
+        ledger
+            .tables()
+            .grants()
+            .get(&address)
+            .is_some_and(|it| Slot::of(&it.holder, address) == slot)
+    })
 }
 
 /// Drops the preferences beyond the selectors and quotas of their pools, so that no tenant marks the IPs of others.
 /// Returns whether all are within them.
-pub fn limit_to_tenant(ledger: &Ledger, labels: Option<&Labels>, preferences: &mut Vec<SetAside>) -> bool {
+pub fn limit_to_tenant(
+    ledger: &Ledger,
+    labels: Option<&Labels>,
+    preferences: &mut Vec<SetAside>,
+) -> bool {
     let total = preferences.len();
     let mut counts = std::collections::BTreeMap::<&PoolId, u32>::new();
 
     preferences.retain(|item| {
-        let Some(pool) = ledger.pool_with(item.address) else { return true };
-        let Some(row) = ledger.tables().pools().get(pool) else { return true };
+        let Some(pool) = ledger.pool_with(item.address) else {
+            return true;
+        };
+        let Some(row) = ledger.tables().pools().get(pool) else {
+            return true;
+        };
         let count = counts.entry(pool).or_default();
         *count += 1;
 
@@ -84,7 +97,9 @@ impl Reconciler {
             }
 
             actions.extend(self.plan_withholding_for(key));
-            let Some(live) = self.objects.cache.get(key) else { continue };
+            let Some(live) = self.objects.cache.get(key) else {
+                continue;
+            };
             if key.kind == Kind::Egress {
                 preferences.extend(self.list_egress_preferences(&live, is_among_egresses));
             } else if key.kind == Kind::IpPool {
@@ -97,12 +112,17 @@ impl Reconciler {
         }
 
         if !preferences.is_empty() {
-            info!(addresses = preferences.len(), "setting aside the IPs of returning objects");
+            info!(
+                addresses = preferences.len(),
+                "setting aside the IPs of returning objects"
+            );
         }
         let proposed = async {
             self.ledger.propose_all(actions.clone()).await?;
             for entry in preferences.chunks(ADDRESSES_MAX) {
-                self.ledger.propose(vec![Action::SetAside(entry.to_vec())]).await?;
+                self.ledger
+                    .propose(vec![Action::SetAside(entry.to_vec())])
+                    .await?;
             }
             Ok(())
         };
@@ -110,7 +130,10 @@ impl Reconciler {
             Ok(()) => {}
             Err(Unproposed::NotLeader) => return Err(Deposed),
             Err(Unproposed::Again(why) | Unproposed::TooLarge(why)) => {
-                warn!(why, "failed to protect the IPs that objects name or record; retrying");
+                warn!(
+                    why,
+                    "failed to protect the IPs that objects name or record; retrying"
+                );
                 self.feedback.report.failed(&why);
                 return Ok(false);
             }
@@ -126,30 +149,43 @@ impl Reconciler {
 
     /// The preferences of a record that this session has not read yet, and whether none had to be left out for now.
     fn read_record(&self, key: &Key, live: &Live) -> Option<(Vec<SetAside>, bool)> {
-        let object = live.object.as_ref().ok().filter(|it| it.metadata().annotations.contains_key(RECORD))?;
+        let object = live
+            .object
+            .as_ref()
+            .ok()
+            .filter(|it| it.metadata().annotations.contains_key(RECORD))?;
         if self.queues.read_records.contains(key, &live.uid) {
             return None;
         }
-        if matches!(object, Object::Pod(pod) if pod.has_sandbox() || holdfast_k8s_translate::pod_is_gone(pod)) {
+        if matches!(object, Object::Pod(pod) if pod.has_sandbox() || holdfast_k8s_translate::pod_is_gone(pod))
+        {
             return Some((Vec::new(), true));
         }
 
         let record = record::parse(object.metadata()).unwrap_or_else(|fault| {
-            let note =
-                format!("metadata.annotations[{RECORD}] is ignored and will be replaced: it must be {}", fault.allowed);
+            let note = format!(
+                "metadata.annotations[{RECORD}] is ignored and will be replaced: it must be {}",
+                fault.allowed
+            );
             self.emit_warning(key, live, EventReason::AnnotationMalformed, note);
             record::Record::new()
         });
-        let labels = self.objects.cache.namespace(&key.namespace).map(|namespace| {
-            let mut labels = namespace.metadata.labels;
-            labels.insert("kubernetes.io/metadata.name".into(), key.namespace.clone());
-            labels
-        });
+        let labels = self
+            .objects
+            .cache
+            .namespace(&key.namespace)
+            .map(|namespace| {
+                let mut labels = namespace.metadata.labels;
+                labels.insert("kubernetes.io/metadata.name".into(), key.namespace.clone());
+                labels
+            });
 
         self.ledger.read(|ledger| {
-            let mut preferences = filter_preferences(ledger, record::list_preferences(object, &record));
+            let mut preferences =
+                filter_preferences(ledger, record::list_preferences(object, &record));
             let is_served = || is_served(ledger, key, &live.uid);
-            let is_complete = limit_to_tenant(ledger, labels.as_ref(), &mut preferences) || is_served();
+            let is_complete =
+                limit_to_tenant(ledger, labels.as_ref(), &mut preferences) || is_served();
             Some((preferences, is_complete))
         })
     }
@@ -157,19 +193,39 @@ impl Reconciler {
     /// The IPs in the spec of an Egress that the ledger does not know yet, if another Egress could be allocated them
     /// first: one that waits for the same missing pool, or one of the same batch.
     fn list_egress_preferences(&self, live: &Live, is_among_egresses: bool) -> Vec<SetAside> {
-        let Some(Action::PutEgress(put)) = live.desired_action() else { return Vec::new() };
-        if self.ledger.recorded_uid(&ObjectId::Egress(put.name.clone())).as_ref() == Some(&put.uid) {
+        let Some(Action::PutEgress(put)) = live.desired_action() else {
+            return Vec::new();
+        };
+        if self
+            .ledger
+            .recorded_uid(&ObjectId::Egress(put.name.clone()))
+            .as_ref()
+            == Some(&put.uid)
+        {
             return Vec::new();
         }
 
         let preferences = put.items.iter().filter_map(|item| {
-            let pool = PoolId { kind: PoolKind::ExternalIpPool, name: item.pool.clone()? };
-            Some(SetAside::new(item.address?, pool, Holder::Egress { name: put.name.clone() }))
+            let pool = PoolId {
+                kind: PoolKind::ExternalIpPool,
+                name: item.pool.clone()?,
+            };
+            Some(SetAside::new(
+                item.address?,
+                pool,
+                Holder::Egress {
+                    name: put.name.clone(),
+                },
+            ))
         });
         self.ledger.read(|ledger| {
             let is_contested = |item: &SetAside| match ledger.pool_with(item.address) {
                 Some(pool) => *pool == item.pool && is_among_egresses,
-                None => ledger.tables().pools().get(&item.pool).is_none_or(|row| row.waiting.is_some()),
+                None => ledger
+                    .tables()
+                    .pools()
+                    .get(&item.pool)
+                    .is_none_or(|row| row.waiting.is_some()),
             };
             filter_preferences(ledger, preferences.filter(is_contested).collect())
         })
@@ -179,9 +235,12 @@ impl Reconciler {
 /// Whether an object has been given addresses, whatever it recorded.
 fn is_served(ledger: &Ledger, key: &Key, uid: &Name) -> bool {
     match key.object() {
-        Some(ObjectId::Reservation(id)) => {
-            ledger.reservations_of(&id).iter().any(|id| !ledger.holdings_from(id, 0, 1).is_empty())
-        }
-        _ => !ledger.addresses_of_pod(&key.namespace, &key.name, uid).is_empty(),
+        Some(ObjectId::Reservation(id)) => ledger
+            .reservations_of(&id)
+            .iter()
+            .any(|id| !ledger.holdings_from(id, 0, 1).is_empty()),
+        _ => !ledger
+            .addresses_of_pod(&key.namespace, &key.name, uid)
+            .is_empty(),
     }
 }

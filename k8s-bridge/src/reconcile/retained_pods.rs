@@ -13,10 +13,20 @@ use super::reconciler::Reconciler;
 
 impl Reconciler {
     /// The action that gives a Pod's own addresses its identity. `is_importing` says that it is about to get some.
-    pub(super) fn build_retention_action(&self, key: &Key, live: &Live, is_importing: bool) -> Option<Action> {
-        let Ok(object @ Object::Pod(_)) = &live.object else { return None };
+    pub(super) fn build_retention_action(
+        &self,
+        key: &Key,
+        live: &Live,
+        is_importing: bool,
+    ) -> Option<Action> {
+        let Ok(object @ Object::Pod(_)) = &live.object else {
+            return None;
+        };
         let holds_addresses = self.ledger.read(|ledger| {
-            !ledger.granted_to_pod(&key.namespace, &key.name, &live.uid).is_empty() && !ledger.is_bound(&live.uid)
+            !ledger
+                .granted_to_pod(&key.namespace, &key.name, &live.uid)
+                .is_empty()
+                && !ledger.is_bound(&live.uid)
         });
         if !holds_addresses && !is_importing {
             return None;
@@ -42,7 +52,8 @@ impl Reconciler {
             container_id: None,
             interface: None,
         };
-        let is_current = identity.is_none() && self.ledger.read(|ledger| ledger.has_identity(&pod, None));
+        let is_current =
+            identity.is_none() && self.ledger.read(|ledger| ledger.has_identity(&pod, None));
         (!is_current).then(|| Action::RetainPod(RetainPod::new(pod, identity)))
     }
 }

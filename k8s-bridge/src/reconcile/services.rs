@@ -57,22 +57,41 @@ struct LoadBalancer {
 
 impl Services {
     pub fn new(ledger: TermLedger, client: Client, report: Arc<Report>) -> Services {
-        Services { ledger, client, report }
+        Services {
+            ledger,
+            client,
+            report,
+        }
     }
 
     /// The claims of the existing Services. Retries until the API server responds.
     pub async fn collect_claims(&self) -> Vec<AdoptItem> {
         let item = |it: LoadBalancer| {
-            let by = AdoptedBy::Owner(Owner::Named { name: it.name, uid: it.uid });
-            Some(AdoptItem::Address { pool: it.pool?, address: it.address, by })
+            let by = AdoptedBy::Owner(Owner::Named {
+                name: it.name,
+                uid: it.uid,
+            });
+            Some(AdoptItem::Address {
+                pool: it.pool?,
+                address: it.address,
+                by,
+            })
         };
-        self.list_load_balancers().await.into_iter().filter_map(item).collect()
+        self.list_load_balancers()
+            .await
+            .into_iter()
+            .filter_map(item)
+            .collect()
     }
 
     /// Withholds the IPs of the existing Services. Retries until that succeeds.
     pub async fn withhold_listed(&self) -> Result<(), Deposed> {
         for failures in (0..).take_while(|_| self.ledger.returns_addresses()) {
-            let named = self.list_services(list_named_addresses).await.into_iter().collect();
+            let named = self
+                .list_services(list_named_addresses)
+                .await
+                .into_iter()
+                .collect();
             match self.withhold(named).await {
                 Ok(_) => break,
                 Err(Unproposed::NotLeader) => return Err(Deposed),
@@ -91,8 +110,11 @@ impl Services {
             }
         }
 
-        let events =
-            watcher(Api::<Service>::all(self.client.clone()), watcher::Config::default()).backoff(Backoff::default());
+        let events = watcher(
+            Api::<Service>::all(self.client.clone()),
+            watcher::Config::default(),
+        )
+        .backoff(Backoff::default());
         let mut events = pin!(events);
         let mut named = NamedByServices::new();
         let mut is_listed = false;
@@ -105,7 +127,9 @@ impl Services {
                 }
                 Ok(watcher::Event::InitApply(service) | watcher::Event::Apply(service)) => {
                     match list_named_addresses(&service) {
-                        Some((user, addresses)) => named.insert(user, addresses.clone()) != Some(addresses),
+                        Some((user, addresses)) => {
+                            named.insert(user, addresses.clone()) != Some(addresses)
+                        }
                         None => named.remove(&to_user(&service)).is_some(),
                     }
                 }
@@ -137,8 +161,13 @@ impl Services {
 
     /// Returns the commands that it took.
     async fn withhold(&self, named: NamedByServices) -> Result<Vec<Action>, Unproposed> {
-        let actions = self.ledger.read(|ledger| plan_withholding_all(ledger, UserKind::Service, named));
-        self.ledger.propose_all(actions.clone()).await.inspect_err(|error| self.report.failed(error))?;
+        let actions = self
+            .ledger
+            .read(|ledger| plan_withholding_all(ledger, UserKind::Service, named));
+        self.ledger
+            .propose_all(actions.clone())
+            .await
+            .inspect_err(|error| self.report.failed(error))?;
         Ok(actions)
     }
 
@@ -153,8 +182,12 @@ impl Services {
     async fn release_deleted(&self) {
         let held = self.list_recorded_services();
         if !held.is_empty() {
-            let existing: BTreeSet<(Name, Name)> =
-                self.list_load_balancers().await.into_iter().map(|it| (it.name, it.uid)).collect();
+            let existing: BTreeSet<(Name, Name)> = self
+                .list_load_balancers()
+                .await
+                .into_iter()
+                .map(|it| (it.name, it.uid))
+                .collect();
             self.release(held.difference(&existing)).await;
         }
     }
@@ -162,10 +195,17 @@ impl Services {
     /// The names and UIDs of the Services for which the ledger holds addresses.
     fn list_recorded_services(&self) -> BTreeSet<(Name, Name)> {
         self.ledger.read(|ledger| {
-            let named = ledger.grants_of_owners(OWNER_PREFIX).filter_map(|grant| match grant.holder {
-                Holder::Named { name, uid, source: Source::Kubernetes } => Some((name, uid)),
-                _ => None,
-            });
+            let named =
+                ledger
+                    .grants_of_owners(OWNER_PREFIX)
+                    .filter_map(|grant| match grant.holder {
+                        Holder::Named {
+                            name,
+                            uid,
+                            source: Source::Kubernetes,
+                        } => Some((name, uid)),
+                        _ => None,
+                    });
             named.collect()
         })
     }
@@ -173,7 +213,11 @@ impl Services {
     async fn release(&self, gone: impl Iterator<Item = &(Name, Name)>) {
         let release = |(name, uid): &(Name, Name)| {
             let owner = OwnerRef::Named(name.clone());
-            Action::ReleaseGrant(ReleaseGrant { owner, uid: uid.clone(), revision: None })
+            Action::ReleaseGrant(ReleaseGrant {
+                owner,
+                uid: uid.clone(),
+                revision: None,
+            })
         };
         let releases: Vec<Action> = gone.map(release).collect();
         for entry in releases.chunks(ENTRY_MAX) {
@@ -196,7 +240,10 @@ impl Services {
             match list_all(&services, parse).await {
                 Ok(found) => return found,
                 Err(error) => {
-                    warn!(error = error.to_string(), "failed to list Services; retrying");
+                    warn!(
+                        error = error.to_string(),
+                        "failed to list Services; retrying"
+                    );
                     self.report.failed(&format_args!("Services: {error}"));
                     tokio::time::sleep(pause(failures)).await;
                     failures += 1;
@@ -207,32 +254,63 @@ impl Services {
 }
 
 fn to_user(service: &Service) -> AddressUser {
-    AddressUser::new(UserKind::Service, service.namespace().unwrap_or_default().into(), service.name_any().into())
+    AddressUser::new(
+        UserKind::Service,
+        service.namespace().unwrap_or_default().into(),
+        service.name_any().into(),
+    )
 }
 
 /// `None` if the Service has neither a LoadBalancer nor an external IP.
 fn list_named_addresses(service: &Service) -> Option<(AddressUser, Vec<IpAddr>)> {
     let spec = service.spec.as_ref();
-    let external = spec.into_iter().flat_map(|spec| spec.external_ips.iter().flatten());
+    let external = spec
+        .into_iter()
+        .flat_map(|spec| spec.external_ips.iter().flatten());
     let requested = spec
         .filter(|spec| spec.type_.as_deref() == Some("LoadBalancer"))
         .and_then(|spec| spec.load_balancer_ip.as_ref());
 
-    let addresses = external.chain(requested).filter_map(|text| address::parse(text).ok());
-    let addresses: Vec<IpAddr> =
-        addresses.chain(parse_load_balancers(service).into_iter().map(|it| it.address)).collect();
+    let addresses = external
+        .chain(requested)
+        .filter_map(|text| address::parse(text).ok());
+    let addresses: Vec<IpAddr> = addresses
+        .chain(
+            parse_load_balancers(service)
+                .into_iter()
+                .map(|it| it.address),
+        )
+        .collect();
     (!addresses.is_empty()).then(|| (to_user(service), addresses))
 }
 
 fn parse_load_balancers(service: &Service) -> Vec<LoadBalancer> {
     let pool = service.annotations().get(POOL_ANNOTATION);
-    let pool = pool.map(|pool| PoolId { kind: PoolKind::ExternalIpPool, name: pool.as_str().into() });
-    let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
-    let name = Name::from(format!("{OWNER_PREFIX}{}/{}", service.namespace().unwrap_or_default(), service.name_any()));
+    let pool = pool.map(|pool| PoolId {
+        kind: PoolKind::ExternalIpPool,
+        name: pool.as_str().into(),
+    });
+    let ingress = service
+        .status
+        .as_ref()
+        .and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    let name = Name::from(format!(
+        "{OWNER_PREFIX}{}/{}",
+        service.namespace().unwrap_or_default(),
+        service.name_any()
+    ));
     let uid = Name::from(service.uid().unwrap_or_default());
-    let addresses = ingress.into_iter().flatten().filter_map(|ingress| address::parse(ingress.ip.as_ref()?).ok());
+    let addresses = ingress
+        .into_iter()
+        .flatten()
+        .filter_map(|ingress| address::parse(ingress.ip.as_ref()?).ok());
     addresses
-        .map(|address| LoadBalancer { pool: pool.clone(), address, name: name.clone(), uid: uid.clone() })
+        .map(|address| LoadBalancer {
+            pool: pool.clone(),
+            address,
+            name: name.clone(),
+            uid: uid.clone(),
+        })
         .collect()
 }
 
@@ -251,7 +329,10 @@ mod tests {
     async fn an_address_is_held_until_its_service_has_none() {
         let (api, ledger) = (Api::new(), InMemory::new());
         let pool = PutPool {
-            pool: PoolId { kind: PoolKind::ExternalIpPool, name: "e".into() },
+            pool: PoolId {
+                kind: PoolKind::ExternalIpPool,
+                name: "e".into(),
+            },
             uid: "u".into(),
             ranges: vec![RangeSpec::Cidr("1.1.1.0/28".into())],
             subnet: None,
@@ -261,17 +342,24 @@ mod tests {
             tenants: Tenants::default(),
         };
         let grant = Grant {
-            owner: Owner::Named { name: "Service db/web".into(), uid: "1".into() },
+            owner: Owner::Named {
+                name: "Service db/web".into(),
+                uid: "1".into(),
+            },
             kind: PoolKind::ExternalIpPool,
             pools: vec!["e".into()],
             addresses: vec![[1, 1, 1, 2].into()],
         };
         ledger.apply(vec![Action::PutPool(pool), Action::Grant(grant)]);
-        let services =
-            Services::new(TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"), api.client(), Arc::default());
+        let services = Services::new(
+            TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"),
+            api.client(),
+            Arc::default(),
+        );
         let held = || ledger.read(|ledger| ledger.tables().grants().len());
         let service = |annotations: Value, ingress: Value| {
-            let metadata = json!({"namespace": "db", "name": "web", "uid": "1", "annotations": annotations});
+            let metadata =
+                json!({"namespace": "db", "name": "web", "uid": "1", "annotations": annotations});
             json!({"metadata": metadata, "status": {"loadBalancer": {"ingress": ingress}}})
         };
         let address = json!([{"ip": "1.1.1.2"}]);
@@ -280,7 +368,9 @@ mod tests {
             (json!({}), &address, 1),
             (json!({POOL_ANNOTATION: "e"}), &json!([]), 0),
         ] {
-            api.put("/api/v1/services/web", |it| *it = service(annotations.clone(), ingress.clone()));
+            api.put("/api/v1/services/web", |it| {
+                *it = service(annotations.clone(), ingress.clone())
+            });
             services.release_deleted().await;
             assert_eq!(held(), expected, "{annotations} {ingress}");
         }

@@ -5,7 +5,9 @@ mod attachments;
 use std::sync::Arc;
 
 use holdfast_fake_api::Api;
-use holdfast_k8s_client::{Egresses, ExternalIpPools, IpPools, Nodes, Pods, StatefulSets, Watchable};
+use holdfast_k8s_client::{
+    Egresses, ExternalIpPools, IpPools, Nodes, Pods, StatefulSets, Watchable,
+};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::lane::Lane;
 use holdfast_k8s_objects::reasons::EventReason;
@@ -48,7 +50,12 @@ impl Fixture {
             Arc::new(Feedback::new(recorder, report)),
             Readiness::default(),
         );
-        let fixture = Fixture { api, ledger, reconciler, events };
+        let fixture = Fixture {
+            api,
+            ledger,
+            reconciler,
+            events,
+        };
         let ranges = json!([{"start": "10.0.0.10", "end": "10.0.0.99"}]);
         let pool = json!({
             "metadata": {"name": "p", "uid": "pool-1"},
@@ -62,13 +69,17 @@ impl Fixture {
     /// The ledger learns of an object.
     fn declare<T: Watchable>(&self, object: &Value) {
         let (_, live) = to_cached::<T>(object);
-        self.ledger.apply(live.desired_action().into_iter().collect());
+        self.ledger
+            .apply(live.desired_action().into_iter().collect());
     }
 
     /// An informer shows an object.
     fn show<T: Watchable>(&self, object: &Value) -> Key {
         let (key, live) = to_cached::<T>(object);
-        self.reconciler.objects.cache.apply(key.clone(), Arc::new(live));
+        self.reconciler
+            .objects
+            .cache
+            .apply(key.clone(), Arc::new(live));
         key
     }
 
@@ -78,13 +89,19 @@ impl Fixture {
             self.reconciler.queue_deletion_checks(lane);
             let unproven = self.reconciler.deletion_checks.for_lane(lane);
             if unproven.due_count() > 0 {
-                self.reconciler.release_if_gone(unproven.take_due().await).await.expect("it leads");
+                self.reconciler
+                    .release_if_gone(unproven.take_due().await)
+                    .await
+                    .expect("it leads");
             }
         }
     }
 
     async fn pass(&self, key: &Key) {
-        self.reconciler.reconcile_keys(vec![key.clone()]).await.expect("it leads");
+        self.reconciler
+            .reconcile_keys(vec![key.clone()])
+            .await
+            .expect("it leads");
     }
 
     /// Reconciles a key, and again after any Pod lookup.
@@ -102,7 +119,13 @@ impl Fixture {
 
     /// The last error that `holdfast status` shows.
     fn last_error(&self) -> String {
-        self.reconciler.feedback.report.state().last_error.map(|(_, why)| why).unwrap_or_default()
+        self.reconciler
+            .feedback
+            .report
+            .state()
+            .last_error
+            .map(|(_, why)| why)
+            .unwrap_or_default()
     }
 }
 
@@ -114,8 +137,7 @@ fn set(replicas: u32) -> Value {
 }
 
 fn pod(ordinal: u32) -> Value {
-    let owner =
-        json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "pg", "uid": "set-1", "controller": true});
+    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "pg", "uid": "set-1", "controller": true});
     json!({
         "metadata": {
             "namespace": "db", "name": format!("pg-{ordinal}"), "uid": format!("pod-{ordinal}"),
@@ -140,14 +162,23 @@ async fn objects_that_a_proxy_does_not_find_keep_what_they_hold() {
         "spec": {"appliedTo": {}, "externalIPPool": "e"},
     }));
     let count = |tables: &Tables| {
-        [tables.pools().len(), tables.nodes().len(), tables.egresses().len(), tables.reservations().len()]
+        [
+            tables.pools().len(),
+            tables.nodes().len(),
+            tables.egresses().len(),
+            tables.reservations().len(),
+        ]
     };
     let known = || fixture.ledger.read(|ledger| count(ledger.tables()));
     assert_eq!((known(), fixture.held()), ([2, 1, 1, 1], 4));
     fixture.api.hide("", PAGE);
     fixture.sweep().await;
     assert_eq!((known(), fixture.held()), ([2, 1, 1, 1], 4));
-    assert!(fixture.last_error().contains("404"), "{}", fixture.last_error());
+    assert!(
+        fixture.last_error().contains("404"),
+        "{}",
+        fixture.last_error()
+    );
     fixture.api.unhide();
     // Addresses that others still use may be released one sweep later.
     for _ in 0..3 {
@@ -191,7 +222,11 @@ async fn a_stateful_set_that_shrinks_keeps_addresses_while_its_pods_are_not_know
     fixture.api.hide("/pods/", PAGE);
     fixture.reconcile(&key).await;
     assert_eq!(fixture.held(), 3);
-    assert!(fixture.last_error().contains("404"), "{}", fixture.last_error());
+    assert!(
+        fixture.last_error().contains("404"),
+        "{}",
+        fixture.last_error()
+    );
     fixture.api.unhide();
     fixture.reconcile(&key).await;
     assert_eq!(fixture.held(), 0);
@@ -210,7 +245,8 @@ fn on_node(ordinal: u32, uid: &str, phase: &str) -> Value {
 fn lost_on(fixture: &Fixture) -> Vec<Option<String>> {
     fixture.ledger.read(|ledger| {
         let pods = ledger.tables().lost().values().flat_map(|row| &row.pods);
-        pods.map(|pod| pod.node.as_ref().map(ToString::to_string)).collect()
+        pods.map(|pod| pod.node.as_ref().map(ToString::to_string))
+            .collect()
     })
 }
 
@@ -228,13 +264,19 @@ fn beside_a_silent_node() -> Fixture {
 
 #[tokio::test]
 async fn a_pod_that_is_deleted_by_force_may_still_run() {
-    for (phase, lost) in [("Running", vec![Some("n".to_owned())]), ("Failed", vec![]), ("Succeeded", vec![])] {
+    for (phase, lost) in [
+        ("Running", vec![Some("n".to_owned())]),
+        ("Failed", vec![]),
+        ("Succeeded", vec![]),
+    ] {
         let fixture = beside_a_silent_node();
         let (key, last) = to_cached::<Pods>(&on_node(0, "pod-0", phase));
         fixture.reconciler.objects.cache.delete(key.clone(), &last);
         fixture.reconcile(&key).await;
         assert_eq!(lost_on(&fixture), lost, "{phase}");
-        let is_bound = |ledger: &holdfast_statemachine::Ledger| ledger.bound_to(&"db".into(), &"pg-0".into()).is_some();
+        let is_bound = |ledger: &holdfast_statemachine::Ledger| {
+            ledger.bound_to(&"db".into(), &"pg-0".into()).is_some()
+        };
         assert!(!fixture.ledger.read(is_bound), "{phase}");
     }
 }
@@ -267,10 +309,17 @@ async fn a_list_of_pods_without_its_last_page_frees_nothing() {
     let key = fixture.show::<StatefulSets>(&set(0));
     // The Pod of the last ordinal is on the second page.
     for name in (0..500).map(|n| format!("a-{n}")) {
-        let object = json!({"metadata": {"namespace": "db", "name": name, "uid": name}, "spec": {}});
-        fixture.api.put(&format!("/api/v1/namespaces/db/pods/{name}"), |it| *it = object);
+        let object =
+            json!({"metadata": {"namespace": "db", "name": name, "uid": name}, "spec": {}});
+        fixture
+            .api
+            .put(&format!("/api/v1/namespaces/db/pods/{name}"), |it| {
+                *it = object
+            });
     }
-    fixture.api.put("/api/v1/namespaces/db/pods/pg-29", |it| *it = pod(29));
+    fixture
+        .api
+        .put("/api/v1/namespaces/db/pods/pg-29", |it| *it = pod(29));
     fixture.api.answer_lists(&[200, 404, 404, 404, 404]);
     fixture.reconcile(&key).await;
     assert_eq!(fixture.held(), 30);
@@ -304,16 +353,32 @@ async fn a_pod_of_a_newer_template_does_not_keep_the_address_of_the_older_one() 
             fixture.declare::<Pods>(&ended);
         }
         let again = pod("again", "10.0.0.16");
-        fixture.api.put("/api/v1/namespaces/db/pods/pg-0", |it| *it = again.clone());
-        let (pod, set) = (fixture.show::<Pods>(&again), fixture.show::<StatefulSets>(&set("10.0.0.16")));
-        fixture.reconciler.reconcile_keys(vec![pod.clone(), set.clone()]).await.expect("it leads");
+        fixture
+            .api
+            .put("/api/v1/namespaces/db/pods/pg-0", |it| *it = again.clone());
+        let (pod, set) = (
+            fixture.show::<Pods>(&again),
+            fixture.show::<StatefulSets>(&set("10.0.0.16")),
+        );
+        fixture
+            .reconciler
+            .reconcile_keys(vec![pod.clone(), set.clone()])
+            .await
+            .expect("it leads");
         // The previous address may be in use, so a Pod lookup comes first, then the StatefulSet, and then the Pod.
         fixture.reconcile(&set).await;
         fixture.pass(&pod).await;
         fixture.ledger.read(|ledger| {
-            let held: Vec<String> = ledger.tables().grants().keys().map(|address| address.to_string()).collect();
+            let held: Vec<String> = ledger
+                .tables()
+                .grants()
+                .keys()
+                .map(|address| address.to_string())
+                .collect();
             assert_eq!(held, ["10.0.0.16"], "{was_seen}");
-            let user = ledger.pod_using([10, 0, 0, 16].into()).map(|pod| pod.uid.to_string());
+            let user = ledger
+                .pod_using([10, 0, 0, 16].into())
+                .map(|pod| pod.uid.to_string());
             assert_eq!(user.as_deref(), Some("again"), "{was_seen}");
         });
     }
@@ -340,29 +405,50 @@ async fn an_address_that_another_ordinals_pod_runs_with_is_not_freed() {
     fixture.declare::<Pods>(&pod(0, "a", former, "10.0.0.15"));
     fixture.declare::<Pods>(&pod(1, "b", former, "10.0.0.16"));
     let first = pod(0, "c", exchanged, "10.0.0.16");
-    fixture.api.put("/api/v1/namespaces/db/pods/pg-0", |it| *it = first.clone());
+    fixture
+        .api
+        .put("/api/v1/namespaces/db/pods/pg-0", |it| *it = first.clone());
     let first = fixture.show::<Pods>(&first);
     let key = fixture.show::<StatefulSets>(&set(1, exchanged));
     // The second Pod is gone, and nothing is left of it.
     let mut second = pod(1, "b", former, "10.0.0.16");
     second["status"]["phase"] = "Succeeded".into();
     let (second, last) = to_cached::<Pods>(&second);
-    fixture.reconciler.objects.cache.delete(second.clone(), &last);
+    fixture
+        .reconciler
+        .objects
+        .cache
+        .delete(second.clone(), &last);
     for key in [&first, &key, &second, &key] {
         fixture.reconcile(key).await;
     }
     assert_eq!(fixture.held(), 2);
-    assert!(fixture.last_error().contains("cannot release 10.0.0.16: Pod db/pg-0"), "{}", fixture.last_error());
+    assert!(
+        fixture
+            .last_error()
+            .contains("cannot release 10.0.0.16: Pod db/pg-0"),
+        "{}",
+        fixture.last_error()
+    );
     // Once that Pod is gone, too, the remaining ordinal gets its own address.
     fixture.api.remove("/api/v1/namespaces/db/pods/pg-0");
     let mut ended = pod(0, "c", exchanged, "10.0.0.16");
     ended["status"]["phase"] = "Succeeded".into();
-    fixture.reconciler.objects.cache.delete(first.clone(), &to_cached::<Pods>(&ended).1);
+    fixture
+        .reconciler
+        .objects
+        .cache
+        .delete(first.clone(), &to_cached::<Pods>(&ended).1);
     for key in [&first, &second, &key] {
         fixture.reconcile(key).await;
     }
     fixture.ledger.read(|ledger| {
-        let held: Vec<String> = ledger.tables().grants().keys().map(|address| address.to_string()).collect();
+        let held: Vec<String> = ledger
+            .tables()
+            .grants()
+            .keys()
+            .map(|address| address.to_string())
+            .collect();
         assert_eq!(held, ["10.0.0.16"]);
     });
 }
@@ -376,10 +462,18 @@ async fn many_unlisted_pods_are_looked_up_together() {
     }
     fixture.declare::<StatefulSets>(&set(0));
     fixture.show::<StatefulSets>(&set(0));
-    fixture.api.put("/api/v1/namespaces/db/pods/pg-7", |it| *it = pod(7));
+    fixture
+        .api
+        .put("/api/v1/namespaces/db/pods/pg-7", |it| *it = pod(7));
     fixture.sweep().await;
     assert_eq!(fixture.held(), 1);
-    let paths: Vec<String> = fixture.api.made().borrow().iter().map(|made| made.path.clone()).collect();
+    let paths: Vec<String> = fixture
+        .api
+        .made()
+        .borrow()
+        .iter()
+        .map(|made| made.path.clone())
+        .collect();
     assert_eq!(paths, ["/api/v1/namespaces/db/pods"]);
 }
 
@@ -391,7 +485,11 @@ async fn an_object_that_changes_during_a_pod_lookup_is_reconciled_in_its_latest_
     fixture.declare::<StatefulSets>(&set(3));
     let key = fixture.show::<StatefulSets>(&set(0));
     fixture.pass(&key).await;
-    let check = fixture.reconciler.pod_checks.take_due().expect("Pods are to be asked for");
+    let check = fixture
+        .reconciler
+        .pod_checks
+        .take_due()
+        .expect("Pods are to be asked for");
     fixture.show::<StatefulSets>(&set(2));
     fixture.pass(&key).await;
     assert_eq!(fixture.held(), 3, "nothing is known yet");
@@ -407,7 +505,11 @@ async fn a_delete_event_frees_nothing_before_the_successor_is_looked_up() {
     fixture.declare::<Pods>(&pod(0));
     fixture.declare::<StatefulSets>(&set(0));
     let key = fixture.show::<Pods>(&pod(0));
-    fixture.reconciler.objects.cache.delete(key.clone(), &to_cached::<Pods>(&pod(0)).1);
+    fixture
+        .reconciler
+        .objects
+        .cache
+        .delete(key.clone(), &to_cached::<Pods>(&pod(0)).1);
     fixture.api.hide("/pods/", PAGE);
     fixture.reconcile(&key).await;
     assert_eq!(fixture.held(), 1);
@@ -435,15 +537,36 @@ async fn a_refusal_that_a_new_leader_finds_is_emitted_as_a_repetition() {
     malformed["spec"]["template"]["metadata"]["annotations"][FIXED] = "ten".into();
     let key = fixture.show::<StatefulSets>(&malformed);
     fixture.reconcile(&key).await;
-    let (_, found) = fixture.events.repetitions.try_recv().expect("it is told as something that may be known");
-    assert!(found.reason == EventReason::Refused && found.due.is_some(), "{found:?}");
+    let (_, found) = fixture
+        .events
+        .repetitions
+        .try_recv()
+        .expect("it is told as something that may be known");
+    assert!(
+        found.reason == EventReason::Refused && found.due.is_some(),
+        "{found:?}"
+    );
     fixture.reconciler.feedback.report.enter(Phase::Working);
     fixture.show::<StatefulSets>(&set(1));
     fixture.reconcile(&key).await;
-    assert_eq!(fixture.events.informational.try_recv().map(|(_, event)| event.reason), Ok(EventReason::Accepted));
+    assert_eq!(
+        fixture
+            .events
+            .informational
+            .try_recv()
+            .map(|(_, event)| event.reason),
+        Ok(EventReason::Accepted)
+    );
     fixture.show::<StatefulSets>(&malformed);
     fixture.reconcile(&key).await;
-    assert_eq!(fixture.events.action_required.try_recv().map(|(_, event)| event.reason), Ok(EventReason::Refused));
+    assert_eq!(
+        fixture
+            .events
+            .action_required
+            .try_recv()
+            .map(|(_, event)| event.reason),
+        Ok(EventReason::Refused)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -463,7 +586,12 @@ async fn a_static_pod_that_no_list_shows_is_gone_only_if_it_stays_missing() {
     }
     let due = tokio::time::timeout(
         MIRROR_POD_GRACE,
-        fixture.reconciler.queues.reconcile.for_lane(Lane::Addresses).take_due(),
+        fixture
+            .reconciler
+            .queues
+            .reconcile
+            .for_lane(Lane::Addresses)
+            .take_due(),
     )
     .await;
     assert_eq!(due.expect("it is looked for again"), [key]);

@@ -56,7 +56,9 @@ impl Reconciler {
 
     /// Binds the Pods that a check is about, and ends it.
     pub(super) async fn check_pods(&self, check: Check) {
-        let unknown = self.bind_unobserved_pods(&check.namespace, &check.at_risk).await;
+        let unknown = self
+            .bind_unobserved_pods(&check.namespace, &check.at_risk)
+            .await;
         let closed = self.pod_checks.finish_check(check, &unknown);
         self.queues.reconcile.add_all(closed.succeeded);
         for (key, why) in closed.failed {
@@ -67,25 +69,40 @@ impl Reconciler {
     }
 
     /// Binds the existing Pods of these ordinals, which are all in `namespace`. Returns the errors by StatefulSet.
-    pub(super) async fn bind_unobserved_pods(&self, namespace: &Name, at_risk: &AddressesAtRisk) -> LookupErrors {
+    pub(super) async fn bind_unobserved_pods(
+        &self,
+        namespace: &Name,
+        at_risk: &AddressesAtRisk,
+    ) -> LookupErrors {
         let mut unknown = LookupErrors::new();
         let pods: usize = at_risk.values().map(BTreeMap::len).sum();
         let found = if pods > BY_NAME_MAX {
             match self.find_pods_in_list(namespace, at_risk).await {
                 Ok(found) => found,
-                Err(why) => return at_risk.keys().map(|id| (id.clone(), why.to_string())).collect(),
+                Err(why) => {
+                    return at_risk
+                        .keys()
+                        .map(|id| (id.clone(), why.to_string()))
+                        .collect();
+                }
             }
         } else {
             self.find_pods_by_name(at_risk, &mut unknown).await
         };
         let mut entries: VecDeque<&[FoundPod]> = found.chunks(ENTRY_MAX).collect();
         while let Some(entry) = entries.pop_front() {
-            match self.ledger.propose(entry.iter().map(|found| found.bind.clone()).collect()).await {
+            match self
+                .ledger
+                .propose(entry.iter().map(|found| found.bind.clone()).collect())
+                .await
+            {
                 Ok(outcomes) => {
                     for (found, outcome) in entry.iter().zip(outcomes) {
                         match outcome {
                             Ok(_) => self.mark_unobserved(found),
-                            Err(rejection) => drop(unknown.insert(found.id.clone(), rejection.to_string())),
+                            Err(rejection) => {
+                                drop(unknown.insert(found.id.clone(), rejection.to_string()))
+                            }
                         }
                     }
                 }
@@ -111,8 +128,15 @@ impl Reconciler {
     /// Notes a Pod that the ledger knows before the cache does.
     fn mark_unobserved(&self, FoundPod { key, bind, .. }: &FoundPod) {
         let Action::Grant(grant) = bind else { return };
-        let Owner::Pod(pod) = &grant.owner else { return };
-        if self.objects.cache.uid(key).is_some_and(|uid| uid == pod.uid) {
+        let Owner::Pod(pod) = &grant.owner else {
+            return;
+        };
+        if self
+            .objects
+            .cache
+            .uid(key)
+            .is_some_and(|uid| uid == pod.uid)
+        {
             return;
         }
         info!(object = %key, "found a Pod that the watch has not reported yet");
@@ -122,13 +146,20 @@ impl Reconciler {
     }
 
     /// GETs Pods by name, and adds the errors to `unknown`.
-    async fn find_pods_by_name(&self, at_risk: &AddressesAtRisk, unknown: &mut LookupErrors) -> Vec<FoundPod> {
+    async fn find_pods_by_name(
+        &self,
+        at_risk: &AddressesAtRisk,
+        unknown: &mut LookupErrors,
+    ) -> Vec<FoundPod> {
         let of_set = |(id, held): (&StatefulSetId, &Held)| {
             let id = id.clone();
-            held.clone().into_iter().map(move |(ordinal, held)| (id.clone(), ordinal, held))
+            held.clone()
+                .into_iter()
+                .map(move |(ordinal, held)| (id.clone(), ordinal, held))
         };
         let pods: Vec<_> = at_risk.iter().flat_map(of_set).collect();
-        let answers = stream::iter(pods).map(|(id, ordinal, held)| self.find_ordinal_pod(id, ordinal, held));
+        let answers =
+            stream::iter(pods).map(|(id, ordinal, held)| self.find_ordinal_pod(id, ordinal, held));
         let mut answers = answers.buffered(CONCURRENT_REQUESTS_MAX);
         let mut found = Vec::new();
         while let Some(answer) = answers.next().await {
@@ -148,7 +179,9 @@ impl Reconciler {
     ) -> Result<Option<FoundPod>, (StatefulSetId, FailedRequest)> {
         let key = Key::pod(&id.namespace, &id.pod_name(ordinal));
         match with_timeout(self.objects.fetch(&key)).await {
-            Ok(pod) => Ok(pod.ok().and_then(|pod| self.match_running_pod(&pod, key, (&id, ordinal), &held))),
+            Ok(pod) => Ok(pod
+                .ok()
+                .and_then(|pod| self.match_running_pod(&pod, key, (&id, ordinal), &held))),
             Err(error) => Err((id, error.with_context(key))),
         }
     }
@@ -163,11 +196,15 @@ impl Reconciler {
         let found = list_all(&pods, |pod| {
             let key = pod.key();
             let (set, ordinal) = translate::split_pod_name(&key.name)?;
-            let (id, held) =
-                at_risk.get_key_value(&StatefulSetId { namespace: namespace.clone(), name: set.into() })?;
+            let (id, held) = at_risk.get_key_value(&StatefulSetId {
+                namespace: namespace.clone(),
+                name: set.into(),
+            })?;
             self.match_running_pod(&pod.live, key, (id, ordinal), held.get(&ordinal)?)
         });
-        found.await.map_err(|error| error.with_context(format!("failed to list Pods in Namespace {namespace}")))
+        found.await.map_err(|error| {
+            error.with_context(format!("failed to list Pods in Namespace {namespace}"))
+        })
     }
 
     /// The Pod, if it is one of the StatefulSet's and still runs.
@@ -180,9 +217,24 @@ impl Reconciler {
     ) -> Option<FoundPod> {
         let object = pod.object.as_ref().ok()?;
         let namespace = self.objects.cache.namespace(&key.namespace);
-        let set = self.objects.cache.get(&Key::stateful_set(id)).and_then(|set| set.desired_action());
-        let is_rolled_out = !matches!(set, Some(Action::Reserve(reserve)) if !reserve.spec.rolled_out);
-        let bind = translate::member(object, namespace.as_ref(), (id.clone(), ordinal), held, is_rolled_out)?;
-        Some(FoundPod { id: id.clone(), key, bind })
+        let set = self
+            .objects
+            .cache
+            .get(&Key::stateful_set(id))
+            .and_then(|set| set.desired_action());
+        let is_rolled_out =
+            !matches!(set, Some(Action::Reserve(reserve)) if !reserve.spec.rolled_out);
+        let bind = translate::member(
+            object,
+            namespace.as_ref(),
+            (id.clone(), ordinal),
+            held,
+            is_rolled_out,
+        )?;
+        Some(FoundPod {
+            id: id.clone(),
+            key,
+            bind,
+        })
     }
 }

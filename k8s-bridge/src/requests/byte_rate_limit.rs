@@ -40,7 +40,11 @@ impl ByteRateLimit {
     /// Reserves the bytes of one status, and returns when it may be written.
     pub fn reserve(&self, now: Instant, bytes: usize) -> Instant {
         let of_all = self.all.reserve_many(now, bytes as u64);
-        if bytes <= SMALL_STATUS_MAX { self.small.reserve_many(now, bytes as u64) } else { of_all }
+        if bytes <= SMALL_STATUS_MAX {
+            self.small.reserve_many(now, bytes as u64)
+        } else {
+            of_all
+        }
     }
 
     /// Charges the bytes of a status that bypassed the limit.
@@ -73,9 +77,13 @@ mod tests {
         let now = Instant::now();
         let seconds = |at: Instant| (at - now).as_secs();
         // The burst of 4 MiB goes at once. After it, 1 MiB takes 2 s.
-        let large: Vec<u64> = (0..7).map(|_| seconds(budget.reserve(now, KIB * KIB))).collect();
+        let large: Vec<u64> = (0..7)
+            .map(|_| seconds(budget.reserve(now, KIB * KIB)))
+            .collect();
         assert_eq!(large, [0, 0, 0, 0, 2, 4, 6]);
-        let small: Vec<u64> = (0..2_048).map(|_| seconds(budget.reserve(now, KIB))).collect();
+        let small: Vec<u64> = (0..2_048)
+            .map(|_| seconds(budget.reserve(now, KIB)))
+            .collect();
         assert!(small.iter().all(|at| *at == 0));
         // Small ones wait for each other, and their bytes count against the large ones.
         assert_eq!((budget.reserve(now, 16 * KIB) - now).as_millis(), 62);
@@ -85,7 +93,8 @@ mod tests {
     #[test]
     fn the_larger_a_status_the_longer_the_time_between_two_writes() {
         let budget = ByteRateLimit::new(512 << 10);
-        let paces = [KIB, 64 * KIB, 256 * KIB, KIB * KIB].map(|bytes| budget.min_write_interval(bytes).as_millis());
+        let paces = [KIB, 64 * KIB, 256 * KIB, KIB * KIB]
+            .map(|bytes| budget.min_write_interval(bytes).as_millis());
         assert_eq!(paces, [15, 1_000, 4_000, 16_000]);
     }
 }

@@ -30,13 +30,21 @@ pub struct PodRateLimit {
 impl PodRateLimit {
     /// `rate` is the total status rate in bytes per second. Each Namespace gets half of it, and all together twice.
     pub fn new(rate: u64) -> PodRateLimit {
-        PodRateLimit { rate, all: RateLimit::new(rate * 2, rate * BURST_SECONDS * 4), namespaces: Mutex::default() }
+        PodRateLimit {
+            rate,
+            all: RateLimit::new(rate * 2, rate * BURST_SECONDS * 4),
+            namespaces: Mutex::default(),
+        }
     }
 
     /// When a status that Pods of these Namespaces wait for may be written. One Namespace with capacity is enough.
     pub fn available_at(&self, now: Instant, bytes: usize, namespaces: &BTreeSet<Name>) -> Instant {
         let known = self.namespaces.lock();
-        let of = |namespace: &Name| known.get(namespace).map_or(now, |budget| budget.available_at(now, bytes as u64));
+        let of = |namespace: &Name| {
+            known
+                .get(namespace)
+                .map_or(now, |budget| budget.available_at(now, bytes as u64))
+        };
         let first = namespaces.iter().map(of).min().unwrap_or(now);
         first.max(self.all.available_at(now, bytes as u64))
     }
@@ -48,7 +56,10 @@ impl PodRateLimit {
         known.retain(|_, budget| !budget.is_full(now));
         for namespace in namespaces {
             let new = || RateLimit::new(self.rate / 2, self.rate * BURST_SECONDS);
-            known.entry(namespace.clone()).or_insert_with(new).charge(now, bytes as u64);
+            known
+                .entry(namespace.clone())
+                .or_insert_with(new)
+                .charge(now, bytes as u64);
         }
     }
 
@@ -90,7 +101,10 @@ mod tests {
         let now = begin + Duration::from_secs(602);
         assert!(budget.available_at(now, MIB, &["loop".into()].into()) > now);
         assert_eq!(budget.available_at(now, MIB, &["other".into()].into()), now);
-        assert_eq!(budget.available_at(now, MIB, &["loop".into(), "other".into()].into()), now);
+        assert_eq!(
+            budget.available_at(now, MIB, &["loop".into(), "other".into()].into()),
+            now
+        );
         // Limits that have refilled are dropped.
         let later = now + Duration::from_mins(10);
         budget.charge(later, MIB, &["other".into()].into());
@@ -102,7 +116,14 @@ mod tests {
         let budget = PodRateLimit::new(512 << 10);
         let begin = Instant::now();
         // Every 6 s another Namespace starts, with its whole burst.
-        let turn = |turn: u64| written(&budget, begin + Duration::from_secs(6 * turn), 6, &[&turn.to_string()]);
+        let turn = |turn: u64| {
+            written(
+                &budget,
+                begin + Duration::from_secs(6 * turn),
+                6,
+                &[&turn.to_string()],
+            )
+        };
         let count: usize = (0..100).map(turn).sum();
         assert!((700..=760).contains(&count), "{count}");
     }

@@ -18,7 +18,11 @@ pub struct RateLimit {
 impl RateLimit {
     /// `rate` units a second, and `burst` of them at once.
     pub fn new(rate: u64, burst: u64) -> RateLimit {
-        RateLimit { rate, burst: refill_time(burst, rate), full_at: Mutex::new(None) }
+        RateLimit {
+            rate,
+            burst: refill_time(burst, rate),
+            full_at: Mutex::new(None),
+        }
     }
 
     /// Reserves one request, and returns when it may be sent.
@@ -35,13 +39,19 @@ impl RateLimit {
     /// When `units` would be available. Reserves nothing.
     pub fn available_at(&self, now: Instant, units: u64) -> Instant {
         let full_at = self.full_at.lock().map_or(now, |at| at.max(now));
-        now.max((full_at + refill_time(units, self.rate)).checked_sub(self.burst).unwrap_or(now))
+        now.max(
+            (full_at + refill_time(units, self.rate))
+                .checked_sub(self.burst)
+                .unwrap_or(now),
+        )
     }
 
     /// The used fraction of the burst. It is above 1 while callers wait.
     pub fn utilization(&self, now: Instant) -> f64 {
         let full_at = self.full_at.lock().unwrap_or(now);
-        full_at.saturating_duration_since(now).div_duration_f64(self.burst)
+        full_at
+            .saturating_duration_since(now)
+            .div_duration_f64(self.burst)
     }
 
     /// Whether the whole burst is available.
@@ -53,7 +63,9 @@ impl RateLimit {
     /// long overuse would lock everyone else out.
     pub fn charge(&self, now: Instant, units: u64) {
         let most = now + self.burst * 2;
-        self.advance_full_at(now, |full_at| full_at.max(most.min(full_at + refill_time(units, self.rate))));
+        self.advance_full_at(now, |full_at| {
+            full_at.max(most.min(full_at + refill_time(units, self.rate)))
+        });
     }
 
     fn advance_full_at(&self, now: Instant, later: impl FnOnce(Instant) -> Instant) -> Instant {

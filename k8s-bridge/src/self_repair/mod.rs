@@ -70,13 +70,22 @@ impl VolumeRepair {
         is_leader: &'a (dyn Fn() -> bool + Sync),
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            self.current.take_if(|(member, since)| !unreachable.contains(member) || since.elapsed() > TURN);
-            self.obstacles.retain(|(_, at)| !unreachable.is_empty() && at.elapsed() < REPEAT_INTERVAL);
-            self.unreachable_since.retain(|member, _| unreachable.contains(member));
+            self.current
+                .take_if(|(member, since)| !unreachable.contains(member) || since.elapsed() > TURN);
+            self.obstacles
+                .retain(|(_, at)| !unreachable.is_empty() && at.elapsed() < REPEAT_INTERVAL);
+            self.unreachable_since
+                .retain(|member, _| unreachable.contains(member));
 
             for member in unreachable {
-                self.unreachable_since.entry(member.clone()).or_insert_with(Instant::now);
-                if self.current.as_ref().is_none_or(|(current, _)| current == member) {
+                self.unreachable_since
+                    .entry(member.clone())
+                    .or_insert_with(Instant::now);
+                if self
+                    .current
+                    .as_ref()
+                    .is_none_or(|(current, _)| current == member)
+                {
                     self.repair_member(member, is_leader).await;
                 }
             }
@@ -87,9 +96,14 @@ impl VolumeRepair {
     #[inline(never)]
     pub fn record_replacement<'a>(&'a self, member: &'a str, id: u64) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let note = format!("{member} came back without its data, and is now the Raft member {id:016x}");
+            let note = format!(
+                "{member} came back without its data, and is now the Raft member {id:016x}"
+            );
             match self.objects.read_pod(member).await {
-                Ok(Some(pod)) => self.record_event(&pod, EventReason::MemberReplaced, &note).await,
+                Ok(Some(pod)) => {
+                    self.record_event(&pod, EventReason::MemberReplaced, &note)
+                        .await
+                }
                 Ok(None) => {}
                 Err(error) => warn!(%error, note, "failed to record an Event"),
             }
@@ -117,7 +131,8 @@ impl VolumeRepair {
         };
         if self.is_new_obstacle(&obstacle) {
             warn!(member, obstacle, "self-repair is blocked");
-            self.record_event(&pod, EventReason::RepairBlocked, &obstacle).await;
+            self.record_event(&pod, EventReason::RepairBlocked, &obstacle)
+                .await;
         }
     }
 
@@ -131,7 +146,9 @@ impl VolumeRepair {
         let step = decide_next_step(&replica);
         let Some(note) = describe_step(&replica, &step) else {
             let since = self.unreachable_since.get(&replica.pod.name_any());
-            return Ok(since.is_some_and(|it| it.elapsed() > OUTAGE_MAX).then(|| describe_outage(&replica.pod)));
+            return Ok(since
+                .is_some_and(|it| it.elapsed() > OUTAGE_MAX)
+                .then(|| describe_outage(&replica.pod)));
         };
         if step == Step::WaitForFreeNode {
             return Ok(Some(note));
@@ -141,10 +158,16 @@ impl VolumeRepair {
         }
 
         self.objects.take_step(&replica, &step).await?;
-        self.current.get_or_insert_with(|| (replica.pod.name_any(), Instant::now()));
-        info!(member = replica.pod.name_any(), step = note, "repairing a replica's volume");
+        self.current
+            .get_or_insert_with(|| (replica.pod.name_any(), Instant::now()));
+        info!(
+            member = replica.pod.name_any(),
+            step = note,
+            "repairing a replica's volume"
+        );
         if matches!(step, Step::CreateVolume(_) | Step::DeleteClaim) {
-            self.record_event(&replica.pod, EventReason::VolumeReplaced, &note).await;
+            self.record_event(&replica.pod, EventReason::VolumeReplaced, &note)
+                .await;
         }
         Ok(None)
     }
@@ -159,7 +182,9 @@ impl VolumeRepair {
 
     /// The Event is about the Pod's StatefulSet, which outlives a repair.
     async fn record_event(&self, pod: &Pod, reason: EventReason, note: &str) {
-        let Some(owner) = pod.owner_references().first().cloned() else { return };
+        let Some(owner) = pod.owner_references().first().cloned() else {
+            return;
+        };
         let regarding = ObjectReference {
             api_version: Some(owner.api_version),
             kind: Some(owner.kind),
@@ -179,8 +204,17 @@ fn describe_outage(pod: &Pod) -> String {
     let status = pod.status.clone().unwrap_or_default();
     let containers = status.container_statuses.into_iter().flatten();
     let waiting = containers.filter_map(|it| it.state?.waiting?.reason);
-    let unmet = status.conditions.into_iter().flatten().filter(|it| it.status == "False").filter_map(|it| it.message);
-    let reason = waiting.chain(unmet).chain(status.phase).next().unwrap_or_default();
+    let unmet = status
+        .conditions
+        .into_iter()
+        .flatten()
+        .filter(|it| it.status == "False")
+        .filter_map(|it| it.message);
+    let reason = waiting
+        .chain(unmet)
+        .chain(status.phase)
+        .next()
+        .unwrap_or_default();
 
     format!(
         "{} has not answered for {} minutes ({reason}): if its volume is lost, delete its PVC and its Pod",
@@ -191,7 +225,11 @@ fn describe_outage(pod: &Pod) -> String {
 
 fn describe_step(replica: &Replica, step: &Step) -> Option<String> {
     let member = replica.pod.name_any();
-    let volume = replica.volume.as_ref().map(ResourceExt::name_any).unwrap_or_default();
+    let volume = replica
+        .volume
+        .as_ref()
+        .map(ResourceExt::name_any)
+        .unwrap_or_default();
     let node = replica.pin.as_ref().map_or("", |pin| &pin.node);
 
     Some(match step {
@@ -202,9 +240,14 @@ fn describe_step(replica: &Replica, step: &Step) -> Option<String> {
         ),
         Step::CreateVolume(successor) => {
             let to = replica.free_node.as_deref().unwrap_or(node);
-            format!("created the PersistentVolume {} on Node {to} for {member}", successor.name_any())
+            format!(
+                "created the PersistentVolume {} on Node {to} for {member}",
+                successor.name_any()
+            )
         }
-        Step::RetainVolume => format!("set the reclaim policy of the PersistentVolume {volume} to Retain"),
+        Step::RetainVolume => {
+            format!("set the reclaim policy of the PersistentVolume {volume} to Retain")
+        }
         Step::DeleteClaim => {
             format!(
                 "deleted the PVC of {member}, because its Node {node} is deleted; the PersistentVolume {volume} is kept"

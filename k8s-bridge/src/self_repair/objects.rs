@@ -13,7 +13,9 @@ use serde_json::json;
 
 use super::placement::choose_free_node;
 use super::plan::{Replica, Step};
-use super::volume::{LocalVolume, NodePin, RETAIN, bound_volume_name, find_node_pin, uses_local_storage};
+use super::volume::{
+    LocalVolume, NodePin, RETAIN, bound_volume_name, find_node_pin, uses_local_storage,
+};
 
 /// Selects the replicas' Pods and local volumes.
 const REPLICA_SELECTOR: &str = "app.kubernetes.io/name=holdfast";
@@ -52,16 +54,28 @@ impl ReplicaObjects {
             latest_local: None,
             free_node: None,
         };
-        let Some(claim) = &replica.claim else { return Ok(replica) };
+        let Some(claim) = &replica.claim else {
+            return Ok(replica);
+        };
 
-        let local_volumes = if uses_local_storage(claim) { list_ours(&self.volumes).await? } else { Vec::new() };
+        let local_volumes = if uses_local_storage(claim) {
+            list_ours(&self.volumes).await?
+        } else {
+            Vec::new()
+        };
         replica.latest_local = LocalVolume::find_latest(&local_volumes, claim);
         replica.volume = match bound_volume_name(claim) {
             Some(name) => get_if_exists(&self.volumes, name).await?,
-            None => replica.latest_local.as_ref().map(|latest| latest.volume.clone()),
+            None => replica
+                .latest_local
+                .as_ref()
+                .map(|latest| latest.volume.clone()),
         };
 
-        replica.pin = replica.volume.as_ref().and_then(|volume| find_node_pin(volume, claim));
+        replica.pin = replica
+            .volume
+            .as_ref()
+            .and_then(|volume| find_node_pin(volume, claim));
         if let Some(pin) = &replica.pin
             && self.is_node_deleted(pin).await?
         {
@@ -79,9 +93,14 @@ impl ReplicaObjects {
             return Ok(false);
         }
 
-        let Some(label) = &pin.label else { return Ok(true) };
+        let Some(label) = &pin.label else {
+            return Ok(true);
+        };
         let labelled = ListParams::default().labels(&format!("{label}={}", pin.node));
-        Ok(with_timeout(self.nodes.list(&labelled)).await?.items.is_empty())
+        Ok(with_timeout(self.nodes.list(&labelled))
+            .await?
+            .items
+            .is_empty())
     }
 
     async fn find_free_node(
@@ -89,35 +108,59 @@ impl ReplicaObjects {
         pod: &Pod,
         local_volumes: &[PersistentVolume],
     ) -> Result<Option<String>, RequestError> {
-        let others = list_ours(&self.pods).await?.into_iter().filter(|other| other.name_any() != pod.name_any());
+        let others = list_ours(&self.pods)
+            .await?
+            .into_iter()
+            .filter(|other| other.name_any() != pod.name_any());
         let mut taken = BTreeSet::new();
         for other in others {
             let claim = get_if_exists(&self.claims, &format!("data-{}", other.name_any())).await?;
             // A Pod that is not scheduled yet has a Node too, if it has a local volume.
-            let pin =
-                claim.and_then(|claim| find_node_pin(&LocalVolume::find_latest(local_volumes, &claim)?.volume, &claim));
+            let pin = claim.and_then(|claim| {
+                find_node_pin(
+                    &LocalVolume::find_latest(local_volumes, &claim)?.volume,
+                    &claim,
+                )
+            });
             taken.extend(pin.map(|pin| pin.node));
             taken.extend(other.spec.and_then(|spec| spec.node_name));
         }
 
         let nodes = list_all(&self.nodes, |node| [node.clone()]).await?;
-        Ok(pod.spec.as_ref().and_then(|spec| choose_free_node(&nodes, spec, &taken)))
+        Ok(pod
+            .spec
+            .as_ref()
+            .and_then(|spec| choose_free_node(&nodes, spec, &taken)))
     }
 
     /// Each change has a precondition, so that a late request of a deposed leader touches no newer object.
-    pub(super) async fn take_step(&self, replica: &Replica, step: &Step) -> Result<(), RequestError> {
+    pub(super) async fn take_step(
+        &self,
+        replica: &Replica,
+        step: &Step,
+    ) -> Result<(), RequestError> {
         match (step, &replica.volume, &replica.claim) {
             (Step::CreateVolume(volume), ..) => {
-                let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
-                with_timeout(self.volumes.create(&params, volume)).await.map(drop)
+                let params = PostParams {
+                    field_manager: Some(FIELD_MANAGER.to_owned()),
+                    ..PostParams::default()
+                };
+                with_timeout(self.volumes.create(&params, volume))
+                    .await
+                    .map(drop)
             }
             (Step::RetainVolume, Some(volume), _) => {
-                let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+                let params = PatchParams {
+                    field_manager: Some(FIELD_MANAGER.to_owned()),
+                    ..PatchParams::default()
+                };
                 let patch = Patch::Merge(json!({
                     "metadata": {"resourceVersion": volume.resource_version()},
                     "spec": {"persistentVolumeReclaimPolicy": RETAIN},
                 }));
-                with_timeout(self.volumes.patch(&volume.name_any(), &params, &patch)).await.map(drop)
+                with_timeout(self.volumes.patch(&volume.name_any(), &params, &patch))
+                    .await
+                    .map(drop)
             }
             (Step::DeleteClaim, _, Some(claim)) => delete_exactly(&self.claims, claim).await,
             (Step::DeletePod, ..) => delete_exactly(&self.pods, &replica.pod).await,
@@ -130,17 +173,35 @@ async fn get_if_exists<K>(api: &Api<K>, name: &str) -> Result<Option<K>, Request
 where
     K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug,
 {
-    Ok(with_timeout(async { or_absent::<K, _>(api.get(name).await, &(), name) }).await?.ok())
+    Ok(
+        with_timeout(async { or_absent::<K, _>(api.get(name).await, &(), name) })
+            .await?
+            .ok(),
+    )
 }
 
-async fn list_ours<K: Clone + DeserializeOwned + Debug>(api: &Api<K>) -> Result<Vec<K>, RequestError> {
-    Ok(with_timeout(api.list(&ListParams::default().labels(REPLICA_SELECTOR))).await?.items)
+async fn list_ours<K: Clone + DeserializeOwned + Debug>(
+    api: &Api<K>,
+) -> Result<Vec<K>, RequestError> {
+    Ok(
+        with_timeout(api.list(&ListParams::default().labels(REPLICA_SELECTOR)))
+            .await?
+            .items,
+    )
 }
 
 async fn delete_exactly<K: Resource + Clone + DeserializeOwned + Debug>(
     api: &Api<K>,
     object: &K,
 ) -> Result<(), RequestError> {
-    let unchanged = Preconditions { uid: object.uid(), resource_version: object.resource_version() };
-    with_timeout(api.delete(&object.name_any(), &DeleteParams::default().preconditions(unchanged))).await.map(drop)
+    let unchanged = Preconditions {
+        uid: object.uid(),
+        resource_version: object.resource_version(),
+    };
+    with_timeout(api.delete(
+        &object.name_any(),
+        &DeleteParams::default().preconditions(unchanged),
+    ))
+    .await
+    .map(drop)
 }

@@ -41,8 +41,16 @@ pub(super) enum Step {
 
 pub(super) fn decide_next_step(replica: &Replica) -> Step {
     let Some(claim) = &replica.claim else {
-        let is_scheduled = replica.pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
-        return if is_scheduled { Step::Wait } else { Step::DeletePod };
+        let is_scheduled = replica
+            .pod
+            .spec
+            .as_ref()
+            .is_some_and(|spec| spec.node_name.is_some());
+        return if is_scheduled {
+            Step::Wait
+        } else {
+            Step::DeletePod
+        };
     };
     if claim.metadata.deletion_timestamp.is_some() {
         return Step::Wait;
@@ -57,7 +65,9 @@ pub(super) fn decide_next_step(replica: &Replica) -> Step {
 
 /// A claim is given up only if its volume's Node is deleted. A Node that is not Ready or cordoned may come back.
 fn decide_for_bound_claim(replica: &Replica, claim: &PersistentVolumeClaim) -> Step {
-    let Some(volume) = replica.volume.as_ref().filter(|_| replica.is_node_deleted) else { return Step::Wait };
+    let Some(volume) = replica.volume.as_ref().filter(|_| replica.is_node_deleted) else {
+        return Step::Wait;
+    };
 
     // A provisioned volume does not wait for a free Node: an autoscaler adds one only for an unbound claim, and a Node
     // that returns under its name may lack the volume.
@@ -73,11 +83,20 @@ fn decide_for_bound_claim(replica: &Replica, claim: &PersistentVolumeClaim) -> S
 
 /// A recreated claim cannot bind to the local volume of its predecessor, and no provisioner makes another.
 fn decide_for_unbound_claim(replica: &Replica, claim: &PersistentVolumeClaim) -> Step {
-    let is_released = |it: &&LocalVolume| it.claim_uid().is_some_and(|uid| Some(uid) != claim.uid().as_deref());
-    let Some(latest) = replica.latest_local.as_ref().filter(is_released) else { return Step::Wait };
+    let is_released = |it: &&LocalVolume| {
+        it.claim_uid()
+            .is_some_and(|uid| Some(uid) != claim.uid().as_deref())
+    };
+    let Some(latest) = replica.latest_local.as_ref().filter(is_released) else {
+        return Step::Wait;
+    };
 
     // While the Node exists, the replica returns to its data there.
-    let own_node = replica.pin.as_ref().filter(|_| !replica.is_node_deleted).map(|pin| &pin.node);
+    let own_node = replica
+        .pin
+        .as_ref()
+        .filter(|_| !replica.is_node_deleted)
+        .map(|pin| &pin.node);
     match own_node.or(replica.free_node.as_ref()) {
         Some(node) => Step::CreateVolume(Box::new(latest.build_successor(claim, node))),
         None => Step::WaitForFreeNode,

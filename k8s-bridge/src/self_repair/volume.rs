@@ -1,8 +1,8 @@
 //! The replicas' volumes, and the Nodes that they are tied to.
 
 use k8s_openapi::api::core::v1::{
-    NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, ObjectReference, PersistentVolume, PersistentVolumeClaim,
-    PersistentVolumeSpec, VolumeNodeAffinity,
+    NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, ObjectReference, PersistentVolume,
+    PersistentVolumeClaim, PersistentVolumeSpec, VolumeNodeAffinity,
 };
 use kube::ResourceExt;
 use kube::api::ObjectMeta;
@@ -24,31 +24,66 @@ pub(super) struct NodePin {
 
 /// Returns `None` for a volume that may outlive a Node. A zone without Nodes still has its disks, so a label counts only
 /// if it is the hostname, or if its value is the name of the Node for which the volume was provisioned.
-pub(super) fn find_node_pin(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<NodePin> {
-    let selector = volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?;
-    let [term] = selector.node_selector_terms.as_slice() else { return None };
+pub(super) fn find_node_pin(
+    volume: &PersistentVolume,
+    claim: &PersistentVolumeClaim,
+) -> Option<NodePin> {
+    let selector = volume
+        .spec
+        .as_ref()?
+        .node_affinity
+        .as_ref()?
+        .required
+        .as_ref()?;
+    let [term] = selector.node_selector_terms.as_slice() else {
+        return None;
+    };
 
-    let mut requirements = term.match_expressions.iter().chain(&term.match_fields).flatten();
+    let mut requirements = term
+        .match_expressions
+        .iter()
+        .chain(&term.match_fields)
+        .flatten();
     requirements.find_map(|requirement| {
-        let [node] = requirement.values.as_deref().filter(|_| requirement.operator == "In")? else { return None };
+        let [node] = requirement
+            .values
+            .as_deref()
+            .filter(|_| requirement.operator == "In")?
+        else {
+            return None;
+        };
         let label = Some(requirement.key.clone()).filter(|key| key != NAME_FIELD);
         let names_node = label.as_deref().is_none_or(|label| label == HOSTNAME_LABEL)
             || claim.annotations().get(SELECTED_NODE) == Some(node);
-        names_node.then(|| NodePin { label, node: node.clone() })
+        names_node.then(|| NodePin {
+            label,
+            node: node.clone(),
+        })
     })
 }
 
 pub(super) fn is_retained(volume: &PersistentVolume) -> bool {
-    volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) == Some(RETAIN)
+    volume
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref())
+        == Some(RETAIN)
 }
 
 pub(super) fn bound_volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
-    claim.spec.as_ref()?.volume_name.as_deref().filter(|name| !name.is_empty())
+    claim
+        .spec
+        .as_ref()?
+        .volume_name
+        .as_deref()
+        .filter(|name| !name.is_empty())
 }
 
 /// Whether the claim is for the chart's local storage, which has no provisioner.
 pub(super) fn uses_local_storage(claim: &PersistentVolumeClaim) -> bool {
-    claim.spec.as_ref().is_some_and(|spec| spec.storage_class_name.as_deref() == Some("") && spec.selector.is_some())
+    claim.spec.as_ref().is_some_and(|spec| {
+        spec.storage_class_name.as_deref() == Some("") && spec.selector.is_some()
+    })
 }
 
 /// A volume of the chart's local storage. The first one of a claim is named `NAMESPACE-CLAIM`, and its successors
@@ -62,32 +97,60 @@ pub(super) struct LocalVolume {
 
 impl LocalVolume {
     /// The claim's volume with the highest generation.
-    pub(super) fn find_latest(volumes: &[PersistentVolume], claim: &PersistentVolumeClaim) -> Option<LocalVolume> {
+    pub(super) fn find_latest(
+        volumes: &[PersistentVolume],
+        claim: &PersistentVolumeClaim,
+    ) -> Option<LocalVolume> {
         let first_name = format!("{}-{}", claim.namespace()?, claim.name_any());
-        let parse_generation = |volume: &PersistentVolume| match volume.name_any().strip_prefix(&first_name)? {
-            "" => Some(0),
-            suffix => suffix.strip_prefix('-')?.parse::<u32>().ok(),
-        };
+        let parse_generation =
+            |volume: &PersistentVolume| match volume.name_any().strip_prefix(&first_name)? {
+                "" => Some(0),
+                suffix => suffix.strip_prefix('-')?.parse::<u32>().ok(),
+            };
 
-        let generations = volumes.iter().filter_map(|volume| Some((parse_generation(volume)?, volume)));
+        let generations = volumes
+            .iter()
+            .filter_map(|volume| Some((parse_generation(volume)?, volume)));
         let (generation, volume) = generations.max_by_key(|(generation, _)| *generation)?;
-        Some(LocalVolume { volume: volume.clone(), first_name, generation })
+        Some(LocalVolume {
+            volume: volume.clone(),
+            first_name,
+            generation,
+        })
     }
 
     /// The UID of the claim that it is or was bound to. Without one, the next claim of that name gets it.
     pub(super) fn claim_uid(&self) -> Option<&str> {
-        self.volume.spec.as_ref()?.claim_ref.as_ref()?.uid.as_deref().filter(|uid| !uid.is_empty())
+        self.volume
+            .spec
+            .as_ref()?
+            .claim_ref
+            .as_ref()?
+            .uid
+            .as_deref()
+            .filter(|uid| !uid.is_empty())
     }
 
     /// The next generation: the same directory on the Node with this hostname, for the next claim of the same name.
-    pub(super) fn build_successor(&self, claim: &PersistentVolumeClaim, hostname: &str) -> PersistentVolume {
+    pub(super) fn build_successor(
+        &self,
+        claim: &PersistentVolumeClaim,
+        hostname: &str,
+    ) -> PersistentVolume {
         let on_node = NodeSelectorRequirement {
             key: HOSTNAME_LABEL.to_owned(),
             operator: "In".to_owned(),
             values: Some(vec![hostname.to_owned()]),
         };
-        let term = NodeSelectorTerm { match_expressions: Some(vec![on_node]), match_fields: None };
-        let node_affinity = VolumeNodeAffinity { required: Some(NodeSelector { node_selector_terms: vec![term] }) };
+        let term = NodeSelectorTerm {
+            match_expressions: Some(vec![on_node]),
+            match_fields: None,
+        };
+        let node_affinity = VolumeNodeAffinity {
+            required: Some(NodeSelector {
+                node_selector_terms: vec![term],
+            }),
+        };
         let claim_ref = ObjectReference {
             namespace: claim.namespace(),
             name: Some(claim.name_any()),
@@ -107,9 +170,20 @@ impl LocalVolume {
         };
 
         // Helm's labels and annotations are not copied, because the release does not own this one.
-        let labels = claim.spec.as_ref().and_then(|spec| spec.selector.clone()?.match_labels);
+        let labels = claim
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.selector.clone()?.match_labels);
         let name = format!("{}-{}", self.first_name, self.generation.saturating_add(1));
-        let metadata = ObjectMeta { name: Some(name), labels, ..ObjectMeta::default() };
-        PersistentVolume { metadata, spec: Some(spec), status: None }
+        let metadata = ObjectMeta {
+            name: Some(name),
+            labels,
+            ..ObjectMeta::default()
+        };
+        PersistentVolume {
+            metadata,
+            spec: Some(spec),
+            status: None,
+        }
     }
 }

@@ -9,7 +9,9 @@ use std::net::IpAddr;
 
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{CiliumPolicy, Kind};
-use holdfast_statemachine::command::{ReleaseReservation, Reserve, ReserveSpec, Retention, StatefulSetId};
+use holdfast_statemachine::command::{
+    ReleaseReservation, Reserve, ReserveSpec, Retention, StatefulSetId,
+};
 use holdfast_statemachine::owner_kind::{EgressOwner, POLICY_PREFIX, ReservationOwner};
 use holdfast_statemachine::row::{EgressItemRow, GrantRow, Holder};
 use holdfast_statemachine::set_aside::{ADDRESSES_MAX, RETURN_PERIOD, SetAside};
@@ -25,16 +27,22 @@ pub struct AbsentOwners<'a> {
 }
 
 fn set_aside(address: IpAddr, grant: GrantRow, owner: Holder, retention: Millis) -> SetAside {
-    SetAside::new(address, grant.pool, owner).strictly_for(retention.max(RETURN_PERIOD)).taken_from(grant.holder)
+    SetAside::new(address, grant.pool, owner)
+        .strictly_for(retention.max(RETURN_PERIOD))
+        .taken_from(grant.holder)
 }
 
 fn to_actions(items: &[SetAside]) -> Vec<Action> {
-    items.chunks(ADDRESSES_MAX).map(|entry| Action::SetAside(entry.to_vec())).collect()
+    items
+        .chunks(ADDRESSES_MAX)
+        .map(|entry| Action::SetAside(entry.to_vec()))
+        .collect()
 }
 
 impl AbsentOwners<'_> {
     fn is_absent(&self, key: &Key, uid: &Name) -> bool {
-        self.cache.uid(key).as_ref() != Some(uid) && self.cache.sync_state(key.kind) != Some(SyncState::Denied)
+        self.cache.uid(key).as_ref() != Some(uid)
+            && self.cache.sync_state(key.kind) != Some(SyncState::Denied)
     }
 
     /// The commands for Egresses and Cilium policies. They precede the adoption of the present ones, which would
@@ -46,20 +54,35 @@ impl AbsentOwners<'_> {
 
         let mut items = Vec::new();
         for (name, row) in self.ledger.tables().egresses() {
-            let held: Vec<IpAddr> = row.items.iter().filter_map(EgressItemRow::granted).collect();
+            let held: Vec<IpAddr> = row
+                .items
+                .iter()
+                .filter_map(EgressItemRow::granted)
+                .collect();
             let owner = match EgressOwner::parse(name) {
                 EgressOwner::Egress(_) => name.clone(),
-                EgressOwner::CiliumPolicy(_) if held.iter().any(|address| named.contains(address)) => continue,
+                EgressOwner::CiliumPolicy(_)
+                    if held.iter().any(|address| named.contains(address)) =>
+                {
+                    continue;
+                }
                 EgressOwner::CiliumPolicy(policy) => format!("{POLICY_PREFIX}{policy}").into(),
             };
 
             if row.source == Source::Kubernetes && self.is_absent(&Key::egress(name), &row.uid) {
-                let grants = held
-                    .into_iter()
-                    .filter_map(|address| Some((address, self.ledger.tables().grants().get(&address)?)));
-                items.extend(
-                    grants.map(|(address, grant)| set_aside(address, grant, Holder::Egress { name: owner.clone() }, 0)),
-                );
+                let grants = held.into_iter().filter_map(|address| {
+                    Some((address, self.ledger.tables().grants().get(&address)?))
+                });
+                items.extend(grants.map(|(address, grant)| {
+                    set_aside(
+                        address,
+                        grant,
+                        Holder::Egress {
+                            name: owner.clone(),
+                        },
+                        0,
+                    )
+                }));
             }
         }
         to_actions(&items)
@@ -68,17 +91,24 @@ impl AbsentOwners<'_> {
     /// The commands for all other owners. `load_balancers` are the IPs of the present Services.
     pub fn plan_for_workloads(&self, load_balancers: &BTreeSet<IpAddr>) -> Vec<Action> {
         let tables = self.ledger.tables();
-        let reservations = tables
-            .reservations()
-            .iter()
-            .filter(|(id, row)| row.source == Source::Kubernetes && self.is_absent(&Key::stateful_set(id), &row.uid));
-        let releases: Vec<ReleaseReservation> =
-            reservations.map(|(id, row)| ReleaseReservation { id: id.clone(), uid: row.uid.clone() }).collect();
+        let reservations = tables.reservations().iter().filter(|(id, row)| {
+            row.source == Source::Kubernetes && self.is_absent(&Key::stateful_set(id), &row.uid)
+        });
+        let releases: Vec<ReleaseReservation> = reservations
+            .map(|(id, row)| ReleaseReservation {
+                id: id.clone(),
+                uid: row.uid.clone(),
+            })
+            .collect();
 
-        let mut items: Vec<SetAside> =
-            releases.iter().flat_map(|release| self.list_for_reservation(&release.id)).collect();
+        let mut items: Vec<SetAside> = releases
+            .iter()
+            .flat_map(|release| self.list_for_reservation(&release.id))
+            .collect();
         for (address, row) in tables.identities() {
-            let Some(grant) = tables.grants().get(address) else { continue };
+            let Some(grant) = tables.grants().get(address) else {
+                continue;
+            };
             if matches!(&grant.holder, Holder::Pod { pod, .. } if self.is_absent(&Key::pod(&pod.namespace, &pod.name), &pod.uid))
             {
                 let owner = row.successor_of(&grant.holder);
@@ -87,38 +117,57 @@ impl AbsentOwners<'_> {
         }
 
         // A Service never asks for its IP, so it only needs others to prefer different ones.
-        let services = self.ledger.grants_of_owners("Service ").filter_map(|grant| match grant.holder {
-            Holder::Named { name, source: Source::Kubernetes, .. } => Some(name),
-            _ => None,
-        });
-        for address in
-            services.flat_map(|name| self.ledger.addresses_of_owner(&name)).filter(|it| !load_balancers.contains(it))
+        let services = self
+            .ledger
+            .grants_of_owners("Service ")
+            .filter_map(|grant| match grant.holder {
+                Holder::Named {
+                    name,
+                    source: Source::Kubernetes,
+                    ..
+                } => Some(name),
+                _ => None,
+            });
+        for address in services
+            .flat_map(|name| self.ledger.addresses_of_owner(&name))
+            .filter(|it| !load_balancers.contains(it))
         {
-            items.extend(
-                tables
-                    .grants()
-                    .get(&address)
-                    .map(|grant| SetAside::new(address, grant.pool, grant.holder.clone()).taken_from(grant.holder)),
-            );
+            items.extend(tables.grants().get(&address).map(|grant| {
+                SetAside::new(address, grant.pool, grant.holder.clone()).taken_from(grant.holder)
+            }));
         }
         // The owners that an earlier restore waited for.
         for (address, row) in tables.cooling().iter() {
             let duration = row.until.map_or(0, |until| until - row.since);
             if row.strict && duration >= RETURN_PERIOD {
                 items.push(
-                    SetAside::new(address, row.pool, row.former.clone()).strictly_for(duration).taken_from(row.former),
+                    SetAside::new(address, row.pool, row.former.clone())
+                        .strictly_for(duration)
+                        .taken_from(row.former),
                 );
             }
         }
         for (user, row) in tables.named_addresses() {
-            let owner = Holder::Observed { owner: user.to_string().into() };
-            let free = row.addresses.iter().filter(|address| !tables.grants().contains_key(address));
-            items.extend(
-                free.filter_map(|it| Some(SetAside::new(*it, self.ledger.pool_with(*it)?.clone(), owner.clone()))),
-            );
+            let owner = Holder::Observed {
+                owner: user.to_string().into(),
+            };
+            let free = row
+                .addresses
+                .iter()
+                .filter(|address| !tables.grants().contains_key(address));
+            items.extend(free.filter_map(|it| {
+                Some(SetAside::new(
+                    *it,
+                    self.ledger.pool_with(*it)?.clone(),
+                    owner.clone(),
+                ))
+            }));
         }
 
-        to_actions(&items).into_iter().chain(releases.into_iter().map(Action::ReleaseReservation)).collect()
+        to_actions(&items)
+            .into_iter()
+            .chain(releases.into_iter().map(Action::ReleaseReservation))
+            .collect()
     }
 
     /// The commands for the StatefulSets and IPAMClaims that have no object at all. One with another UID inherits its
@@ -135,9 +184,19 @@ impl AbsentOwners<'_> {
 
             // Outside adoption, a declared reservation takes its addresses back at once, and a waiter takes freed
             // ones. So it is deleted first, with a retention that holds them until they are set aside.
-            let spec = ReserveSpec { when_deleted: Retention::After(RETURN_PERIOD), ..ReserveSpec::clone(spec) };
-            actions.push(Action::Reserve(Reserve { id: id.clone(), uid: row.uid.clone(), spec }));
-            actions.push(Action::ReleaseReservation(ReleaseReservation { id: id.clone(), uid: row.uid.clone() }));
+            let spec = ReserveSpec {
+                when_deleted: Retention::After(RETURN_PERIOD),
+                ..ReserveSpec::clone(spec)
+            };
+            actions.push(Action::Reserve(Reserve {
+                id: id.clone(),
+                uid: row.uid.clone(),
+                spec,
+            }));
+            actions.push(Action::ReleaseReservation(ReleaseReservation {
+                id: id.clone(),
+                uid: row.uid.clone(),
+            }));
             actions.extend(to_actions(&self.list_for_reservation(id)));
         }
         actions
@@ -147,19 +206,36 @@ impl AbsentOwners<'_> {
     fn list_for_reservation(&self, id: &StatefulSetId) -> Vec<SetAside> {
         let tables = self.ledger.tables();
         let retention = match (id.owner(), tables.reservations()[id].when_deleted) {
-            (ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. }, Retention::After(millis)) => millis,
             (
-                ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } | ReservationOwner::IpamClaim(_),
+                ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. },
+                Retention::After(millis),
+            ) => millis,
+            (
+                ReservationOwner::StatefulSet(_)
+                | ReservationOwner::Network { .. }
+                | ReservationOwner::IpamClaim(_),
                 _,
             ) => 0,
         };
         let has_pod = |ordinal: u32| {
-            let bound = tables.ordinals().get(&(id.clone(), ordinal)).and_then(|row| row.pod);
-            bound.is_some_and(|it| !self.is_absent(&Key::pod(&it.pod.namespace, &it.pod.name), &it.pod.uid))
+            let bound = tables
+                .ordinals()
+                .get(&(id.clone(), ordinal))
+                .and_then(|row| row.pod);
+            bound.is_some_and(|it| {
+                !self.is_absent(&Key::pod(&it.pod.namespace, &it.pod.name), &it.pod.uid)
+            })
         };
 
-        let holdings = self.ledger.holdings(id).into_iter().filter(|it| !it.former && !has_pod(it.ordinal));
-        let grants = holdings.filter_map(|it| Some((it.address, tables.grants().get(&it.address)?)));
-        grants.map(|(address, grant)| set_aside(address, grant.clone(), grant.holder, retention)).collect()
+        let holdings = self
+            .ledger
+            .holdings(id)
+            .into_iter()
+            .filter(|it| !it.former && !has_pod(it.ordinal));
+        let grants =
+            holdings.filter_map(|it| Some((it.address, tables.grants().get(&it.address)?)));
+        grants
+            .map(|(address, grant)| set_aside(address, grant.clone(), grant.holder, retention))
+            .collect()
     }
 }

@@ -54,14 +54,27 @@ pub struct Adoption {
 }
 
 impl Adoption {
-    pub fn new(ledger: TermLedger, objects: Arc<Objects>, feedback: Arc<Feedback>, mode: Mode) -> Adoption {
-        Adoption { ledger, objects, feedback, mode }
+    pub fn new(
+        ledger: TermLedger,
+        objects: Arc<Objects>,
+        feedback: Arc<Feedback>,
+        mode: Mode,
+    ) -> Adoption {
+        Adoption {
+            ledger,
+            objects,
+            feedback,
+            mode,
+        }
     }
 
     /// Starts adoption unless it was started before. From then on the ledger allocates no address until adoption is
     /// complete. Returns whether it is complete already.
     pub async fn begin(&self) -> Result<bool, SessionEnd> {
-        if let Some(is_complete) = self.ledger.read(|ledger| ledger.tables().adoption().map(|row| row.complete)) {
+        if let Some(is_complete) = self
+            .ledger
+            .read(|ledger| ledger.tables().adoption().map(|row| row.complete))
+        {
             return Ok(is_complete);
         }
         match self.propose(Adopt::Begin { mode: self.mode }).await? {
@@ -71,7 +84,11 @@ impl Adoption {
     }
 
     /// Adopts everything in the initial lists.
-    pub async fn complete(&self, reconciler: &Reconciler, services: &Services) -> Result<(), Deposed> {
+    pub async fn complete(
+        &self,
+        reconciler: &Reconciler,
+        services: &Services,
+    ) -> Result<(), Deposed> {
         self.feedback.report.enter(Phase::Adopting);
         let is_restored = self.claims().is_restored();
         self.wait_for_cluster_version().await;
@@ -79,9 +96,12 @@ impl Adoption {
 
         let protects_absent = is_restored && self.ledger.returns_addresses();
         if protects_absent {
-            self.set_aside_for_absent(|absent| absent.plan_for_egresses()).await?;
+            self.set_aside_for_absent(|absent| absent.plan_for_egresses())
+                .await?;
         } else if is_restored && self.mode == Mode::Standalone {
-            warn!("the IPs of absent owners are freed, because the restored ledger stays below cluster version 4");
+            warn!(
+                "the IPs of absent owners are freed, because the restored ledger stays below cluster version 4"
+            );
         }
         if is_restored {
             for release in self.claims().release_outdated_ipam_claims() {
@@ -105,9 +125,11 @@ impl Adoption {
         }
         if is_restored {
             self.update_egress_nodes(reconciler, &items[3]).await?;
-            self.adopt_after_restore(items.clone(), &mut passed_over).await?;
+            self.adopt_after_restore(items.clone(), &mut passed_over)
+                .await?;
             if protects_absent {
-                self.set_aside_for_absent_workloads(items, &mut passed_over).await?;
+                self.set_aside_for_absent_workloads(items, &mut passed_over)
+                    .await?;
             }
             self.delete_vanished_egresses(reconciler).await?;
             // Ranges that a pool kept only for the claims are leaving again.
@@ -118,8 +140,15 @@ impl Adoption {
         self.protect_listed_addresses(reconciler, services).await?;
         self.propose(Adopt::End).await?;
         // A leader that is deposed before this does not know the result, and the next one repeats the adoption.
-        self.feedback.report.change(|state| state.passed_over = passed_over);
-        let conflicts = self.ledger.read(|ledger| ledger.tables().adoption().map_or(0, |row| row.conflicts_total));
+        self.feedback
+            .report
+            .change(|state| state.passed_over = passed_over);
+        let conflicts = self.ledger.read(|ledger| {
+            ledger
+                .tables()
+                .adoption()
+                .map_or(0, |row| row.conflicts_total)
+        });
         info!(conflicts, "adopted");
         Ok(())
     }
@@ -128,15 +157,28 @@ impl Adoption {
     pub async fn set_aside_after_etcd_restore(&self) -> Result<(), Deposed> {
         self.wait_for_optional_kinds().await;
 
-        self.set_aside_for_absent(|absent| absent.plan_for_egresses()).await?;
-        self.set_aside_for_absent(|absent| absent.plan_for_vanished_reservations()).await
+        self.set_aside_for_absent(|absent| absent.plan_for_egresses())
+            .await?;
+        self.set_aside_for_absent(|absent| absent.plan_for_vanished_reservations())
+            .await
     }
 
     /// Proposes the commands that set aside the addresses of absent owners.
-    async fn set_aside_for_absent(&self, plan: impl FnOnce(AbsentOwners<'_>) -> Vec<Action>) -> Result<(), Deposed> {
-        for action in self.ledger.read(|ledger| plan(AbsentOwners { ledger, cache: &self.objects.cache })) {
+    async fn set_aside_for_absent(
+        &self,
+        plan: impl FnOnce(AbsentOwners<'_>) -> Vec<Action>,
+    ) -> Result<(), Deposed> {
+        for action in self.ledger.read(|ledger| {
+            plan(AbsentOwners {
+                ledger,
+                cache: &self.objects.cache,
+            })
+        }) {
             if let Action::SetAside(items) = &action {
-                info!(addresses = items.len(), "setting aside the IPs of owners that are missing after the restore");
+                info!(
+                    addresses = items.len(),
+                    "setting aside the IPs of owners that are missing after the restore"
+                );
             }
             if let Some(why) = self.propose_with_retry(action).await? {
                 warn!(why, "failed to set aside the IPs of missing owners");
@@ -151,22 +193,45 @@ impl Adoption {
         [used, running, _, external]: [Vec<AdoptItem>; 4],
         passed_over: &mut PassedOver,
     ) -> Result<(), Deposed> {
-        let load_balancers = external.iter().flat_map(claimed_addresses).map(|(_, address)| address).collect();
-        self.set_aside_for_absent(|absent| absent.plan_for_workloads(&load_balancers)).await?;
+        let load_balancers = external
+            .iter()
+            .flat_map(claimed_addresses)
+            .map(|(_, address)| address)
+            .collect();
+        self.set_aside_for_absent(|absent| absent.plan_for_workloads(&load_balancers))
+            .await?;
 
         let mut in_use = [used, running].concat();
         self.ledger.read(|ledger| {
             in_use.retain(|item| {
-                claimed_addresses(item).iter().all(|(_, it)| ledger.tables().cooling().contains_key(it))
+                claimed_addresses(item)
+                    .iter()
+                    .all(|(_, it)| ledger.tables().cooling().contains_key(it))
             });
         });
-        if in_use.is_empty() { Ok(()) } else { self.adopt_claims(&in_use, passed_over).await }
+        if in_use.is_empty() {
+            Ok(())
+        } else {
+            self.adopt_claims(&in_use, passed_over).await
+        }
     }
 
     /// Withholds and sets aside what the listed objects name and record, before waiters and Pods get any address.
-    async fn protect_listed_addresses(&self, reconciler: &Reconciler, services: &Services) -> Result<(), Deposed> {
-        let kinds = [Kind::StatefulSet, Kind::Pod, Kind::IpamClaim, Kind::CiliumPolicy];
-        let keys: Vec<Key> = kinds.into_iter().flat_map(|kind| self.objects.cache.keys(kind)).collect();
+    async fn protect_listed_addresses(
+        &self,
+        reconciler: &Reconciler,
+        services: &Services,
+    ) -> Result<(), Deposed> {
+        let kinds = [
+            Kind::StatefulSet,
+            Kind::Pod,
+            Kind::IpamClaim,
+            Kind::CiliumPolicy,
+        ];
+        let keys: Vec<Key> = kinds
+            .into_iter()
+            .flat_map(|kind| self.objects.cache.keys(kind))
+            .collect();
 
         let mut failures = 0;
         while !reconciler.protect_addresses(&keys).await? {
@@ -183,8 +248,11 @@ impl Adoption {
         let is_settled = || {
             self.ledger.read(|it| {
                 let version = it.tables().clock().rules;
-                let is_enough =
-                    if is_restored { rules::returns_addresses(version) } else { rules::avoids_conflicts(version) };
+                let is_enough = if is_restored {
+                    rules::returns_addresses(version)
+                } else {
+                    rules::avoids_conflicts(version)
+                };
                 is_enough || (1..=version).contains(&it.tables().settings().rules_hold)
             })
         };
@@ -192,17 +260,34 @@ impl Adoption {
         let mut revision = self.ledger.revision();
         let settled = async { while !is_settled() && revision.changed().await.is_ok() {} };
         // A member that is down or older holds the version back.
-        timeout(if is_restored { RESTORED_VERSION_WAIT } else { VERSION_WAIT }, settled).await.ok();
+        timeout(
+            if is_restored {
+                RESTORED_VERSION_WAIT
+            } else {
+                VERSION_WAIT
+            },
+            settled,
+        )
+        .await
+        .ok();
     }
 
     /// Waits for the lists of IPAMClaims, Cilium policies and, from cluster version 2, networks, in mode `standalone`.
     async fn wait_for_optional_kinds(&self) {
-        let has_networks = self.ledger.read(|it| rules::reserves_by_network(it.tables().clock().rules));
-        for kind in [Kind::IpamClaim, Kind::CiliumPolicy].into_iter().chain(has_networks.then_some(Kind::Network)) {
+        let has_networks = self
+            .ledger
+            .read(|it| rules::reserves_by_network(it.tables().clock().rules));
+        for kind in [Kind::IpamClaim, Kind::CiliumPolicy]
+            .into_iter()
+            .chain(has_networks.then_some(Kind::Network))
+        {
             let began = Instant::now();
             while self.mode == Mode::Standalone && !self.objects.cache.is_settled(kind) {
                 if began.elapsed() > REQUEST_TIMEOUT {
-                    self.feedback.report.failed(&format_args!("the import waits for the list of each {}", kind.name()));
+                    self.feedback.report.failed(&format_args!(
+                        "the import waits for the list of each {}",
+                        kind.name()
+                    ));
                 }
                 sleep(OPTIONAL_LIST_POLL_INTERVAL).await;
             }
@@ -211,26 +296,50 @@ impl Adoption {
 
     /// Adds the exclusions of a pool's object to its action, because a plain `PutPool` would drop them.
     fn with_exclusions(&self, action: Action) -> Action {
-        let Action::PutPool(put) = &action else { return action };
-        let is_known = self.ledger.read(|it| rules::avoids_conflicts(it.tables().clock().rules));
-        let live = self.objects.cache.get(&Key::pool(&put.pool)).filter(|_| is_known);
-        let translated = live.and_then(|live| translate::translate(live.object.as_ref().ok()?, None).ok());
-        translated.map(|it| it.extension).unwrap_or_default().of(action)
+        let Action::PutPool(put) = &action else {
+            return action;
+        };
+        let is_known = self
+            .ledger
+            .read(|it| rules::avoids_conflicts(it.tables().clock().rules));
+        let live = self
+            .objects
+            .cache
+            .get(&Key::pool(&put.pool))
+            .filter(|_| is_known);
+        let translated =
+            live.and_then(|live| translate::translate(live.object.as_ref().ok()?, None).ok());
+        translated
+            .map(|it| it.extension)
+            .unwrap_or_default()
+            .of(action)
     }
 
     fn claims(&self) -> Claims<'_> {
-        Claims { ledger: &self.ledger, cache: &self.objects.cache, mode: self.mode }
+        Claims {
+            ledger: &self.ledger,
+            cache: &self.objects.cache,
+            mode: self.mode,
+        }
     }
 
     /// All claims in the order of their adoption, and the entries that cannot be adopted.
-    async fn collect_claims(&self, services: &Services) -> ([Vec<AdoptItem>; 4], Vec<(Key, String)>) {
+    async fn collect_claims(
+        &self,
+        services: &Services,
+    ) -> ([Vec<AdoptItem>; 4], Vec<(Key, String)>) {
         let claims = self.claims();
-        let PoolClaims { used, others, left_out } = claims.collect_from_pools();
+        let PoolClaims {
+            used,
+            others,
+            left_out,
+        } = claims.collect_from_pools();
         let (mut running, mut external) = (Vec::new(), Vec::new());
         if self.mode == Mode::Standalone {
             // A restored ledger may refuse the entry of a Pod, so every Pod makes its own claim there.
             let is_restored = claims.is_restored();
-            running = claims.collect_from_running_pods(used.iter().chain(&others).filter(|_| !is_restored));
+            running = claims
+                .collect_from_running_pods(used.iter().chain(&others).filter(|_| !is_restored));
             external = services.collect_claims().await;
             external.extend(claims.collect_from_egresses());
             external.extend(claims.collect_from_cilium_policies());
@@ -245,10 +354,19 @@ impl Adoption {
         for kind in [Kind::IpPool, Kind::ExternalIpPool] {
             let mut pools = self.objects.cache.list(kind);
             // Of two pools that overlap, the older one takes effect.
-            pools.sort_by_key(|(_, live)| live.object.as_ref().ok().and_then(|it| it.metadata().creation_timestamp));
+            pools.sort_by_key(|(_, live)| {
+                live.object
+                    .as_ref()
+                    .ok()
+                    .and_then(|it| it.metadata().creation_timestamp)
+            });
             for (_, live) in pools {
-                let Some(put) = live.desired_pool() else { continue };
-                let known = self.ledger.read(|it| Some(it.tables().pools().get(&put.pool)?.wanted.ranges.clone()));
+                let Some(put) = live.desired_pool() else {
+                    continue;
+                };
+                let known = self
+                    .ledger
+                    .read(|it| Some(it.tables().pools().get(&put.pool)?.wanted.ranges.clone()));
                 if known.is_none_or(|ranges| ranges != put.ranges) {
                     // The reconciler reports a refusal later.
                     self.propose_with_retry(Action::PutPool(put)).await?;
@@ -259,44 +377,67 @@ impl Adoption {
     }
 
     /// Puts the ranges with claimed addresses into effect. Returns why adoption is blocked, if it is.
-    async fn activate_claimed_ranges(&self, services: &Services) -> Result<Option<String>, Deposed> {
-        if self.ledger.read(|it| it.tables().pools().values().all(|row| row.waiting.is_none())) {
+    async fn activate_claimed_ranges(
+        &self,
+        services: &Services,
+    ) -> Result<Option<String>, Deposed> {
+        if self.ledger.read(|it| {
+            it.tables()
+                .pools()
+                .values()
+                .all(|row| row.waiting.is_none())
+        }) {
             return Ok(None);
         }
         let gone = match self.find_deleted_pools().await {
             Ok(gone) => gone,
             Err(error) => return Ok(Some(error.to_string())),
         };
-        let restored = Restored { claims: self.claims() };
+        let restored = Restored {
+            claims: self.claims(),
+        };
         let ([used, running, others, external], _) = self.collect_claims(services).await;
         // A Pod does not say which pool gave its address, so the ledger's record wins if there is one.
         let items = [used, restored.filter_unrecorded(running), others, external].concat();
         let in_use = self.claims().list_pod_addresses();
-        let (actions, outdated) =
-            self.ledger.read(|it| WaitingPools::new(it, self.mode).plan_activation(&items, in_use, &gone));
+        let (actions, outdated) = self
+            .ledger
+            .read(|it| WaitingPools::new(it, self.mode).plan_activation(&items, in_use, &gone));
         for action in actions {
             if let Some(why) = self.propose_with_retry(action).await? {
-                warn!(why, "failed to update a pool in the restored ledger; leaving it unchanged");
+                warn!(
+                    why,
+                    "failed to update a pool in the restored ledger; leaving it unchanged"
+                );
             }
         }
         self.revoke_grants(&outdated).await?;
         // Even if nothing was revoked, this lets the pools take effect: R16.38.
         self.propose(Adopt::Revoke(Vec::new())).await?;
         let items = restored.filter_unrecorded(self.collect_claims(services).await.0.concat());
-        Ok(self.ledger.read(|it| WaitingPools::new(it, self.mode).find_blocker(&items)))
+        Ok(self
+            .ledger
+            .read(|it| WaitingPools::new(it, self.mode).find_blocker(&items)))
     }
 
     /// The ledger's pools whose deletion the API server confirms.
     async fn find_deleted_pools(&self) -> Result<BTreeSet<PoolId>, FailedRequest> {
         let pools: Vec<PoolId> = self.ledger.read(|ledger| {
-            let ours = ledger.tables().pools().iter().filter(|(_, row)| row.source == Source::Kubernetes);
+            let ours = ledger
+                .tables()
+                .pools()
+                .iter()
+                .filter(|(_, row)| row.source == Source::Kubernetes);
             ours.map(|(pool, _)| pool.clone()).collect()
         });
         let mut gone = BTreeSet::new();
         for pool in pools {
             let key = Key::pool(&pool);
             if self.objects.cache.uid(&key).is_none()
-                && with_timeout(self.objects.fetch(&key)).await.map_err(|error| error.with_context(&key))?.is_err()
+                && with_timeout(self.objects.fetch(&key))
+                    .await
+                    .map_err(|error| error.with_context(&key))?
+                    .is_err()
             {
                 gone.insert(pool);
             }
@@ -305,18 +446,32 @@ impl Adoption {
     }
 
     /// A Node that hosts an egress IP must not lose it for the labels, the selectors or a drain of the backup.
-    async fn update_egress_nodes(&self, reconciler: &Reconciler, claims: &[AdoptItem]) -> Result<(), Deposed> {
+    async fn update_egress_nodes(
+        &self,
+        reconciler: &Reconciler,
+        claims: &[AdoptItem],
+    ) -> Result<(), Deposed> {
         for kind in [Kind::ExternalIpPool, Kind::Node] {
-            reconciler.reconcile_keys(self.objects.cache.keys(kind)).await?;
+            reconciler
+                .reconcile_keys(self.objects.cache.keys(kind))
+                .await?;
         }
-        let placements =
-            claims.iter().flat_map(|it| if let AdoptItem::Egress { placed, .. } = it { &placed[..] } else { &[] });
-        let is_drained =
-            |node: &Name| self.ledger.read(|it| it.tables().nodes().get(node).is_some_and(|row| row.drained));
+        let placements = claims.iter().flat_map(|it| {
+            if let AdoptItem::Egress { placed, .. } = it {
+                &placed[..]
+            } else {
+                &[]
+            }
+        });
+        let is_drained = |node: &Name| {
+            self.ledger
+                .read(|it| it.tables().nodes().get(node).is_some_and(|row| row.drained))
+        };
         for (_, node) in placements {
             if is_drained(node) {
                 info!(%node, "ending the backup's drain of a Node that hosts an egress IP");
-                self.propose_with_retry(Action::Undrain(Undrain { node: node.clone() })).await?;
+                self.propose_with_retry(Action::Undrain(Undrain { node: node.clone() }))
+                    .await?;
             }
         }
         Ok(())
@@ -344,12 +499,16 @@ impl Adoption {
         items: [Vec<AdoptItem>; 4],
         passed_over: &mut PassedOver,
     ) -> Result<(), Deposed> {
-        let restored = Restored { claims: self.claims() };
+        let restored = Restored {
+            claims: self.claims(),
+        };
         let [used, running, others, external] = &items;
-        let revoked = restored.find_grants_to_revoke(used.iter().chain(running).chain(external).collect(), others);
+        let revoked = restored
+            .find_grants_to_revoke(used.iter().chain(running).chain(external).collect(), others);
         self.revoke_grants(&revoked).await?;
         for part in items {
-            self.adopt_claims(&restored.filter_unrecorded(part), passed_over).await?;
+            self.adopt_claims(&restored.filter_unrecorded(part), passed_over)
+                .await?;
         }
         Ok(())
     }
@@ -357,15 +516,26 @@ impl Adoption {
     async fn revoke_grants(&self, revoked: &[(IpAddr, Holder)]) -> Result<(), Deposed> {
         for entry in revoked.chunks(ENTRY_MAX) {
             if let Some(why) = self.propose(Adopt::Revoke(entry.to_vec())).await? {
-                warn!(why, "failed to reassign in-use addresses; keeping their owners and listing them as conflicts");
+                warn!(
+                    why,
+                    "failed to reassign in-use addresses; keeping their owners and listing them as conflicts"
+                );
             }
         }
         Ok(())
     }
 
-    async fn adopt_claims(&self, items: &[AdoptItem], passed_over: &mut PassedOver) -> Result<(), Deposed> {
-        info!(items = items.len(), "importing existing allocations from the Kubernetes API");
-        let mut entries: VecDeque<Vec<AdoptItem>> = items.chunks(ENTRY_MAX).map(<[AdoptItem]>::to_vec).collect();
+    async fn adopt_claims(
+        &self,
+        items: &[AdoptItem],
+        passed_over: &mut PassedOver,
+    ) -> Result<(), Deposed> {
+        info!(
+            items = items.len(),
+            "importing existing allocations from the Kubernetes API"
+        );
+        let mut entries: VecDeque<Vec<AdoptItem>> =
+            items.chunks(ENTRY_MAX).map(<[AdoptItem]>::to_vec).collect();
         while let Some(mut entry) = entries.pop_front() {
             match self.propose(Adopt::Held(entry.clone())).await? {
                 None => {}
@@ -377,7 +547,11 @@ impl Adoption {
                 }
                 Some(why) => {
                     for item in &entry {
-                        self.report_skipped_claim(claimant_key(item), format!("{why}: {item:?}"), passed_over);
+                        self.report_skipped_claim(
+                            claimant_key(item),
+                            format!("{why}: {item:?}"),
+                            passed_over,
+                        );
                     }
                 }
             }
@@ -391,7 +565,9 @@ impl Adoption {
             let mut failures = 0;
             loop {
                 let keys = self.objects.cache.keys(kind).into_iter();
-                let unknown: Vec<Key> = keys.filter(|key| !self.is_recorded_or_refused(key)).collect();
+                let unknown: Vec<Key> = keys
+                    .filter(|key| !self.is_recorded_or_refused(key))
+                    .collect();
                 if unknown.is_empty() {
                     break;
                 }
@@ -406,7 +582,10 @@ impl Adoption {
     }
 
     fn is_recorded_or_refused(&self, key: &Key) -> bool {
-        let is_known = key.object().is_some_and(|object| self.ledger.read(|ledger| ledger.recorded(&object).is_some()));
+        let is_known = key.object().is_some_and(|object| {
+            self.ledger
+                .read(|ledger| ledger.recorded(&object).is_some())
+        });
         is_known || self.feedback.refusal(key).is_some()
     }
 
@@ -422,7 +601,10 @@ impl Adoption {
                 Ok(outcomes) => {
                     return match outcomes.into_iter().next() {
                         Some(Ok(outcome)) => {
-                            outcome.notes.iter().for_each(|note| self.report_conflict(note));
+                            outcome
+                                .notes
+                                .iter()
+                                .for_each(|note| self.report_conflict(note));
                             Ok(None)
                         }
                         Some(Err(rejection)) => Ok(Some(rejection.to_string())),
@@ -441,11 +623,18 @@ impl Adoption {
     }
 
     fn report_conflict(&self, note: &Note) {
-        let Note::Conflict(conflict) = note else { return };
+        let Note::Conflict(conflict) = note else {
+            return;
+        };
         warn!(%conflict, "an existing allocation conflicts with the ledger");
         let about = conflict_event_target(conflict);
         let uid = self.uid(&about);
-        self.feedback.recorder.record(Event::new(about, uid, EventReason::AdoptConflict, conflict.to_string()));
+        self.feedback.recorder.record(Event::new(
+            about,
+            uid,
+            EventReason::AdoptConflict,
+            conflict.to_string(),
+        ));
     }
 
     /// Reports a claim that is skipped because it is invalid or has no owner.
@@ -453,7 +642,12 @@ impl Adoption {
         let note = format!("not imported: {why}");
         warn!(object = %about, "{note}");
         let uid = self.uid(&about);
-        self.feedback.recorder.record(Event::new(about.clone(), uid, EventReason::NotAdopted, note));
+        self.feedback.recorder.record(Event::new(
+            about.clone(),
+            uid,
+            EventReason::NotAdopted,
+            note,
+        ));
         passed_over.add(about, why);
     }
 

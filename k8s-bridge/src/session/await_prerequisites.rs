@@ -42,13 +42,24 @@ pub async fn wait_until_met(
     let mut failures = 0;
     while let Err(unfit) = acquire_lease_and_check(ledger, client, lease, mode, report).await {
         let is_other_group = matches!(unfit, Unfit::OtherGroup { .. });
-        let has_adopted = ledger.read(|it| it.tables().adoption().is_some_and(|row| row.complete || row.restored));
+        let has_adopted = ledger.read(|it| {
+            it.tables()
+                .adoption()
+                .is_some_and(|row| row.complete || row.restored)
+        });
         if !is_other_group && !has_adopted {
             return Err(unfit);
         }
         report.record_preflight_failure(&unfit);
-        warning.get_or_insert_with(|| Warning::new(client, report)).emit(&unfit);
-        sleep(if is_other_group { RENEWAL } else { pause(failures) }).await;
+        warning
+            .get_or_insert_with(|| Warning::new(client, report))
+            .emit(&unfit);
+        sleep(if is_other_group {
+            RENEWAL
+        } else {
+            pause(failures)
+        })
+        .await;
         failures += 1;
     }
     if warning.is_some() {
@@ -58,7 +69,12 @@ pub async fn wait_until_met(
 }
 
 /// Returns once a prerequisite is no longer met. It checks once per `period`.
-pub async fn wait_until_unmet(client: &Client, mode: Mode, period: Duration, report: &Report) -> Unfit {
+pub async fn wait_until_unmet(
+    client: &Client,
+    mode: Mode,
+    period: Duration,
+    report: &Report,
+) -> Unfit {
     loop {
         sleep(period).await;
         if let Err(unfit) = prerequisites::check(client, mode, report).await {
@@ -77,7 +93,10 @@ async fn acquire_lease_and_check(
     acquire_lease(lease, report).await?;
     prerequisites::check(client, mode, report).await?;
     match ledger.read(|ledger| ledger.tables().adoption().map(|row| row.mode)) {
-        Some(recorded) if recorded != mode => Err(Unfit::OtherMode { recorded, asked: mode }),
+        Some(recorded) if recorded != mode => Err(Unfit::OtherMode {
+            recorded,
+            asked: mode,
+        }),
         _ => Ok(()),
     }
 }
@@ -112,20 +131,37 @@ impl Warning {
     fn new(client: &Client, report: &Arc<Report>) -> Warning {
         let (recorder, events) = Recorder::new(report.clone());
         let mut writer = JoinSet::new();
-        writer.spawn(events::write(events, Arc::new(Objects::new(client.clone())), report.clone()));
-        Warning { recorder, namespace: client.default_namespace().to_owned(), last: None, _writer: writer }
+        writer.spawn(events::write(
+            events,
+            Arc::new(Objects::new(client.clone())),
+            report.clone(),
+        ));
+        Warning {
+            recorder,
+            namespace: client.default_namespace().to_owned(),
+            last: None,
+            _writer: writer,
+        }
     }
 
     /// Warns if the cause is new, or if the last warning is old. The text alone may change with each heartbeat of
     /// antrea-controller.
     fn emit(&mut self, unfit: &Unfit) {
         let cause = discriminant(unfit);
-        if self.last.is_some_and(|(last, at)| last == cause && at.elapsed() < REPEAT_INTERVAL) {
+        if self
+            .last
+            .is_some_and(|(last, at)| last == cause && at.elapsed() < REPEAT_INTERVAL)
+        {
             return;
         }
         self.last = Some((cause, Instant::now()));
         warn!(why = %unfit, "Kubernetes reconciliation is paused until the cluster meets the mode's prerequisites");
         let about = Key::cluster(Kind::Namespace, self.namespace.as_str().into());
-        self.recorder.record(Event::new(about, "".into(), EventReason::Unfit, unfit.to_string()));
+        self.recorder.record(Event::new(
+            about,
+            "".into(),
+            EventReason::Unfit,
+            unfit.to_string(),
+        ));
     }
 }

@@ -19,7 +19,9 @@ const STALE_CACHE_PAUSE: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Evidence {
     /// The Lease is older than it was. `found` is 0 if it is missing.
-    #[error("etcd was restored, or the Lease was deleted: its resourceVersion went back from {written} to {found}")]
+    #[error(
+        "etcd was restored, or the Lease was deleted: its resourceVersion went back from {written} to {found}"
+    )]
     OlderLease { written: u64, found: u64 },
     /// A watch began at a version that etcd has not reached.
     #[error(
@@ -68,7 +70,10 @@ impl RestoreDetector {
         let found = parse_version(version);
         self.0.send_modify(|state| {
             if found < state.written {
-                state.evidence = Some(Evidence::OlderLease { written: state.written, found });
+                state.evidence = Some(Evidence::OlderLease {
+                    written: state.written,
+                    found,
+                });
                 state.has_unprotected_owners = true;
                 state.was_restored = true;
                 state.written = found;
@@ -90,7 +95,9 @@ impl RestoreDetector {
             }
 
             if state.was_restored {
-                state.evidence.get_or_insert(Evidence::StaleCache { revision, watched });
+                state
+                    .evidence
+                    .get_or_insert(Evidence::StaleCache { revision, watched });
                 state.has_unprotected_owners = true;
             } else {
                 state.has_unrelated_versions = true;
@@ -101,9 +108,15 @@ impl RestoreDetector {
     /// Records the version at which a request begins a watch, if it does.
     pub fn record_request(&self, uri: &Uri) {
         let mut parameters = uri.query().unwrap_or_default().split('&');
-        if parameters.clone().any(|parameter| parameter == "watch=true") {
-            let version = parse_version(parameters.find_map(|parameter| parameter.strip_prefix("resourceVersion=")));
-            self.0.send_modify(|state| state.watched = state.watched.max(version));
+        if parameters
+            .clone()
+            .any(|parameter| parameter == "watch=true")
+        {
+            let version = parse_version(
+                parameters.find_map(|parameter| parameter.strip_prefix("resourceVersion=")),
+            );
+            self.0
+                .send_modify(|state| state.watched = state.watched.max(version));
         }
     }
 
@@ -115,8 +128,16 @@ impl RestoreDetector {
     /// Returns once this session must list everything again.
     pub async fn wait_for_restore(&self) -> Evidence {
         let pause = sleep(STALE_CACHE_PAUSE);
-        let found = self.0.subscribe().wait_for(|state| state.evidence.is_some()).await.map(|state| state.evidence);
-        let evidence = found.ok().flatten().expect("the sender is borrowed, so the wait ends only with evidence");
+        let found = self
+            .0
+            .subscribe()
+            .wait_for(|state| state.evidence.is_some())
+            .await
+            .map(|state| state.evidence);
+        let evidence = found
+            .ok()
+            .flatten()
+            .expect("the sender is borrowed, so the wait ends only with evidence");
 
         if matches!(evidence, Evidence::StaleCache { .. }) {
             pause.await;
@@ -131,7 +152,8 @@ impl RestoreDetector {
 
     /// Records that those IPs are set aside, unless the lists that showed the owners are outdated already.
     pub fn mark_owners_protected(&self) {
-        self.0.send_modify(|state| state.has_unprotected_owners = state.evidence.is_some());
+        self.0
+            .send_modify(|state| state.has_unprotected_owners = state.evidence.is_some());
     }
 }
 
@@ -152,7 +174,9 @@ mod tests {
     }
 
     async fn find_evidence(detector: &RestoreDetector) -> Option<Evidence> {
-        timeout(Duration::from_mins(1), detector.wait_for_restore()).await.ok()
+        timeout(Duration::from_mins(1), detector.wait_for_restore())
+            .await
+            .ok()
     }
 
     #[tokio::test(start_paused = true)]
@@ -178,14 +202,26 @@ mod tests {
         let detector = RestoreDetector::default();
         renew(&detector, 0, 900);
         renew(&detector, 100, 101);
-        assert_eq!(find_evidence(&detector).await, Some(Evidence::OlderLease { written: 900, found: 100 }));
+        assert_eq!(
+            find_evidence(&detector).await,
+            Some(Evidence::OlderLease {
+                written: 900,
+                found: 100
+            })
+        );
 
         let began = Instant::now();
         detector.begin_session();
         watch_from(&detector, 905);
         renew(&detector, 101, 902);
         detector.mark_owners_protected();
-        assert_eq!(find_evidence(&detector).await, Some(Evidence::StaleCache { revision: 902, watched: 905 }));
+        assert_eq!(
+            find_evidence(&detector).await,
+            Some(Evidence::StaleCache {
+                revision: 902,
+                watched: 905
+            })
+        );
         assert!(began.elapsed() >= STALE_CACHE_PAUSE && detector.has_unprotected_owners());
 
         detector.begin_session();

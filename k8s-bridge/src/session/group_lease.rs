@@ -60,7 +60,10 @@ pub struct GroupLease {
 impl GroupLease {
     /// Creates a handle. It does not acquire the Lease.
     pub fn new(client: &Client, cluster: &str) -> GroupLease {
-        let host = hostname::get().ok().and_then(|name| name.into_string().ok()).filter(|name| !name.is_empty());
+        let host = hostname::get()
+            .ok()
+            .and_then(|name| name.into_string().ok())
+            .filter(|name| !name.is_empty());
         let host = host.unwrap_or_else(|| "unknown host".to_owned());
         GroupLease {
             leases: Api::namespaced(client.clone(), NAMESPACE),
@@ -82,7 +85,9 @@ impl GroupLease {
         if self.writes_until.borrow().is_some() {
             Ok(Ok(()))
         } else {
-            with_timeout(self.renew()).await.map_err(|error| error.to_string())
+            with_timeout(self.renew())
+                .await
+                .map_err(|error| error.to_string())
         }
     }
 
@@ -90,7 +95,12 @@ impl GroupLease {
     ///
     /// While the API server is unreachable, this keeps retrying, and only writes are blocked.
     pub async fn keep(&self, report: &Report) -> Holder {
-        drop(self.writes_until.subscribe().wait_for(Option::is_some).await);
+        drop(
+            self.writes_until
+                .subscribe()
+                .wait_for(Option::is_some)
+                .await,
+        );
         let mut wait = RENEWAL;
         loop {
             sleep(wait).await;
@@ -109,7 +119,10 @@ impl GroupLease {
     pub async fn release(&self) {
         self.writes_until.send_replace(None);
         let released = async {
-            let Ok(mut lease) = or_absent::<Lease, _>(self.leases.get(NAME).await, &(), NAME)? else { return Ok(()) };
+            let Ok(mut lease) = or_absent::<Lease, _>(self.leases.get(NAME).await, &(), NAME)?
+            else {
+                return Ok(());
+            };
             if let Some(spec) = &mut lease.spec
                 && spec.holder_identity.as_ref() == Some(&self.cluster)
             {
@@ -141,7 +154,10 @@ impl GroupLease {
     async fn wait_until_writable(&self) -> Result<(), kube::Error> {
         let mut until = self.writes_until.subscribe();
         let is_renewed = until.wait_for(|until| until.is_some_and(|until| Instant::now() < until));
-        if timeout(RENEWAL_WAIT_TIMEOUT, is_renewed).await.is_ok_and(|renewed| renewed.is_ok()) {
+        if timeout(RENEWAL_WAIT_TIMEOUT, is_renewed)
+            .await
+            .is_ok_and(|renewed| renewed.is_ok())
+        {
             return Ok(());
         }
         let why = format!("writes are blocked until the Lease {NAMESPACE}/{NAME} is renewed");
@@ -153,8 +169,10 @@ impl GroupLease {
         loop {
             // Taken before the request, so that a candidate's expiry timer starts later than ours.
             let requested_at = Instant::now();
-            let found = or_absent::<Lease, _>(self.leases.get(NAME).await, &(), NAME)?.unwrap_or_default();
-            self.restores.record_lease_read(found.metadata.resource_version.as_deref());
+            let found =
+                or_absent::<Lease, _>(self.leases.get(NAME).await, &(), NAME)?.unwrap_or_default();
+            self.restores
+                .record_lease_read(found.metadata.resource_version.as_deref());
 
             let holder = Holder::from_lease(&found);
             if let Some(holder) = &holder
@@ -167,12 +185,15 @@ impl GroupLease {
             let is_ours = holder.is_some_and(|holder| holder.cluster == self.cluster);
             match self.put(&self.build_renewal(found, is_ours)).await {
                 Ok(()) => {
-                    self.writes_until.send_replace(Some(requested_at + WRITE_WINDOW));
+                    self.writes_until
+                        .send_replace(Some(requested_at + WRITE_WINDOW));
                     return Ok(Ok(()));
                 }
                 // Somebody else wrote first: a previous leader of this Raft cluster, or another Raft cluster. The code
                 // is 422 if there was no Lease before.
-                Err(kube::Error::Api(status)) if matches!(status.code, 409 | 422) && conflicts < CONFLICTS_MAX => {
+                Err(kube::Error::Api(status))
+                    if matches!(status.code, 409 | 422) && conflicts < CONFLICTS_MAX =>
+                {
                     conflicts += 1;
                 }
                 Err(error) => return Err(error),
@@ -199,12 +220,21 @@ impl GroupLease {
         let taken_before = previous.lease_transitions.unwrap_or_default();
         lease.metadata.name = Some(NAME.to_owned());
         lease.metadata.namespace = Some(NAMESPACE.to_owned());
-        lease.annotations_mut().insert(REPLICA_ANNOTATION.to_owned(), self.replica.clone());
+        lease
+            .annotations_mut()
+            .insert(REPLICA_ANNOTATION.to_owned(), self.replica.clone());
         lease.spec = Some(LeaseSpec {
             holder_identity: Some(self.cluster.clone()),
             lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),
-            acquire_time: previous.acquire_time.filter(|_| is_ours).or_else(|| Some(now.clone())),
-            lease_transitions: Some(if is_ours { taken_before } else { taken_before.saturating_add(1) }),
+            acquire_time: previous
+                .acquire_time
+                .filter(|_| is_ours)
+                .or_else(|| Some(now.clone())),
+            lease_transitions: Some(if is_ours {
+                taken_before
+            } else {
+                taken_before.saturating_add(1)
+            }),
             renew_time: Some(now),
             ..LeaseSpec::default()
         });
@@ -215,11 +245,15 @@ impl GroupLease {
     /// for a Lease that does not exist, and refuses one without a version for a Lease that does. So the right to create
     /// is needed for this name alone. A POST would need it for all names.
     async fn put(&self, lease: &Lease) -> Result<(), kube::Error> {
-        let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
+        let params = PostParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PostParams::default()
+        };
         let watched = self.restores.watched_version();
         let written = self.leases.replace(NAME, &params, lease).await?;
 
-        self.restores.record_lease_write(written.metadata.resource_version.as_deref(), watched);
+        self.restores
+            .record_lease_write(written.metadata.resource_version.as_deref(), watched);
         Ok(())
     }
 }
@@ -236,7 +270,12 @@ mod tests {
 
     /// The Raft cluster that keeps this one from the Lease.
     async fn holder(lease: &GroupLease) -> Option<String> {
-        lease.take().await.expect("the API server answers").err().map(|holder| holder.cluster)
+        lease
+            .take()
+            .await
+            .expect("the API server answers")
+            .err()
+            .map(|holder| holder.cluster)
     }
 
     #[tokio::test(start_paused = true)]
@@ -246,7 +285,11 @@ mod tests {
         assert_eq!(holder(&first).await, None);
         assert_eq!(holder(&second).await.as_deref(), Some("first"));
         sleep(DURATION / 2).await;
-        first.renew().await.expect("is answered").expect("it is its own");
+        first
+            .renew()
+            .await
+            .expect("is answered")
+            .expect("it is its own");
         // Each renewal restarts the duration.
         for _ in 0..DURATION.as_secs() / RENEWAL.as_secs() {
             sleep(RENEWAL).await;
@@ -266,10 +309,16 @@ mod tests {
         let (previous, next) = (lease(&server, "one"), lease(&server, "one"));
         assert_eq!((holder(&previous).await, holder(&next).await), (None, None));
         let spec = server.get(&path)["spec"].clone();
-        assert_eq!((&spec["holderIdentity"], &spec["leaseTransitions"]), (&"one".into(), &1.into()));
+        assert_eq!(
+            (&spec["holderIdentity"], &spec["leaseTransitions"]),
+            (&"one".into(), &1.into())
+        );
         // A Raft cluster that has no further use for the Lease leaves it to others.
         next.release().await;
-        assert_eq!(server.get(&path)["spec"]["holderIdentity"], serde_json::Value::Null);
+        assert_eq!(
+            server.get(&path)["spec"]["holderIdentity"],
+            serde_json::Value::Null
+        );
         assert_eq!(holder(&lease(&server, "other")).await, None);
     }
 
@@ -280,11 +329,17 @@ mod tests {
         let objects = Api::<Lease>::namespaced(lease.guard(&server.client()), "default");
         let write = async || {
             let object = Lease {
-                metadata: kube::core::ObjectMeta { name: Some("x".to_owned()), ..Default::default() },
+                metadata: kube::core::ObjectMeta {
+                    name: Some("x".to_owned()),
+                    ..Default::default()
+                },
                 spec: None,
             };
             server.remove("/apis/coordination.k8s.io/v1/namespaces/default/leases/x");
-            objects.replace("x", &PostParams::default(), &object).await.map(drop)
+            objects
+                .replace("x", &PostParams::default(), &object)
+                .await
+                .map(drop)
         };
         let refused = |written: Result<(), kube::Error>| {
             written.is_err_and(|why| why.to_string().contains("writes are blocked until"))
@@ -295,7 +350,11 @@ mod tests {
         sleep(WRITE_WINDOW).await;
         assert!(objects.get("x").await.is_ok(), "reads pass");
         assert!(refused(write().await), "the last renewal is too old");
-        lease.renew().await.expect("is answered").expect("it is its own");
+        lease
+            .renew()
+            .await
+            .expect("is answered")
+            .expect("it is its own");
         write().await.expect("it holds the Lease");
     }
 
@@ -305,9 +364,15 @@ mod tests {
         assert_eq!(serving(&server.client(), |_| ()).await, Ok(None));
         let lease = lease(&server, "one");
         assert_eq!(holder(&lease).await, None);
-        assert_eq!(serving(&server.client(), |_| ()).await, Ok(None), "it is not renewed");
+        assert_eq!(
+            serving(&server.client(), |_| ()).await,
+            Ok(None),
+            "it is not renewed"
+        );
         let renewed = tokio::spawn(async move { lease.keep(&Report::default()).await });
-        let found = serving(&server.client(), |_| ()).await.expect("the API server answers");
+        let found = serving(&server.client(), |_| ())
+            .await
+            .expect("the API server answers");
         assert_eq!(found.map(|holder| holder.cluster).as_deref(), Some("one"));
         renewed.abort();
     }

@@ -35,7 +35,12 @@ impl LaneSession {
     /// Begins as soon as the lane's own kinds are listed, and works until the term is over. Nothing is written before
     /// all listed objects have been compared with the ledger.
     pub async fn run<S: Strategy>(self, strategy: S) -> SessionEnd {
-        let LaneSession { lane, lists, reconciler, context } = self;
+        let LaneSession {
+            lane,
+            lists,
+            reconciler,
+            context,
+        } = self;
         let feedback = context.feedback.clone();
         if !wait_for_lists(lists).await {
             return SessionEnd::Failed;
@@ -63,8 +68,15 @@ impl LaneSession {
 
 /// Waits until all of these lists are complete. Returns `false` if an informer has ended.
 pub async fn wait_for_lists(lists: Vec<InitialList>) -> bool {
-    for InitialList { mut is_complete, .. } in lists {
-        if is_complete.wait_for(|is_complete| *is_complete).await.is_err() {
+    for InitialList {
+        mut is_complete, ..
+    } in lists
+    {
+        if is_complete
+            .wait_for(|is_complete| *is_complete)
+            .await
+            .is_err()
+        {
             return false;
         }
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use holdfast_k8s_client::{
-    CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Namespaces, Networks, Nodes, Pods, StatefulSets,
-    Watchable, Watched,
+    CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Namespaces, Networks, Nodes,
+    Pods, StatefulSets, Watchable, Watched,
 };
 use holdfast_k8s_objects::lane::Lane;
 use holdfast_statemachine::adopt::Mode;
@@ -55,7 +55,12 @@ impl LeaderSession {
         let (recorder, events) = Recorder::new(report.clone());
         let reader = ledger.clone();
         let objects = Objects::new(client).with_reservations(move |id| {
-            reader.read(|it| it.tables().reservations().get(id).is_some_and(|row| row.spec.is_some()))
+            reader.read(|it| {
+                it.tables()
+                    .reservations()
+                    .get(id)
+                    .is_some_and(|row| row.spec.is_some())
+            })
         });
         let session = LeaderSession {
             ledger,
@@ -71,18 +76,30 @@ impl LeaderSession {
             Err(ended) => return ended,
         };
         pods.set_objects(&session.objects);
-        pods.node_problems.start_session(&session.objects, &session.feedback);
+        pods.node_problems
+            .start_session(&session.objects, &session.feedback);
         let reconciler = Arc::new(session.build_reconciler(options));
         // Dropping a set ends every task in it.
         let mut tasks = Tasks::default();
-        tasks.spawn(events::write(events, session.objects.clone(), report.clone()));
-        tasks.spawn(session.build_feed().with_gateway(options.gateway.clone()).run());
+        tasks.spawn(events::write(
+            events,
+            session.objects.clone(),
+            report.clone(),
+        ));
+        tasks.spawn(
+            session
+                .build_feed()
+                .with_gateway(options.gateway.clone())
+                .run(),
+        );
 
         tasks.spawn(session.build_duplicate_monitor().run());
         LeaderSession::spawn_safety_checks(&mut tasks, &reconciler);
         let source = options.gateway.clone().map(Source::new);
-        let (findings, watch_events) =
-            source.as_ref().map(|source| session.spawn_gateway_tasks(&mut tasks, source)).unzip();
+        let (findings, watch_events) = source
+            .as_ref()
+            .map(|source| session.spawn_gateway_tasks(&mut tasks, source))
+            .unzip();
         let lists = session.spawn_informers(&mut tasks, options.mode, watch_events);
         report.begin_lanes(lists.iter().map(|list| Lane::of(list.kind)));
         // Only the first start of a Raft cluster needs the lists of all kinds at once, because claims of one kind may
@@ -91,7 +108,11 @@ impl LeaderSession {
             if !wait_for_lists(lists.clone()).await {
                 return SessionEnd::Failed;
             }
-            if adoption.complete(&reconciler, &session.build_services()).await.is_err() {
+            if adoption
+                .complete(&reconciler, &session.build_services())
+                .await
+                .is_err()
+            {
                 return SessionEnd::Deposed;
             }
         }
@@ -114,7 +135,11 @@ impl LeaderSession {
             tasks.spawn(session.build_record_writer().run());
         }
         tasks.spawn(session.run_reminders(&lists, options.recheck_period));
-        let placement = lists.iter().filter(|list| Lane::of(list.kind) == Lane::Placement).cloned().collect();
+        let placement = lists
+            .iter()
+            .filter(|list| Lane::of(list.kind) == Lane::Placement)
+            .cloned()
+            .collect();
         let (policies, gateway) = (reconciler.clone(), findings.clone());
         tasks.spawn(async move {
             if wait_for_lists(placement).await {
@@ -124,7 +149,9 @@ impl LeaderSession {
         let mut lanes = JoinSet::new();
         for lane in session.build_lanes(&lists, &reconciler, options) {
             match options.mode {
-                Mode::Standalone => lanes.spawn(lane.run(Standalone::new(session.ledger.clone(), findings.clone()))),
+                Mode::Standalone => {
+                    lanes.spawn(lane.run(Standalone::new(session.ledger.clone(), findings.clone())))
+                }
                 Mode::Antrea => lanes.spawn(lane.run(Antrea::new(session.ledger.clone()))),
             };
         }
@@ -136,8 +163,14 @@ impl LeaderSession {
             },
             ended = tasks.0.join_next() => ended.and_then(Result::err),
         };
-        let why = failure.map_or_else(|| "a task exited unexpectedly".to_owned(), |error| error.to_string());
-        error!(why, "a Kubernetes bridge task failed; restarting the bridge");
+        let why = failure.map_or_else(
+            || "a task exited unexpectedly".to_owned(),
+            |error| error.to_string(),
+        );
+        error!(
+            why,
+            "a Kubernetes bridge task failed; restarting the bridge"
+        );
         report.failed(&why);
         SessionEnd::Failed
     }
@@ -153,37 +186,89 @@ impl LeaderSession {
     }
 
     /// The lanes that have a watched kind.
-    fn build_lanes(&self, lists: &[InitialList], reconciler: &Arc<Reconciler>, options: &Options) -> Vec<LaneSession> {
-        let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
-        let context = Arc::new(Context::new(objects, queues, feedback, options.status_rate, options.pace_tenants));
-        self.feedback.report.metrics.set_load_source(Arc::<Context>::downgrade(&context));
-        let lists_of = |lane| lists.iter().filter(move |list| Lane::of(list.kind) == lane).cloned().collect::<Vec<_>>();
-        let with_lists =
-            Lane::ALL.into_iter().map(|lane| (lane, lists_of(lane))).filter(|(_, lists)| !lists.is_empty());
-        let session =
-            |(lane, lists)| LaneSession { lane, lists, reconciler: reconciler.clone(), context: context.clone() };
+    fn build_lanes(
+        &self,
+        lists: &[InitialList],
+        reconciler: &Arc<Reconciler>,
+        options: &Options,
+    ) -> Vec<LaneSession> {
+        let (objects, queues, feedback) = (
+            self.objects.clone(),
+            self.queues.clone(),
+            self.feedback.clone(),
+        );
+        let context = Arc::new(Context::new(
+            objects,
+            queues,
+            feedback,
+            options.status_rate,
+            options.pace_tenants,
+        ));
+        self.feedback
+            .report
+            .metrics
+            .set_load_source(Arc::<Context>::downgrade(&context));
+        let lists_of = |lane| {
+            lists
+                .iter()
+                .filter(move |list| Lane::of(list.kind) == lane)
+                .cloned()
+                .collect::<Vec<_>>()
+        };
+        let with_lists = Lane::ALL
+            .into_iter()
+            .map(|lane| (lane, lists_of(lane)))
+            .filter(|(_, lists)| !lists.is_empty());
+        let session = |(lane, lists)| LaneSession {
+            lane,
+            lists,
+            reconciler: reconciler.clone(),
+            context: context.clone(),
+        };
         with_lists.map(session).collect()
     }
 
     fn build_adoption(&self, mode: Mode) -> Adoption {
-        Adoption::new(self.ledger.clone(), self.objects.clone(), self.feedback.clone(), mode)
+        Adoption::new(
+            self.ledger.clone(),
+            self.objects.clone(),
+            self.feedback.clone(),
+            mode,
+        )
     }
 
     fn build_reconciler(&self, options: &Options) -> Reconciler {
-        let readiness = Readiness { grace: options.node_grace, stable: options.node_stable };
-        let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
+        let readiness = Readiness {
+            grace: options.node_grace,
+            stable: options.node_stable,
+        };
+        let (objects, queues, feedback) = (
+            self.objects.clone(),
+            self.queues.clone(),
+            self.feedback.clone(),
+        );
         Reconciler::new(self.ledger.clone(), objects, queues, feedback, readiness)
     }
 
     fn build_feed(&self) -> Feed {
-        Feed::new(self.ledger.clone(), self.objects.clone(), self.queues.clone(), self.feedback.clone())
+        Feed::new(
+            self.ledger.clone(),
+            self.objects.clone(),
+            self.queues.clone(),
+            self.feedback.clone(),
+        )
     }
 
     /// Writes Reservations once the StatefulSets are listed. No Pod or Egress waits for them.
     fn run_reservation_writer(&self, lists: &[InitialList]) -> impl Future<Output = ()> + use<> {
         let (ledger, objects) = (self.ledger.clone(), self.objects.clone());
-        let reservations = Reservations::new(ledger, objects, self.queues.clone(), self.feedback.clone());
-        let addresses = lists.iter().filter(|list| Lane::of(list.kind) == Lane::Addresses).cloned().collect();
+        let reservations =
+            Reservations::new(ledger, objects, self.queues.clone(), self.feedback.clone());
+        let addresses = lists
+            .iter()
+            .filter(|list| Lane::of(list.kind) == Lane::Addresses)
+            .cloned()
+            .collect();
         async move {
             if wait_for_lists(addresses).await {
                 reservations.run().await;
@@ -192,21 +277,47 @@ impl LeaderSession {
     }
 
     fn build_record_writer(&self) -> RecordWriter {
-        RecordWriter::new(self.ledger.clone(), self.objects.clone(), self.queues.clone(), self.feedback.clone())
+        RecordWriter::new(
+            self.ledger.clone(),
+            self.objects.clone(),
+            self.queues.clone(),
+            self.feedback.clone(),
+        )
     }
 
     fn build_duplicate_monitor(&self) -> DuplicateMonitor {
-        let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
-        DuplicateMonitor { ledger: self.ledger.clone(), objects, queues, feedback }
+        let (objects, queues, feedback) = (
+            self.objects.clone(),
+            self.queues.clone(),
+            self.feedback.clone(),
+        );
+        DuplicateMonitor {
+            ledger: self.ledger.clone(),
+            objects,
+            queues,
+            feedback,
+        }
     }
 
     fn build_services(&self) -> Services {
-        Services::new(self.ledger.clone(), self.objects.client.clone(), self.feedback.report.clone())
+        Services::new(
+            self.ledger.clone(),
+            self.objects.client.clone(),
+            self.feedback.report.clone(),
+        )
     }
 
     /// Repeats Warning Events, once all kinds are listed.
-    fn run_reminders(&self, lists: &[InitialList], period: Duration) -> impl Future<Output = ()> + use<> {
-        let reminders = Reminders::new(self.ledger.clone(), self.objects.clone(), self.feedback.clone());
+    fn run_reminders(
+        &self,
+        lists: &[InitialList],
+        period: Duration,
+    ) -> impl Future<Output = ()> + use<> {
+        let reminders = Reminders::new(
+            self.ledger.clone(),
+            self.objects.clone(),
+            self.feedback.clone(),
+        );
         let lists = lists.to_vec();
         async move {
             if wait_for_lists(lists).await {
@@ -221,13 +332,27 @@ impl LeaderSession {
         tasks: &mut Tasks,
         source: &Source,
     ) -> (Arc<GatewayStatus>, mpsc::UnboundedSender<WatchEvent>) {
-        let findings = Arc::new(GatewayStatus::new(self.objects.clone(), self.queues.clone()));
-        tasks.spawn(findings.clone().watch_gateway(source.view.clone(), self.ledger.term()));
+        let findings = Arc::new(GatewayStatus::new(
+            self.objects.clone(),
+            self.queues.clone(),
+        ));
+        tasks.spawn(
+            findings
+                .clone()
+                .watch_gateway(source.view.clone(), self.ledger.term()),
+        );
         let warnings = source.view.subscribe_to_warnings();
-        tasks.spawn(events::node_problems::record_warnings(warnings, self.objects.clone(), self.feedback.clone()));
+        tasks.spawn(events::node_problems::record_warnings(
+            warnings,
+            self.objects.clone(),
+            self.feedback.clone(),
+        ));
         let (sender, watch_events) = mpsc::unbounded_channel();
         let mut tracker = Tracker::new(self.ledger.clone(), source, findings.clone());
-        tasks.spawn(BgpController::new(source).run(self.objects.client.clone(), tracker.subscribe_to_nodes()));
+        tasks.spawn(
+            BgpController::new(source)
+                .run(self.objects.client.clone(), tracker.subscribe_to_nodes()),
+        );
         tasks.spawn(tracker.run(self.objects.client.clone(), watch_events));
         (findings, sender)
     }
@@ -284,7 +409,10 @@ where
 {
     let (sender, is_complete) = watch::channel(false);
     tasks.spawn(informer.clone().watch_kind::<T>(sender));
-    InitialList { kind: T::KIND, is_complete }
+    InitialList {
+        kind: T::KIND,
+        is_complete,
+    }
 }
 
 /// The background tasks of a session.

@@ -34,7 +34,8 @@ impl Options {
     pub const STATUS_RATES: RangeInclusive<u64> = 64 << 10..=1 << 30;
     /// The allowed periods. Each check takes a few requests and reads all reservations. A new leader looks back for
     /// Warnings only as far as the longest period.
-    pub const RECHECK_PERIODS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_mins(1);
+    pub const RECHECK_PERIODS: RangeInclusive<Duration> =
+        Duration::from_secs(1)..=Duration::from_mins(1);
 }
 
 impl Default for Options {

@@ -95,7 +95,10 @@ pub async fn check(client: &Client, mode: Mode, report: &Report) -> Result<(), U
         match with_timeout(check_once(client, mode)).await {
             Ok(fits) => return fits,
             Err(error) => {
-                warn!(error = error.to_string(), "failed to check the mode's prerequisites; retrying");
+                warn!(
+                    error = error.to_string(),
+                    "failed to check the mode's prerequisites; retrying"
+                );
                 report.failed(&error);
             }
         }
@@ -114,12 +117,29 @@ async fn check_once(client: &Client, mode: Mode) -> Result<Result<(), Unfit>, ku
                 Mode::Standalone => "apply deploy/crds",
                 Mode::Antrea => "install Antrea with the feature gate AntreaIPAM enabled",
             };
-            return Ok(Err(Unfit::Missing { mode, name: name.to_owned(), todo }));
+            return Ok(Err(Unfit::Missing {
+                mode,
+                name: name.to_owned(),
+                todo,
+            }));
         };
-        let ours = definition.labels().get(crds::LABEL).is_some_and(|value| value == crds::STANDALONE);
+        let ours = definition
+            .labels()
+            .get(crds::LABEL)
+            .is_some_and(|value| value == crds::STANDALONE);
         match mode {
-            Mode::Standalone if !ours => return Ok(Err(Unfit::NotOurs { name: name.to_owned(), label: label() })),
-            Mode::Antrea if ours => return Ok(Err(Unfit::Ours { name: name.to_owned(), label: label() })),
+            Mode::Standalone if !ours => {
+                return Ok(Err(Unfit::NotOurs {
+                    name: name.to_owned(),
+                    label: label(),
+                }));
+            }
+            Mode::Antrea if ours => {
+                return Ok(Err(Unfit::Ours {
+                    name: name.to_owned(),
+                    label: label(),
+                }));
+            }
             _ => {}
         }
     }
@@ -128,7 +148,10 @@ async fn check_once(client: &Client, mode: Mode) -> Result<Result<(), Unfit>, ku
         && controller.is_running()
         && let Some(why) = controller.find_write_conflict(client).await?
     {
-        return Ok(Err(Unfit::AntreaRuns { heartbeat: controller.heartbeat, why }));
+        return Ok(Err(Unfit::AntreaRuns {
+            heartbeat: controller.heartbeat,
+            why,
+        }));
     }
     Ok(Ok(()))
 }
@@ -143,9 +166,15 @@ mod tests {
     async fn a_crd_is_missing_only_if_the_api_server_says_so() {
         let server = fake_api::Api::new();
         server.hide("customresourcedefinitions", "404 page not found");
-        assert!(check_once(&server.client(), Mode::Standalone).await.is_err());
+        assert!(
+            check_once(&server.client(), Mode::Standalone)
+                .await
+                .is_err()
+        );
         server.unhide();
-        let fits = check_once(&server.client(), Mode::Standalone).await.expect("the API server answers");
+        let fits = check_once(&server.client(), Mode::Standalone)
+            .await
+            .expect("the API server answers");
         assert!(matches!(fits, Err(Unfit::Missing { .. })));
     }
 }

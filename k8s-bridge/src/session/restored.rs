@@ -26,7 +26,10 @@ impl Restored<'_> {
     ) -> Vec<(IpAddr, Holder)> {
         // The status of a Pod shows neither its further interfaces nor an address that it has just got.
         let likely = others.iter().filter(|item| is_pod_claim(item)).collect();
-        let heirs = others.iter().filter(|item| self.claims_abandoned_grant(item)).collect();
+        let heirs = others
+            .iter()
+            .filter(|item| self.claims_abandoned_grant(item))
+            .collect();
 
         // The more certain claims go first, and the first claim of an address decides it.
         let mut decided = BTreeSet::new();
@@ -36,7 +39,11 @@ impl Restored<'_> {
                 revoked.push((address, claimed_holder(item)));
 
                 let replaced = self.find_replaced_grants(item);
-                revoked.extend(replaced.into_iter().filter(|(address, _)| decided.insert(*address)));
+                revoked.extend(
+                    replaced
+                        .into_iter()
+                        .filter(|(address, _)| decided.insert(*address)),
+                );
             }
         }
         revoked
@@ -67,34 +74,68 @@ impl Restored<'_> {
 
     /// Whether the claimed address is recorded for a holder that is gone, and so would soon be freed.
     fn claims_abandoned_grant(&self, item: &AdoptItem) -> bool {
-        let AdoptItem::Address { pool, address, .. } = item else { return false };
-        self.grant(*address).is_some_and(|grant| grant.pool == *pool && self.claims.is_abandoned(&grant))
+        let AdoptItem::Address { pool, address, .. } = item else {
+            return false;
+        };
+        self.grant(*address)
+            .is_some_and(|grant| grant.pool == *pool && self.claims.is_abandoned(&grant))
     }
 
     /// The addresses that would keep an ordinal from getting the one that its Pod has: R16.24.
     fn find_replaced_grants(&self, item: &AdoptItem) -> Vec<(IpAddr, Holder)> {
-        let AdoptItem::Address { pool, address, by: AdoptedBy::Ordinal { id, ordinal, pod: Some(_), .. } } = item
+        let AdoptItem::Address {
+            pool,
+            address,
+            by:
+                AdoptedBy::Ordinal {
+                    id,
+                    ordinal,
+                    pod: Some(_),
+                    ..
+                },
+        } = item
         else {
             return Vec::new();
         };
         let held = self.claims.ledger.read(|ledger| {
-            let is_given = ledger.tables().pools().get(pool).is_some_and(|row| ranges_contain(&row.ranges, *address));
-            if is_given { ledger.addresses_of_ordinal(id, *ordinal) } else { Vec::new() }
+            let is_given = ledger
+                .tables()
+                .pools()
+                .get(pool)
+                .is_some_and(|row| ranges_contain(&row.ranges, *address));
+            if is_given {
+                ledger.addresses_of_ordinal(id, *ordinal)
+            } else {
+                Vec::new()
+            }
         });
-        let of_family = held.into_iter().filter(|held| Family::of(*held) == Family::of(*address));
-        of_family.filter_map(|held| Some((held, self.grant(held)?.holder))).collect()
+        let of_family = held
+            .into_iter()
+            .filter(|held| Family::of(*held) == Family::of(*address));
+        of_family
+            .filter_map(|held| Some((held, self.grant(held)?.holder)))
+            .collect()
     }
 
     fn grant(&self, address: IpAddr) -> Option<GrantRow> {
-        self.claims.ledger.read(|ledger| ledger.tables().grants().get(&address))
+        self.claims
+            .ledger
+            .read(|ledger| ledger.tables().grants().get(&address))
     }
 
     /// The claims that the ledger may not have recorded.
     pub fn filter_unrecorded(&self, mut items: Vec<AdoptItem>) -> Vec<AdoptItem> {
         items.retain_mut(|item| {
-            let agrees = claimed_addresses(item).into_iter().all(|(_, address)| self.is_recorded(item, address));
-            let AdoptItem::Egress { put, chosen, .. } = item else { return !agrees };
-            let recorded = self.claims.ledger.read(|it| Some(it.tables().egresses().get(&put.name)?.uid.clone()));
+            let agrees = claimed_addresses(item)
+                .into_iter()
+                .all(|(_, address)| self.is_recorded(item, address));
+            let AdoptItem::Egress { put, chosen, .. } = item else {
+                return !agrees;
+            };
+            let recorded = self
+                .claims
+                .ledger
+                .read(|it| Some(it.tables().egresses().get(&put.name)?.uid.clone()));
             // An Egress that is recorded would keep the older choice, unless it asks for its address: R16.27.
             if !agrees && recorded.as_ref() == Some(&put.uid) {
                 chosen.clear();
@@ -110,13 +151,21 @@ impl Restored<'_> {
         let is_for = |pod: &Key| claimed_pod(item).is_some_and(|(.., claimed)| claimed == *pod);
         match (held, item) {
             // Every Pod of the ordinal's name uses its address, and the reconciler binds the present one.
-            (Some(Holder::Ordinal { id, ordinal, .. }), _) => is_for(&Key::pod(&id.namespace, &id.pod_name(ordinal))),
+            (Some(Holder::Ordinal { id, ordinal, .. }), _) => {
+                is_for(&Key::pod(&id.namespace, &id.pod_name(ordinal)))
+            }
             (Some(Holder::Pod { pod, .. }), _) => {
                 let key = Key::pod(&pod.namespace, &pod.name);
                 is_for(&key) && self.claims.cache.uid(&key) == Some(pod.uid)
             }
             // The status of a pool does not show the UID of a named owner.
-            (Some(Holder::Named { name, uid, .. }), AdoptItem::Address { by: AdoptedBy::Owner(owner), .. }) => {
+            (
+                Some(Holder::Named { name, uid, .. }),
+                AdoptItem::Address {
+                    by: AdoptedBy::Owner(owner),
+                    ..
+                },
+            ) => {
                 matches!(owner, Owner::Named { name: of, uid: its } if *of == name && (its.is_empty() || *its == uid))
             }
             (Some(Holder::Egress { name }), AdoptItem::Egress { put, .. }) => name == put.name,
@@ -127,10 +176,20 @@ impl Restored<'_> {
 
 fn claimed_holder(item: &AdoptItem) -> Holder {
     match item {
-        AdoptItem::Address { by: AdoptedBy::Owner(owner), .. } => owner.holder(&Source::Kubernetes),
-        AdoptItem::Address { by: AdoptedBy::Ordinal { id, ordinal, .. }, .. } => {
-            Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former: false }
-        }
-        AdoptItem::Egress { put, .. } => Holder::Egress { name: put.name.clone() },
+        AdoptItem::Address {
+            by: AdoptedBy::Owner(owner),
+            ..
+        } => owner.holder(&Source::Kubernetes),
+        AdoptItem::Address {
+            by: AdoptedBy::Ordinal { id, ordinal, .. },
+            ..
+        } => Holder::Ordinal {
+            id: id.clone(),
+            ordinal: *ordinal,
+            former: false,
+        },
+        AdoptItem::Egress { put, .. } => Holder::Egress {
+            name: put.name.clone(),
+        },
     }
 }

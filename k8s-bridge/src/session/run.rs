@@ -68,9 +68,12 @@ async fn run_sessions(
             continue;
         };
         let client = term_client(&client, ledger.clone(), term);
-        let lease = Arc::new(GroupLease::new(&client, &cluster).with_restore_detector(restores.clone()));
+        let lease =
+            Arc::new(GroupLease::new(&client, &cluster).with_restore_detector(restores.clone()));
         let session = async {
-            if let Err(unfit) = wait_until_met(&ledger, &client, &lease, options.mode, &report).await {
+            if let Err(unfit) =
+                wait_until_met(&ledger, &client, &lease, options.mode, &report).await
+            {
                 return SessionEnd::Unfit(unfit);
             }
             // The ledger may have changed a lot until now. The session follows it from here on.
@@ -113,7 +116,10 @@ async fn run_sessions(
             // this replica was about to hand over the leadership, and may go on leading in the same term.
             SessionEnd::Deposed => {
                 let is_deposed = leads.wait_for(|now| *now != Some(term));
-                let replica_ended = matches!(tokio::time::timeout(RESTART_DELAY, is_deposed).await, Ok(Err(_)));
+                let replica_ended = matches!(
+                    tokio::time::timeout(RESTART_DELAY, is_deposed).await,
+                    Ok(Err(_))
+                );
                 if replica_ended {
                     pending::<()>().await;
                 }

@@ -62,7 +62,10 @@ mod tests {
 
     impl Server {
         fn new() -> Server {
-            Server { connects: watch::Sender::new(true), requests: watch::Sender::default() }
+            Server {
+                connects: watch::Sender::new(true),
+                requests: watch::Sender::default(),
+            }
         }
 
         fn client(&self) -> Client {
@@ -85,15 +88,29 @@ mod tests {
     }
 
     async fn send(client: &Client, method: Method) -> Result<(), String> {
-        let request = Request::builder().method(method).uri("/api").body(Body::empty()).expect("a request");
-        client.send(request).await.map(drop).map_err(|error| cause(&error))
+        let request = Request::builder()
+            .method(method)
+            .uri("/api")
+            .body(Body::empty())
+            .expect("a request");
+        client
+            .send(request)
+            .await
+            .map(drop)
+            .map_err(|error| cause(&error))
     }
 
     #[tokio::test]
     async fn a_replica_that_does_not_lead_reads_and_does_not_write() {
         let (server, ledger) = (Server::new(), InMemory::new());
         let client = term_client(&server.client(), ledger.clone(), 1);
-        for method in [Method::GET, Method::PUT, Method::PATCH, Method::POST, Method::DELETE] {
+        for method in [
+            Method::GET,
+            Method::PUT,
+            Method::PATCH,
+            Method::POST,
+            Method::DELETE,
+        ] {
             send(&client, method).await.expect("it leads");
         }
         assert_eq!(server.sent(), 5);
@@ -102,7 +119,9 @@ mod tests {
             for method in [Method::PUT, Method::PATCH, Method::POST, Method::DELETE] {
                 let refused = send(&client, method).await.expect_err("its term is over");
                 assert!(
-                    refused.ends_with("write not sent: this replica could not confirm that it leads term 1"),
+                    refused.ends_with(
+                        "write not sent: this replica could not confirm that it leads term 1"
+                    ),
                     "{refused}"
                 );
             }
@@ -118,11 +137,17 @@ mod tests {
         server.connects.send_replace(false);
         let write = tokio::spawn(async move { send(&client, Method::PUT).await });
         let mut requests = server.requests.subscribe();
-        requests.wait_for(|(waiting, _)| *waiting == 1).await.expect("the server is there");
+        requests
+            .wait_for(|(waiting, _)| *waiting == 1)
+            .await
+            .expect("the server is there");
         // The write is not notified that the term is over. It finds out when it could be sent.
         ledger.set_leader_term(None);
         server.connects.send_replace(true);
-        write.await.expect("nothing panicked").expect_err("its term is over");
+        write
+            .await
+            .expect("nothing panicked")
+            .expect_err("its term is over");
         assert_eq!(server.sent(), 0);
     }
 }

@@ -29,9 +29,19 @@ struct Bridge {
 impl Bridge {
     fn start(ledger: InMemory, api: Api) -> Bridge {
         let report = Arc::new(Report::default());
-        let running =
-            tokio::spawn(run(ledger.clone(), api.client(), Options::default(), report.clone(), Arc::default()));
-        Bridge { api, ledger, report, running }
+        let running = tokio::spawn(run(
+            ledger.clone(),
+            api.client(),
+            Options::default(),
+            report.clone(),
+            Arc::default(),
+        ));
+        Bridge {
+            api,
+            ledger,
+            report,
+            running,
+        }
     }
 
     /// Waits until the phase meets a condition.
@@ -45,7 +55,9 @@ impl Bridge {
                 sleep(Duration::from_millis(5)).await;
             }
         });
-        asked.await.unwrap_or_else(|_| panic!("{:#?}", self.report.state()))
+        asked
+            .await
+            .unwrap_or_else(|_| panic!("{:#?}", self.report.state()))
     }
 }
 
@@ -86,7 +98,10 @@ fn adopted(mode: Mode) -> InMemory {
 
 /// The requests whose path has none of these parts.
 fn others(made: &[Made], parts: &[&str]) -> Vec<Made> {
-    made.iter().filter(|made| !parts.iter().any(|part| made.path.contains(part))).cloned().collect()
+    made.iter()
+        .filter(|made| !parts.iter().any(|part| made.path.contains(part)))
+        .cloned()
+        .collect()
 }
 
 fn is_unfit(phase: &Phase) -> bool {
@@ -96,11 +111,19 @@ fn is_unfit(phase: &Phase) -> bool {
 #[tokio::test]
 async fn before_adoption_an_unmet_prerequisite_is_fatal() {
     let begun = InMemory::new();
-    begun.apply(vec![Action::Adopt(Adopt::Begin { mode: Mode::Standalone })]);
+    begun.apply(vec![Action::Adopt(Adopt::Begin {
+        mode: Mode::Standalone,
+    })]);
     for ledger in [InMemory::new(), begun] {
         let mut bridge = Bridge::start(ledger, api(&json!("another")));
-        let ended = timeout(PATIENCE, &mut bridge.running).await.expect("it ends").expect("nothing panicked");
-        assert!(matches!(&ended, Unfit::NotOurs { name, .. } if name == crds::NAMES[2]), "{ended}");
+        let ended = timeout(PATIENCE, &mut bridge.running)
+            .await
+            .expect("it ends")
+            .expect("nothing panicked");
+        assert!(
+            matches!(&ended, Unfit::NotOurs { name, .. } if name == crds::NAMES[2]),
+            "{ended}"
+        );
     }
 }
 
@@ -108,14 +131,29 @@ async fn before_adoption_an_unmet_prerequisite_is_fatal() {
 async fn after_adoption_an_unmet_prerequisite_is_waited_for() {
     let bridge = Bridge::start(adopted(Mode::Standalone), api(&json!("another")));
     let mut made = bridge.api.made();
-    let Phase::Unfit { since, why } = bridge.phase(is_unfit).await else { panic!("it is unfit") };
+    let Phase::Unfit { since, why } = bridge.phase(is_unfit).await else {
+        panic!("it is unfit")
+    };
     assert!(why.contains(crds::NAMES[2]), "{why}");
-    timeout(PATIENCE, made.wait_for(|made| has_event(made, "Unfit"))).await.expect("an Event").expect("a server");
+    timeout(PATIENCE, made.wait_for(|made| has_event(made, "Unfit")))
+        .await
+        .expect("an Event")
+        .expect("a server");
     // It keeps checking, makes no other request, and its report stays the same.
-    let checks = |made: &[Made]| made.iter().filter(|made| made.path.ends_with(crds::NAMES[2])).count();
-    timeout(PATIENCE, made.wait_for(|made| checks(made) >= 3)).await.expect("checks").expect("a server");
+    let checks = |made: &[Made]| {
+        made.iter()
+            .filter(|made| made.path.ends_with(crds::NAMES[2]))
+            .count()
+    };
+    timeout(PATIENCE, made.wait_for(|made| checks(made) >= 3))
+        .await
+        .expect("checks")
+        .expect("a server");
     assert_eq!(bridge.report.state().phase, Phase::Unfit { since, why });
-    let others = others(&made.borrow(), &["/customresourcedefinitions/", "/events", "/leases/"]);
+    let others = others(
+        &made.borrow(),
+        &["/customresourcedefinitions/", "/events", "/leases/"],
+    );
     assert!(others.is_empty(), "{others:#?}");
     // A hand-over and another election change nothing.
     bridge.ledger.set_leader_term(None);
@@ -133,7 +171,9 @@ async fn a_session_ends_when_a_prerequisite_fails_and_restarts_when_it_is_met() 
     bridge.phase(|phase| *phase == Phase::Working).await;
     define(&bridge.api, crds::NAMES[2], &json!("another"));
     sleep(Options::default().recheck_period).await;
-    let Phase::Unfit { why, .. } = bridge.phase(is_unfit).await else { panic!("it is unfit") };
+    let Phase::Unfit { why, .. } = bridge.phase(is_unfit).await else {
+        panic!("it is unfit")
+    };
     assert!(why.contains(crds::NAMES[2]), "{why}");
     define(&bridge.api, crds::NAMES[2], &json!(crds::STANDALONE));
     bridge.phase(|phase| *phase == Phase::Working).await;
@@ -143,7 +183,9 @@ async fn a_session_ends_when_a_prerequisite_fails_and_restarts_when_it_is_met() 
 #[tokio::test]
 async fn a_cluster_that_adopted_in_another_mode_keeps_serving() {
     let bridge = Bridge::start(adopted(Mode::Antrea), api(&json!(crds::STANDALONE)));
-    let Phase::Unfit { why, .. } = bridge.phase(is_unfit).await else { panic!("it is unfit") };
+    let Phase::Unfit { why, .. } = bridge.phase(is_unfit).await else {
+        panic!("it is unfit")
+    };
     assert!(why.contains("in mode antrea"), "{why}");
     assert!(!bridge.running.is_finished());
 }
@@ -156,16 +198,24 @@ async fn even_a_new_cluster_waits_for_another_clusters_lease() {
     let renewed = tokio::spawn(async move { other.keep(&Report::default()).await });
     let bridge = Bridge::start(InMemory::new(), api);
     let mut made = bridge.api.made();
-    let Phase::Unfit { why, .. } = bridge.phase(is_unfit).await else { panic!("it is unfit") };
+    let Phase::Unfit { why, .. } = bridge.phase(is_unfit).await else {
+        panic!("it is unfit")
+    };
     assert!(why.starts_with("Raft cluster first ("), "{why}");
-    timeout(PATIENCE, made.wait_for(|made| has_event(made, "Unfit"))).await.expect("an Event").expect("a server");
+    timeout(PATIENCE, made.wait_for(|made| has_event(made, "Unfit")))
+        .await
+        .expect("an Event")
+        .expect("a server");
     sleep(DURATION * 4).await;
     assert!(is_unfit(&bridge.report.state().phase) && !bridge.running.is_finished());
     let others = others(&made.borrow(), &["/events", "/leases/holdfast"]);
     assert!(others.is_empty(), "{others:#?}");
     renewed.abort();
-    timeout(DURATION * 2, made.wait_for(|made| made.iter().any(|made| made.path == "ippools")))
-        .await
-        .expect("it lists the pools")
-        .expect("a server");
+    timeout(
+        DURATION * 2,
+        made.wait_for(|made| made.iter().any(|made| made.path == "ippools")),
+    )
+    .await
+    .expect("it lists the pools")
+    .expect("a server");
 }

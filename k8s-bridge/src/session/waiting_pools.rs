@@ -22,8 +22,13 @@ pub struct WaitingPools<'a> {
 impl<'a> WaitingPools<'a> {
     pub fn new(ledger: &'a Ledger, mode: Mode) -> WaitingPools<'a> {
         let pools = ledger.tables().pools().iter();
-        let wanted = pools.filter_map(|(id, row)| Some((id.clone(), pool_spec::usable_in(mode, &row.wanted).ok()?)));
-        WaitingPools { ledger, wanted: wanted.collect() }
+        let wanted = pools.filter_map(|(id, row)| {
+            Some((id.clone(), pool_spec::usable_in(mode, &row.wanted).ok()?))
+        });
+        WaitingPools {
+            ledger,
+            wanted: wanted.collect(),
+        }
     }
 
     /// The pool updates that put the claimed ranges into effect, and the grants to revoke after them. `in_use` has the
@@ -35,25 +40,67 @@ impl<'a> WaitingPools<'a> {
         gone: &BTreeSet<PoolId>,
     ) -> (Vec<Action>, Vec<(IpAddr, Holder)>) {
         let tables = self.ledger.tables();
-        in_use.extend(items.iter().flat_map(claimed_addresses).map(|(_, address)| address));
-        let claimed: BTreeSet<PoolId> = self.find_pending_addresses(items).into_iter().map(|(pool, _)| pool).collect();
-        let needed: Vec<Range> = claimed.difference(gone).flat_map(|pool| self.wanted(pool)).copied().collect();
+        in_use.extend(
+            items
+                .iter()
+                .flat_map(claimed_addresses)
+                .map(|(_, address)| address),
+        );
+        let claimed: BTreeSet<PoolId> = self
+            .find_pending_addresses(items)
+            .into_iter()
+            .map(|(pool, _)| pool)
+            .collect();
+        let needed: Vec<Range> = claimed
+            .difference(gone)
+            .flat_map(|pool| self.wanted(pool))
+            .copied()
+            .collect();
         let involved = self.add_overlapping_pools(claimed);
         let mut actions = Vec::new();
-        for (pool, row) in tables.pools().iter().filter(|(pool, _)| involved.contains(*pool)) {
-            let leaving = row.ranges.iter().flat_map(|range| range.without_all(self.wanted(pool)));
-            let leaving: Vec<Range> = leaving.flat_map(|range| range.without_all(&needed)).collect();
+        for (pool, row) in tables
+            .pools()
+            .iter()
+            .filter(|(pool, _)| involved.contains(*pool))
+        {
+            let leaving = row
+                .ranges
+                .iter()
+                .flat_map(|range| range.without_all(self.wanted(pool)));
+            let leaving: Vec<Range> = leaving
+                .flat_map(|range| range.without_all(&needed))
+                .collect();
             if gone.contains(pool) {
-                actions.push(Action::DeletePool(DeletePool { pool: pool.clone(), uid: row.wanted.uid.clone() }));
-            } else if in_use.iter().any(|address| ranges_contain(&leaving, *address)) {
+                actions.push(Action::DeletePool(DeletePool {
+                    pool: pool.clone(),
+                    uid: row.wanted.uid.clone(),
+                }));
+            } else if in_use
+                .iter()
+                .any(|address| ranges_contain(&leaving, *address))
+            {
                 // The pool was in the middle of a move, and had both ranges in effect.
-                let ranges = self.wanted(pool).iter().chain(&leaving).copied().map(to_range_spec).collect();
-                actions.push(Action::PutPool(PutPool { ranges, ..row.wanted.clone() }));
+                let ranges = self
+                    .wanted(pool)
+                    .iter()
+                    .chain(&leaving)
+                    .copied()
+                    .map(to_range_spec)
+                    .collect();
+                actions.push(Action::PutPool(PutPool {
+                    ranges,
+                    ..row.wanted.clone()
+                }));
             }
         }
         let mut outdated = Vec::new();
-        for (address, grant) in tables.grants().iter().filter(|(_, grant)| involved.contains(&grant.pool)) {
-            let is_leaving = gone.contains(&grant.pool) || !ranges_contain(self.wanted(&grant.pool), address);
+        for (address, grant) in tables
+            .grants()
+            .iter()
+            .filter(|(_, grant)| involved.contains(&grant.pool))
+        {
+            let is_leaving =
+                gone.contains(&grant.pool) || !ranges_contain(self.wanted(&grant.pool), address);
             // An address in use in a needed range is adopted again, by the pool that then has the range.
             if is_leaving && (!in_use.contains(&address) || ranges_contain(&needed, address)) {
                 outdated.push((address, grant.holder));
@@ -66,11 +113,14 @@ impl<'a> WaitingPools<'a> {
     pub fn find_blocker(&self, items: &[AdoptItem]) -> Option<String> {
         let pools = self.ledger.tables().pools();
         let stays = |address| {
-            pools
-                .iter()
-                .any(|(id, row)| ranges_contain(&row.ranges, address) && ranges_contain(self.wanted(id), address))
+            pools.iter().any(|(id, row)| {
+                ranges_contain(&row.ranges, address) && ranges_contain(self.wanted(id), address)
+            })
         };
-        let (pool, address) = self.find_pending_addresses(items).into_iter().find(|(_, address)| !stays(*address))?;
+        let (pool, address) = self
+            .find_pending_addresses(items)
+            .into_iter()
+            .find(|(_, address)| !stays(*address))?;
         let waiting = self.ledger.pool_waiting(&pool)?;
         Some(format!(
             "{address} is in use but cannot be imported while the ranges of {pool} are pending: {waiting}; change or \
@@ -83,9 +133,15 @@ impl<'a> WaitingPools<'a> {
         let pools = self.ledger.tables().pools();
         let is_awaited = |(pool, address): &(PoolId, IpAddr)| {
             ranges_contain(self.wanted(pool), *address)
-                && pools.get(pool).is_some_and(|row| !ranges_contain(&row.ranges, *address))
+                && pools
+                    .get(pool)
+                    .is_some_and(|row| !ranges_contain(&row.ranges, *address))
         };
-        items.iter().flat_map(claimed_addresses).filter(is_awaited).collect()
+        items
+            .iter()
+            .flat_map(claimed_addresses)
+            .filter(is_awaited)
+            .collect()
     }
 
     /// Adds, transitively, the pools whose ranges overlap the ranges that these pools request: R3.4.
@@ -93,9 +149,15 @@ impl<'a> WaitingPools<'a> {
         let tables = self.ledger.tables();
         let mut unvisited: Vec<PoolId> = pools.iter().cloned().collect();
         while let Some(pool) = unvisited.pop() {
-            let is_wanted = |range: &Range| self.wanted(&pool).iter().any(|it| it.intersection(*range).is_some());
+            let is_wanted = |range: &Range| {
+                self.wanted(&pool)
+                    .iter()
+                    .any(|it| it.intersection(*range).is_some())
+            };
             let in_force = tables.pools().iter().map(|(id, row)| (id, &row.ranges));
-            for (other, ranges) in in_force.chain(tables.retired().iter().map(|(id, row)| (id, &row.ranges))) {
+            for (other, ranges) in
+                in_force.chain(tables.retired().iter().map(|(id, row)| (id, &row.ranges)))
+            {
                 if ranges.iter().any(is_wanted) && pools.insert(other.clone()) {
                     unvisited.push(other.clone());
                 }
@@ -110,5 +172,8 @@ impl<'a> WaitingPools<'a> {
 }
 
 fn to_range_spec(range: Range) -> RangeSpec {
-    RangeSpec::StartEnd(range.first().to_string().into(), range.last().to_string().into())
+    RangeSpec::StartEnd(
+        range.first().to_string().into(),
+        range.last().to_string().into(),
+    )
 }

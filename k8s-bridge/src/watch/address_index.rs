@@ -23,9 +23,17 @@ impl AddressIndex {
         let [before, now] = [before, now].map(list_addresses_in_use);
         for &address in before.symmetric_difference(&now) {
             let entry = (address, key.clone());
-            _ = if now.contains(&address) { self.pods.insert(entry) } else { self.pods.remove(&entry) };
+            _ = if now.contains(&address) {
+                self.pods.insert(entry)
+            } else {
+                self.pods.remove(&entry)
+            };
             let is_shared = self.list_pods(address).nth(1).is_some();
-            _ = if is_shared { self.shared.insert(address) } else { self.shared.remove(&address) };
+            _ = if is_shared {
+                self.shared.insert(address)
+            } else {
+                self.shared.remove(&address)
+            };
         }
     }
 
@@ -34,8 +42,11 @@ impl AddressIndex {
     }
 
     pub fn list_pods(&self, address: IpAddr) -> impl Iterator<Item = &Key> {
-        let from = self.pods.range((address, Key::pod(&"".into(), &"".into()))..);
-        from.take_while(move |(it, _)| *it == address).map(|(_, key)| key)
+        let from = self
+            .pods
+            .range((address, Key::pod(&"".into(), &"".into()))..);
+        from.take_while(move |(it, _)| *it == address)
+            .map(|(_, key)| key)
     }
 }
 
@@ -43,7 +54,11 @@ impl AddressIndex {
 fn list_addresses_in_use(live: Option<&Live>) -> BTreeSet<IpAddr> {
     match live.map(|it| &it.object) {
         Some(Ok(Object::Pod(pod))) if !translate::pod_is_gone(pod) && !pod.status.needs_sandbox => {
-            pod.reported_addresses().into_iter().take(PER_POD_MAX).map(|it| it.address).collect()
+            pod.reported_addresses()
+                .into_iter()
+                .take(PER_POD_MAX)
+                .map(|it| it.address)
+                .collect()
         }
         _ => BTreeSet::new(),
     }

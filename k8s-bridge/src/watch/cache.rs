@@ -52,7 +52,10 @@ impl ObjectLookup for Cache {
     }
 
     fn has_networks(&self) -> bool {
-        matches!(self.sync_state(Kind::Network), Some(SyncState::Synced | SyncState::Denied))
+        matches!(
+            self.sync_state(Kind::Network),
+            Some(SyncState::Synced | SyncState::Denied)
+        )
     }
 
     fn find_networks(&self, is_wanted: &dyn Fn(&Network) -> bool) -> Vec<Network> {
@@ -60,7 +63,10 @@ impl ObjectLookup for Cache {
             Ok(Object::Network(network)) if is_wanted(network) => Some(Network::clone(network)),
             _ => None,
         };
-        self.list(Kind::Network).into_iter().filter_map(wanted).collect()
+        self.list(Kind::Network)
+            .into_iter()
+            .filter_map(wanted)
+            .collect()
     }
 }
 
@@ -75,7 +81,8 @@ struct RemovedPod {
 impl CacheState {
     /// Puts or removes an object, and returns its previous version.
     fn replace(&mut self, key: Key, live: Option<Arc<Live>>) -> Option<Arc<Live>> {
-        self.addresses.update(&key, self.live.get(&key).map(Arc::as_ref), live.as_deref());
+        self.addresses
+            .update(&key, self.live.get(&key).map(Arc::as_ref), live.as_deref());
         match live {
             Some(live) => self.live.insert(key, live),
             None => self.live.remove(&key),
@@ -95,7 +102,10 @@ impl CacheState {
         if key.kind == Kind::Pod
             && let Ok(object) = &last.object
         {
-            let removed = RemovedPod { uid: last.uid.clone(), remains: translate::remains(object) };
+            let removed = RemovedPod {
+                uid: last.uid.clone(),
+                remains: translate::remains(object),
+            };
             self.removed_pods.insert(key.clone(), removed);
         }
     }
@@ -126,7 +136,8 @@ impl Cache {
 
     /// Whether the cache has all objects of an optional kind that it can get.
     pub fn is_settled(&self, kind: Kind) -> bool {
-        self.sync_state(kind).is_some_and(|state| state != SyncState::Pending)
+        self.sync_state(kind)
+            .is_some_and(|state| state != SyncState::Pending)
     }
 
     /// Returns whether the state has changed.
@@ -140,20 +151,27 @@ impl Cache {
         self.read(|seen| {
             let keys = seen.live.range(first.clone()..).map(|(key, _)| key);
             let is_like = |key: &&Key| {
-                (key.kind, &key.namespace) == (Kind::Pod, &set.namespace) && key.name.starts_with(&*first.name)
+                (key.kind, &key.namespace) == (Kind::Pod, &set.namespace)
+                    && key.name.starts_with(&*first.name)
             };
             keys.take_while(is_like).cloned().collect()
         })
     }
 
     pub fn keys(&self, kind: Kind) -> Vec<Key> {
-        self.read(|seen| Self::iter_from_namespace(seen, kind, "").map(|(key, _)| key.clone()).collect())
+        self.read(|seen| {
+            Self::iter_from_namespace(seen, kind, "")
+                .map(|(key, _)| key.clone())
+                .collect()
+        })
     }
 
     pub fn keys_in_namespace(&self, kind: Kind, namespace: &Name) -> Vec<Key> {
         self.read(|seen| {
             let from = Self::iter_from_namespace(seen, kind, namespace);
-            from.take_while(|(key, _)| key.namespace == *namespace).map(|(key, _)| key.clone()).collect()
+            from.take_while(|(key, _)| key.namespace == *namespace)
+                .map(|(key, _)| key.clone())
+                .collect()
         })
     }
 
@@ -163,18 +181,28 @@ impl Cache {
             let pods = Self::iter_from_namespace(seen, Kind::Pod, namespace)
                 .take_while(|(key, _)| key.namespace == *namespace);
             let used = pods.filter_map(|(key, live)| Some((key, live.object.as_ref().ok()?)));
-            used.flat_map(|(key, pod)| translate::named_and_used(pod).into_iter().map(move |it| (it, key.clone())))
-                .collect()
+            used.flat_map(|(key, pod)| {
+                translate::named_and_used(pod)
+                    .into_iter()
+                    .map(move |it| (it, key.clone()))
+            })
+            .collect()
         })
     }
 
     /// The Pods of a Namespace for which `select` returns something, oldest first.
-    pub fn find_pods<T>(&self, namespace: &Name, select: impl Fn(&Pod) -> Option<T>) -> Vec<(Arc<Live>, T)> {
+    pub fn find_pods<T>(
+        &self,
+        namespace: &Name,
+        select: impl Fn(&Pod) -> Option<T>,
+    ) -> Vec<(Arc<Live>, T)> {
         let mut found: Vec<_> = self.read(|seen| {
             let pods = Self::iter_from_namespace(seen, Kind::Pod, namespace)
                 .take_while(|(key, _)| key.namespace == *namespace);
             let selected = pods.filter_map(|(_, live)| match &live.object {
-                Ok(Object::Pod(pod)) => select(pod).map(|it| (pod.metadata.creation_timestamp, live.clone(), it)),
+                Ok(Object::Pod(pod)) => {
+                    select(pod).map(|it| (pod.metadata.creation_timestamp, live.clone(), it))
+                }
                 _ => None,
             });
             selected.collect()
@@ -187,7 +215,9 @@ impl Cache {
     pub fn list_shared_addresses(&self) -> Vec<(IpAddr, Key, Arc<Live>)> {
         self.read(|seen| {
             let list_pods = |address| {
-                seen.addresses.list_pods(address).map(move |key| (address, key.clone(), seen.live[key].clone()))
+                seen.addresses
+                    .list_pods(address)
+                    .map(move |key| (address, key.clone(), seen.live[key].clone()))
             };
             seen.addresses.list_shared().flat_map(list_pods).collect()
         })
@@ -196,7 +226,9 @@ impl Cache {
     /// All objects of a kind, in the order of their keys.
     pub fn list(&self, kind: Kind) -> Vec<(Key, Arc<Live>)> {
         self.read(|seen| {
-            Self::iter_from_namespace(seen, kind, "").map(|(key, live)| (key.clone(), live.clone())).collect()
+            Self::iter_from_namespace(seen, kind, "")
+                .map(|(key, live)| (key.clone(), live.clone()))
+                .collect()
         })
     }
 
@@ -205,8 +237,14 @@ impl Cache {
         kind: Kind,
         namespace: &str,
     ) -> impl Iterator<Item = (&'a Key, &'a Arc<Live>)> + use<'a> {
-        let first = Key { kind, namespace: namespace.into(), name: "".into() };
-        seen.live.range(first..).take_while(move |(key, _)| key.kind == kind)
+        let first = Key {
+            kind,
+            namespace: namespace.into(),
+            name: "".into(),
+        };
+        seen.live
+            .range(first..)
+            .take_while(move |(key, _)| key.kind == kind)
     }
 
     /// The UID from an object's delete event, unless its name has been reused.
@@ -223,22 +261,37 @@ impl Cache {
     /// Where and for how long a deleted Pod may still run. `None` if its containers have stopped, and
     /// `Remains::UNKNOWN` if it was never cached.
     pub fn pod_remains(&self, key: &Key, uid: &Name) -> Option<Remains> {
-        self.read(|seen| match seen.removed_pods.get(key).filter(|removed| removed.uid == *uid) {
-            Some(removed) => removed.remains.clone(),
-            None => Some(Remains::UNKNOWN),
+        self.read(|seen| {
+            match seen
+                .removed_pods
+                .get(key)
+                .filter(|removed| removed.uid == *uid)
+            {
+                Some(removed) => removed.remains.clone(),
+                None => Some(Remains::UNKNOWN),
+            }
         })
     }
 
     /// Records that a static Pod has no mirror Pod. Returns for how long it has been missing.
     pub fn mark_missing(&self, key: &Key) -> Duration {
-        self.write(|seen| seen.missing.entry(key.clone()).or_insert_with(Instant::now).elapsed())
+        self.write(|seen| {
+            seen.missing
+                .entry(key.clone())
+                .or_insert_with(Instant::now)
+                .elapsed()
+        })
     }
 
     /// Call this once the ledger has recorded the end of every Pod of this name except `newest`.
     pub fn forget_removed_pod(&self, key: &Key, newest: Option<&Name>) {
         self.write(|seen| {
             seen.missing.remove(key);
-            if seen.removed_pods.get(key).is_some_and(|removed| newest != Some(&removed.uid)) {
+            if seen
+                .removed_pods
+                .get(key)
+                .is_some_and(|removed| newest != Some(&removed.uid))
+            {
                 seen.removed_pods.remove(key);
             }
         });
@@ -249,7 +302,12 @@ impl Cache {
         self.write(|seen| {
             seen.deleted.remove(&key);
             seen.missing.remove(&key);
-            if let Some(other) = seen.live.get(&key).filter(|before| before.uid != live.uid).cloned() {
+            if let Some(other) = seen
+                .live
+                .get(&key)
+                .filter(|before| before.uid != live.uid)
+                .cloned()
+            {
                 seen.record_vanished_pod(&key, &other);
             }
             seen.replace(key, Some(live))

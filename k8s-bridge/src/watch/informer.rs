@@ -53,11 +53,17 @@ impl Informer {
         self.report.watch_is_down(T::KIND, &"not listed yet");
         let config = Config::default().page_size(PAGE_SIZE);
         let mut expiries = RelistBackoff::default();
-        let events = watcher(Watched::<T>::api(self.build_reporting_client(T::KIND)), config).filter(|event| {
+        let events = watcher(
+            Watched::<T>::api(self.build_reporting_client(T::KIND)),
+            config,
+        )
+        .filter(|event| {
             // An expired resourceVersion is no failure. The watcher lists again as soon as it is polled again.
-            let expired = matches!(event, Err(watcher::Error::WatchError(status)) if status.code == 410);
+            let expired =
+                matches!(event, Err(watcher::Error::WatchError(status)) if status.code == 410);
             let pause = expired.then(|| {
-                self.report.watch_is_down(T::KIND, &"resourceVersion expired; relisting");
+                self.report
+                    .watch_is_down(T::KIND, &"resourceVersion expired; relisting");
                 expiries.next_delay(Instant::now())
             });
             async move {
@@ -86,19 +92,32 @@ impl Informer {
                     self.send_watch_event(|| WatchEvent::Listed(T::KIND));
                     let was_listed = listed.send_replace(true);
                     let objects = self.objects.cache.keys(T::KIND).len();
-                    info!(kind = T::KIND.name(), objects, "{}", if was_listed { "relisted" } else { "listed" });
+                    info!(
+                        kind = T::KIND.name(),
+                        objects,
+                        "{}",
+                        if was_listed { "relisted" } else { "listed" }
+                    );
                 }
                 // Their CRD may have been deleted. The caller checks that.
-                Err(watcher::Error::InitialListFailed(error) | watcher::Error::WatchStartFailed(error))
-                    if T::KIND.is_optional() && matches!(&error, kube::Error::Api(status) if status.code == 404) =>
+                Err(
+                    watcher::Error::InitialListFailed(error)
+                    | watcher::Error::WatchStartFailed(error),
+                ) if T::KIND.is_optional()
+                    && matches!(&error, kube::Error::Api(status) if status.code == 404) =>
                 {
                     return;
                 }
                 // The watcher retries with backoff.
                 Err(error) => {
                     let why = format_watch_error(&error);
-                    warn!(kind = T::KIND.name(), error = why, "watch failed; retrying with backoff");
-                    self.report.failed(&format_args!("{}: {why}", T::KIND.name()));
+                    warn!(
+                        kind = T::KIND.name(),
+                        error = why,
+                        "watch failed; retrying with backoff"
+                    );
+                    self.report
+                        .failed(&format_args!("{}: {why}", T::KIND.name()));
                     self.report.watch_is_down(T::KIND, &why);
                 }
             }
@@ -116,10 +135,18 @@ impl Informer {
         let send = move |request: Request<Body>| {
             let (client, report) = (client.clone(), report.clone());
             async move {
-                let is_watch = request.uri().query().is_some_and(|query| query.split('&').any(|it| it == "watch=true"));
-                let deadline = if is_watch { WATCH_RESPONSE_TIMEOUT } else { LIST_RESPONSE_TIMEOUT };
+                let is_watch = request
+                    .uri()
+                    .query()
+                    .is_some_and(|query| query.split('&').any(|it| it == "watch=true"));
+                let deadline = if is_watch {
+                    WATCH_RESPONSE_TIMEOUT
+                } else {
+                    LIST_RESPONSE_TIMEOUT
+                };
                 let answer = tokio::time::timeout(deadline, client.send(request)).await;
-                let answer = answer.map_err(|_| format!("no response within {} s", deadline.as_secs()))??;
+                let answer = answer
+                    .map_err(|_| format!("no response within {} s", deadline.as_secs()))??;
                 if is_watch && answer.status().is_success() {
                     report.watch_is_up(kind);
                 }
@@ -132,14 +159,26 @@ impl Informer {
     fn handle_apply<T: Watchable>(&self, object: &Watched<T>) {
         let key = object.key();
         let before = self.objects.cache.apply(key.clone(), object.live.clone());
-        if before.as_ref().is_some_and(|before| before.resource_version == object.live.resource_version) {
+        if before
+            .as_ref()
+            .is_some_and(|before| before.resource_version == object.live.resource_version)
+        {
             return;
         }
         // A relist has no delete event between two Pods of one name, so their UIDs are compared.
-        if let Some(former) = before.as_ref().filter(|before| T::KIND == Kind::Pod && before.uid != object.live.uid) {
-            self.send_watch_event(|| WatchEvent::Gone { key: key.clone(), uid: former.uid.clone() });
+        if let Some(former) = before
+            .as_ref()
+            .filter(|before| T::KIND == Kind::Pod && before.uid != object.live.uid)
+        {
+            self.send_watch_event(|| WatchEvent::Gone {
+                key: key.clone(),
+                uid: former.uid.clone(),
+            });
         }
-        self.send_watch_event(|| WatchEvent::Version { live: object.live.clone(), labels: object.labels.clone() });
+        self.send_watch_event(|| WatchEvent::Version {
+            live: object.live.clone(),
+            labels: object.labels.clone(),
+        });
         self.queue_affected(key, before.as_deref());
     }
 
@@ -151,7 +190,10 @@ impl Informer {
     }
 
     fn handle_delete(&self, key: Key, live: &Live) {
-        self.send_watch_event(|| WatchEvent::Gone { key: key.clone(), uid: live.uid.clone() });
+        self.send_watch_event(|| WatchEvent::Gone {
+            key: key.clone(),
+            uid: live.uid.clone(),
+        });
         if is_mirror_pod(live) {
             self.objects.cache.evict(std::slice::from_ref(&key));
         } else {
@@ -163,8 +205,13 @@ impl Informer {
 
     /// Evicts the objects that a complete list did not return, and queues them: they may be gone.
     pub(super) fn evict_unlisted(&self, kind: Kind, listed_keys: &BTreeSet<Key>) {
-        let lost: Vec<Key> =
-            self.objects.cache.keys(kind).into_iter().filter(|key| !listed_keys.contains(key)).collect();
+        let lost: Vec<Key> = self
+            .objects
+            .cache
+            .keys(kind)
+            .into_iter()
+            .filter(|key| !listed_keys.contains(key))
+            .collect();
         for key in &lost {
             self.send_watch_event(|| WatchEvent::Gone {
                 key: key.clone(),
@@ -189,16 +236,19 @@ impl Informer {
         }
         // The annotations of a Namespace may name pools for everything in it. Few changes are of annotations.
         let now = self.objects.cache.get(&key);
-        let affected: &[Kind] = if namespace_annotations(before) != namespace_annotations(now.as_deref()) {
-            &[Kind::Pod, Kind::StatefulSet, Kind::IpamClaim]
-        } else if namespace_labels(before) != namespace_labels(now.as_deref()) {
-            // Pools may select the Namespace by its labels.
-            &[Kind::StatefulSet, Kind::IpamClaim]
-        } else {
-            &[]
-        };
+        let affected: &[Kind] =
+            if namespace_annotations(before) != namespace_annotations(now.as_deref()) {
+                &[Kind::Pod, Kind::StatefulSet, Kind::IpamClaim]
+            } else if namespace_labels(before) != namespace_labels(now.as_deref()) {
+                // Pools may select the Namespace by its labels.
+                &[Kind::StatefulSet, Kind::IpamClaim]
+            } else {
+                &[]
+            };
         for kind in affected {
-            self.queues.reconcile.add_all(self.objects.cache.keys_in_namespace(*kind, &key.name));
+            self.queues
+                .reconcile
+                .add_all(self.objects.cache.keys_in_namespace(*kind, &key.name));
         }
         // A Namespace has no ledger action, but its annotations may be misspelt or invalid.
         self.queues.reconcile.add(key);
@@ -224,7 +274,9 @@ fn namespace_labels(live: Option<&Live>) -> Option<&BTreeMap<Name, Name>> {
 
 fn namespace_annotations(live: Option<&Live>) -> Option<&BTreeMap<Name, Name>> {
     match &live?.object {
-        Ok(Object::Namespace(namespace)) => Some(&namespace.metadata.annotations).filter(|all| !all.is_empty()),
+        Ok(Object::Namespace(namespace)) => {
+            Some(&namespace.metadata.annotations).filter(|all| !all.is_empty())
+        }
         _ => None,
     }
 }
@@ -238,15 +290,23 @@ mod tests {
     use super::*;
 
     fn pod(uid: &str, annotations: &serde_json::Value) -> Live {
-        let metadata = json!({"namespace": "db", "name": "pg-node1", "uid": uid, "annotations": annotations});
-        Pods::reduce_for_cache(serde_json::from_value(json!({"metadata": metadata})).expect("is a Pod"))
-            .expect("is kept")
-            .1
+        let metadata =
+            json!({"namespace": "db", "name": "pg-node1", "uid": uid, "annotations": annotations});
+        Pods::reduce_for_cache(
+            serde_json::from_value(json!({"metadata": metadata})).expect("is a Pod"),
+        )
+        .expect("is kept")
+        .1
     }
 
     fn informer(watch_events: Option<mpsc::UnboundedSender<WatchEvent>>) -> Informer {
         let objects = Arc::new(Objects::new(Api::new().client()));
-        Informer { objects, queues: Arc::default(), report: Arc::default(), watch_events }
+        Informer {
+            objects,
+            queues: Arc::default(),
+            report: Arc::default(),
+            watch_events,
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -255,8 +315,13 @@ mod tests {
         let informer = informer(None);
         let report = informer.report.clone();
         let following = informer.watch_kind::<Pods>(watch::Sender::new(false));
-        tokio::time::timeout(Duration::from_secs(45), following).await.expect_err("it never ends");
-        let down = report.state().watches[&Kind::Pod].down.clone().expect("it is down");
+        tokio::time::timeout(Duration::from_secs(45), following)
+            .await
+            .expect_err("it never ends");
+        let down = report.state().watches[&Kind::Pod]
+            .down
+            .clone()
+            .expect("it is down");
         assert!(down.ends_with("no response within 30 s"), "{down}");
     }
 
@@ -269,12 +334,20 @@ mod tests {
             informer.handle_apply::<Pods>(&serde_json::from_value(pod).expect("is a Pod"));
         }
         informer.evict_unlisted(Kind::Pod, &BTreeSet::new());
-        let told = std::iter::from_fn(|| watch_events.try_recv().ok()).map(|make_event| match make_event {
-            WatchEvent::Version { live, labels } => format!("{} {}", live.uid, labels["app"]),
-            WatchEvent::Gone { uid, .. } => format!("{uid} gone"),
-            WatchEvent::Listed(kind) => kind.name().to_owned(),
-        });
-        assert_eq!(told.collect::<Vec<_>>(), ["1 pg", "1 gone", "2 pg", "2 gone"]);
+        let told =
+            std::iter::from_fn(|| watch_events.try_recv().ok()).map(
+                |make_event| match make_event {
+                    WatchEvent::Version { live, labels } => {
+                        format!("{} {}", live.uid, labels["app"])
+                    }
+                    WatchEvent::Gone { uid, .. } => format!("{uid} gone"),
+                    WatchEvent::Listed(kind) => kind.name().to_owned(),
+                },
+            );
+        assert_eq!(
+            told.collect::<Vec<_>>(),
+            ["1 pg", "1 gone", "2 pg", "2 gone"]
+        );
     }
 
     #[tokio::test]
@@ -282,14 +355,28 @@ mod tests {
         let informer = informer(None);
         let key = Key::pod(&"db".into(), &"pg-node1".into());
         let delete = |live: Live| {
-            informer.objects.cache.apply(key.clone(), Arc::new(live.clone()));
+            informer
+                .objects
+                .cache
+                .apply(key.clone(), Arc::new(live.clone()));
             informer.handle_delete(key.clone(), &live);
             assert!(informer.objects.cache.get(&key).is_none());
-            (informer.objects.cache.deleted_uid(&key), informer.queues.reconcile.due_count())
+            (
+                informer.objects.cache.deleted_uid(&key),
+                informer.queues.reconcile.due_count(),
+            )
         };
         let mirror = json!({"kubernetes.io/config.mirror": "hash"});
-        assert_eq!(delete(pod("1", &mirror)), (None, 1), "the API server is to be asked for it");
+        assert_eq!(
+            delete(pod("1", &mirror)),
+            (None, 1),
+            "the API server is to be asked for it"
+        );
         assert_eq!(delete(pod("1", &json!({}))), (Some("1".into()), 1));
-        assert_eq!(pod("1", &mirror).uid, pod("2", &mirror).uid, "the kubelet shows the same Pod again");
+        assert_eq!(
+            pod("1", &mirror).uid,
+            pod("2", &mirror).uid,
+            "the kubelet shows the same Pod again"
+        );
     }
 }

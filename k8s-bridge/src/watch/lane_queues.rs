@@ -31,8 +31,9 @@ impl LaneQueues {
     }
 
     pub fn add_all(&self, keys: impl IntoIterator<Item = Key>) {
-        let (placement, addresses): (Vec<Key>, Vec<Key>) =
-            keys.into_iter().partition(|key| Lane::of(key.kind) == Lane::Placement);
+        let (placement, addresses): (Vec<Key>, Vec<Key>) = keys
+            .into_iter()
+            .partition(|key| Lane::of(key.kind) == Lane::Placement);
         self.placement.add_all(placement);
         self.addresses.add_all(addresses);
     }
@@ -51,6 +52,9 @@ impl LaneQueues {
 
     #[cfg(test)]
     pub fn due_count(&self) -> usize {
-        Lane::ALL.into_iter().map(|lane| self.for_lane(lane).due_count()).sum()
+        Lane::ALL
+            .into_iter()
+            .map(|lane| self.for_lane(lane).due_count())
+            .sum()
     }
 }

@@ -11,9 +11,13 @@ use super::informer::Informer;
 
 /// Whether a network annotation of a StatefulSet's Pod template contains this text.
 fn mentions_network(set: &Live, text: &str) -> bool {
-    let Ok(Object::StatefulSet(set)) = &set.object else { return false };
+    let Ok(Object::StatefulSet(set)) = &set.object else {
+        return false;
+    };
     let annotations = &set.spec.template.metadata.annotations;
-    [NETWORKS, DEFAULT_NETWORK].iter().any(|key| annotations.get(*key).is_some_and(|it| it.contains(text)))
+    [NETWORKS, DEFAULT_NETWORK]
+        .iter()
+        .any(|key| annotations.get(*key).is_some_and(|it| it.contains(text)))
 }
 
 impl Informer {
@@ -31,13 +35,19 @@ impl Informer {
             Kind::IpPool if is_other_spec && self.objects.has_networks() => {
                 self.queue_network_users("");
             }
-            Kind::StatefulSet if is_other_spec && now.as_deref().is_some_and(|set| mentions_network(set, "")) => {
+            Kind::StatefulSet
+                if is_other_spec && now.as_deref().is_some_and(|set| mentions_network(set, "")) =>
+            {
                 self.objects.request_probe(Kind::Network);
-                self.queues.reconcile.add_all(self.objects.cache.list_pods_by_set_name(key));
+                self.queues
+                    .reconcile
+                    .add_all(self.objects.cache.list_pods_by_set_name(key));
             }
             // A restore may have created its Pods before it.
             Kind::StatefulSet if before.map(|it| &it.uid) != now.as_ref().map(|it| &it.uid) => {
-                self.queues.reconcile.add_all(self.objects.cache.list_pods_by_set_name(key));
+                self.queues
+                    .reconcile
+                    .add_all(self.objects.cache.list_pods_by_set_name(key));
             }
             Kind::Pod => self.queue_claims_of(now.as_deref()),
             _ => {}
@@ -46,9 +56,19 @@ impl Informer {
 
     /// Queues the IPAMClaims that a Pod names, whose IPs may follow it.
     pub(super) fn queue_claims_of(&self, pod: Option<&Live>) {
-        let Some(Ok(Object::Pod(pod))) = pod.map(|it| &it.object) else { return };
-        let key = |name| Key { kind: Kind::IpamClaim, namespace: pod.metadata.namespace(), name };
-        self.queues.reconcile.add_all(translate::list_claim_names(&pod.metadata).into_iter().map(key));
+        let Some(Ok(Object::Pod(pod))) = pod.map(|it| &it.object) else {
+            return;
+        };
+        let key = |name| Key {
+            kind: Kind::IpamClaim,
+            namespace: pod.metadata.namespace(),
+            name,
+        };
+        self.queues.reconcile.add_all(
+            translate::list_claim_names(&pod.metadata)
+                .into_iter()
+                .map(key),
+        );
     }
 
     /// Queues the StatefulSets whose networks annotation contains a text, together with their Pods, and all IPAMClaims.
@@ -58,8 +78,8 @@ impl Informer {
         self.queues.mirror.add_all(cache.keys(Kind::IpamClaim));
         let sets = cache.list(Kind::StatefulSet).into_iter();
         let sets = sets.filter(|(_, set)| mentions_network(set, text));
-        self.queues
-            .reconcile
-            .add_all(sets.flat_map(|(key, _)| cache.list_pods_by_set_name(&key).into_iter().chain([key])));
+        self.queues.reconcile.add_all(
+            sets.flat_map(|(key, _)| cache.list_pods_by_set_name(&key).into_iter().chain([key])),
+        );
     }
 }

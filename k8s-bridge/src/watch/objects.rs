@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_k8s_client::{
-    Absent, CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Live, Namespaces, Networks, Nodes, Pods,
-    StatefulSets, Watchable, Watched, or_absent,
+    Absent, CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Live, Namespaces,
+    Networks, Nodes, Pods, StatefulSets, Watchable, Watched, or_absent,
 };
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Network, Object};
@@ -55,13 +55,21 @@ impl Objects {
     }
 
     /// Lets translations look up whether the ledger has a reservation.
-    pub fn with_reservations(self, is_reserved: impl Fn(&StatefulSetId) -> bool + Send + Sync + 'static) -> Objects {
-        Objects { is_reserved: Box::new(is_reserved), ..self }
+    pub fn with_reservations(
+        self,
+        is_reserved: impl Fn(&StatefulSetId) -> bool + Send + Sync + 'static,
+    ) -> Objects {
+        Objects {
+            is_reserved: Box::new(is_reserved),
+            ..self
+        }
     }
 
     /// Has the CRD of an optional kind looked for at once, because an object refers to the kind.
     pub fn request_probe(&self, kind: Kind) {
-        self.probe_trigger(kind).into_iter().for_each(Notify::notify_one);
+        self.probe_trigger(kind)
+            .into_iter()
+            .for_each(Notify::notify_one);
     }
 
     pub(super) fn probe_trigger(&self, kind: Kind) -> Option<&Notify> {
@@ -76,7 +84,10 @@ impl Objects {
     ///
     /// The request has no resourceVersion, so etcd serves it and not the API server's cache.
     pub async fn fetch(&self, key: &Key) -> Result<Result<Arc<Live>, Absent>, kube::Error> {
-        async fn get<T: Watchable>(api: Api<Watched<T>>, key: &Key) -> Result<Result<Arc<Live>, Absent>, kube::Error>
+        async fn get<T: Watchable>(
+            api: Api<Watched<T>>,
+            key: &Key,
+        ) -> Result<Result<Arc<Live>, Absent>, kube::Error>
         where
             Watched<T>: Resource<DynamicType = ()>,
         {
@@ -90,11 +101,35 @@ impl Objects {
             Kind::ExternalIpPool => get(Watched::<ExternalIpPools>::api(client), key).await,
             Kind::Egress => get(Watched::<Egresses>::api(client), key).await,
             Kind::Node => get(Watched::<Nodes>::api(client), key).await,
-            Kind::Network => get(Api::<Watched<Networks>>::namespaced(client, &key.namespace), key).await,
-            Kind::IpamClaim => get(Api::<Watched<IpamClaims>>::namespaced(client, &key.namespace), key).await,
+            Kind::Network => {
+                get(
+                    Api::<Watched<Networks>>::namespaced(client, &key.namespace),
+                    key,
+                )
+                .await
+            }
+            Kind::IpamClaim => {
+                get(
+                    Api::<Watched<IpamClaims>>::namespaced(client, &key.namespace),
+                    key,
+                )
+                .await
+            }
             Kind::CiliumPolicy => get(Watched::<CiliumPolicies>::api(client), key).await,
-            Kind::Pod => get(Api::<Watched<Pods>>::namespaced(client, &key.namespace), key).await,
-            Kind::StatefulSet => get(Api::<Watched<StatefulSets>>::namespaced(client, &key.namespace), key).await,
+            Kind::Pod => {
+                get(
+                    Api::<Watched<Pods>>::namespaced(client, &key.namespace),
+                    key,
+                )
+                .await
+            }
+            Kind::StatefulSet => {
+                get(
+                    Api::<Watched<StatefulSets>>::namespaced(client, &key.namespace),
+                    key,
+                )
+                .await
+            }
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_k8s_client::{AbsenceCheck, Availability, OptionalResource, RequestError, Watchable, Watched};
+use holdfast_k8s_client::{
+    AbsenceCheck, Availability, OptionalResource, RequestError, Watchable, Watched,
+};
 use holdfast_k8s_objects::Kind;
 use kube::api::ApiResource;
 use kube::{Api, Resource};
@@ -23,7 +25,10 @@ impl Informer {
         let api = Api::all_with(self.objects.client.clone(), &resource);
         let mut resource = OptionalResource::new(api, None, AbsenceCheck::Discovery(resource));
         loop {
-            match resource.probe_after_backoff(self.objects.probe_trigger(T::KIND)).await {
+            match resource
+                .probe_after_backoff(self.objects.probe_trigger(T::KIND))
+                .await
+            {
                 Availability::Served => {
                     self.set_sync_state(T::KIND, SyncState::Pending);
                     let (sender, mut listed) = watch::channel(false);
@@ -39,9 +44,15 @@ impl Informer {
                     self.evict_unlisted(T::KIND, &BTreeSet::new());
                     self.set_sync_state(T::KIND, SyncState::Missing);
                 }
-                Availability::Unknown(RequestError::Kube(kube::Error::Api(status))) if status.code == 403 => {
+                Availability::Unknown(RequestError::Kube(kube::Error::Api(status)))
+                    if status.code == 403 =>
+                {
                     if self.set_sync_state(T::KIND, SyncState::Denied) {
-                        warn!(kind = T::KIND.name(), why = status.message, "cannot watch this kind; ignoring it");
+                        warn!(
+                            kind = T::KIND.name(),
+                            why = status.message,
+                            "cannot watch this kind; ignoring it"
+                        );
                     }
                 }
                 // The watches of the other kinds report API server failures.
@@ -55,7 +66,9 @@ impl Informer {
         let has_changed = self.objects.cache.set_sync_state(kind, state);
         match kind {
             _ if !has_changed => {}
-            Kind::Network if matches!(state, SyncState::Synced | SyncState::Denied) => self.queue_network_users(""),
+            Kind::Network if matches!(state, SyncState::Synced | SyncState::Denied) => {
+                self.queue_network_users("")
+            }
             Kind::CiliumPolicy => self.queues.cilium.notify_one(),
             _ => {}
         }

@@ -80,7 +80,10 @@ impl Queue {
                 let mut keys = self.keys.lock();
                 let now = Instant::now();
                 while keys.later.first().is_some_and(|(at, _)| *at <= now) {
-                    let (_, key) = keys.later.pop_first().expect("it was the first a moment ago");
+                    let (_, key) = keys
+                        .later
+                        .pop_first()
+                        .expect("it was the first a moment ago");
                     keys.at.remove(&key);
                     keys.due.insert(key);
                 }
@@ -114,10 +117,21 @@ mod tests {
     #[tokio::test]
     async fn keys_are_taken_once_and_in_the_order_of_their_kinds() {
         let queue = Queue::default();
-        queue.add_all([key(Kind::Egress, "a"), key(Kind::Node, "n"), key(Kind::IpPool, "p")]);
+        queue.add_all([
+            key(Kind::Egress, "a"),
+            key(Kind::Node, "n"),
+            key(Kind::IpPool, "p"),
+        ]);
         queue.add(key(Kind::Egress, "a"));
         let taken = queue.take_due().await;
-        assert_eq!(taken, [key(Kind::IpPool, "p"), key(Kind::Node, "n"), key(Kind::Egress, "a")]);
+        assert_eq!(
+            taken,
+            [
+                key(Kind::IpPool, "p"),
+                key(Kind::Node, "n"),
+                key(Kind::Egress, "a")
+            ]
+        );
         assert_eq!(queue.due_count(), 0);
     }
 

@@ -21,7 +21,10 @@ pub struct RelistBackoff {
 impl RelistBackoff {
     /// Records an expiry, and returns the delay before the relist.
     pub fn next_delay(&mut self, now: Instant) -> Duration {
-        let is_first = self.last.replace(now).is_none_or(|last| now.duration_since(last) > RESET_AFTER);
+        let is_first = self
+            .last
+            .replace(now)
+            .is_none_or(|last| now.duration_since(last) > RESET_AFTER);
         if is_first {
             self.in_a_row = 0;
             return Duration::ZERO;
@@ -41,9 +44,18 @@ mod tests {
         let begin = Instant::now();
         assert_eq!(expiries.next_delay(begin), Duration::ZERO);
         let second = expiries.next_delay(begin + Duration::from_secs(1));
-        assert!(second >= Duration::from_millis(250) && second <= Duration::from_millis(500), "{second:?}");
-        let tenth = (2..10).map(|at| expiries.next_delay(begin + Duration::from_secs(at))).last().expect("some");
+        assert!(
+            second >= Duration::from_millis(250) && second <= Duration::from_millis(500),
+            "{second:?}"
+        );
+        let tenth = (2..10)
+            .map(|at| expiries.next_delay(begin + Duration::from_secs(at)))
+            .last()
+            .expect("some");
         assert!(tenth >= Duration::from_secs(15), "{tenth:?}");
-        assert_eq!(expiries.next_delay(begin + Duration::from_mins(10)), Duration::ZERO);
+        assert_eq!(
+            expiries.next_delay(begin + Duration::from_mins(10)),
+            Duration::ZERO
+        );
     }
 }

@@ -23,7 +23,10 @@ impl WatchEvent {
     /// Returns `false` for a version that could not be parsed.
     pub fn has_kind(&self, kind: Kind) -> bool {
         match self {
-            WatchEvent::Version { live, .. } => live.object.as_ref().is_ok_and(|object| object.kind() == kind),
+            WatchEvent::Version { live, .. } => live
+                .object
+                .as_ref()
+                .is_ok_and(|object| object.kind() == kind),
             WatchEvent::Gone { key, .. } => key.kind == kind,
             WatchEvent::Listed(listed) => *listed == kind,
         }

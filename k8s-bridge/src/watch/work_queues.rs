@@ -42,13 +42,20 @@ pub struct WorkQueues {
 
 impl WorkQueues {
     /// The kinds that the bridge writes.
-    pub const MIRRORED: [Kind; 5] =
-        [Kind::IpPool, Kind::ExternalIpPool, Kind::Egress, Kind::IpamClaim, Kind::CiliumPolicy];
+    pub const MIRRORED: [Kind; 5] = [
+        Kind::IpPool,
+        Kind::ExternalIpPool,
+        Kind::Egress,
+        Kind::IpamClaim,
+        Kind::CiliumPolicy,
+    ];
 
     /// Queues the comparison of an object's IPs with those that it had.
     pub fn queue_record(&self, key: &Key) {
         match key.kind {
-            Kind::Pod => self.pod_records.add_after(key.clone(), RESERVATION_WRITE_DELAY),
+            Kind::Pod => self
+                .pod_records
+                .add_after(key.clone(), RESERVATION_WRITE_DELAY),
             Kind::StatefulSet | Kind::IpamClaim | Kind::Egress | Kind::CiliumPolicy => {
                 self.records.add_after(key.clone(), RESERVATION_WRITE_DELAY);
             }
@@ -61,7 +68,8 @@ impl WorkQueues {
         if WorkQueues::MIRRORED.contains(&key.kind) {
             self.mirror.add(key.clone());
         } else if key.kind == Kind::StatefulSet {
-            self.reservations.add_after(key.clone(), RESERVATION_WRITE_DELAY);
+            self.reservations
+                .add_after(key.clone(), RESERVATION_WRITE_DELAY);
         }
     }
 }

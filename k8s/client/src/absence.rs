@@ -22,14 +22,18 @@ pub fn or_absent<K: Resource, T>(
 ) -> Result<Result<T, Absent>, kube::Error> {
     match answer {
         Ok(found) => Ok(Ok(found)),
-        Err(kube::Error::Api(status)) if is_not_found_for::<K>(&status, resource, name) => Ok(Err(Absent(()))),
+        Err(kube::Error::Api(status)) if is_not_found_for::<K>(&status, resource, name) => {
+            Ok(Err(Absent(())))
+        }
         Err(error) => Err(error),
     }
 }
 
 /// Whether a Status is a `NotFound` for exactly this object. `details.kind` holds the resource (`pods`).
 fn is_not_found_for<K: Resource>(status: &Status, resource: &K::DynamicType, name: &str) -> bool {
-    let Some(details) = &status.details else { return false };
+    let Some(details) = &status.details else {
+        return false;
+    };
     status.reason == reason::NOT_FOUND
         && !name.is_empty()
         && details.name == name
@@ -55,7 +59,9 @@ mod tests {
     {
         let body = body.to_owned();
         let answer = move |_: Request<Body>| {
-            let response = Response::builder().status(code).body(Body::from(body.clone().into_bytes()));
+            let response = Response::builder()
+                .status(code)
+                .body(Body::from(body.clone().into_bytes()));
             std::future::ready(Ok::<_, kube::Error>(response.expect("is a response")))
         };
         let api = Api::<K>::all(Client::new(tower::service_fn(answer), "default"));
@@ -78,28 +84,100 @@ mod tests {
     async fn only_a_status_that_names_the_object_proves_its_absence() {
         let not_found = |details: Value| status(404, "NotFound", &details);
         let cases = [
-            ("a missing Pod", 404, not_found(json!({"name": "x", "kind": "pods"})), "absent"),
-            ("its kind instead of its resource", 404, not_found(json!({"name": "x", "kind": "Pod"})), "absent"),
-            ("a Pod", 200, json!({"metadata": {"name": "x"}}).to_string(), "there"),
+            (
+                "a missing Pod",
+                404,
+                not_found(json!({"name": "x", "kind": "pods"})),
+                "absent",
+            ),
+            (
+                "its kind instead of its resource",
+                404,
+                not_found(json!({"name": "x", "kind": "Pod"})),
+                "absent",
+            ),
+            (
+                "a Pod",
+                200,
+                json!({"metadata": {"name": "x"}}).to_string(),
+                "there",
+            ),
             ("an empty answer", 404, String::new(), "error"),
-            ("a page", 404, "<html><body>404 Not Found</body></html>".to_owned(), "error"),
-            ("a wrong path", 404, "404 page not found\n".to_owned(), "error"),
-            ("another object as JSON", 404, json!({"error": "not found", "code": 404}).to_string(), "error"),
-            ("another name", 404, not_found(json!({"name": "y", "kind": "pods"})), "error"),
-            ("another kind", 404, not_found(json!({"name": "x", "kind": "nodes"})), "error"),
-            ("another group", 404, not_found(json!({"name": "x", "group": "a.io", "kind": "pods"})), "error"),
-            ("a resource that is not served", 404, not_found(json!({})), "error"),
+            (
+                "a page",
+                404,
+                "<html><body>404 Not Found</body></html>".to_owned(),
+                "error",
+            ),
+            (
+                "a wrong path",
+                404,
+                "404 page not found\n".to_owned(),
+                "error",
+            ),
+            (
+                "another object as JSON",
+                404,
+                json!({"error": "not found", "code": 404}).to_string(),
+                "error",
+            ),
+            (
+                "another name",
+                404,
+                not_found(json!({"name": "y", "kind": "pods"})),
+                "error",
+            ),
+            (
+                "another kind",
+                404,
+                not_found(json!({"name": "x", "kind": "nodes"})),
+                "error",
+            ),
+            (
+                "another group",
+                404,
+                not_found(json!({"name": "x", "group": "a.io", "kind": "pods"})),
+                "error",
+            ),
+            (
+                "a resource that is not served",
+                404,
+                not_found(json!({})),
+                "error",
+            ),
             ("no details", 404, not_found(Value::Null), "error"),
             ("no name", 404, not_found(json!({"kind": "pods"})), "error"),
-            ("no reason", 404, status(404, "", &json!({"name": "x", "kind": "pods"})), "error"),
-            ("an expired version", 410, status(410, "Expired", &json!({"name": "x", "kind": "pods"})), "error"),
-            ("a right that is missing", 403, status(403, "Forbidden", &json!({"name": "x", "kind": "pods"})), "error"),
+            (
+                "no reason",
+                404,
+                status(404, "", &json!({"name": "x", "kind": "pods"})),
+                "error",
+            ),
+            (
+                "an expired version",
+                410,
+                status(410, "Expired", &json!({"name": "x", "kind": "pods"})),
+                "error",
+            ),
+            (
+                "a right that is missing",
+                403,
+                status(403, "Forbidden", &json!({"name": "x", "kind": "pods"})),
+                "error",
+            ),
         ];
         for (what, code, body, expected) in cases {
             assert_eq!(outcome::<Pod>(code, &body).await, expected, "{what}");
         }
-        let egress = |group: &str| not_found(json!({"name": "x", "group": group, "kind": "egresses"}));
-        assert_eq!(outcome::<Watched<Egresses>>(404, &egress("crd.antrea.io")).await, "absent");
-        assert_eq!(outcome::<Watched<Egresses>>(404, &egress("")).await, "error");
+        let egress =
+            |group: &str| not_found(json!({"name": "x", "group": group, "kind": "egresses"}));
+        assert_eq!(
+            outcome::<Watched<Egresses>>(404, &egress("crd.antrea.io")).await,
+            "absent"
+        );
+        assert_eq!(
+            outcome::<Watched<Egresses>>(404, &egress("")).await,
+            "error"
+        );
     }
 }

@@ -9,7 +9,12 @@ pub const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The delay after `failures` consecutive failures. It doubles up to [`PAUSE_MAX`], and half of it is jitter.
 pub fn pause(failures: u32) -> Duration {
-    ExponentialBackoff { min: Duration::from_millis(500), max: PAUSE_MAX, jitter: 0.5 }.delay_after(failures)
+    ExponentialBackoff {
+        min: Duration::from_millis(500),
+        max: PAUSE_MAX,
+        jitter: 0.5,
+    }
+    .delay_after(failures)
 }
 
 /// The retry backoff of one watch. A success resets it.

@@ -25,6 +25,6 @@ pub use live::{Live, is_newer};
 pub use optional_resource::{AbsenceCheck, Availability, OptionalResource, is_served};
 pub use response::{FailedRequest, REQUEST_TIMEOUT, RequestError, cause, with_timeout};
 pub use watched::{
-    CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Namespaces, Networks, Nodes, Pods, StatefulSets,
-    Watchable, Watched, is_mirror_pod,
+    CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Namespaces, Networks, Nodes,
+    Pods, StatefulSets, Watchable, Watched, is_mirror_pod,
 };

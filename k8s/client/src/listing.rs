@@ -18,7 +18,10 @@ const TRIES: u32 = 4;
 /// The list has no resourceVersion, so all pages show etcd's state at the first page. A failed page is retried. If that
 /// state has been compacted (410), the list restarts: the token that the API server then offers would continue in a
 /// newer state, and miss objects that moved between pages.
-pub async fn list_all<K, T, I>(api: &Api<K>, mut keep: impl FnMut(&K) -> I) -> Result<Vec<T>, RequestError>
+pub async fn list_all<K, T, I>(
+    api: &Api<K>,
+    mut keep: impl FnMut(&K) -> I,
+) -> Result<Vec<T>, RequestError>
 where
     K: Clone + DeserializeOwned + Debug,
     I: IntoIterator<Item = T>,
@@ -67,12 +70,19 @@ mod tests {
         let server = fake_api::Api::new();
         for n in 0..1_100 {
             let name = format!("pg-{n}");
-            server.put(&format!("{PODS}/{name}"), |pod| *pod = json!({"metadata": {"name": name}}));
+            server.put(&format!("{PODS}/{name}"), |pod| {
+                *pod = json!({"metadata": {"name": name}})
+            });
         }
         server.answer_lists(answers);
         let pods = Api::<Pod>::namespaced(server.client(), "db");
         let names = list_all(&pods, |pod| [pod.name_any()]).await;
-        let codes = server.made().borrow().iter().map(|made| made.code).collect();
+        let codes = server
+            .made()
+            .borrow()
+            .iter()
+            .map(|made| made.code)
+            .collect();
         let count = names.map(|mut names| {
             names.sort();
             names.dedup();
@@ -90,7 +100,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_expired_list_restarts() {
-        assert_eq!(listed(&[200, 410]).await, (Ok(1_100), vec![200, 410, 200, 200, 200]));
+        assert_eq!(
+            listed(&[200, 410]).await,
+            (Ok(1_100), vec![200, 410, 200, 200, 200])
+        );
     }
 
     #[tokio::test]

@@ -27,7 +27,9 @@ pub struct Live {
 impl Live {
     /// The object's ledger action, ignoring its Namespace's annotations.
     pub fn desired_action(&self) -> Option<Action> {
-        translate::translate(self.object.as_ref().ok()?, None).ok()?.action
+        translate::translate(self.object.as_ref().ok()?, None)
+            .ok()?
+            .action
     }
 
     /// The same for a pool.
@@ -40,7 +42,11 @@ impl Live {
 
     /// Whether an IPAMClaim has a `status.ips` that Holdfast did not write.
     pub fn has_user_written_ips(&self) -> bool {
-        self.status["ips"].is_array() && !self.managers.iter().any(|it| it.is_holdfast() && it.owns(&["status", "ips"]))
+        self.status["ips"].is_array()
+            && !self
+                .managers
+                .iter()
+                .any(|it| it.is_holdfast() && it.owns(&["status", "ips"]))
     }
 }
 

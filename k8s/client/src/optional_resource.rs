@@ -44,9 +44,23 @@ pub struct OptionalResource {
 
 impl OptionalResource {
     /// A resource that has not been probed yet.
-    pub fn new(api: Api<DynamicObject>, field_selector: Option<String>, absence_check: AbsenceCheck) -> Self {
-        let params = ListParams { field_selector, limit: Some(1), ..ListParams::default() };
-        OptionalResource { api, params, absence_check, failures: 0, last_probe: None }
+    pub fn new(
+        api: Api<DynamicObject>,
+        field_selector: Option<String>,
+        absence_check: AbsenceCheck,
+    ) -> Self {
+        let params = ListParams {
+            field_selector,
+            limit: Some(1),
+            ..ListParams::default()
+        };
+        OptionalResource {
+            api,
+            params,
+            absence_check,
+            failures: 0,
+            last_probe: None,
+        }
     }
 
     /// Probes the resource: at once the first time, and then with backoff. A notification of `wake` shortens that.
@@ -66,11 +80,13 @@ impl OptionalResource {
         }
         let availability = match with_timeout(self.api.list(&self.params)).await {
             Ok(_) => Availability::Served,
-            Err(error) if error.status_code() == Some(404) => match with_timeout(Box::pin(self.is_missing())).await {
-                Ok(true) => Availability::Missing,
-                Ok(false) => Availability::Unknown(error),
-                Err(error) => Availability::Unknown(error),
-            },
+            Err(error) if error.status_code() == Some(404) => {
+                match with_timeout(Box::pin(self.is_missing())).await {
+                    Ok(true) => Availability::Missing,
+                    Ok(false) => Availability::Unknown(error),
+                    Err(error) => Availability::Unknown(error),
+                }
+            }
             Err(error) => Availability::Unknown(error),
         };
         self.last_probe = Some(Instant::now());
@@ -98,7 +114,11 @@ pub async fn is_served(client: &Client, resource: &ApiResource) -> Result<bool, 
         Err(error) => {
             let groups = client.list_api_groups().await?.groups;
             let mut versions = groups.iter().flat_map(|group| &group.versions);
-            if versions.any(|it| it.group_version == resource.api_version) { Err(error) } else { Ok(false) }
+            if versions.any(|it| it.group_version == resource.api_version) {
+                Err(error)
+            } else {
+                Ok(false)
+            }
         }
     }
 }
@@ -114,19 +134,38 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_404_of_a_proxy_does_not_prove_that_the_crd_is_missing() {
         let resource = ApiResource::erase::<Watched<Networks>>(&());
-        for check in [AbsenceCheck::Crd("networks"), AbsenceCheck::Discovery(resource.clone())] {
+        for check in [
+            AbsenceCheck::Crd("networks"),
+            AbsenceCheck::Discovery(resource.clone()),
+        ] {
             let server = fake_api::Api::new();
-            let mut networks = OptionalResource::new(Api::all_with(server.client(), &resource), None, check);
+            let mut networks =
+                OptionalResource::new(Api::all_with(server.client(), &resource), None, check);
             server.hide(&resource.plural, "404 page not found");
-            assert!(matches!(networks.probe_after_backoff(None).await, Availability::Missing));
+            assert!(matches!(
+                networks.probe_after_backoff(None).await,
+                Availability::Missing
+            ));
             server.hide("", "404 page not found");
-            assert!(matches!(networks.probe_after_backoff(None).await, Availability::Unknown(_)));
+            assert!(matches!(
+                networks.probe_after_backoff(None).await,
+                Availability::Unknown(_)
+            ));
 
             server.hide(&resource.plural, "404 page not found");
             let listed = json!({"name": resource.plural});
-            server.put_document("/apis/k8s.cni.cncf.io/v1", json!({"groupVersion": "", "resources": [listed]}));
-            server.put("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/networks", |_| ());
-            assert!(matches!(networks.probe_after_backoff(None).await, Availability::Unknown(_)));
+            server.put_document(
+                "/apis/k8s.cni.cncf.io/v1",
+                json!({"groupVersion": "", "resources": [listed]}),
+            );
+            server.put(
+                "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/networks",
+                |_| (),
+            );
+            assert!(matches!(
+                networks.probe_after_backoff(None).await,
+                Availability::Unknown(_)
+            ));
         }
     }
 }

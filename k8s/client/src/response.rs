@@ -29,18 +29,29 @@ pub struct FailedRequest {
 impl RequestError {
     /// The HTTP status code, if the API server has responded.
     pub fn status_code(&self) -> Option<u16> {
-        if let RequestError::Kube(kube::Error::Api(status)) = self { Some(status.code) } else { None }
+        if let RequestError::Kube(kube::Error::Api(status)) = self {
+            Some(status.code)
+        } else {
+            None
+        }
     }
 
     /// Adds the object or the purpose of the request.
     pub fn with_context(self, context: impl Display) -> FailedRequest {
-        FailedRequest { context: context.to_string(), source: self }
+        FailedRequest {
+            context: context.to_string(),
+            source: self,
+        }
     }
 }
 
 /// The answer, or why there is none.
-pub async fn with_timeout<T>(request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, RequestError> {
-    Ok(tokio::time::timeout(REQUEST_TIMEOUT, request).await.map_err(|_| RequestError::Timeout)??)
+pub async fn with_timeout<T>(
+    request: impl Future<Output = Result<T, kube::Error>>,
+) -> Result<T, RequestError> {
+    Ok(tokio::time::timeout(REQUEST_TIMEOUT, request)
+        .await
+        .map_err(|_| RequestError::Timeout)??)
 }
 
 /// Formats an error as one line: the API server's Status, or the transport error with all of its sources.
@@ -75,8 +86,19 @@ mod tests {
     fn a_failure_names_its_cause_once() {
         let refused = std::io::Error::other("connection refused");
         let error = kube::Error::Service(Connect(refused).into());
-        assert_eq!(cause(&error), "ServiceError: client error (Connect): connection refused");
-        let status = Status { code: 403, reason: "Forbidden".into(), message: "no".into(), ..Status::default() };
-        assert_eq!(cause(&kube::Error::Api(status.boxed())), "403 Forbidden: no");
+        assert_eq!(
+            cause(&error),
+            "ServiceError: client error (Connect): connection refused"
+        );
+        let status = Status {
+            code: 403,
+            reason: "Forbidden".into(),
+            message: "no".into(),
+            ..Status::default()
+        };
+        assert_eq!(
+            cause(&kube::Error::Api(status.boxed())),
+            "403 Forbidden: no"
+        );
     }
 }

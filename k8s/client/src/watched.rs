@@ -33,7 +33,8 @@ pub trait Watchable: Clone + fmt::Debug + Send + Sync + 'static {
     type Wire: DeserializeOwned;
 
     /// Reduces an object to its cached form.
-    fn reduce_for_cache(wire: Self::Wire) -> Result<(objects::ObjectMeta, Live), serde_json::Error>;
+    fn reduce_for_cache(wire: Self::Wire)
+    -> Result<(objects::ObjectMeta, Live), serde_json::Error>;
 }
 
 /// An object of a watched kind, with the metadata that kube's watcher needs.
@@ -62,7 +63,8 @@ impl<T: Watchable> Watched<T> {
 
 impl<'de, T: Watchable> Deserialize<'de> for Watched<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (metadata, live) = T::reduce_for_cache(T::Wire::deserialize(deserializer)?).map_err(D::Error::custom)?;
+        let (metadata, live) =
+            T::reduce_for_cache(T::Wire::deserialize(deserializer)?).map_err(D::Error::custom)?;
         let text = |name: &Name| Some(name.to_string());
         let meta = ObjectMeta {
             name: text(&metadata.name),
@@ -71,8 +73,18 @@ impl<'de, T: Watchable> Deserialize<'de> for Watched<T> {
             resource_version: text(&live.resource_version),
             ..ObjectMeta::default()
         };
-        let key = Key { kind: T::KIND, namespace: metadata.namespace.unwrap_or_default(), name: metadata.name };
-        Ok(Watched { meta, key, live: Arc::new(live), labels: metadata.labels, kind: std::marker::PhantomData })
+        let key = Key {
+            kind: T::KIND,
+            namespace: metadata.namespace.unwrap_or_default(),
+            name: metadata.name,
+        };
+        Ok(Watched {
+            meta,
+            key,
+            live: Arc::new(live),
+            labels: metadata.labels,
+            kind: std::marker::PhantomData,
+        })
     }
 }
 
@@ -85,11 +97,19 @@ impl<T: Watchable> Resource for Watched<T> {
     }
 
     fn group((): &()) -> Cow<'_, str> {
-        T::KIND.api_version().rsplit_once('/').map_or("", |(group, _)| group).into()
+        T::KIND
+            .api_version()
+            .rsplit_once('/')
+            .map_or("", |(group, _)| group)
+            .into()
     }
 
     fn version((): &()) -> Cow<'_, str> {
-        T::KIND.api_version().rsplit_once('/').map_or(T::KIND.api_version(), |(_, version)| version).into()
+        T::KIND
+            .api_version()
+            .rsplit_once('/')
+            .map_or(T::KIND.api_version(), |(_, version)| version)
+            .into()
     }
 
     fn plural((): &()) -> Cow<'_, str> {
@@ -118,8 +138,12 @@ macro_rules! typed {
             type Scope = $scope;
             type Wire = $type;
 
-            fn reduce_for_cache(mut wire: $type) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
-                if let Some(uid) = static_pod::uid(&wire.metadata).filter(|_| Self::KIND == Kind::Pod) {
+            fn reduce_for_cache(
+                mut wire: $type,
+            ) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
+                if let Some(uid) =
+                    static_pod::uid(&wire.metadata).filter(|_| Self::KIND == Kind::Pod)
+                {
                     wire.metadata.uid = Some(uid);
                 }
                 let metadata = wire.metadata.clone();
@@ -151,28 +175,76 @@ macro_rules! custom {
             type Scope = $scope;
             type Wire = Value;
 
-            fn reduce_for_cache(wire: Value) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
+            fn reduce_for_cache(
+                wire: Value,
+            ) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
                 reduce_custom($kind, wire)
             }
         }
     };
 }
 
-typed!(Namespaces, objects::Namespace, Kind::Namespace, "namespaces", ClusterResourceScope, Object::Namespace);
-typed!(Nodes, objects::Node, Kind::Node, "nodes", ClusterResourceScope, |node| Object::Node(Box::new(node)));
-typed!(Pods, objects::Pod, Kind::Pod, "pods", NamespaceResourceScope, |mut pod: objects::Pod| {
-    pod.status.pod_ips.shrink_to_fit();
-    Object::Pod(Box::new(pod))
-});
-typed!(StatefulSets, objects::StatefulSet, Kind::StatefulSet, "statefulsets", NamespaceResourceScope, |set| {
-    Object::StatefulSet(Box::new(set))
-});
+typed!(
+    Namespaces,
+    objects::Namespace,
+    Kind::Namespace,
+    "namespaces",
+    ClusterResourceScope,
+    Object::Namespace
+);
+typed!(
+    Nodes,
+    objects::Node,
+    Kind::Node,
+    "nodes",
+    ClusterResourceScope,
+    |node| Object::Node(Box::new(node))
+);
+typed!(
+    Pods,
+    objects::Pod,
+    Kind::Pod,
+    "pods",
+    NamespaceResourceScope,
+    |mut pod: objects::Pod| {
+        pod.status.pod_ips.shrink_to_fit();
+        Object::Pod(Box::new(pod))
+    }
+);
+typed!(
+    StatefulSets,
+    objects::StatefulSet,
+    Kind::StatefulSet,
+    "statefulsets",
+    NamespaceResourceScope,
+    |set| { Object::StatefulSet(Box::new(set)) }
+);
 custom!(IpPools, Kind::IpPool, "ippools", ClusterResourceScope);
-custom!(ExternalIpPools, Kind::ExternalIpPool, "externalippools", ClusterResourceScope);
+custom!(
+    ExternalIpPools,
+    Kind::ExternalIpPool,
+    "externalippools",
+    ClusterResourceScope
+);
 custom!(Egresses, Kind::Egress, "egresses", ClusterResourceScope);
-custom!(Networks, Kind::Network, "network-attachment-definitions", NamespaceResourceScope);
-custom!(IpamClaims, Kind::IpamClaim, "ipamclaims", NamespaceResourceScope);
-custom!(CiliumPolicies, Kind::CiliumPolicy, "ciliumegressgatewaypolicies", ClusterResourceScope);
+custom!(
+    Networks,
+    Kind::Network,
+    "network-attachment-definitions",
+    NamespaceResourceScope
+);
+custom!(
+    IpamClaims,
+    Kind::IpamClaim,
+    "ipamclaims",
+    NamespaceResourceScope
+);
+custom!(
+    CiliumPolicies,
+    Kind::CiliumPolicy,
+    "ciliumegressgatewaypolicies",
+    ClusterResourceScope
+);
 
 /// Whether an object is a mirror Pod. Its deletion does not prove that the static Pod is gone.
 pub fn is_mirror_pod(live: &Live) -> bool {
@@ -181,9 +253,17 @@ pub fn is_mirror_pod(live: &Live) -> bool {
 
 /// Drops the labels and annotations that nothing reads from the cache.
 fn trim_metadata(kind: Kind, metadata: &mut objects::ObjectMeta) {
-    if kind != Kind::Node && kind != Kind::Namespace && !metadata.annotations.contains_key(annotations::IDENTITY_LABELS)
+    if kind != Kind::Node
+        && kind != Kind::Namespace
+        && !metadata
+            .annotations
+            .contains_key(annotations::IDENTITY_LABELS)
     {
-        let kept = if metadata.controller().is_some() { MIGRATION_LABEL } else { objects::POD_NAME_LABEL };
+        let kept = if metadata.controller().is_some() {
+            MIGRATION_LABEL
+        } else {
+            objects::POD_NAME_LABEL
+        };
         metadata.labels = metadata.labels.remove_entry(kept).into_iter().collect();
     }
     let foreign: &[&str] = if kind == Kind::Node {
@@ -191,7 +271,9 @@ fn trim_metadata(kind: Kind, metadata: &mut objects::ObjectMeta) {
     } else {
         &[NETWORKS, DEFAULT_NETWORK, NETWORK_STATUS]
     };
-    metadata.annotations.retain(|key, _| annotations::is_read(key) || foreign.contains(&&**key));
+    metadata
+        .annotations
+        .retain(|key, _| annotations::is_read(key) || foreign.contains(&&**key));
     if metadata.annotations.is_empty() {
         // Unlike `retain`, this frees the map's last node.
         metadata.annotations.clear();
@@ -199,9 +281,16 @@ fn trim_metadata(kind: Kind, metadata: &mut objects::ObjectMeta) {
     metadata.owner_references.shrink_to_fit();
 }
 
-fn reduce_custom(kind: Kind, mut wire: Value) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
-    let metadata: objects::ObjectMeta = Deserialize::deserialize(wire.get("metadata").unwrap_or(&Value::Null))?;
-    let managers = wire.pointer_mut("/metadata/managedFields").map(Value::take).unwrap_or_default();
+fn reduce_custom(
+    kind: Kind,
+    mut wire: Value,
+) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
+    let metadata: objects::ObjectMeta =
+        Deserialize::deserialize(wire.get("metadata").unwrap_or(&Value::Null))?;
+    let managers = wire
+        .pointer_mut("/metadata/managedFields")
+        .map(Value::take)
+        .unwrap_or_default();
     let object = Object::from_value(kind, &wire);
     let status = wire.get_mut("status").map(Value::take).unwrap_or_default();
     let live = Live {
@@ -223,15 +312,20 @@ mod tests {
 
     fn annotated<T: Watchable>(namespace: &str, name: &str, hash: &str) -> Live {
         let annotations = json!({"kubernetes.io/config.mirror": hash});
-        let metadata = json!({"namespace": namespace, "name": name, "uid": "own", "annotations": annotations});
-        let wire =
-            serde_json::from_value(json!({"metadata": metadata, "spec": {"template": {}}})).expect("is an object");
+        let metadata =
+            json!({"namespace": namespace, "name": name, "uid": "own", "annotations": annotations});
+        let wire = serde_json::from_value(json!({"metadata": metadata, "spec": {"template": {}}}))
+            .expect("is an object");
         T::reduce_for_cache(wire).expect("is kept").1
     }
 
     #[test]
     fn only_a_pod_with_a_short_hash_is_a_mirror_pod() {
-        assert!(is_mirror_pod(&annotated::<Pods>("db", "pg", &"a".repeat(64))));
+        assert!(is_mirror_pod(&annotated::<Pods>(
+            "db",
+            "pg",
+            &"a".repeat(64)
+        )));
         for other in [
             annotated::<Pods>("db", "pg", ""),
             annotated::<Pods>("db", "pg", &"a".repeat(65)),
@@ -245,7 +339,11 @@ mod tests {
     fn no_pod_gets_the_uid_of_another_by_its_hash() {
         let uid = annotated::<Pods>("db", "pg", "hash").uid;
         assert_eq!(static_pod::hash(&uid), Some("hash"));
-        for (namespace, name, hash) in [("web", "pg", "hash"), ("db", "other", "hash"), ("web", "pg", &*uid)] {
+        for (namespace, name, hash) in [
+            ("web", "pg", "hash"),
+            ("db", "other", "hash"),
+            ("web", "pg", &*uid),
+        ] {
             assert_ne!(annotated::<Pods>(namespace, name, hash).uid, uid);
         }
     }

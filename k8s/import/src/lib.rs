@@ -27,7 +27,8 @@ pub use plan::{Holder, Plan, Request};
 pub use ranges::checked_range;
 
 use holdfast_k8s_client::{
-    ExternalIpPools, IpPools, Namespaces, Networks, Pods, Watchable, Watched, list_all, with_timeout,
+    ExternalIpPools, IpPools, Namespaces, Networks, Pods, Watchable, Watched, list_all,
+    with_timeout,
 };
 use holdfast_k8s_objects::Object;
 use holdfast_k8s_status::{ListedAddress, left_out, listed_items};
@@ -39,7 +40,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reads the cluster and plans the import.
 pub async fn plan(client: &Client, request: &Request) -> Result<Plan, String> {
-    Plan::of(request, &list_objects(client, request).await.map_err(|error| error.to_string())?)
+    Plan::of(
+        request,
+        &list_objects(client, request)
+            .await
+            .map_err(|error| error.to_string())?,
+    )
 }
 
 async fn list_objects(client: &Client, request: &Request) -> Result<Vec<Object>, FailedRequest> {
@@ -58,7 +64,12 @@ async fn list_objects(client: &Client, request: &Request) -> Result<Vec<Object>,
 pub async fn apply(client: &Client, request: &Request, first: &Plan) -> Result<Plan, String> {
     for pool in &first.pools {
         let (api, patch) = (Watched::<IpPools>::api(client.clone()), Patch::Apply(pool));
-        let applied = with_timeout(api.patch(name_of(pool), &PatchParams::apply("holdfast-import"), &patch)).await;
+        let applied = with_timeout(api.patch(
+            name_of(pool),
+            &PatchParams::apply("holdfast-import"),
+            &patch,
+        ))
+        .await;
         applied.map_err(|why| format!("failed to apply IPPool {}: {why}", name_of(pool)))?;
     }
     let began = Instant::now();
@@ -67,40 +78,73 @@ pub async fn apply(client: &Client, request: &Request, first: &Plan) -> Result<P
         let now = plan(client, request).await?;
         let blocker = match (now.conflicts.first(), now.starting.first()) {
             (Some(conflict), _) => Some(conflict.clone()),
-            (None, Some(pod)) => Some(format!("{pod} is being set up, and shows no IP yet: wait for it, or delete it")),
-            (None, None) => find_unrecorded_holder(client, &now).await.map_err(|error| error.to_string())?,
+            (None, Some(pod)) => Some(format!(
+                "{pod} is being set up, and shows no IP yet: wait for it, or delete it"
+            )),
+            (None, None) => find_unrecorded_holder(client, &now)
+                .await
+                .map_err(|error| error.to_string())?,
         };
         let Some(blocker) = blocker else {
             for patch in &now.patches {
-                apply_patch(client, patch).await.map_err(|error| format!("{error}; repeat the import"))?;
+                apply_patch(client, patch)
+                    .await
+                    .map_err(|error| format!("{error}; repeat the import"))?;
             }
             return Ok(now);
         };
         if began.elapsed() > RECORD_TIMEOUT {
-            return Err(format!("{blocker}; the pools exist, but no Pod uses them yet, so the import can be repeated"));
+            return Err(format!(
+                "{blocker}; the pools exist, but no Pod uses them yet, so the import can be repeated"
+            ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Describes the first holder that the pools' status lacks, if any.
-async fn find_unrecorded_holder(client: &Client, plan: &Plan) -> Result<Option<String>, FailedRequest> {
+async fn find_unrecorded_holder(
+    client: &Client,
+    plan: &Plan,
+) -> Result<Option<String>, FailedRequest> {
     let todo = "check with `holdfast status` that the controller runs in mode standalone at cluster version 2";
     for name in plan.pools.iter().map(name_of) {
         let pool = with_timeout(Watched::<IpPools>::api(client.clone()).get(name)).await;
-        let live = pool.map_err(|error| error.with_context(format!("failed to get IPPool {name}")))?.live;
+        let live = pool
+            .map_err(|error| error.with_context(format!("failed to get IPPool {name}")))?
+            .live;
         if live.status.is_null() {
             return Ok(Some(format!("IPPool {name} has no status: {todo}")));
         }
-        let listed = listed_items(&live.status).iter().filter_map(|item| ListedAddress::read(item).ok());
-        let listed: BTreeSet<_> =
-            listed.filter_map(|it| Some((it.address, it.owner.pod.map(|pod| (pod.namespace, pod.name))?))).collect();
-        let is_listed = |it: &Holder| listed.contains(&(it.address, (it.namespace.clone(), it.pod.clone())));
-        let missing: Vec<&Holder> = plan.holders.iter().filter(|it| it.pool == name && !is_listed(it)).collect();
+        let listed = listed_items(&live.status)
+            .iter()
+            .filter_map(|item| ListedAddress::read(item).ok());
+        let listed: BTreeSet<_> = listed
+            .filter_map(|it| {
+                Some((
+                    it.address,
+                    it.owner.pod.map(|pod| (pod.namespace, pod.name))?,
+                ))
+            })
+            .collect();
+        let is_listed =
+            |it: &Holder| listed.contains(&(it.address, (it.namespace.clone(), it.pod.clone())));
+        let missing: Vec<&Holder> = plan
+            .holders
+            .iter()
+            .filter(|it| it.pool == name && !is_listed(it))
+            .collect();
         // The status of a very large pool counts the addresses that it does not list.
         if missing.len() as u64 > left_out(&live.status) {
-            let Holder { address, namespace, pod, .. } = missing[0];
-            return Ok(Some(format!("IPPool {name} has not recorded {address} for Pod {namespace}/{pod}: {todo}")));
+            let Holder {
+                address,
+                namespace,
+                pod,
+                ..
+            } = missing[0];
+            return Ok(Some(format!(
+                "IPPool {name} has not recorded {address} for Pod {namespace}/{pod}: {todo}"
+            )));
         }
     }
     Ok(None)
@@ -108,19 +152,36 @@ async fn find_unrecorded_holder(client: &Client, plan: &Plan) -> Result<Option<S
 
 async fn apply_patch(client: &Client, patch: &Value) -> Result<(), FailedRequest> {
     let api: Api<DynamicObject> = match patch["metadata"]["namespace"].as_str() {
-        Some(within) => Api::namespaced_with(client.clone(), within, &ApiResource::erase::<Watched<Networks>>(&())),
-        None => Api::all_with(client.clone(), &ApiResource::erase::<Watched<Namespaces>>(&())),
+        Some(within) => Api::namespaced_with(
+            client.clone(),
+            within,
+            &ApiResource::erase::<Watched<Networks>>(&()),
+        ),
+        None => Api::all_with(
+            client.clone(),
+            &ApiResource::erase::<Watched<Namespaces>>(&()),
+        ),
     };
-    let changed = with_timeout(api.patch(name_of(patch), &PatchParams::default(), &Patch::Merge(patch))).await;
+    let changed = with_timeout(api.patch(
+        name_of(patch),
+        &PatchParams::default(),
+        &Patch::Merge(patch),
+    ))
+    .await;
     let kind = patch["kind"].as_str().unwrap_or_default();
-    changed.map(drop).map_err(|error| error.with_context(format!("failed to patch {kind} {}", name_of(patch))))
+    changed
+        .map(drop)
+        .map_err(|error| error.with_context(format!("failed to patch {kind} {}", name_of(patch))))
 }
 
 async fn fetch_objects<T: Watchable>(client: &Client) -> Result<Vec<Object>, FailedRequest>
 where
     Watched<T>: Resource<DynamicType = ()>,
 {
-    let all = list_all(&Watched::<T>::api(client.clone()), |it| it.live.object.as_ref().ok().cloned()).await;
+    let all = list_all(&Watched::<T>::api(client.clone()), |it| {
+        it.live.object.as_ref().ok().cloned()
+    })
+    .await;
     all.map_err(|error| error.with_context(format!("failed to list {}", T::PLURAL)))
 }
 

@@ -71,46 +71,83 @@ pub struct Plan {
 impl Plan {
     /// Plans the import for a cluster with these networks, pools, Namespaces and Pods.
     pub fn of(request: &Request, objects: &[Object]) -> Result<Plan, String> {
-        let networks = objects.iter().filter_map(|it| if let Object::Network(it) = it { Some(&**it) } else { None });
-        let named = request.network.as_ref().map(|(namespace, name)| format!("{namespace}/{name}"));
+        let networks = objects.iter().filter_map(|it| {
+            if let Object::Network(it) = it {
+                Some(&**it)
+            } else {
+                None
+            }
+        });
+        let named = request
+            .network
+            .as_ref()
+            .map(|(namespace, name)| format!("{namespace}/{name}"));
         let (mut plan, mut flat_path) = (Plan::default(), Value::Null);
         let previous = if let Some(named) = &named {
             let about = format!("NetworkAttachmentDefinition {named}");
-            let network = networks.clone().find(|it| network_id(it) == *named).ok_or(format!("{about} not found"))?;
+            let network = networks
+                .clone()
+                .find(|it| network_id(it) == *named)
+                .ok_or(format!("{about} not found"))?;
             let ipam = read_main_plugin(network).unwrap_or_default()["ipam"].take();
-            if ipam["type"] == "whereabouts" && ipam["configuration_path"].is_null() && request.flat_file.is_none() {
+            if ipam["type"] == "whereabouts"
+                && ipam["configuration_path"].is_null()
+                && request.flat_file.is_none()
+            {
                 plan.warnings.push(FLAT_FILE_WARNING.to_owned());
             }
             flat_path = ipam["configuration_path"].clone();
             read_ipam(network, &request.gateways, request.flat_file.as_ref())
                 .map_err(|why| format!("{about}: {why}"))?
         } else {
-            let ranges: Vec<Value> = request.ranges.iter().map(|range| json!({"range": range})).collect();
-            let plugin = json!({"isGateway": true, "ipam": {"type": "whereabouts", "ipRanges": ranges}});
+            let ranges: Vec<Value> = request
+                .ranges
+                .iter()
+                .map(|range| json!({"range": range}))
+                .collect();
+            let plugin =
+                json!({"isGateway": true, "ipam": {"type": "whereabouts", "ipRanges": ranges}});
             let previous = PreviousIpam::read(&plugin, &request.gateways, None);
             let previous = previous.map_err(|why| format!("--range: {why}"))?;
-            plan.conflicts.extend(previous.conflicts.iter().map(|why| format!("--range: {why}")));
+            plan.conflicts.extend(
+                previous
+                    .conflicts
+                    .iter()
+                    .map(|why| format!("--range: {why}")),
+            );
             previous
         };
         let pools = assign_pool_names(&request.pool, previous.subnets.clone());
         plan.add_pools(&pools, objects);
         let mut switched = BTreeSet::new();
         // The requested network goes last, so that an interrupted import can be repeated.
-        let (last, others): (Vec<&Network>, Vec<&Network>) = networks.partition(|it| Some(network_id(it)) == named);
+        let (last, others): (Vec<&Network>, Vec<&Network>) =
+            networks.partition(|it| Some(network_id(it)) == named);
         for network in others.into_iter().chain(last) {
-            let has_same_file =
-                read_main_plugin(network).unwrap_or_default()["ipam"]["configuration_path"] == flat_path;
+            let has_same_file = read_main_plugin(network).unwrap_or_default()["ipam"]["configuration_path"]
+                == flat_path;
             let flat_file = request.flat_file.as_ref().filter(|_| has_same_file);
-            let own = read_ipam(network, &request.gateways, flat_file).or_else(|_| read_ipam(network, &[], flat_file));
-            if let Some(why) = own.as_ref().err().filter(|_| count_previous_ipams(network) > 0) {
+            let own = read_ipam(network, &request.gateways, flat_file)
+                .or_else(|_| read_ipam(network, &[], flat_file));
+            if let Some(why) = own
+                .as_ref()
+                .err()
+                .filter(|_| count_previous_ipams(network) > 0)
+            {
                 let name = network_id(network);
-                plan.warnings.push(format!("check that NetworkAttachmentDefinition {name} has other ranges: {why}"));
+                plan.warnings.push(format!(
+                    "check that NetworkAttachmentDefinition {name} has other ranges: {why}"
+                ));
             }
             let own = own.unwrap_or_default();
-            if named.is_some() && (&own.subnets, &own.network_name) == (&previous.subnets, &previous.network_name) {
+            if named.is_some()
+                && (&own.subnets, &own.network_name) == (&previous.subnets, &previous.network_name)
+            {
                 switched.insert(Some(Name::from(network_id(network))));
                 plan.switch_network(network, &own, &pools);
-            } else if let Some(pool) = find_overlapping_pool(&pools, own.subnets.iter().flat_map(|it| &it.ranges)) {
+            } else if let Some(pool) =
+                find_overlapping_pool(&pools, own.subnets.iter().flat_map(|it| &it.ranges))
+            {
                 let name = network_id(network);
                 plan.conflicts.push(format!(
                     "NetworkAttachmentDefinition {name} also allocates from the ranges of IPPool {pool}: give both \
@@ -131,7 +168,9 @@ impl Plan {
     }
 
     fn add_pools(&mut self, pools: &[(Name, Subnet)], objects: &[Object]) {
-        let existing = objects.iter().filter(|it| matches!(it.kind(), Kind::IpPool | Kind::ExternalIpPool));
+        let existing = objects
+            .iter()
+            .filter(|it| matches!(it.kind(), Kind::IpPool | Kind::ExternalIpPool));
         let mut existing: Vec<&Object> = existing.collect();
         for (name, subnet) in pools {
             let pool = json!({
@@ -143,24 +182,40 @@ impl Plan {
             let wanted = Object::from_value(Kind::IpPool, &pool).map_err(InvalidPool::Malformed);
             let wanted = wanted.and_then(|pool| usable_ranges(&pool));
             if let Err(why) = &wanted {
-                self.conflicts.push(format!("IPPool {name} would be invalid: {why}"));
+                self.conflicts
+                    .push(format!("IPPool {name} would be invalid: {why}"));
             }
-            let namesake =
-                existing.extract_if(.., |it| it.kind() == Kind::IpPool && it.metadata().name == *name).next();
+            let namesake = existing
+                .extract_if(.., |it| {
+                    it.kind() == Kind::IpPool && it.metadata().name == *name
+                })
+                .next();
             if namesake.is_some_and(|namesake| usable_ranges(namesake) != wanted) {
-                self.conflicts.push(format!("IPPool {name} exists with other ranges: choose another name with --pool"));
+                self.conflicts.push(format!(
+                    "IPPool {name} exists with other ranges: choose another name with --pool"
+                ));
             }
             self.pools.push(pool);
         }
         for other in existing {
-            if let Some(pool) = find_overlapping_pool(pools, &usable_ranges(other).unwrap_or_default()) {
-                self.conflicts.push(format!("{} overlaps IPPool {pool}: delete or shrink it", other.reference()));
+            if let Some(pool) =
+                find_overlapping_pool(pools, &usable_ranges(other).unwrap_or_default())
+            {
+                self.conflicts.push(format!(
+                    "{} overlaps IPPool {pool}: delete or shrink it",
+                    other.reference()
+                ));
             }
         }
     }
 
     /// Plans to replace a network's `ipam`.
-    fn switch_network(&mut self, network: &Network, previous: &PreviousIpam, pools: &[(Name, Subnet)]) {
+    fn switch_network(
+        &mut self,
+        network: &Network,
+        previous: &PreviousIpam,
+        pools: &[(Name, Subnet)],
+    ) {
         let mut config = network.config().unwrap_or_default();
         let version = &config["cniVersion"];
         let version_conflict = VERSIONS.iter().all(|it| version != it).then(|| {
@@ -170,13 +225,21 @@ impl Plan {
                  the network's Pods, so that they show their IPs"
             )
         });
-        let second_ipam =
-            (count_previous_ipams(network) > 1).then(|| "several plugins have an ipam: keep one".to_owned());
-        let conflicts = version_conflict.iter().chain(&second_ipam).chain(&previous.conflicts);
-        self.conflicts
-            .extend(conflicts.map(|why| format!("NetworkAttachmentDefinition {}: {why}", network_id(network))));
-        let Some(plugin) = main_plugin(&mut config) else { return };
-        plugin["ipam"] = previous.build_section(&pools.iter().map(|(name, _)| name).collect::<Vec<_>>());
+        let second_ipam = (count_previous_ipams(network) > 1)
+            .then(|| "several plugins have an ipam: keep one".to_owned());
+        let conflicts = version_conflict
+            .iter()
+            .chain(&second_ipam)
+            .chain(&previous.conflicts);
+        self.conflicts.extend(
+            conflicts
+                .map(|why| format!("NetworkAttachmentDefinition {}: {why}", network_id(network))),
+        );
+        let Some(plugin) = main_plugin(&mut config) else {
+            return;
+        };
+        plugin["ipam"] =
+            previous.build_section(&pools.iter().map(|(name, _)| name).collect::<Vec<_>>());
         let metadata = &network.metadata;
         self.patches.push(json!({
             "apiVersion": Kind::Network.api_version(),
@@ -190,7 +253,12 @@ impl Plan {
         }));
     }
 
-    fn add_holders(&mut self, pools: &[(Name, Subnet)], switched: &BTreeSet<Option<Name>>, objects: &[Object]) {
+    fn add_holders(
+        &mut self,
+        pools: &[(Name, Subnet)],
+        switched: &BTreeSet<Option<Name>>,
+        objects: &[Object],
+    ) {
         let mut users: BTreeMap<IpAddr, String> = BTreeMap::new();
         for object in objects {
             let Object::Pod(pod) = object else { continue };
@@ -199,11 +267,18 @@ impl Plan {
             }
             let (about, shown) = (object.reference().to_string(), pod.reported_addresses());
             let selections = list_selections(pod);
-            let joined = selections.iter().map(|it| Some(it.network_id())).chain([None]);
+            let joined = selections
+                .iter()
+                .map(|it| Some(it.network_id()))
+                .chain([None]);
             for network in joined.filter(|it| switched.contains(it) && !pod.spec.host_network) {
                 let is_default = network.is_none()
-                    || selections.iter().any(|it| it.replaces_default && network == Some(it.network_id()));
-                let is_shown = shown.iter().any(|it| it.network == network || (is_default && it.network.is_none()));
+                    || selections
+                        .iter()
+                        .any(|it| it.replaces_default && network == Some(it.network_id()));
+                let is_shown = shown
+                    .iter()
+                    .any(|it| it.network == network || (is_default && it.network.is_none()));
                 match (network, pod.status.phase.as_deref()) {
                     // Its next sandbox may get another IP than the one that it shows.
                     _ if pod.status.needs_sandbox => self.starting.push(about.clone()),
@@ -217,10 +292,18 @@ impl Plan {
             }
             for shown in shown {
                 let address = shown.address;
-                let pool = pools.iter().find(|(_, subnet)| subnet.allocates(address)).map(|(name, _)| name);
-                let has_family = pools.iter().any(|(_, subnet)| subnet.family() == Family::of(address));
+                let pool = pools
+                    .iter()
+                    .find(|(_, subnet)| subnet.allocates(address))
+                    .map(|(name, _)| name);
+                let has_family = pools
+                    .iter()
+                    .any(|(_, subnet)| subnet.family() == Family::of(address));
                 let network = shown.network.or_else(|| {
-                    let named = selections.iter().find(|it| it.replaces_default).map(Selection::network_id);
+                    let named = selections
+                        .iter()
+                        .find(|it| it.replaces_default)
+                        .map(Selection::network_id);
                     named.filter(|_| !switched.contains(&None))
                 });
                 match (pool, switched.contains(&network)) {
@@ -257,13 +340,26 @@ impl Plan {
 
     /// The default network has no object that could name its pools, so each Namespace with a holder names them.
     fn annotate_namespaces(&mut self, pools: &[(Name, Subnet)], objects: &[Object]) {
-        let names = pools.iter().map(|(name, _)| &**name).collect::<Vec<_>>().join(",");
-        let used: BTreeSet<&Name> = self.holders.iter().map(|holder| &holder.namespace).collect();
-        for object in objects.iter().filter(|it| it.kind() == Kind::Namespace && used.contains(&it.metadata().name)) {
+        let names = pools
+            .iter()
+            .map(|(name, _)| &**name)
+            .collect::<Vec<_>>()
+            .join(",");
+        let used: BTreeSet<&Name> = self
+            .holders
+            .iter()
+            .map(|holder| &holder.namespace)
+            .collect();
+        for object in objects
+            .iter()
+            .filter(|it| it.kind() == Kind::Namespace && used.contains(&it.metadata().name))
+        {
             let (name, key) = (&object.metadata().name, annotations::POOLS);
             match object.metadata().annotations.get(key) {
                 Some(other) if *other != names => {
-                    self.conflicts.push(format!("Namespace {name} has {key}={other}: remove that annotation"));
+                    self.conflicts.push(format!(
+                        "Namespace {name} has {key}={other}: remove that annotation"
+                    ));
                 }
                 _ => self.patches.push(json!({
                     "apiVersion": Kind::Namespace.api_version(),
@@ -282,7 +378,9 @@ fn network_id(network: &Network) -> String {
 
 fn read_main_plugin(network: &Network) -> Result<Value, IpamError> {
     let mut config = network.config().map_err(IpamError::Json)?;
-    main_plugin(&mut config).map(Value::take).ok_or(IpamError::NoIpam)
+    main_plugin(&mut config)
+        .map(Value::take)
+        .ok_or(IpamError::NoIpam)
 }
 
 fn read_ipam(
@@ -299,8 +397,15 @@ fn read_ipam(
 
 /// How often a network names whereabouts or host-local, in whichever plugin and under whichever key.
 fn count_previous_ipams(network: &Network) -> usize {
-    let config = network.config().unwrap_or_default().to_string().to_lowercase();
-    [r#""type":"whereabouts""#, r#""type":"host-local""#].iter().map(|it| config.matches(it).count()).sum()
+    let config = network
+        .config()
+        .unwrap_or_default()
+        .to_string()
+        .to_lowercase();
+    [r#""type":"whereabouts""#, r#""type":"host-local""#]
+        .iter()
+        .map(|it| config.matches(it).count())
+        .sum()
 }
 
 /// Whether an earlier attempt has switched this network to the pools.
@@ -315,7 +420,13 @@ fn list_selections(pod: &Pod) -> Vec<Selection> {
 }
 
 fn assign_pool_names(first: &Name, subnets: Vec<Subnet>) -> Vec<(Name, Subnet)> {
-    let name = |number| if number == 1 { first.clone() } else { format!("{first}-{number}").into() };
+    let name = |number| {
+        if number == 1 {
+            first.clone()
+        } else {
+            format!("{first}-{number}").into()
+        }
+    };
     (1..).map(name).zip(subnets).collect()
 }
 
@@ -324,8 +435,16 @@ fn find_overlapping_pool<'a, 'b>(
     ranges: impl IntoIterator<Item = &'b Range>,
 ) -> Option<&'a Name> {
     ranges.into_iter().find_map(|range| {
-        let overlaps = |subnet: &Subnet| subnet.ranges.iter().any(|own| own.intersection(*range).is_some());
-        pools.iter().find(|(_, subnet)| overlaps(subnet)).map(|(name, _)| name)
+        let overlaps = |subnet: &Subnet| {
+            subnet
+                .ranges
+                .iter()
+                .any(|own| own.intersection(*range).is_some())
+        };
+        pools
+            .iter()
+            .find(|(_, subnet)| overlaps(subnet))
+            .map(|(name, _)| name)
     })
 }
 
@@ -343,8 +462,10 @@ fn usable_ranges(pool: &Object) -> Result<Vec<Range>, InvalidPool> {
     if let Some(problem) = translate::check_range_count(pool) {
         return Err(InvalidPool::Field(problem));
     }
-    let translated =
-        translate::translate(pool, None).map_err(|mut problems| InvalidPool::Field(problems.swap_remove(0)))?;
-    let Some(Action::PutPool(put)) = translated.action else { return Ok(Vec::new()) };
+    let translated = translate::translate(pool, None)
+        .map_err(|mut problems| InvalidPool::Field(problems.swap_remove(0)))?;
+    let Some(Action::PutPool(put)) = translated.action else {
+        return Ok(Vec::new());
+    };
     pool_spec::usable_in(Mode::Standalone, &put).map_err(InvalidPool::Rejected)
 }

@@ -27,7 +27,9 @@ pub enum IpamError {
     AlreadyImported,
     #[error(transparent)]
     Field(#[from] InvalidField),
-    #[error("ipam names no range: if whereabouts has it from a file on the Nodes, pass that file with --flat-file")]
+    #[error(
+        "ipam names no range: if whereabouts has it from a file on the Nodes, pass that file with --flat-file"
+    )]
     NoRange,
     #[error("--gateway {0} is outside all subnets, or its subnet already has a gateway")]
     UnusedGateway(IpAddr),
@@ -53,20 +55,36 @@ impl PreviousIpam {
         gateways: &[IpAddr],
         flat_file: Option<&Map<String, Value>>,
     ) -> Result<PreviousIpam, IpamError> {
-        let (mut ipam, mut section) = (PreviousIpam::default(), Section::new("ipam".into(), plugin["ipam"].clone())?);
+        let (mut ipam, mut section) = (
+            PreviousIpam::default(),
+            Section::new("ipam".into(), plugin["ipam"].clone())?,
+        );
         // A Pod gets one address of each set.
         let (sets, has_gateway) = match section.take("type") {
-            kind if kind == "whereabouts" => (ipam.read_whereabouts(&mut section, flat_file)?, needs_gateway(plugin)),
+            kind if kind == "whereabouts" => (
+                ipam.read_whereabouts(&mut section, flat_file)?,
+                needs_gateway(plugin),
+            ),
             kind if kind == "host-local" => (ipam.read_host_local(&mut section, plugin)?, true),
-            kind => return Err(section.reject("type", kind, "whereabouts or host-local").into()),
+            kind => {
+                return Err(section
+                    .reject("type", kind, "whereabouts or host-local")
+                    .into());
+            }
         };
         if sets.iter().all(Vec::is_empty) {
             return Err(IpamError::NoRange);
         }
-        let count_sets = |family| sets.iter().filter(|set| set.iter().any(|it| it.family() == family)).count();
+        let count_sets = |family| {
+            sets.iter()
+                .filter(|set| set.iter().any(|it| it.family() == family))
+                .count()
+        };
         if Family::ALL.into_iter().any(|family| count_sets(family) > 1) {
-            ipam.conflicts
-                .push("ipam gives an interface several IPs of one family, and holdfast-ipam gives one".into());
+            ipam.conflicts.push(
+                "ipam gives an interface several IPs of one family, and holdfast-ipam gives one"
+                    .into(),
+            );
         }
         ipam.subnets = sets.concat();
         ipam.set_gateways(gateways, has_gateway)?;
@@ -79,7 +97,9 @@ impl PreviousIpam {
     /// Builds the `ipam` section for `holdfast-ipam` that replaces this one.
     pub fn build_section(&self, pools: &[&Name]) -> Value {
         let mut section = json!({"type": Ipam::TYPE, "pools": pools});
-        self.shared_keys.iter().for_each(|(key, value)| section[key] = value.clone());
+        self.shared_keys
+            .iter()
+            .for_each(|(key, value)| section[key] = value.clone());
         section
     }
 
@@ -95,41 +115,71 @@ impl PreviousIpam {
                  it with --flat-file"
             ));
         }
-        for (key, why) in [("addresses", "adds no static addresses"), ("node_slice_size", "has no slices per Node")] {
+        for (key, why) in [
+            ("addresses", "adds no static addresses"),
+            ("node_slice_size", "has no slices per Node"),
+        ] {
             if !section.take(key).is_null() {
-                self.conflicts.push(format!("ipam.{key}: holdfast-ipam {why}: remove the key if you can do without"));
+                self.conflicts.push(format!(
+                    "ipam.{key}: holdfast-ipam {why}: remove the key if you can do without"
+                ));
             }
         }
-        WHEREABOUTS_INTERNALS.split_whitespace().chain(["type"]).for_each(|key| _ = section.take(key));
+        WHEREABOUTS_INTERNALS
+            .split_whitespace()
+            .chain(["type"])
+            .for_each(|key| _ = section.take(key));
         self.network_name = section.take("network_name");
         let mut dns = Section::new(section.field_path("dns"), section.take("dns"))?;
         let settings = dns.take_object(&["nameservers", "domain", "search", "options"]);
-        self.shared_keys.extend((!settings.is_empty()).then(|| ("dns".to_owned(), settings.into())));
+        self.shared_keys
+            .extend((!settings.is_empty()).then(|| ("dns".to_owned(), settings.into())));
         self.reject_unread(dns);
 
         let mut subnets = Vec::from_iter(take_whereabouts_range(section)?);
         for mut item in section.take_sections("ipRanges")? {
             let subnet = take_whereabouts_range(&mut item)?;
-            subnets.push(subnet.ok_or_else(|| item.reject("range", Value::Null, "a CIDR or FIRST-LAST/LENGTH"))?);
+            subnets.push(
+                subnet.ok_or_else(|| {
+                    item.reject("range", Value::Null, "a CIDR or FIRST-LAST/LENGTH")
+                })?,
+            );
             self.reject_unread(item);
         }
         if let Some(gateway) = section.take_address("gateway")? {
-            let at = subnets.iter().position(|it| it.family() == Family::of(gateway)).unwrap_or(0);
-            subnets.get_mut(at).into_iter().for_each(|it| it.gateway = Some(gateway));
+            let at = subnets
+                .iter()
+                .position(|it| it.family() == Family::of(gateway))
+                .unwrap_or(0);
+            subnets
+                .get_mut(at)
+                .into_iter()
+                .for_each(|it| it.gateway = Some(gateway));
         }
         Ok(subnets.into_iter().map(|it| vec![it]).collect())
     }
 
-    fn read_host_local(&mut self, section: &mut Section, plugin: &Value) -> Result<Vec<Vec<Subnet>>, InvalidField> {
-        if plugin["capabilities"]["ipRanges"] == true || !plugin["runtimeConfig"]["ipRanges"].is_null() {
-            self.conflicts
-                .push("the runtime adds ranges by the capability ipRanges: write them into ipam.ranges".into());
+    fn read_host_local(
+        &mut self,
+        section: &mut Section,
+        plugin: &Value,
+    ) -> Result<Vec<Vec<Subnet>>, InvalidField> {
+        if plugin["capabilities"]["ipRanges"] == true
+            || !plugin["runtimeConfig"]["ipRanges"].is_null()
+        {
+            self.conflicts.push(
+                "the runtime adds ranges by the capability ipRanges: write them into ipam.ranges"
+                    .into(),
+            );
         }
         section.take_object(&["name", "dataDir"]);
-        self.shared_keys.extend(section.take_object(&["resolvConf"]));
+        self.shared_keys
+            .extend(section.take_object(&["resolvConf"]));
         let mut sets = Vec::from_iter(take_host_local_range(section)?.map(|it| vec![it]));
         for (at, set) in section.take_list("ranges")?.into_iter().enumerate() {
-            let Value::Array(items) = set else { return Err(section.reject("ranges", set, "lists of ranges")) };
+            let Value::Array(items) = set else {
+                return Err(section.reject("ranges", set, "lists of ranges"));
+            };
             let mut subnets = Vec::new();
             for (inner, item) in items.into_iter().enumerate() {
                 let mut item = Section::new(format!("ipam.ranges[{at}][{inner}]"), item)?;
@@ -145,7 +195,10 @@ impl PreviousIpam {
     /// With `has_default`, a subnet's first address is its gateway unless another is named.
     fn set_gateways(&mut self, gateways: &[IpAddr], has_default: bool) -> Result<(), IpamError> {
         for subnet in &mut self.subnets {
-            let given = gateways.iter().copied().find(|gateway| subnet.network.contains(gateway));
+            let given = gateways
+                .iter()
+                .copied()
+                .find(|gateway| subnet.network.contains(gateway));
             let first = address::offset(subnet.network.network(), 1).filter(|_| has_default);
             subnet.gateway = subnet.gateway.or(given).or(first);
             if let Some(gateway) = subnet.gateway.take_if(|it| !subnet.network.contains(&*it)) {
@@ -156,7 +209,9 @@ impl PreviousIpam {
                 ));
             }
         }
-        let unused = gateways.iter().find(|gateway| self.subnets.iter().all(|it| it.gateway != Some(**gateway)));
+        let unused = gateways
+            .iter()
+            .find(|gateway| self.subnets.iter().all(|it| it.gateway != Some(**gateway)));
         unused.map_or(Ok(()), |gateway| Err(IpamError::UnusedGateway(*gateway)))
     }
 
@@ -166,30 +221,48 @@ impl PreviousIpam {
             routes.push(Value::Object(route.take_object(&ROUTE_KEYS)));
             self.reject_unread(route);
         }
-        self.shared_keys.extend((!routes.is_empty()).then(|| ("routes".to_owned(), routes.into())));
+        self.shared_keys
+            .extend((!routes.is_empty()).then(|| ("routes".to_owned(), routes.into())));
         Ok(())
     }
 
     fn reject_unread(&mut self, section: Section) {
-        let describe = |field| format!("{field} is unknown, or has no effect there: correct or remove it");
-        self.conflicts.extend(section.into_unread_fields().into_iter().map(describe));
+        let describe =
+            |field| format!("{field} is unknown, or has no effect there: correct or remove it");
+        self.conflicts
+            .extend(section.into_unread_fields().into_iter().map(describe));
     }
 
     /// Compares the result with the one that the code of `holdfast-ipam` would return.
     fn check_result(&mut self, plugin: &Value) {
         let ipam = match Ipam::read(&self.build_section(&[])) {
             Ok(ipam) => ipam,
-            Err(error) => return self.conflicts.push(format!("holdfast-ipam would refuse {error}")),
+            Err(error) => {
+                return self
+                    .conflicts
+                    .push(format!("holdfast-ipam would refuse {error}"));
+            }
         };
         for dst in ipam.routes.iter().map(|route| route.dst) {
-            if self.subnets.iter().all(|it| it.family() != Family::of(dst.addr())) {
+            if self
+                .subnets
+                .iter()
+                .all(|it| it.family() != Family::of(dst.addr()))
+            {
                 let why = "is of a family that has no range, and holdfast-ipam leaves such routes out: remove it";
                 self.conflicts.push(format!("the route to {dst} {why}"));
             }
         }
         for subnet in &self.subnets {
             let (network, gateway) = (subnet.network, subnet.pool_gateway());
-            if ipam.select_gateway(plugin, &Address { address: network, gateway }) != subnet.gateway {
+            if ipam.select_gateway(
+                plugin,
+                &Address {
+                    address: network,
+                    gateway,
+                },
+            ) != subnet.gateway
+            {
                 self.conflicts.push(format!(
                     "{gateway} is the own address of {network}, which holdfast-ipam takes for the gateway only with a \
                      route to ::/0 that has no gw: name the router in gateway, or in the gw of each route"

@@ -24,8 +24,15 @@ impl Section {
     pub fn new(path: String, value: Value) -> Result<Section, InvalidField> {
         match value {
             Value::Object(fields) => Ok(Section { path, fields }),
-            Value::Null => Ok(Section { path, fields: Map::new() }),
-            value => Err(InvalidField { field: path, value, allowed: "an object" }),
+            Value::Null => Ok(Section {
+                path,
+                fields: Map::new(),
+            }),
+            value => Err(InvalidField {
+                field: path,
+                value,
+                allowed: "an object",
+            }),
         }
     }
 
@@ -35,7 +42,10 @@ impl Section {
             let value = match (self.take(key), default) {
                 (Value::Null, _) => default.clone(),
                 (Value::Object(fields), Value::Object(defaults)) => {
-                    let mut inner = Section { path: String::new(), fields };
+                    let mut inner = Section {
+                        path: String::new(),
+                        fields,
+                    };
                     inner.merge_defaults(defaults);
                     inner.fields.into()
                 }
@@ -47,8 +57,15 @@ impl Section {
 
     /// Removes a key, and returns its value. Of two spellings, one stays unread.
     pub fn take(&mut self, key: &str) -> Value {
-        let written = self.fields.keys().find(|it| it.eq_ignore_ascii_case(key)).cloned();
-        written.and_then(|it| self.fields.remove(&it)).filter(|it| !is_empty(it)).unwrap_or_default()
+        let written = self
+            .fields
+            .keys()
+            .find(|it| it.eq_ignore_ascii_case(key))
+            .cloned();
+        written
+            .and_then(|it| self.fields.remove(&it))
+            .filter(|it| !is_empty(it))
+            .unwrap_or_default()
     }
 
     pub fn take_list(&mut self, key: &str) -> Result<Vec<Value>, InvalidField> {
@@ -61,7 +78,9 @@ impl Section {
 
     pub fn take_sections(&mut self, key: &str) -> Result<Vec<Section>, InvalidField> {
         let items = self.take_list(key)?.into_iter().enumerate();
-        items.map(|(at, item)| Section::new(format!("{}[{at}]", self.field_path(key)), item)).collect()
+        items
+            .map(|(at, item)| Section::new(format!("{}[{at}]", self.field_path(key)), item))
+            .collect()
     }
 
     /// Removes a key, and parses its string value.
@@ -73,21 +92,34 @@ impl Section {
     ) -> Result<Option<T>, InvalidField> {
         match self.take(key) {
             Value::Null => Ok(None),
-            value => value.as_str().and_then(parse).map(Some).ok_or_else(|| self.reject(key, value, allowed)),
+            value => value
+                .as_str()
+                .and_then(parse)
+                .map(Some)
+                .ok_or_else(|| self.reject(key, value, allowed)),
         }
     }
 
     pub fn take_address(&mut self, key: &str) -> Result<Option<IpAddr>, InvalidField> {
-        self.take_parsed(key, "an IP address", |text| address::parse(&strip_leading_zeros(text)).ok())
+        self.take_parsed(key, "an IP address", |text| {
+            address::parse(&strip_leading_zeros(text)).ok()
+        })
     }
 
     /// Removes these keys, and returns their values under the given spelling.
     pub fn take_object(&mut self, keys: &[&str]) -> Map<String, Value> {
-        keys.iter().map(|key| ((*key).to_owned(), self.take(key))).filter(|(_, value)| !value.is_null()).collect()
+        keys.iter()
+            .map(|key| ((*key).to_owned(), self.take(key)))
+            .filter(|(_, value)| !value.is_null())
+            .collect()
     }
 
     pub fn reject(&self, key: &str, value: Value, allowed: &'static str) -> InvalidField {
-        InvalidField { field: self.field_path(key), value, allowed }
+        InvalidField {
+            field: self.field_path(key),
+            value,
+            allowed,
+        }
     }
 
     pub fn field_path(&self, key: &str) -> String {
@@ -96,7 +128,11 @@ impl Section {
 
     /// The paths of the keys that have a value and were not taken.
     pub fn into_unread_fields(self) -> Vec<String> {
-        self.fields.iter().filter(|(_, value)| !is_empty(value)).map(|(key, _)| self.field_path(key)).collect()
+        self.fields
+            .iter()
+            .filter(|(_, value)| !is_empty(value))
+            .map(|(key, _)| self.field_path(key))
+            .collect()
     }
 }
 
@@ -106,7 +142,10 @@ fn is_empty(value: &Value) -> bool {
 
 /// whereabouts reads `010` in an IPv4 address as decimal.
 pub fn strip_leading_zeros(text: &str) -> String {
-    let strip = |part: &str| part.parse::<u8>().map_or_else(|_| part.to_owned(), |octet| octet.to_string());
+    let strip = |part: &str| {
+        part.parse::<u8>()
+            .map_or_else(|_| part.to_owned(), |octet| octet.to_string())
+    };
     let (ip, length) = text.split_at(text.find('/').unwrap_or(text.len()));
     ip.split('.').map(strip).collect::<Vec<_>>().join(".") + length
 }

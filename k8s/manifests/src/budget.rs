@@ -43,7 +43,11 @@ impl Budget {
 
     pub(super) fn charge(&mut self, bytes: usize) -> Result<(), ParseError> {
         self.used = self.used.saturating_add(bytes);
-        if self.is_exhausted() { Err(ParseError::OverBudget) } else { Ok(()) }
+        if self.is_exhausted() {
+            Err(ParseError::OverBudget)
+        } else {
+            Ok(())
+        }
     }
 
     /// Charges for a scalar, a key or an empty container.
@@ -64,11 +68,15 @@ impl Budget {
 
     fn charge_copy(&mut self, value: &Value, depth: usize) -> Result<(), ParseError> {
         if depth > NESTING_MAX {
-            return Err(ParseError::Invalid(format!("aliases nest deeper than {NESTING_MAX} levels")));
+            return Err(ParseError::Invalid(format!(
+                "aliases nest deeper than {NESTING_MAX} levels"
+            )));
         }
         self.charge_value(REPEATED_TEXT_FACTOR * value.as_str().map_or(0, str::len))?;
         match value {
-            Value::Array(items) => items.iter().try_for_each(|item| self.charge_copy(item, depth + 1)),
+            Value::Array(items) => items
+                .iter()
+                .try_for_each(|item| self.charge_copy(item, depth + 1)),
             Value::Object(fields) if !fields.is_empty() => {
                 self.charge_map()?;
                 fields.iter().try_for_each(|(key, value)| {

@@ -28,21 +28,37 @@ impl<'a> Documents<'a> {
     pub(super) fn new(text: &'a str, is_named_json: bool) -> Documents<'a> {
         let json = serde_json::Deserializer::from_str(text).into_iter();
         let yaml = (!text.trim_start().starts_with('{')).then(|| Yaml::new(text, 0));
-        Documents { text, is_named_json, json, values: 0, end: 0, yaml, not_json: None }
+        Documents {
+            text,
+            is_named_json,
+            json,
+            values: 0,
+            end: 0,
+            yaml,
+            not_json: None,
+        }
     }
 
     /// The line that was read last; 0 in JSON.
     pub(super) fn line(&self) -> u64 {
-        self.yaml.as_ref().filter(|_| self.not_json.is_none()).map_or(0, Yaml::line)
+        self.yaml
+            .as_ref()
+            .filter(|_| self.not_json.is_none())
+            .map_or(0, Yaml::line)
     }
 
     /// Parses the next non-empty document. Must not be called after an error.
-    pub(super) fn next_document(&mut self, budget: &mut Budget) -> Result<Option<Document>, ParseError> {
+    pub(super) fn next_document(
+        &mut self,
+        budget: &mut Budget,
+    ) -> Result<Option<Document>, ParseError> {
         if let Some(yaml) = &mut self.yaml {
-            return yaml.next_document(budget).map_err(|error| match (error, &self.not_json) {
-                (ParseError::Invalid(_), Some(why)) => ParseError::Invalid(why.clone()),
-                (error, _) => error,
-            });
+            return yaml
+                .next_document(budget)
+                .map_err(|error| match (error, &self.not_json) {
+                    (ParseError::Invalid(_), Some(why)) => ParseError::Invalid(why.clone()),
+                    (error, _) => error,
+                });
         }
         // This finds the end of the value, and allocates nothing.
         match self.json.next() {

@@ -7,7 +7,8 @@ pub(super) fn decode(bytes: Vec<u8>) -> Result<String, &'static str> {
     let mut text = match bytes[..] {
         [0xff, 0xfe, ..] => decode_utf16(&bytes, u16::from_le_bytes),
         [0xfe, 0xff, ..] => decode_utf16(&bytes, u16::from_be_bytes),
-        _ => String::from_utf8(bytes).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()),
+        _ => String::from_utf8(bytes)
+            .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()),
     };
     if text.contains('\0') {
         return Err("it contains NUL bytes: save it as UTF-8, or as UTF-16 with a byte order mark");
@@ -23,5 +24,8 @@ pub(super) fn decode(bytes: Vec<u8>) -> Result<String, &'static str> {
 fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
     let (units, rest) = bytes.as_chunks();
     let characters = char::decode_utf16(units.iter().copied().map(unit)).map(Result::ok);
-    characters.chain(rest.iter().map(|_| None)).map(|it| it.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
+    characters
+        .chain(rest.iter().map(|_| None))
+        .map(|it| it.unwrap_or(char::REPLACEMENT_CHARACTER))
+        .collect()
 }

@@ -34,11 +34,19 @@ impl Input {
         let mut bytes = Vec::new();
         let read = match self {
             Input::Stdin => stdin.take(*left + 1).read_to_end(&mut bytes),
-            Input::File(path) => File::open(path).and_then(|file| file.take(*left + 1).read_to_end(&mut bytes)),
+            Input::File(path) => {
+                File::open(path).and_then(|file| file.take(*left + 1).read_to_end(&mut bytes))
+            }
         };
-        read.map_err(|error| Problem::Unreadable { path: PathBuf::from(self.name().as_ref()), error })?;
+        read.map_err(|error| Problem::Unreadable {
+            path: PathBuf::from(self.name().as_ref()),
+            error,
+        })?;
         let rest = left.checked_sub(bytes.len() as u64);
-        *left = rest.ok_or_else(|| Problem::TooLarge { file: self.name(), limit: FILE_MAX })?;
+        *left = rest.ok_or_else(|| Problem::TooLarge {
+            file: self.name(),
+            limit: FILE_MAX,
+        })?;
         Ok(bytes)
     }
 }
@@ -52,9 +60,14 @@ pub(super) fn expand_paths(paths: &[PathBuf]) -> (Vec<Input>, Vec<Problem>) {
             found.push(Input::Stdin);
         } else {
             match fs::metadata(path) {
-                Ok(metadata) if metadata.is_dir() => walk_directory(path, 0, &mut found, &mut problems),
+                Ok(metadata) if metadata.is_dir() => {
+                    walk_directory(path, 0, &mut found, &mut problems)
+                }
                 Ok(_) => found.push(Input::File(path.clone())),
-                Err(error) => problems.push(Problem::Unreadable { path: path.clone(), error }),
+                Err(error) => problems.push(Problem::Unreadable {
+                    path: path.clone(),
+                    error,
+                }),
             }
         }
     }
@@ -64,7 +77,11 @@ pub(super) fn expand_paths(paths: &[PathBuf]) -> (Vec<Input>, Vec<Problem>) {
 fn walk_directory(path: &Path, depth: usize, found: &mut Vec<Input>, problems: &mut Vec<Problem>) {
     let path = path.to_owned();
     if depth == DEPTH_MAX {
-        return problems.push(Problem::TooMany { path, what: "nested directories", limit: DEPTH_MAX });
+        return problems.push(Problem::TooMany {
+            path,
+            what: "nested directories",
+            limit: DEPTH_MAX,
+        });
     }
     let entries = fs::read_dir(&path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let mut entries = match entries {
@@ -81,11 +98,17 @@ fn walk_directory(path: &Path, depth: usize, found: &mut Vec<Input>, problems: &
             continue;
         }
         let path = entry.path();
-        let wanted = path.extension().is_some_and(|extension| EXTENSIONS.iter().any(|known| extension == *known));
+        let wanted = path
+            .extension()
+            .is_some_and(|extension| EXTENSIONS.iter().any(|known| extension == *known));
         match fs::metadata(&path) {
             Ok(metadata) if metadata.is_dir() => walk_directory(&path, depth + 1, found, problems),
             Ok(_) if wanted && found.len() == FILES_MAX => {
-                return problems.push(Problem::TooMany { path, what: "files", limit: FILES_MAX });
+                return problems.push(Problem::TooMany {
+                    path,
+                    what: "files",
+                    limit: FILES_MAX,
+                });
             }
             Ok(_) if wanted => found.push(Input::File(path)),
             Err(error) if wanted => problems.push(Problem::Unreadable { path, error }),

@@ -11,9 +11,16 @@ use super::scalar;
 
 /// Parses a text that holds one JSON value. `serde_json` limits its depth.
 pub(super) fn parse_document(text: &str, budget: &mut Budget) -> Result<Document, ParseError> {
-    let mut builder = Builder { budget, duplicates: Vec::new() };
+    let mut builder = Builder {
+        budget,
+        duplicates: Vec::new(),
+    };
     match (&mut builder).deserialize(&mut serde_json::Deserializer::from_str(text)) {
-        Ok(value) => Ok(Document { value, line: 0, duplicates: builder.duplicates }),
+        Ok(value) => Ok(Document {
+            value,
+            line: 0,
+            duplicates: builder.duplicates,
+        }),
         Err(_) if builder.budget.is_exhausted() => Err(ParseError::OverBudget),
         Err(error) => Err(ParseError::Invalid(error.to_string())),
     }

@@ -85,9 +85,17 @@ impl Manifests {
 }
 
 /// Reads all paths, in order. `stdin` is read where a path is `-`.
-pub fn read(paths: &[PathBuf], stdin: &mut dyn Read, strictness: Strictness) -> Result<Manifests, Vec<Problem>> {
+pub fn read(
+    paths: &[PathBuf],
+    stdin: &mut dyn Read,
+    strictness: Strictness,
+) -> Result<Manifests, Vec<Problem>> {
     let (files, problems) = files::expand_paths(paths);
-    let mut reader = Reader { strictness, problems, ..Reader::default() };
+    let mut reader = Reader {
+        strictness,
+        problems,
+        ..Reader::default()
+    };
     let mut left = FILE_MAX;
     for file in files {
         match file.load(stdin, &mut left) {
@@ -123,7 +131,10 @@ struct Reader {
 impl Reader {
     fn read_file(&mut self, file: &Arc<str>, bytes: Vec<u8>) {
         let path = Path::new(&**file);
-        let unreadable = |why: String| Problem::Unreadable { path: path.to_owned(), error: std::io::Error::other(why) };
+        let unreadable = |why: String| Problem::Unreadable {
+            path: path.to_owned(),
+            error: std::io::Error::other(why),
+        };
         let size = bytes.len();
         let text = match encoding::decode(bytes) {
             Ok(text) => text,
@@ -137,22 +148,36 @@ impl Reader {
             && let Some(command) = tools::template_render_command(path, &text)
         {
             self.problems.truncate(earlier);
-            self.problems.push(unreadable(format!("it is a Helm template: run `{command}`")));
+            self.problems.push(unreadable(format!(
+                "it is a Helm template: run `{command}`"
+            )));
         }
     }
 
     fn read_documents(&mut self, file: &Arc<str>, text: &str) {
         let path = Path::new(&**file);
         let renderer = tools::render_command(path);
-        let mut documents = Documents::new(text, path.extension().is_some_and(|extension| extension == "json"));
+        let mut documents = Documents::new(
+            text,
+            path.extension()
+                .is_some_and(|extension| extension == "json"),
+        );
         for document in 1.. {
-            let place = |line| Place { file: file.clone(), document, line, item: String::new() };
+            let place = |line| Place {
+                file: file.clone(),
+                document,
+                line,
+                item: String::new(),
+            };
             match documents.next_document(&mut self.budget) {
                 Ok(None) => return self.stop_if_over_budget(&place(documents.line())),
                 Ok(Some(read)) => self.read_document(&place(read.line), read, renderer.as_deref()),
                 Err(ParseError::OverBudget) => {}
                 Err(ParseError::Invalid(message)) => {
-                    return self.reject(Problem::Syntax { place: place(documents.line()), message });
+                    return self.reject(Problem::Syntax {
+                        place: place(documents.line()),
+                        message,
+                    });
                 }
             }
             self.budget.end_document();
@@ -164,29 +189,48 @@ impl Reader {
     }
 
     fn read_document(&mut self, place: &Place, document: Document, renderer: Option<&str>) {
-        let Document { value, duplicates, .. } = document;
+        let Document {
+            value, duplicates, ..
+        } = document;
         // An object is read whatever the name of its file: `--prune` would delete it otherwise.
-        if let Some(command) = renderer.filter(|_| value["kind"] == "Kustomization" || !has_type_meta(&value)) {
-            return self.add_note(format!("{place} skipped: not a manifest; for what it describes, run `{command}`"));
+        if let Some(command) =
+            renderer.filter(|_| value["kind"] == "Kustomization" || !has_type_meta(&value))
+        {
+            return self.add_note(format!(
+                "{place} skipped: not a manifest; for what it describes, run `{command}`"
+            ));
         }
         let object = reference_from_json(&value);
-        let problem = |duplicate| Problem::Syntax { place: place.clone(), message: format!("{object}: {duplicate}") };
+        let problem = |duplicate| Problem::Syntax {
+            place: place.clone(),
+            message: format!("{object}: {duplicate}"),
+        };
         self.report_schema_violations(duplicates.into_iter().map(problem));
         self.read_object_or_list(place.clone(), value, None);
     }
 
     /// `inherited` is the `apiVersion` and `kind` that a typed list implies for items that omit them.
-    fn read_object_or_list(&mut self, place: Place, value: Value, inherited: Option<&(String, String)>) {
+    fn read_object_or_list(
+        &mut self,
+        place: Place,
+        value: Value,
+        inherited: Option<&(String, String)>,
+    ) {
         if self.has_stopped || self.budget.is_exhausted() {
             return;
         }
         let Value::Object(mut fields) = value else {
-            let message = format!("{} is not an object with apiVersion, kind and metadata", to_truncated_json(&value));
+            let message = format!(
+                "{} is not an object with apiVersion, kind and metadata",
+                to_truncated_json(&value)
+            );
             return self.reject(Problem::Syntax { place, message });
         };
         if let Some((api_version, kind)) = inherited {
             drop(self.budget.charge(api_version.len() + kind.len()));
-            fields.entry("apiVersion").or_insert_with(|| api_version.as_str().into());
+            fields
+                .entry("apiVersion")
+                .or_insert_with(|| api_version.as_str().into());
             fields.entry("kind").or_insert_with(|| kind.as_str().into());
         }
         let mut value = Value::Object(fields);
@@ -197,13 +241,22 @@ impl Reader {
             return;
         };
         if let Some(item) = kind.strip_suffix("List")
-            && let Some(items) = value.as_object_mut().and_then(|fields| take_list_items(fields, item))
+            && let Some(items) = value
+                .as_object_mut()
+                .and_then(|fields| take_list_items(fields, item))
         {
             let of = (!item.is_empty()).then(|| (api_version, item.to_owned()));
             for (i, value) in items.into_iter().enumerate() {
                 let dot = if place.item.is_empty() { "" } else { "." };
                 let item = format!("{}{dot}items[{i}]", place.item);
-                self.read_object_or_list(Place { item, ..place.clone() }, value, of.as_ref());
+                self.read_object_or_list(
+                    Place {
+                        item,
+                        ..place.clone()
+                    },
+                    value,
+                    of.as_ref(),
+                );
             }
             return;
         }
@@ -231,8 +284,15 @@ impl Reader {
         }
     }
 
-    fn require_string_field(&mut self, place: &Place, value: &Value, field: &str) -> Option<String> {
-        let held = value.get(field).filter(|held| !held.is_null() && *held != "");
+    fn require_string_field(
+        &mut self,
+        place: &Place,
+        value: &Value,
+        field: &str,
+    ) -> Option<String> {
+        let held = value
+            .get(field)
+            .filter(|held| !held.is_null() && *held != "");
         if let Some(Value::String(text)) = held {
             return Some(text.clone());
         }
@@ -247,7 +307,13 @@ impl Reader {
 
     /// Skips an object of an unsupported kind, or rejects it if it looks like a misspelt supported one. This holds in
     /// lenient mode too: a skipped object is not declared, and so may be pruned.
-    fn handle_unsupported_kind(&mut self, place: Place, api_version: &str, kind: &str, value: &Value) {
+    fn handle_unsupported_kind(
+        &mut self,
+        place: Place,
+        api_version: &str,
+        kind: &str,
+        value: &Value,
+    ) {
         let object = reference_from_json(value);
         let Some(suggestion) = misspelt::suggest_kind(api_version, kind) else {
             let why = if (api_version, kind) == (bgp_policy::API_VERSION, bgp_policy::KIND) {
@@ -258,13 +324,22 @@ impl Reader {
             return self.add_note(format!("{place}: {object} ({api_version}) skipped: {why}"));
         };
         if suggestion.kind == kind && suggestion.api_version.is_none() {
-            self.reject_field(place, FieldProblem::wrong_type(&object, "items", value.get("items"), "array"));
+            self.reject_field(
+                place,
+                FieldProblem::wrong_type(&object, "items", value.get("items"), "array"),
+            );
         } else if suggestion.kind != kind {
             let allowed = format!("unsupported kind; did you mean {}?", suggestion.kind);
-            self.reject_field(place, FieldProblem::invalid_text(&object, "kind", kind, allowed));
+            self.reject_field(
+                place,
+                FieldProblem::invalid_text(&object, "kind", kind, allowed),
+            );
         } else if let Some(read) = suggestion.api_version {
             let allowed = format!("{} is supported only in {read}", suggestion.kind);
-            self.reject_field(place, FieldProblem::invalid_text(&object, "apiVersion", api_version, allowed));
+            self.reject_field(
+                place,
+                FieldProblem::invalid_text(&object, "apiVersion", api_version, allowed),
+            );
         }
     }
 
@@ -287,7 +362,11 @@ impl Reader {
         let reference = object.reference();
         if let Some(first) = self.seen.get(&reference) {
             let (first, second) = (Box::new(first.clone()), Box::new(place));
-            return self.reject(Problem::Duplicate { object: reference, first, second });
+            return self.reject(Problem::Duplicate {
+                object: reference,
+                first,
+                second,
+            });
         }
         self.seen.insert(reference, place.clone());
         self.manifests.objects.push(Placed { object, place });
@@ -313,7 +392,10 @@ impl Reader {
     }
 
     fn reject_field(&mut self, place: Place, problem: FieldProblem) {
-        self.reject(Problem::Field { place, problem: Box::new(problem) });
+        self.reject(Problem::Field {
+            place,
+            problem: Box::new(problem),
+        });
     }
 
     fn reject(&mut self, problem: Problem) {
@@ -325,14 +407,19 @@ impl Reader {
         self.has_stopped = matches!(problem, Problem::TooLarge { .. });
         self.problems.push(problem);
         if self.problems.len() >= PROBLEMS_MAX {
-            self.problems.push(Problem::Stopped { errors: self.problems.len() });
+            self.problems.push(Problem::Stopped {
+                errors: self.problems.len(),
+            });
             self.has_stopped = true;
         }
     }
 
     fn stop_if_over_budget(&mut self, place: &Place) {
         if self.budget.is_exhausted() && !self.has_stopped {
-            self.problems.push(Problem::OverBudget { place: place.clone(), limit: PARSED_MAX });
+            self.problems.push(Problem::OverBudget {
+                place: place.clone(),
+                limit: PARSED_MAX,
+            });
             self.has_stopped = true;
         }
     }
@@ -341,22 +428,46 @@ impl Reader {
     fn charge_namespace_copies(&mut self) {
         let cost = |namespace: &Object| {
             let metadata = namespace.metadata();
-            let labels = metadata.labels.iter().map(|(key, value)| 48 + key.len() + value.len());
-            let pools = metadata.annotations.get(translate::annotations::POOLS).map_or(0, Name::len);
+            let labels = metadata
+                .labels
+                .iter()
+                .map(|(key, value)| 48 + key.len() + value.len());
+            let pools = metadata
+                .annotations
+                .get(translate::annotations::POOLS)
+                .map_or(0, Name::len);
             (metadata.name.clone(), pools + labels.sum::<usize>())
         };
-        let costs: BTreeMap<_, _> =
-            self.manifests.objects().filter(|it| it.kind() == Kind::Namespace).map(cost).collect();
-        let mut inside = self.manifests.objects.iter().filter(|placed| placed.object.kind().namespaced());
-        let cost = |object: &Object| costs.get(&object.metadata().namespace()).copied().unwrap_or_default();
-        if let Some(last) = inside.find(|placed| self.budget.charge(cost(&placed.object)).is_err()) {
+        let costs: BTreeMap<_, _> = self
+            .manifests
+            .objects()
+            .filter(|it| it.kind() == Kind::Namespace)
+            .map(cost)
+            .collect();
+        let mut inside = self
+            .manifests
+            .objects
+            .iter()
+            .filter(|placed| placed.object.kind().namespaced());
+        let cost = |object: &Object| {
+            costs
+                .get(&object.metadata().namespace())
+                .copied()
+                .unwrap_or_default()
+        };
+        if let Some(last) = inside.find(|placed| self.budget.charge(cost(&placed.object)).is_err())
+        {
             self.stop_if_over_budget(&last.place.clone());
         }
     }
 
     fn finish(mut self) -> Result<Manifests, Vec<Problem>> {
         self.charge_namespace_copies();
-        if self.problems.is_empty() { Ok(self.manifests) } else { Err(self.problems) }
+        if self.problems.is_empty() {
+            Ok(self.manifests)
+        } else {
+            Err(self.problems)
+        }
     }
 }
 
@@ -367,7 +478,8 @@ fn has_type_meta(value: &Value) -> bool {
 /// Takes the items of a list. `None` if this is an object whose kind merely ends in `List`.
 fn take_list_items(fields: &mut Map<String, Value>, item: &str) -> Option<Vec<Value>> {
     // A list may leave out its items, but not give them under another name: nobody would notice that they are missing.
-    let is_known = |field: &String| ["apiVersion", "kind", "metadata", "items"].contains(&field.as_str());
+    let is_known =
+        |field: &String| ["apiVersion", "kind", "metadata", "items"].contains(&field.as_str());
     let is_list = item.is_empty() || Kind::ALL.iter().any(|kind| kind.name() == item);
     let is_empty = is_list && fields.keys().all(is_known);
     match fields.get_mut("items") {

@@ -28,8 +28,9 @@ pub(super) fn suggest_kind(api_version: &str, kind: &str) -> Option<KindSuggesti
     let is_read = names.contains(&kind);
     let is_our_group = closest_match(group, GROUPS).is_some() || (is_read && !group.contains('.'));
     // `ExternalNodeList` is nearer to `ExternalIPPoolList` than their items are to each other.
-    let has_other_items =
-        kind.strip_suffix("List").is_some_and(|item| !item.is_empty() && closest_match(item, names).is_none());
+    let has_other_items = kind
+        .strip_suffix("List")
+        .is_some_and(|item| !item.is_empty() && closest_match(item, names).is_none());
     if !is_our_group || has_other_items {
         return None;
     }
@@ -37,7 +38,10 @@ pub(super) fn suggest_kind(api_version: &str, kind: &str) -> Option<KindSuggesti
     let lists = lists.iter().map(String::as_str).chain(["List"]);
     let name = closest_match(kind, names.into_iter().chain(lists))?;
     let read = Kind::ALL.into_iter().find(|read| read.name() == name);
-    Some(KindSuggestion { kind: name.to_owned(), api_version: read.map(Kind::api_version) })
+    Some(KindSuggestion {
+        kind: name.to_owned(),
+        api_version: read.map(Kind::api_version),
+    })
 }
 
 #[cfg(test)]
@@ -62,8 +66,16 @@ mod tests {
             ("apps/v1", "Statefulset", "StatefulSet"),
             ("apps/v1beta2", "StatefulSet", "StatefulSet"),
             ("extensions/v1beta1", "StatefulSet", "StatefulSet"),
-            ("k8s.cni.cncf.io/v1", "NetworkAttachementDefinition", "NetworkAttachmentDefinition"),
-            ("k8s.cni.cncf.io/v1beta1", "NetworkAttachmentDefinition", "NetworkAttachmentDefinition"),
+            (
+                "k8s.cni.cncf.io/v1",
+                "NetworkAttachementDefinition",
+                "NetworkAttachmentDefinition",
+            ),
+            (
+                "k8s.cni.cncf.io/v1beta1",
+                "NetworkAttachmentDefinition",
+                "NetworkAttachmentDefinition",
+            ),
             ("v1", "Lst", "List"),
             ("v1", "list", "List"),
             ("v1", "Podlist", "PodList"),
@@ -83,7 +95,10 @@ mod tests {
                       TrafficControl";
         for (api_version, kinds) in [
             ("v1", core),
-            ("apps/v1", "ControllerRevision DaemonSet Deployment ReplicaSet"),
+            (
+                "apps/v1",
+                "ControllerRevision DaemonSet Deployment ReplicaSet",
+            ),
             ("batch/v1", "Job CronJob"),
             ("extensions/v1beta1", "Ingress"),
             ("networking.k8s.io/v1", "Ingress NetworkPolicy"),
@@ -97,8 +112,16 @@ mod tests {
             ("apps.kruise.io/v1beta1", "StatefulSet"),
         ] {
             for kind in kinds.split_whitespace() {
-                assert_eq!(suggest_kind(api_version, kind), None, "{api_version} {kind}");
-                assert_eq!(suggest_kind(api_version, &format!("{kind}List")), None, "{api_version} {kind}List");
+                assert_eq!(
+                    suggest_kind(api_version, kind),
+                    None,
+                    "{api_version} {kind}"
+                );
+                assert_eq!(
+                    suggest_kind(api_version, &format!("{kind}List")),
+                    None,
+                    "{api_version} {kind}List"
+                );
             }
         }
     }

@@ -9,8 +9,12 @@ use serde_json::Value;
 pub(super) fn resolve_plain(text: &str) -> Option<Value> {
     Some(match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
-        "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => true.into(),
-        "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => false.into(),
+        "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {
+            true.into()
+        }
+        "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => {
+            false.into()
+        }
         ".nan" | ".NaN" | ".NAN" => return None,
         _ if matches!(strip_sign(text), ".inf" | ".Inf" | ".INF") => return None,
         _ => parse_number(text).unwrap_or_else(|| text.into()),
@@ -19,7 +23,9 @@ pub(super) fn resolve_plain(text: &str) -> Option<Value> {
 
 /// A number without a fraction is an integer, however it was written.
 pub(super) fn normalize_float(number: f64) -> Value {
-    let whole = (number.fract() == 0.0).then(|| format!("{number:.0}").parse::<i64>().ok()).flatten();
+    let whole = (number.fract() == 0.0)
+        .then(|| format!("{number:.0}").parse::<i64>().ok())
+        .flatten();
     whole.map_or_else(|| number.into(), Value::from)
 }
 
@@ -33,7 +39,12 @@ fn parse_number(text: &str) -> Option<Value> {
     }
     let text = text.replace('_', "");
     // Rust's own words for floats, `inf` and `nan`, are not finite.
-    parse_integer(&text).or_else(|| text.parse().ok().filter(|number: &f64| number.is_finite()).map(normalize_float))
+    parse_integer(&text).or_else(|| {
+        text.parse()
+            .ok()
+            .filter(|number: &f64| number.is_finite())
+            .map(normalize_float)
+    })
 }
 
 fn parse_integer(text: &str) -> Option<Value> {
@@ -45,6 +56,12 @@ fn parse_integer(text: &str) -> Option<Value> {
         [b'0', ..] => (8, digits),
         _ => (10, digits),
     };
-    let magnitude = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))?;
-    if text.starts_with('-') { 0_i64.checked_sub_unsigned(magnitude).map(Value::from) } else { Some(magnitude.into()) }
+    let magnitude = u64::from_str_radix(digits, radix)
+        .ok()
+        .filter(|_| !digits.starts_with('+'))?;
+    if text.starts_with('-') {
+        0_i64.checked_sub_unsigned(magnitude).map(Value::from)
+    } else {
+        Some(magnitude.into())
+    }
 }

@@ -25,7 +25,13 @@ impl Schemas {
     pub(super) fn check(&mut self, kind: Kind, object: &Value, place: &Place) -> Vec<Problem> {
         let schema = self.0.entry(kind).or_insert_with(|| build_schema(kind));
         let reference = reference_with_kind(kind, object);
-        let mut check = Check { schema, object: &reference, place, path: String::new(), problems: Vec::new() };
+        let mut check = Check {
+            schema,
+            object: &reference,
+            place,
+            path: String::new(),
+            problems: Vec::new(),
+        };
         check.check_value(object, schema);
         check.problems
     }
@@ -44,9 +50,14 @@ fn build_schema(kind: Kind) -> Value {
             schema
         }
         Kind::IpamClaim => {
-            let (mut schema, text) = (schema_of::<Namespace>(), serde_json::json!({"type": "string"}));
-            let object = |properties| serde_json::json!({"type": "object", "properties": properties});
-            schema["properties"]["spec"] = object(serde_json::json!({"network": text, "interface": text}));
+            let (mut schema, text) = (
+                schema_of::<Namespace>(),
+                serde_json::json!({"type": "string"}),
+            );
+            let object =
+                |properties| serde_json::json!({"type": "object", "properties": properties});
+            schema["properties"]["spec"] =
+                object(serde_json::json!({"network": text, "interface": text}));
             schema["properties"]["status"] = object(serde_json::json!({
                 "ips": {"type": "array", "items": text},
                 "ownerPod": object(serde_json::json!({"name": text})),
@@ -68,7 +79,9 @@ fn build_schema(kind: Kind) -> Value {
 
 /// The schema of a type, with the schemas of its nested types under `$defs`.
 fn schema_of<T: JsonSchema>() -> Value {
-    SchemaGenerator::default().into_root_schema_for::<T>().to_value()
+    SchemaGenerator::default()
+        .into_root_schema_for::<T>()
+        .to_value()
 }
 
 /// The validation of one object against the schema of its kind.
@@ -85,11 +98,15 @@ struct Check<'a> {
 impl<'a> Check<'a> {
     fn check_value(&mut self, value: &Value, schema: &'a Value) {
         let schema = match schema["$ref"].as_str() {
-            Some(reference) => self.schema.pointer(reference.trim_start_matches('#')).unwrap_or(&Value::Null),
+            Some(reference) => self
+                .schema
+                .pointer(reference.trim_start_matches('#'))
+                .unwrap_or(&Value::Null),
             None => schema,
         };
         // Quantities and ports. `null` counts as an absent field, whatever the type.
-        let any_scalar = schema["x-kubernetes-int-or-string"] == true && (value.is_number() || value.is_string());
+        let any_scalar = schema["x-kubernetes-int-or-string"] == true
+            && (value.is_number() || value.is_string());
         if value.is_null() || any_scalar || self.problems.len() == PROBLEMS_MAX {
             return;
         }
@@ -107,8 +124,16 @@ impl<'a> Check<'a> {
             (None, _) if schema["x-kubernetes-int-or-string"] != true => {}
             (expected, _) => {
                 let expected = expected.unwrap_or("a string or a number");
-                let problem = FieldProblem::wrong_type(self.object, self.path.as_str(), Some(value), expected);
-                self.problems.push(Problem::Field { place: self.place.clone(), problem: Box::new(problem) });
+                let problem = FieldProblem::wrong_type(
+                    self.object,
+                    self.path.as_str(),
+                    Some(value),
+                    expected,
+                );
+                self.problems.push(Problem::Field {
+                    place: self.place.clone(),
+                    problem: Box::new(problem),
+                });
             }
         }
     }
@@ -116,8 +141,13 @@ impl<'a> Check<'a> {
     fn check_fields(&mut self, fields: &Map<String, Value>, schema: &'a Value) {
         let known = schema["properties"].as_object();
         for (name, value) in fields {
-            match (known.and_then(|known| known.get(name)), schema.get("additionalProperties")) {
-                (Some(field), _) | (None, Some(field)) => self.check_child(|path| push_field(path, name), value, field),
+            match (
+                known.and_then(|known| known.get(name)),
+                schema.get("additionalProperties"),
+            ) {
+                (Some(field), _) | (None, Some(field)) => {
+                    self.check_child(|path| push_field(path, name), value, field)
+                }
                 (None, None) => {
                     // An object without properties holds anything, as `fieldsV1` does.
                     if let Some(known) = known.filter(|_| self.problems.len() < PROBLEMS_MAX) {

@@ -13,11 +13,18 @@ spec:
 const NODE: &str = "{apiVersion: v1, kind: Node, metadata: {name: a}}";
 
 fn names(manifests: &Manifests) -> Vec<String> {
-    manifests.objects().map(|object| object.reference().to_string()).collect()
+    manifests
+        .objects()
+        .map(|object| object.reference().to_string())
+        .collect()
 }
 
 fn refused(text: &str) -> Vec<String> {
-    read_text("x.yaml", text).expect_err("must be refused").iter().map(ToString::to_string).collect()
+    read_text("x.yaml", text)
+        .expect_err("must be refused")
+        .iter()
+        .map(ToString::to_string)
+        .collect()
 }
 
 #[test]
@@ -28,8 +35,15 @@ fn documents_and_lists_are_read_in_order_and_empty_documents_are_skipped() {
         NODE_B = NODE.replace("name: a", "name: b"),
     );
     let manifests = read_text("x.yaml", &text).expect("reads");
-    assert_eq!(names(&manifests), ["IPPool pods", "Node a", "Node b", "Namespace ns"]);
-    let places: Vec<String> = manifests.objects.iter().map(|placed| placed.place.to_string()).collect();
+    assert_eq!(
+        names(&manifests),
+        ["IPPool pods", "Node a", "Node b", "Namespace ns"]
+    );
+    let places: Vec<String> = manifests
+        .objects
+        .iter()
+        .map(|placed| placed.place.to_string())
+        .collect();
     assert_eq!(
         places,
         [
@@ -44,10 +58,17 @@ fn documents_and_lists_are_read_in_order_and_empty_documents_are_skipped() {
 
 #[test]
 fn items_of_a_typed_list_inherit_their_kind() {
-    let text = r#"{"kind": "NodeList", "apiVersion": "v1", "items": [{"metadata": {"name": "a"}}]}"#;
-    assert_eq!(names(&read_text("x.json", text).expect("reads")), ["Node a"]);
+    let text =
+        r#"{"kind": "NodeList", "apiVersion": "v1", "items": [{"metadata": {"name": "a"}}]}"#;
+    assert_eq!(
+        names(&read_text("x.json", text).expect("reads")),
+        ["Node a"]
+    );
     assert_eq!(names(&read_text("-", text).expect("reads")), ["Node a"]);
-    assert_eq!(names(&read_text("x.yaml", text).expect("reads")), ["Node a"]);
+    assert_eq!(
+        names(&read_text("x.yaml", text).expect("reads")),
+        ["Node a"]
+    );
 }
 
 #[test]
@@ -59,7 +80,11 @@ fn an_empty_list_holds_nothing() {
         "",
         "---\n---\n",
     ] {
-        assert_eq!(names(&read_text("x.yaml", text).expect("reads")).len(), 0, "{text}");
+        assert_eq!(
+            names(&read_text("x.yaml", text).expect("reads")).len(),
+            0,
+            "{text}"
+        );
     }
 }
 
@@ -86,7 +111,11 @@ fn other_kinds_are_skipped_with_a_line_each() {
 #[test]
 fn an_object_whose_kind_is_misspelt_is_never_skipped() {
     for (from, to, expected) in [
-        ("IPPool", "IpPool", "IpPool pods: kind: \"IpPool\" is not allowed: unsupported kind; did you mean IPPool?"),
+        (
+            "IPPool",
+            "IpPool",
+            "IpPool pods: kind: \"IpPool\" is not allowed: unsupported kind; did you mean IPPool?",
+        ),
         (
             "v1beta1",
             "v1alpha1",
@@ -96,7 +125,8 @@ fn an_object_whose_kind_is_misspelt_is_never_skipped() {
     ] {
         let text = POOL.replace(from, to);
         for strictness in [Strictness::Strict, Strictness::Lenient] {
-            let problems = read(&["-".into()], &mut text.as_bytes(), strictness).expect_err("must be refused");
+            let problems =
+                read(&["-".into()], &mut text.as_bytes(), strictness).expect_err("must be refused");
             let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
             assert_eq!(problems, [format!("-: document 1 (line 2): {expected}")]);
         }
@@ -105,9 +135,15 @@ fn an_object_whose_kind_is_misspelt_is_never_skipped() {
     let problems = refused(&format!("{{apiVersion: v1, kind: list, items: [{NODE}]}}"));
     assert!(problems[0].ends_with("did you mean List?"), "{problems:?}");
     let problems = refused("{apiVersion: v1, kind: List, items: {}}");
-    assert!(problems[0].ends_with("items: {} is not allowed: a list"), "{problems:?}");
+    assert!(
+        problems[0].ends_with("items: {} is not allowed: a list"),
+        "{problems:?}"
+    );
     let problems = refused(&format!("{{apiVersion: v1, kind: List, item: [{NODE}]}}"));
-    assert!(problems[0].ends_with("items: missing: a list"), "{problems:?}");
+    assert!(
+        problems[0].ends_with("items: missing: a list"),
+        "{problems:?}"
+    );
 }
 
 #[test]
@@ -128,69 +164,130 @@ fn every_problem_of_every_document_is_reported_with_its_location() {
         "x.yaml: document 7 (line 13), items[0]: Node A_B: metadata.name: \"A_B\" is not allowed: ",
     ];
     for (problem, expected) in problems.iter().zip(expected) {
-        assert!(problem.starts_with(expected), "{problem}\n  should begin with\n{expected}");
+        assert!(
+            problem.starts_with(expected),
+            "{problem}\n  should begin with\n{expected}"
+        );
     }
 }
 
 #[test]
 fn invalid_yaml_is_reported_with_its_line_and_duplicate_keys_are_rejected() {
     let problems = refused("a: [1\n");
-    assert!(problems[0].starts_with("x.yaml: document 1"), "{problems:?}");
+    assert!(
+        problems[0].starts_with("x.yaml: document 1"),
+        "{problems:?}"
+    );
     let problems = refused("apiVersion: v1\nkind: Node\nkind: Pod\n");
-    assert!(problems[0].contains("line 3") && problems[0].contains("kind"), "{problems:?}");
+    assert!(
+        problems[0].contains("line 3") && problems[0].contains("kind"),
+        "{problems:?}"
+    );
     let problems = read_text("x.json", "{\"a\": ]").expect_err("must be refused");
-    assert_eq!(problems[0].to_string(), "x.json: document 1: expected value at line 1 column 7");
+    assert_eq!(
+        problems[0].to_string(),
+        "x.json: document 1: expected value at line 1 column 7"
+    );
 }
 
 #[test]
 fn a_repeated_key_is_refused_in_json_too() {
     let text = r#"{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "a", "name": "b"}}"#;
     let problems = read_text("x.json", text).expect_err("must be refused");
-    assert!(problems[0].to_string().ends_with("Node b: duplicate key \"name\""), "{problems:?}");
+    assert!(
+        problems[0]
+            .to_string()
+            .ends_with("Node b: duplicate key \"name\""),
+        "{problems:?}"
+    );
     let lenient = read(&["-".into()], &mut text.as_bytes(), Strictness::Lenient).expect("reads");
-    assert_eq!((names(&lenient), lenient.notes.len()), (vec!["Node b".to_owned()], 1));
+    assert_eq!(
+        (names(&lenient), lenient.notes.len()),
+        (vec!["Node b".to_owned()], 1)
+    );
 }
 
 #[test]
 fn a_document_after_one_with_a_repeated_key_is_still_read() {
-    let problems =
-        refused("{apiVersion: v1, kind: Secret, a: 1, a: 2}\n---\n{apiVersion: v1, kind: Node, metadata: {name: 7}}\n");
+    let problems = refused(
+        "{apiVersion: v1, kind: Secret, a: 1, a: 2}\n---\n{apiVersion: v1, kind: Node, metadata: {name: 7}}\n",
+    );
     assert_eq!(problems.len(), 2, "{problems:?}");
-    assert!(problems[1].starts_with("x.yaml: document 2"), "{problems:?}");
+    assert!(
+        problems[1].starts_with("x.yaml: document 2"),
+        "{problems:?}"
+    );
 }
 
 /// Reads files of these names and texts with only `left` bytes of the budget remaining.
 fn within(left: usize, files: &[(&str, &str)]) -> Vec<String> {
     let mut reader = Reader::default();
-    reader.budget.charge(PARSED_MAX - left).expect("it is not spent");
+    reader
+        .budget
+        .charge(PARSED_MAX - left)
+        .expect("it is not spent");
     for (name, text) in files {
         reader.read_file(&(*name).into(), (*text).into());
     }
-    reader.finish().err().unwrap_or_default().iter().map(ToString::to_string).collect()
+    reader
+        .finish()
+        .err()
+        .unwrap_or_default()
+        .iter()
+        .map(ToString::to_string)
+        .collect()
 }
 
 #[test]
 fn one_budget_bounds_all_files_documents_and_formats() {
-    let json = format!(r#"{{"apiVersion": "v1", "kind": "Secret", "data": [{}0]}}"#, "0,".repeat(500));
+    let json = format!(
+        r#"{{"apiVersion": "v1", "kind": "Secret", "data": [{}0]}}"#,
+        "0,".repeat(500)
+    );
     let yaml = format!("---\n{json}\n");
-    assert_eq!(within(100_000, &[("a.json", &json), ("b.yaml", &yaml)]), [""; 0]);
-    let line = |i: u32| format!("a{i}: &a{i} [{}]\n", [format!("*a{}", i - 1).as_str(); 10].join(", "));
-    let bomb: String = ["a0: &a0 [x, x, x, x]\n".to_owned()].into_iter().chain((1..12).map(line)).collect();
+    assert_eq!(
+        within(100_000, &[("a.json", &json), ("b.yaml", &yaml)]),
+        [""; 0]
+    );
+    let line = |i: u32| {
+        format!(
+            "a{i}: &a{i} [{}]\n",
+            [format!("*a{}", i - 1).as_str(); 10].join(", ")
+        )
+    };
+    let bomb: String = ["a0: &a0 [x, x, x, x]\n".to_owned()]
+        .into_iter()
+        .chain((1..12).map(line))
+        .collect();
     let long = format!("a: &a {}\nb: [{}]", "x".repeat(1_000), "*a, ".repeat(100));
-    let pods =
-        (0..10).map(|at| format!("---\n{{apiVersion: v1, kind: Pod, metadata: {{name: p{at}, namespace: a}}}}\n"));
+    let pods = (0..10).map(|at| {
+        format!("---\n{{apiVersion: v1, kind: Pod, metadata: {{name: p{at}, namespace: a}}}}\n")
+    });
     let labels = format!("{{l: {}}}", "x".repeat(10_000));
-    let namespace = format!("{{apiVersion: v1, kind: Namespace, metadata: {{name: a, labels: {labels}}}}}");
+    let namespace =
+        format!("{{apiVersion: v1, kind: Namespace, metadata: {{name: a, labels: {labels}}}}}");
     for (files, place) in [
-        (&[("a.json", &*json), ("b.yaml", &yaml), ("c.json", &json)][..], "c.json: document 1"),
+        (
+            &[("a.json", &*json), ("b.yaml", &yaml), ("c.json", &json)][..],
+            "c.json: document 1",
+        ),
         (&[("a.yaml", &yaml.repeat(9))], "a.yaml: document 3"),
         (&[("a.json", &json.repeat(9))], "a.json: document 3"),
         (&[("bomb.yaml", &bomb)], "bomb.yaml: document 1"),
         (&[("long.yaml", &long)], "long.yaml: document 1"),
-        (&[("pods.yaml", &pods.collect::<String>()), ("namespace.yaml", &namespace)], "pods.yaml: document"),
+        (
+            &[
+                ("pods.yaml", &pods.collect::<String>()),
+                ("namespace.yaml", &namespace),
+            ],
+            "pods.yaml: document",
+        ),
     ] {
         let problems = within(100_000, files);
-        assert!(matches!(&problems[..], [it] if it.starts_with(place) && it.contains("512 MiB")), "{problems:?}");
+        assert!(
+            matches!(&problems[..], [it] if it.starts_with(place) && it.contains("512 MiB")),
+            "{problems:?}"
+        );
     }
 }
 
@@ -203,19 +300,36 @@ fn reading_stops_after_many_errors() {
 fn values(bytes: impl Into<Vec<u8>>) -> Result<Vec<Value>, ParseError> {
     let text = encoding::decode(bytes.into()).map_err(|why| ParseError::Invalid(why.to_owned()))?;
     let (mut documents, mut budget) = (Documents::new(&text, false), Budget::default());
-    std::iter::from_fn(|| documents.next_document(&mut budget).transpose()).map(|read| Ok(read?.value)).collect()
+    std::iter::from_fn(|| documents.next_document(&mut budget).transpose())
+        .map(|read| Ok(read?.value))
+        .collect()
 }
 
 /// The API server tier checks the same file with kubectl.
 #[test]
 fn values_are_those_that_kubectl_reads() {
-    let [document] = &values(include_str!("../testdata/kubectl.yaml")).expect("reads")[..] else { panic!("one") };
+    let [document] = &values(include_str!("../testdata/kubectl.yaml")).expect("reads")[..] else {
+        panic!("one")
+    };
     for case in document["cases"].as_array().expect("a list") {
-        let expected: Value = serde_json::from_str(case["json"].as_str().expect("a text")).expect("JSON");
+        let expected: Value =
+            serde_json::from_str(case["json"].as_str().expect("a text")).expect("JSON");
         assert_eq!(case["yaml"], expected);
     }
-    for text in ["a: .inf", "a: .NaN", "~: a", "[]: a", "a: !!int x", "a: &a [*a]", "<<: 1", "a: &a 1\n---\nb: *a"] {
-        assert!(matches!(values(text), Err(ParseError::Invalid(_))), "{text}");
+    for text in [
+        "a: .inf",
+        "a: .NaN",
+        "~: a",
+        "[]: a",
+        "a: !!int x",
+        "a: &a [*a]",
+        "<<: 1",
+        "a: &a 1\n---\nb: *a",
+    ] {
+        assert!(
+            matches!(values(text), Err(ParseError::Invalid(_))),
+            "{text}"
+        );
     }
 }
 
@@ -224,28 +338,55 @@ fn an_exported_string_is_read_as_that_string() {
     let texts = "0440 0o7 0O7 0X1f 0B1 08 1_000 1_ 1e3 1. .5 +1 -0x1 0_8 y N on Off ~ null .inf << 2001-01-01";
     for text in texts.split(' ') {
         let value = serde_json::json!({text: text});
-        assert_eq!(values(holdfast_k8s_objects::text::to_yaml(&value).expect("is written")), Ok(vec![value]));
+        assert_eq!(
+            values(holdfast_k8s_objects::text::to_yaml(&value).expect("is written")),
+            Ok(vec![value])
+        );
     }
 }
 
 #[test]
 fn encodings_and_formats_are_found_by_content() {
     let one = serde_json::json!({"a": "é", "b": 1000});
-    for text in ["a: é\r\nb: 1e3\r\n", r#"{"a": "é", "b": 1e3}"#, r#"{"a": "é", "b": 1000.0,}"#] {
+    for text in [
+        "a: é\r\nb: 1e3\r\n",
+        r#"{"a": "é", "b": 1e3}"#,
+        r#"{"a": "é", "b": 1000.0,}"#,
+    ] {
         let marked = format!("\u{feff}{text}");
-        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-        for bytes in [text.into(), marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+        let utf16 =
+            |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+        for bytes in [
+            text.into(),
+            marked.clone().into(),
+            utf16(u16::to_le_bytes),
+            utf16(u16::to_be_bytes),
+        ] {
             assert_eq!(values(bytes), Ok(vec![one.clone()]), "{text}");
         }
-        assert_eq!(values(format!("{marked}\n---\n{marked}")), Ok(vec![one.clone(); 2]), "{text}");
-        assert!(values(&utf16(u16::to_le_bytes)[2..]).is_err(), "UTF-16 needs its mark");
+        assert_eq!(
+            values(format!("{marked}\n---\n{marked}")),
+            Ok(vec![one.clone(); 2]),
+            "{text}"
+        );
+        assert!(
+            values(&utf16(u16::to_le_bytes)[2..]).is_err(),
+            "UTF-16 needs its mark"
+        );
     }
-    assert_eq!(values(*b"# caf\xe9\na: 1"), Ok(vec![serde_json::json!({"a": 1})]));
+    assert_eq!(
+        values(*b"# caf\xe9\na: 1"),
+        Ok(vec![serde_json::json!({"a": 1})])
+    );
 }
 
 #[test]
 fn a_label_without_a_value_is_empty() {
-    let manifests = read_text("x.yaml", &NODE.replace("name: a", "name: a, labels: {gateway: }")).expect("reads");
+    let manifests = read_text(
+        "x.yaml",
+        &NODE.replace("name: a", "name: a, labels: {gateway: }"),
+    )
+    .expect("reads");
     assert_eq!(manifests.objects[0].object.metadata().labels["gateway"], "");
 }
 
@@ -256,39 +397,86 @@ fn a_pool_of_v1alpha2_is_converted() {
         format!("{{{head}, spec: {{ipVersion: 4, ipRanges: [{ranges}]}}}}")
     };
     let range = "{cidr: 10.0.0.0/24, gateway: 10.0.0.1, prefixLength: 24}";
-    let object = |text: &str| read_text("x.yaml", text).expect("reads").objects.remove(0).object;
+    let object = |text: &str| {
+        read_text("x.yaml", text)
+            .expect("reads")
+            .objects
+            .remove(0)
+            .object
+    };
     assert_eq!(object(&former(range)), object(POOL));
-    let problems = refused(&former(&format!("{range}, {}", range.replace("10.0.0", "10.0.1"))));
-    assert!(problems[0].contains("spec.ipRanges[1]") && problems[0].contains("one IPPool for each"), "{problems:?}");
+    let problems = refused(&former(&format!(
+        "{range}, {}",
+        range.replace("10.0.0", "10.0.1")
+    )));
+    assert!(
+        problems[0].contains("spec.ipRanges[1]") && problems[0].contains("one IPPool for each"),
+        "{problems:?}"
+    );
     let problems = refused(&former(&range.replace("10.0.0.1", "router")));
-    assert!(problems[0].contains("spec.ipRanges[0].gateway"), "{problems:?}");
-    assert!(refused(&POOL.replace("v1beta1", "v1alpha2"))[0].ends_with("only with apiVersion crd.antrea.io/v1beta1"));
+    assert!(
+        problems[0].contains("spec.ipRanges[0].gateway"),
+        "{problems:?}"
+    );
+    assert!(
+        refused(&POOL.replace("v1beta1", "v1alpha2"))[0]
+            .ends_with("only with apiVersion crd.antrea.io/v1beta1")
+    );
 }
 
 #[test]
 fn the_files_of_kustomize_and_helm_are_skipped_and_templates_are_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("written");
-    let read = || read(&[dir.path().to_owned()], &mut std::io::empty(), Strictness::Strict);
+    let read = || {
+        read(
+            &[dir.path().to_owned()],
+            &mut std::io::empty(),
+            Strictness::Strict,
+        )
+    };
     write("kustomization.yaml", "resources: [pool.yaml]");
-    write("Chart.yaml", "{apiVersion: v2, name: pools, version: 1.0.0}");
+    write(
+        "Chart.yaml",
+        "{apiVersion: v2, name: pools, version: 1.0.0}",
+    );
     write("values.yaml", "kind: small");
     write("values-node.yaml", NODE);
     let manifests = read().expect("reads");
-    assert_eq!((names(&manifests), manifests.notes.len()), (vec!["Node a".to_owned()], 3));
-    assert!(manifests.notes[1].contains(&format!("`kubectl kustomize {} |", dir.path().display())), "{manifests:?}");
-    write("pool.yaml", &POOL.replace("name: pods", "name: {{ .Values.name }}"));
+    assert_eq!(
+        (names(&manifests), manifests.notes.len()),
+        (vec!["Node a".to_owned()], 3)
+    );
+    assert!(
+        manifests.notes[1].contains(&format!("`kubectl kustomize {} |", dir.path().display())),
+        "{manifests:?}"
+    );
+    write(
+        "pool.yaml",
+        &POOL.replace("name: pods", "name: {{ .Values.name }}"),
+    );
     let problems = read().expect_err("must be refused");
-    assert!(matches!(&problems[..], [it] if it.to_string().contains("run `helm template /")), "{problems:?}");
+    assert!(
+        matches!(&problems[..], [it] if it.to_string().contains("run `helm template /")),
+        "{problems:?}"
+    );
 }
 
 #[test]
 fn depth_is_bounded_in_yaml_and_json() {
     let deep = format!("{}{}", "[".repeat(5_000), "]".repeat(5_000));
     assert_eq!(refused(&deep).len(), 1);
-    assert_eq!(read_text("x.json", &format!("{{\"a\": {deep}}}")).expect_err("must be refused").len(), 1);
+    assert_eq!(
+        read_text("x.json", &format!("{{\"a\": {deep}}}"))
+            .expect_err("must be refused")
+            .len(),
+        1
+    );
     let line = |i: u32| format!("a{i}: &a{i} [[[[*a{}]]]]\n", i - 1);
-    let chain: String = ["a0: &a0 x\n".to_owned()].into_iter().chain((1..99).map(line)).collect();
+    let chain: String = ["a0: &a0 x\n".to_owned()]
+        .into_iter()
+        .chain((1..99).map(line))
+        .collect();
     assert!(refused(&chain)[0].ends_with("aliases nest deeper than 100 levels"));
 }
 
@@ -309,8 +497,11 @@ fn a_directory_is_read_in_name_order_without_dotfiles() {
         fs::create_dir_all(path.parent().expect("has one")).expect("made");
         fs::write(path, NODE.replace("name: a", &format!("name: {node}"))).expect("written");
     };
-    fs::write(dir.path().join("30.json"), r#"{"apiVersion":"v1","kind":"Node","metadata":{"name":"three"}}"#)
-        .expect("written");
+    fs::write(
+        dir.path().join("30.json"),
+        r#"{"apiVersion":"v1","kind":"Node","metadata":{"name":"three"}}"#,
+    )
+    .expect("written");
     write("10.yaml", "one");
     write("20/b.yml", "two-b");
     write("20/a.yaml", "two-a");
@@ -318,10 +509,27 @@ fn a_directory_is_read_in_name_order_without_dotfiles() {
     write("..data/x.yaml", "hidden");
     write("notes.txt", "text");
     let mut stdin = NODE.as_bytes();
-    let paths = [dir.path().to_owned(), PathBuf::from("-"), dir.path().join("notes.txt")];
+    let paths = [
+        dir.path().to_owned(),
+        PathBuf::from("-"),
+        dir.path().join("notes.txt"),
+    ];
     let manifests = read(&paths, &mut stdin, Strictness::Strict).expect("reads");
-    assert_eq!(names(&manifests), ["Node one", "Node two-a", "Node two-b", "Node three", "Node a", "Node text"]);
-    assert_eq!(manifests.objects[4].place.to_string(), "-: document 1 (line 1)");
+    assert_eq!(
+        names(&manifests),
+        [
+            "Node one",
+            "Node two-a",
+            "Node two-b",
+            "Node three",
+            "Node a",
+            "Node text"
+        ]
+    );
+    assert_eq!(
+        manifests.objects[4].place.to_string(),
+        "-: document 1 (line 1)"
+    );
 }
 
 #[test]
@@ -330,15 +538,30 @@ fn problems_of_all_files_are_collected() {
     fs::write(dir.path().join("a.yaml"), "a: [").expect("written");
     fs::write(dir.path().join("b.yaml"), "{kind: Node}").expect("written");
     let paths = [dir.path().to_owned(), dir.path().join("missing")];
-    let problems = read(&paths, &mut std::io::empty(), Strictness::Strict).expect_err("must be refused");
+    let problems =
+        read(&paths, &mut std::io::empty(), Strictness::Strict).expect_err("must be refused");
     assert_eq!(problems.len(), 3, "{problems:?}");
     assert!(matches!(&problems[0], Problem::Unreadable { path, .. } if path.ends_with("missing")));
 }
 
 #[test]
 fn a_file_over_the_size_limit_is_rejected() {
-    let problems = read(&["-".into()], &mut std::io::repeat(b' '), Strictness::Strict).expect_err("must be refused");
-    assert!(matches!(&problems[..], [Problem::TooLarge { limit: FILE_MAX, .. }]), "{problems:?}");
+    let problems = read(
+        &["-".into()],
+        &mut std::io::repeat(b' '),
+        Strictness::Strict,
+    )
+    .expect_err("must be refused");
+    assert!(
+        matches!(
+            &problems[..],
+            [Problem::TooLarge {
+                limit: FILE_MAX,
+                ..
+            }]
+        ),
+        "{problems:?}"
+    );
 }
 
 proptest::proptest! {

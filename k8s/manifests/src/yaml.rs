@@ -28,7 +28,13 @@ impl<'a> Yaml<'a> {
         let mut options = Options::default();
         options.set_emit_comments(false);
         let parser = Parser::new_from_str_with_options(text, options);
-        Yaml { parser, skipped, at: Marker::default(), anchors: BTreeMap::new(), duplicates: Vec::new() }
+        Yaml {
+            parser,
+            skipped,
+            at: Marker::default(),
+            anchors: BTreeMap::new(),
+            duplicates: Vec::new(),
+        }
     }
 
     /// The line that was read last, from 1.
@@ -37,7 +43,10 @@ impl<'a> Yaml<'a> {
     }
 
     /// Parses the next non-empty document. Must not be called after an error.
-    pub(super) fn next_document(&mut self, budget: &mut Budget) -> Result<Option<Document>, ParseError> {
+    pub(super) fn next_document(
+        &mut self,
+        budget: &mut Budget,
+    ) -> Result<Option<Document>, ParseError> {
         loop {
             let event = match self.next_event()? {
                 Event::StreamEnd => return Ok(None),
@@ -48,7 +57,11 @@ impl<'a> Yaml<'a> {
             let value = self.parse_node(event, 0, budget)?;
             self.anchors.clear();
             if !value.is_null() {
-                return Ok(Some(Document { value, line, duplicates: std::mem::take(&mut self.duplicates) }));
+                return Ok(Some(Document {
+                    value,
+                    line,
+                    duplicates: std::mem::take(&mut self.duplicates),
+                }));
             }
         }
     }
@@ -68,7 +81,11 @@ impl<'a> Yaml<'a> {
     }
 
     fn with_position(&self, what: &str) -> String {
-        format!("{what} at line {} column {}", self.line(), self.at.col() + 1)
+        format!(
+            "{what} at line {} column {}",
+            self.line(),
+            self.at.col() + 1
+        )
     }
 
     fn syntax_error(&self, what: &str) -> ParseError {
@@ -76,20 +93,26 @@ impl<'a> Yaml<'a> {
     }
 
     /// Parses the value that begins with this event.
-    fn parse_node(&mut self, event: Event<'a>, depth: usize, budget: &mut Budget) -> Result<Value, ParseError> {
+    fn parse_node(
+        &mut self,
+        event: Event<'a>,
+        depth: usize,
+        budget: &mut Budget,
+    ) -> Result<Value, ParseError> {
         if depth > NESTING_MAX {
             return Err(self.syntax_error(&format!("nested deeper than {NESTING_MAX} levels")));
         }
         budget.charge_value(event.scalar().map_or(0, |(text, _)| text.len()))?;
         let anchor = event.anchor_id();
         let value = match event {
-            Event::Scalar(text, style, _, tag) => {
-                resolve_scalar(&text, style, tag.as_deref()).map_err(|what| self.syntax_error(what))?
-            }
+            Event::Scalar(text, style, _, tag) => resolve_scalar(&text, style, tag.as_deref())
+                .map_err(|what| self.syntax_error(what))?,
             Event::SequenceStart(..) => self.parse_sequence(depth + 1, budget)?,
             Event::MappingStart(..) => self.parse_mapping(depth + 1, budget)?,
             Event::Alias(id) => budget.clone_value(
-                self.anchors.get(&id).ok_or_else(|| self.syntax_error("an anchor contains itself"))?,
+                self.anchors
+                    .get(&id)
+                    .ok_or_else(|| self.syntax_error("an anchor contains itself"))?,
                 depth,
             )?,
             _ => return Err(self.syntax_error("expected a value")),
@@ -148,7 +171,11 @@ impl<'a> Yaml<'a> {
     }
 
     /// The fields after `<<`, with those that take precedence last.
-    fn parse_merge(&mut self, depth: usize, budget: &mut Budget) -> Result<Vec<(String, Value)>, ParseError> {
+    fn parse_merge(
+        &mut self,
+        depth: usize,
+        budget: &mut Budget,
+    ) -> Result<Vec<(String, Value)>, ParseError> {
         let event = self.next_event()?;
         let maps = match self.parse_node(event, depth, budget)? {
             Value::Array(maps) => maps,
@@ -156,26 +183,45 @@ impl<'a> Yaml<'a> {
         };
         let mut fields = Vec::new();
         for map in maps.into_iter().rev() {
-            let Value::Object(map) = map else { return Err(self.syntax_error("<< takes a map, or a list of maps")) };
+            let Value::Object(map) = map else {
+                return Err(self.syntax_error("<< takes a map, or a list of maps"));
+            };
             // For the copy of each key, and for its place in this list.
-            map.keys().try_for_each(|key| budget.charge_value(key.len()))?;
+            map.keys()
+                .try_for_each(|key| budget.charge_value(key.len()))?;
             fields.extend(map);
         }
         Ok(fields)
     }
 }
 
-fn resolve_scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, &'static str> {
+fn resolve_scalar(
+    text: &str,
+    style: ScalarStyle,
+    tag: Option<&Tag>,
+) -> Result<Value, &'static str> {
     let plain = || scalar::resolve_plain(text).ok_or("infinity and NaN are not allowed");
-    let checked = |fits: fn(&Value) -> bool| Some(plain()?).filter(fits).ok_or("the value does not match its tag");
-    let Some(tag) = tag else { return if style == ScalarStyle::Plain { plain() } else { Ok(text.into()) } };
+    let checked = |fits: fn(&Value) -> bool| {
+        Some(plain()?)
+            .filter(fits)
+            .ok_or("the value does not match its tag")
+    };
+    let Some(tag) = tag else {
+        return if style == ScalarStyle::Plain {
+            plain()
+        } else {
+            Ok(text.into())
+        };
+    };
     match tag.suffix_in_namespace("tag:yaml.org,2002:").as_deref() {
         Some("null") => checked(Value::is_null),
         Some("bool") => checked(Value::is_boolean),
         Some("int") => checked(|value| value.is_i64() || value.is_u64()),
         Some("float") => checked(Value::is_number),
         Some("binary") => {
-            let bytes = BASE64_STANDARD.decode(text.replace('\n', "")).map_err(|_| "!!binary takes base64")?;
+            let bytes = BASE64_STANDARD
+                .decode(text.replace('\n', ""))
+                .map_err(|_| "!!binary takes base64")?;
             Ok(String::from_utf8_lossy(&bytes).into())
         }
         _ => Ok(text.into()),

@@ -67,6 +67,8 @@ impl CiliumGateway {
 impl CiliumPolicy {
     /// The IPs that its gateways name.
     pub fn named_addresses(&self) -> impl Iterator<Item = IpAddr> {
-        std::iter::once(&self.spec.egress_gateway).chain(&self.spec.egress_gateways).filter_map(CiliumGateway::address)
+        std::iter::once(&self.spec.egress_gateway)
+            .chain(&self.spec.egress_gateways)
+            .filter_map(CiliumGateway::address)
     }
 }

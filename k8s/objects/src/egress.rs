@@ -33,7 +33,11 @@ pub struct EgressSpec {
     )]
     pub egress_ips: Vec<Name>,
     /// The pool of `egressIP`.
-    #[serde(rename = "externalIPPool", default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        rename = "externalIPPool",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
     pub external_ip_pool: Option<Name>,
     /// The pools of `egressIPs`.
     #[serde(

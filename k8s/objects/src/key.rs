@@ -23,7 +23,11 @@ pub struct Key {
 impl Key {
     /// The key of an object of a cluster-scoped kind.
     pub fn cluster(kind: Kind, name: Name) -> Key {
-        Key { kind, namespace: "".into(), name }
+        Key {
+            kind,
+            namespace: "".into(),
+            name,
+        }
     }
 
     /// The key of a pool.
@@ -37,16 +41,26 @@ impl Key {
 
     /// The key of a Pod.
     pub fn pod(namespace: &Name, name: &Name) -> Key {
-        Key { kind: Kind::Pod, namespace: namespace.clone(), name: name.clone() }
+        Key {
+            kind: Kind::Pod,
+            namespace: namespace.clone(),
+            name: name.clone(),
+        }
     }
 
     /// The key of the StatefulSet that has a reservation, or of the IPAMClaim.
     pub fn stateful_set(id: &StatefulSetId) -> Key {
         let (kind, name) = match id.owner() {
-            ReservationOwner::StatefulSet(set) | ReservationOwner::Network { set, .. } => (Kind::StatefulSet, set),
+            ReservationOwner::StatefulSet(set) | ReservationOwner::Network { set, .. } => {
+                (Kind::StatefulSet, set)
+            }
             ReservationOwner::IpamClaim(claim) => (Kind::IpamClaim, claim),
         };
-        Key { kind, namespace: id.namespace.clone(), name: name.into() }
+        Key {
+            kind,
+            namespace: id.namespace.clone(),
+            name: name.into(),
+        }
     }
 
     /// The key of an Egress of the ledger, or of the Cilium policy that it was made for.
@@ -75,8 +89,14 @@ impl Key {
         Some(match self.kind {
             Kind::Namespace | Kind::Network | Kind::CiliumPolicy => return None,
             Kind::IpamClaim => ObjectId::Reservation(StatefulSetId::for_claim(&namespace, &name)),
-            Kind::IpPool => ObjectId::Pool(PoolId { kind: PoolKind::IpPool, name }),
-            Kind::ExternalIpPool => ObjectId::Pool(PoolId { kind: PoolKind::ExternalIpPool, name }),
+            Kind::IpPool => ObjectId::Pool(PoolId {
+                kind: PoolKind::IpPool,
+                name,
+            }),
+            Kind::ExternalIpPool => ObjectId::Pool(PoolId {
+                kind: PoolKind::ExternalIpPool,
+                name,
+            }),
             Kind::Node => ObjectId::Node(name),
             Kind::Pod => ObjectId::Pod(namespace, name),
             Kind::StatefulSet => ObjectId::Reservation(StatefulSetId { namespace, name }),

@@ -21,10 +21,15 @@ impl Lane {
     /// The lane of a kind.
     pub fn of(kind: Kind) -> Lane {
         match kind {
-            Kind::ExternalIpPool | Kind::Node | Kind::Egress | Kind::CiliumPolicy => Lane::Placement,
-            Kind::Namespace | Kind::IpPool | Kind::Pod | Kind::StatefulSet | Kind::Network | Kind::IpamClaim => {
-                Lane::Addresses
+            Kind::ExternalIpPool | Kind::Node | Kind::Egress | Kind::CiliumPolicy => {
+                Lane::Placement
             }
+            Kind::Namespace
+            | Kind::IpPool
+            | Kind::Pod
+            | Kind::StatefulSet
+            | Kind::Network
+            | Kind::IpamClaim => Lane::Addresses,
         }
     }
 

@@ -20,10 +20,15 @@ impl Launcher {
     /// `None` for any other Pod.
     pub fn from_pod(pod: &ObjectMeta) -> Option<Launcher> {
         let owner = pod.controller()?;
-        let is_instance = &*owner.kind == "VirtualMachineInstance" && owner.api_version.starts_with("kubevirt.io/");
+        let is_instance = &*owner.kind == "VirtualMachineInstance"
+            && owner.api_version.starts_with("kubevirt.io/");
         Some(Launcher {
             instance_uid: owner.uid.clone().filter(|_| is_instance)?,
-            migration: pod.labels.get(MIGRATION_LABEL).filter(|uid| !uid.is_empty()).cloned(),
+            migration: pod
+                .labels
+                .get(MIGRATION_LABEL)
+                .filter(|uid| !uid.is_empty())
+                .cloned(),
             created: pod.creation_timestamp,
         })
     }

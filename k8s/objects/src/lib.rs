@@ -57,7 +57,9 @@ pub use node::{Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, Taint};
 pub use pod::{POD_NAME_LABEL, Pod, PodIp, PodSpec, PodStatus};
 pub use pool::{ExternalIpPool, ExternalIpPoolSpec, IpPool, IpPoolSpec, IpRange, SubnetInfo};
 pub use selector::{LabelSelector, LabelSelectorRequirement};
-pub use stateful_set::{Ordinals, PodTemplate, StatefulSet, StatefulSetSpec, StatefulSetStatus, TemplateMeta};
+pub use stateful_set::{
+    Ordinals, PodTemplate, StatefulSet, StatefulSetSpec, StatefulSetStatus, TemplateMeta,
+};
 
 use crate::problem::{FieldProblem, push_field, push_index};
 
@@ -133,7 +135,10 @@ impl Kind {
 
     /// Whether its objects live in a namespace.
     pub fn namespaced(self) -> bool {
-        matches!(self, Kind::Pod | Kind::StatefulSet | Kind::Network | Kind::IpamClaim)
+        matches!(
+            self,
+            Kind::Pod | Kind::StatefulSet | Kind::Network | Kind::IpamClaim
+        )
     }
 
     /// Whether its CRD is another project's, which a cluster may not have.
@@ -143,7 +148,9 @@ impl Kind {
 
     /// Looks up a supported kind by API version and name.
     pub fn find(api_version: &str, name: &str) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| kind.name() == name && kind.api_version() == api_version)
+        Kind::ALL
+            .into_iter()
+            .find(|kind| kind.name() == name && kind.api_version() == api_version)
     }
 }
 
@@ -235,7 +242,12 @@ impl Object {
 
 /// The reference that an untyped object's `kind` and `metadata` give, for messages.
 pub fn reference_from_json(value: &Value) -> ObjectRef {
-    let text = |pointer| value.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty());
+    let text = |pointer| {
+        value
+            .pointer(pointer)
+            .and_then(Value::as_str)
+            .filter(|text| !text.is_empty())
+    };
     ObjectRef {
         kind: text("/kind").unwrap_or("object").into(),
         namespace: text("/metadata/namespace").map(Name::from),
@@ -245,9 +257,17 @@ pub fn reference_from_json(value: &Value) -> ObjectRef {
 
 /// The reference of an untyped object whose kind is known.
 pub fn reference_with_kind(kind: Kind, value: &Value) -> ObjectRef {
-    let ObjectRef { namespace, name, .. } = reference_from_json(value);
-    let namespace = kind.namespaced().then(|| namespace.unwrap_or_else(|| "default".into()));
-    ObjectRef { kind: kind.name().into(), namespace, name }
+    let ObjectRef {
+        namespace, name, ..
+    } = reference_from_json(value);
+    let namespace = kind
+        .namespaced()
+        .then(|| namespace.unwrap_or_else(|| "default".into()));
+    ObjectRef {
+        kind: kind.name().into(),
+        namespace,
+        name,
+    }
 }
 
 fn deserialize_as<T: DeserializeOwned>(kind: Kind, value: &Value) -> Result<T, FieldProblem> {
@@ -255,7 +275,11 @@ fn deserialize_as<T: DeserializeOwned>(kind: Kind, value: &Value) -> Result<T, F
 }
 
 /// Converts a serde error into the field's path, its value and the allowed values.
-fn to_field_problem(kind: Kind, value: &Value, error: &serde_path_to_error::Error<serde_json::Error>) -> FieldProblem {
+fn to_field_problem(
+    kind: Kind,
+    value: &Value,
+    error: &serde_path_to_error::Error<serde_json::Error>,
+) -> FieldProblem {
     let object = reference_with_kind(kind, value);
     let mut path = String::new();
     let mut held = Some(value);
@@ -273,11 +297,16 @@ fn to_field_problem(kind: Kind, value: &Value, error: &serde_path_to_error::Erro
         });
     }
     let message = error.inner().to_string();
-    if let Some(field) = message.strip_prefix("missing field `").and_then(|rest| rest.strip_suffix('`')) {
+    if let Some(field) = message
+        .strip_prefix("missing field `")
+        .and_then(|rest| rest.strip_suffix('`'))
+    {
         push_field(&mut path, field);
         return FieldProblem::missing(&object, path, "it is required");
     }
-    let expected = message.split_once(", expected ").map_or(message.as_str(), |(_, expected)| expected);
+    let expected = message
+        .split_once(", expected ")
+        .map_or(message.as_str(), |(_, expected)| expected);
     FieldProblem::wrong_type(&object, path, held, expected)
 }
 
@@ -295,9 +324,21 @@ mod tests {
     #[test]
     fn a_wrong_type_is_reported_with_the_value_and_the_allowed_values() {
         let cases = [
-            (Kind::Node, json!({}), ("metadata", "nothing", "it is required")),
-            (Kind::Node, json!({"metadata": {}}), ("metadata.name", "nothing", "it is required")),
-            (Kind::Node, json!({"metadata": {"name": 5}}), ("metadata.name", "5", "a string, in quotes")),
+            (
+                Kind::Node,
+                json!({}),
+                ("metadata", "nothing", "it is required"),
+            ),
+            (
+                Kind::Node,
+                json!({"metadata": {}}),
+                ("metadata.name", "nothing", "it is required"),
+            ),
+            (
+                Kind::Node,
+                json!({"metadata": {"name": 5}}),
+                ("metadata.name", "5", "a string, in quotes"),
+            ),
             (
                 Kind::Node,
                 json!({"metadata": {"name": "a", "labels": {"on": true}}}),
@@ -311,10 +352,22 @@ mod tests {
             (
                 Kind::Node,
                 json!({"metadata": {"name": "a", "labels": {"example.com/lab": 1}}}),
-                ("metadata.labels[example.com/lab]", "1", "a string, in quotes"),
+                (
+                    "metadata.labels[example.com/lab]",
+                    "1",
+                    "a string, in quotes",
+                ),
             ),
-            (Kind::Egress, json!({"metadata": {"name": "a"}, "spec": 1}), ("spec", "1", "an object")),
-            (Kind::Node, json!({"metadata": {"name": []}}), ("metadata.name", "[]", "a string")),
+            (
+                Kind::Egress,
+                json!({"metadata": {"name": "a"}, "spec": 1}),
+                ("spec", "1", "an object"),
+            ),
+            (
+                Kind::Node,
+                json!({"metadata": {"name": []}}),
+                ("metadata.name", "[]", "a string"),
+            ),
             (
                 Kind::IpPool,
                 json!({"metadata": {"name": "a"}, "spec": {"ipRanges": [{}, {"cidr": 7}]}}),
@@ -327,7 +380,11 @@ mod tests {
             ),
         ];
         for (kind, value, (field, held, allowed)) in cases {
-            assert_eq!(refused(kind, &value), (field.to_owned(), held.to_owned(), allowed.to_owned()), "{value}");
+            assert_eq!(
+                refused(kind, &value),
+                (field.to_owned(), held.to_owned(), allowed.to_owned()),
+                "{value}"
+            );
         }
     }
 
@@ -335,7 +392,10 @@ mod tests {
     fn an_invalid_timestamp_is_rejected_with_the_expected_format() {
         let value = json!({"metadata": {"name": "a", "creationTimestamp": "yesterday"}});
         let (field, held, _) = refused(Kind::Namespace, &value);
-        assert_eq!((field.as_str(), held.as_str()), ("metadata.creationTimestamp", "\"yesterday\""));
+        assert_eq!(
+            (field.as_str(), held.as_str()),
+            ("metadata.creationTimestamp", "\"yesterday\"")
+        );
     }
 
     #[test]

@@ -33,6 +33,8 @@ impl Manager {
 
     /// Whether it owns a field of the object, such as `["spec", "egressIP"]`.
     pub fn owns(&self, path: &[&str]) -> bool {
-        path.iter().try_fold(&self.fields, |fields, name| fields.get(format!("f:{name}"))).is_some()
+        path.iter()
+            .try_fold(&self.fields, |fields, name| fields.get(format!("f:{name}")))
+            .is_some()
     }
 }

@@ -53,12 +53,17 @@ pub struct ObjectMeta {
 impl ObjectMeta {
     /// The namespace; `default` where none is written, as with kubectl.
     pub fn namespace(&self) -> Name {
-        self.namespace.clone().filter(|namespace| !namespace.is_empty()).unwrap_or_else(|| "default".into())
+        self.namespace
+            .clone()
+            .filter(|namespace| !namespace.is_empty())
+            .unwrap_or_else(|| "default".into())
     }
 
     /// The controlling owner, if there is one.
     pub fn controller(&self) -> Option<&OwnerReference> {
-        self.owner_references.iter().find(|owner| owner.controller == Some(true))
+        self.owner_references
+            .iter()
+            .find(|owner| owner.controller == Some(true))
     }
 }
 

@@ -47,7 +47,11 @@ pub struct NetworkSpec {
 impl Network {
     /// Its CNI configuration, which is null if it has none.
     pub fn config(&self) -> Result<Value, serde_json::Error> {
-        if self.spec.config.trim().is_empty() { Ok(Value::Null) } else { serde_json::from_str(&self.spec.config) }
+        if self.spec.config.trim().is_empty() {
+            Ok(Value::Null)
+        } else {
+            serde_json::from_str(&self.spec.config)
+        }
     }
 }
 
@@ -97,12 +101,23 @@ enum SelectionError {
 
 impl Selection {
     /// The networks of a Pod in this namespace, completed as Multus does. A default network comes last.
-    pub fn all(annotations: &BTreeMap<Name, Name>, namespace: &Name) -> Result<Vec<Selection>, String> {
+    pub fn all(
+        annotations: &BTreeMap<Name, Name>,
+        namespace: &Name,
+    ) -> Result<Vec<Selection>, String> {
         let text = |key| annotations.get(key).map_or("", |text| text.trim());
-        let mut all = Selection::parse_list(text(NETWORKS), namespace).map_err(|error| error.to_string())?;
+        let mut all =
+            Selection::parse_list(text(NETWORKS), namespace).map_err(|error| error.to_string())?;
         let default = Selection::parse_list(text(DEFAULT_NETWORK), &MULTUS_NAMESPACE.into());
-        let default = default.map_err(|allowed| format!("in {DEFAULT_NETWORK}, {allowed}"))?.into_iter().next();
-        all.extend(default.map(|it| Selection { interface: "eth0".into(), replaces_default: true, ..it }));
+        let default = default
+            .map_err(|allowed| format!("in {DEFAULT_NETWORK}, {allowed}"))?
+            .into_iter()
+            .next();
+        all.extend(default.map(|it| Selection {
+            interface: "eth0".into(),
+            replaces_default: true,
+            ..it
+        }));
         Ok(all)
     }
 
@@ -116,10 +131,16 @@ impl Selection {
         let mut all: Vec<Selection> = if text.contains(['[', '{', '"']) {
             serde_json::from_str(text)?
         } else {
-            text.split(',').filter(|_| !text.is_empty()).map(Selection::parse_item).collect()
+            text.split(',')
+                .filter(|_| !text.is_empty())
+                .map(Selection::parse_item)
+                .collect()
         };
         for (one, position) in all.iter_mut().zip(1..) {
-            if one.name.is_empty() || one.name.contains(['/', '@']) || one.interface.contains(['/', '@']) {
+            if one.name.is_empty()
+                || one.name.contains(['/', '@'])
+                || one.interface.contains(['/', '@'])
+            {
                 return Err(SelectionError::Name);
             }
             if one.namespace.is_empty() {
@@ -136,19 +157,30 @@ impl Selection {
     fn parse_item(item: &str) -> Selection {
         let (namespace, rest) = item.split_once('/').unwrap_or(("", item));
         let (name, interface) = rest.split_once('@').unwrap_or((rest, ""));
-        let [namespace, name, interface] = [namespace, name, interface].map(|part| Name::from(part.trim()));
-        Selection { name, namespace, interface, ..Selection::default() }
+        let [namespace, name, interface] =
+            [namespace, name, interface].map(|part| Name::from(part.trim()));
+        Selection {
+            name,
+            namespace,
+            interface,
+            ..Selection::default()
+        }
     }
 
     /// The valid addresses that the Pod asks for on this network.
     pub fn list_addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let texts = [&self.ips, &self.cni_args["ips"]].into_iter().filter_map(Value::as_array).flatten();
+        let texts = [&self.ips, &self.cni_args["ips"]]
+            .into_iter()
+            .filter_map(Value::as_array)
+            .flatten();
         texts.filter_map(|text| address::parse(text.as_str()?.split('/').next()?).ok())
     }
 
     /// Whether the Pod requests specific addresses on this network.
     pub fn names_addresses(&self) -> bool {
-        [&self.ips, &self.cni_args["ips"]].iter().any(|ips| ips.as_array().is_some_and(|ips| !ips.is_empty()))
+        [&self.ips, &self.cni_args["ips"]]
+            .iter()
+            .any(|ips| ips.as_array().is_some_and(|ips| !ips.is_empty()))
     }
 }
 
@@ -181,15 +213,31 @@ impl Pod {
     /// The Pod's addresses in [`NETWORK_STATUS`] and `status.podIPs`, without duplicates. Empty with `hostNetwork`.
     pub fn reported_addresses(&self) -> Vec<ReportedAddress> {
         let text = self.metadata.annotations.get(NETWORK_STATUS);
-        let mut statuses: Vec<NetworkStatus> = text.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
+        let mut statuses: Vec<NetworkStatus> = text
+            .and_then(|it| serde_json::from_str(it).ok())
+            .unwrap_or_default();
         let ips = Some(self.status.pod_ips.iter().map(|it| it.ip.clone()).collect());
-        statuses.push(NetworkStatus { name: Name::default(), interface: Some("eth0".into()), ips, default: true });
+        statuses.push(NetworkStatus {
+            name: Name::default(),
+            interface: Some("eth0".into()),
+            ips,
+            default: true,
+        });
         let mut shown: Vec<ReportedAddress> = Vec::new();
         for status in statuses.iter().filter(|_| !self.spec.host_network) {
-            for address in status.ips.iter().flatten().filter_map(|ip| address::parse(ip).ok()) {
+            for address in status
+                .ips
+                .iter()
+                .flatten()
+                .filter_map(|ip| address::parse(ip).ok())
+            {
                 if shown.iter().all(|other| other.address != address) {
                     let network = (!status.default).then(|| status.name.clone());
-                    shown.push(ReportedAddress { address, network, interface: status.interface.clone() });
+                    shown.push(ReportedAddress {
+                        address,
+                        network,
+                        interface: status.interface.clone(),
+                    });
                 }
             }
         }

@@ -22,12 +22,22 @@ pub struct Node {
 
 impl Node {
     /// The annotations with the addresses that Calico has detected for the Node.
-    pub const CALICO_ADDRESSES: [&str; 2] = ["projectcalico.org/IPv4Address", "projectcalico.org/IPv6Address"];
+    pub const CALICO_ADDRESSES: [&str; 2] = [
+        "projectcalico.org/IPv4Address",
+        "projectcalico.org/IPv6Address",
+    ];
 
     /// Whether the CNI says that it is not ready here: by the condition `NetworkUnavailable`, or by Cilium's taint.
     pub fn has_unready_network(&self) -> bool {
-        self.spec.taints.iter().any(|taint| &*taint.key == "node.cilium.io/agent-not-ready")
-            || self.status.conditions.iter().any(|it| &*it.kind == "NetworkUnavailable" && &*it.status == "True")
+        self.spec
+            .taints
+            .iter()
+            .any(|taint| &*taint.key == "node.cilium.io/agent-not-ready")
+            || self
+                .status
+                .conditions
+                .iter()
+                .any(|it| &*it.kind == "NetworkUnavailable" && &*it.status == "True")
     }
 }
 

@@ -27,7 +27,9 @@ pub struct OpaqueFields {
 impl OpaqueFields {
     /// The canonical text.
     pub fn to_text(&self) -> Name {
-        serde_json::to_string(self).expect("texts in maps with text keys are JSON").into()
+        serde_json::to_string(self)
+            .expect("texts in maps with text keys are JSON")
+            .into()
     }
 
     /// Parses the text. Any other format (an Egress declared without Kubernetes) selects nothing.
@@ -49,12 +51,14 @@ mod tests {
         let other = read(
             r#"{"appliedTo": {"podSelector": {"matchLabels": {"a": "2", "b": "1"}}}, "bandwidth": {"rate": "1M", "burst": "2M"}}"#,
         );
-        let text =
-            r#"{"appliedTo":{"podSelector":{"matchLabels":{"a":"2","b":"1"}}},"bandwidth":{"rate":"1M","burst":"2M"}}"#;
+        let text = r#"{"appliedTo":{"podSelector":{"matchLabels":{"a":"2","b":"1"}}},"bandwidth":{"rate":"1M","burst":"2M"}}"#;
         assert_eq!((&*one.to_text(), &*other.to_text()), (text, text));
         let empty = read(r#"{"appliedTo": {"podSelector": {}}}"#);
         assert_eq!(&*empty.to_text(), r#"{"appliedTo":{"podSelector":{}}}"#);
         assert_eq!(OpaqueFields::from_text(&empty.to_text()), empty);
-        assert_eq!(&*OpaqueFields::from_text("").to_text(), r#"{"appliedTo":{}}"#);
+        assert_eq!(
+            &*OpaqueFields::from_text("").to_text(),
+            r#"{"appliedTo":{}}"#
+        );
     }
 }

@@ -55,7 +55,11 @@ pub struct PodStatus {
     #[serde(default, rename = "podIPs", deserialize_with = "null_is_default")]
     pub pod_ips: Vec<PodIp>,
     /// Whether its condition `PodReadyToStartContainers` is false.
-    #[serde(default, rename = "conditions", deserialize_with = "read_sandbox_condition")]
+    #[serde(
+        default,
+        rename = "conditions",
+        deserialize_with = "read_sandbox_condition"
+    )]
     pub needs_sandbox: bool,
 }
 
@@ -67,7 +71,9 @@ fn read_sandbox_condition<'de, D: Deserializer<'de>>(conditions: D) -> Result<bo
         status: Option<Name>,
     }
     let conditions: Vec<Condition> = null_is_default(conditions)?;
-    let sandbox = conditions.iter().find(|it| it.r#type.as_deref() == Some("PodReadyToStartContainers"));
+    let sandbox = conditions
+        .iter()
+        .find(|it| it.r#type.as_deref() == Some("PodReadyToStartContainers"));
     Ok(sandbox.is_some_and(|it| it.status.as_deref() == Some("False")))
 }
 

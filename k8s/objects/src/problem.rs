@@ -54,7 +54,12 @@ const MISSING: &str = "nothing";
 impl FieldProblem {
     /// The error without the object's name.
     pub fn message(&self) -> String {
-        let FieldProblem { field, value, allowed, .. } = self;
+        let FieldProblem {
+            field,
+            value,
+            allowed,
+            ..
+        } = self;
         if value == MISSING {
             format!("{field}: missing: {allowed}")
         } else {
@@ -63,7 +68,12 @@ impl FieldProblem {
     }
 
     /// Creates the error for an invalid string value.
-    pub fn invalid_text(object: &ObjectRef, field: impl Into<String>, value: &str, allowed: impl Into<String>) -> Self {
+    pub fn invalid_text(
+        object: &ObjectRef,
+        field: impl Into<String>,
+        value: &str,
+        allowed: impl Into<String>,
+    ) -> Self {
         let value = Value::from(value);
         FieldProblem {
             object: object.clone(),
@@ -74,16 +84,32 @@ impl FieldProblem {
     }
 
     /// Creates the error for a missing field.
-    pub fn missing(object: &ObjectRef, field: impl Into<String>, allowed: impl Into<String>) -> Self {
+    pub fn missing(
+        object: &ObjectRef,
+        field: impl Into<String>,
+        allowed: impl Into<String>,
+    ) -> Self {
         let value = MISSING.to_owned();
-        FieldProblem { object: object.clone(), field: field.into(), value, allowed: allowed.into() }
+        FieldProblem {
+            object: object.clone(),
+            field: field.into(),
+            value,
+            allowed: allowed.into(),
+        }
     }
 
     /// Creates the error for a value of the wrong type. `expected` is a type name of serde or JSON Schema.
-    pub fn wrong_type(object: &ObjectRef, field: impl Into<String>, value: Option<&Value>, expected: &str) -> Self {
+    pub fn wrong_type(
+        object: &ObjectRef,
+        field: impl Into<String>,
+        value: Option<&Value>,
+        expected: &str,
+    ) -> Self {
         let allowed = match expected {
             // YAML reads `no` as a boolean and `1.20` as a number where a string was intended.
-            "string" | "a string" if matches!(value, Some(Value::Bool(_) | Value::Number(_))) => "a string, in quotes",
+            "string" | "a string" if matches!(value, Some(Value::Bool(_) | Value::Number(_))) => {
+                "a string, in quotes"
+            }
             "string" | "a string" => "a string",
             "boolean" | "a boolean" => "true or false",
             "integer" | "i64" => "an integer",
@@ -95,7 +121,12 @@ impl FieldProblem {
             other => other,
         };
         let value = value.map_or_else(|| MISSING.to_owned(), to_truncated_json);
-        FieldProblem { object: object.clone(), field: field.into(), value, allowed: allowed.to_owned() }
+        FieldProblem {
+            object: object.clone(),
+            field: field.into(),
+            value,
+            allowed: allowed.to_owned(),
+        }
     }
 }
 
@@ -230,5 +261,7 @@ pub enum Problem {
 
 /// The "did you mean" suffix of a message about an unknown name. Empty without a suggestion.
 pub fn did_you_mean(nearest: Option<&str>) -> String {
-    nearest.map(|nearest| format!("; did you mean {nearest}?")).unwrap_or_default()
+    nearest
+        .map(|nearest| format!("; did you mean {nearest}?"))
+        .unwrap_or_default()
 }

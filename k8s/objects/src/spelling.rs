@@ -12,7 +12,9 @@ pub fn closest_match<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -
         let longest = name.len().max(known.len());
         (distance <= longest / 3).then_some((distance, known))
     });
-    distances.min_by_key(|(distance, _)| *distance).map(|(_, known)| known)
+    distances
+        .min_by_key(|(distance, _)| *distance)
+        .map(|(_, known)| known)
 }
 
 #[cfg(test)]
@@ -21,7 +23,14 @@ mod tests {
 
     #[test]
     fn only_a_close_name_is_suggested() {
-        let known = ["egressIP", "egressIPs", "externalIPPool", "externalIPPools", "appliedTo", "cidr"];
+        let known = [
+            "egressIP",
+            "egressIPs",
+            "externalIPPool",
+            "externalIPPools",
+            "appliedTo",
+            "cidr",
+        ];
         for (name, expected) in [
             ("externalIpPool", Some("externalIPPool")),
             ("externalIpPools", Some("externalIPPools")),

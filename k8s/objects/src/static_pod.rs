@@ -19,7 +19,10 @@ const PREFIX: &str = "static:";
 /// Whoever may create a Pod can write the annotation, and the ledger finds bound Pods by their UID alone. The UID
 /// contains the namespace and the name, so that no Pod can pass for another.
 pub fn uid(pod: &ObjectMeta) -> Option<Name> {
-    let hash = pod.annotations.get(ANNOTATION).filter(|hash| (1..=HASH_MAX).contains(&hash.len()))?;
+    let hash = pod
+        .annotations
+        .get(ANNOTATION)
+        .filter(|hash| (1..=HASH_MAX).contains(&hash.len()))?;
     Some(format!("{PREFIX}{}/{}/{hash}", pod.namespace(), pod.name).into())
 }
 

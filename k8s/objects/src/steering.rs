@@ -50,15 +50,24 @@ impl Steering {
 
     /// The destinations, which by default are `0.0.0.0/0` and `::/0`.
     pub fn prefixes(&self) -> impl Iterator<Item = IpNet> {
-        let all = default_routes().into_iter().filter(|_| self.destinations.is_empty());
+        let all = default_routes()
+            .into_iter()
+            .filter(|_| self.destinations.is_empty());
         self.destinations.iter().copied().chain(all)
     }
 
     /// The destinations in words: `10.0.0.0/8 except 10.1.0.0/16`.
     pub fn describe_destinations(&self) -> String {
-        let named =
-            if self.destinations.is_empty() { "all destinations".to_owned() } else { format_cidrs(&self.destinations) };
-        if self.excluded.is_empty() { named } else { format!("{named} except {}", format_cidrs(&self.excluded)) }
+        let named = if self.destinations.is_empty() {
+            "all destinations".to_owned()
+        } else {
+            format_cidrs(&self.destinations)
+        };
+        if self.excluded.is_empty() {
+            named
+        } else {
+            format!("{named} except {}", format_cidrs(&self.excluded))
+        }
     }
 }
 
@@ -69,7 +78,13 @@ pub fn default_routes() -> [IpNet; 2] {
 
 fn format_cidrs(cidrs: &BTreeSet<IpNet>) -> String {
     let more = (cidrs.len() > LISTED_MAX).then(|| format!("and {} more", cidrs.len() - LISTED_MAX));
-    cidrs.iter().take(LISTED_MAX).map(IpNet::to_string).chain(more).collect::<Vec<_>>().join(", ")
+    cidrs
+        .iter()
+        .take(LISTED_MAX)
+        .map(IpNet::to_string)
+        .chain(more)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 impl fmt::Display for Balance {

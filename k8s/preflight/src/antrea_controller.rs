@@ -68,7 +68,11 @@ impl Component {
 
     /// The given feature gates that are not explicitly disabled.
     pub fn filter_not_disabled(&self, features: &[&'static str]) -> Vec<&'static str> {
-        features.iter().copied().filter(|feature| self.is_gate_enabled(feature) != Some(false)).collect()
+        features
+            .iter()
+            .copied()
+            .filter(|feature| self.is_gate_enabled(feature) != Some(false))
+            .collect()
     }
 }
 
@@ -97,17 +101,25 @@ impl AntreaController {
         let infos = Api::<DynamicObject>::all_with(client.clone(), &resource);
         let name = "antrea-controller";
         match or_absent::<DynamicObject, _>(infos.get(name).await, &resource, name) {
-            Ok(info) => Ok(info.ok().and_then(|info| AntreaController::from_info(&info))),
+            Ok(info) => Ok(info
+                .ok()
+                .and_then(|info| AntreaController::from_info(&info))),
             Err(error) => {
                 // Without Antrea the kind is not defined, which only API discovery can prove.
-                if is_served(client, &resource).await? { Err(error) } else { Ok(None) }
+                if is_served(client, &resource).await? {
+                    Err(error)
+                } else {
+                    Ok(None)
+                }
             }
         }
     }
 
     fn from_info(info: &DynamicObject) -> Option<AntreaController> {
         let conditions = info.data.get("controllerConditions")?.as_array()?;
-        let times = conditions.iter().filter_map(|it| it.get("lastHeartbeatTime")?.as_str()?.parse().ok());
+        let times = conditions
+            .iter()
+            .filter_map(|it| it.get("lastHeartbeatTime")?.as_str()?.parse().ok());
         let of_pod = |field: &str| Some(info.data.get("podRef")?.get(field)?.as_str()?.to_owned());
         Some(AntreaController {
             heartbeat: times.max()?,
@@ -122,34 +134,52 @@ impl AntreaController {
     }
 
     /// Why it may write pools or Egresses. `None` if it certainly writes none.
-    pub async fn find_write_conflict(&self, client: &Client) -> Result<Option<String>, kube::Error> {
+    pub async fn find_write_conflict(
+        &self,
+        client: &Client,
+    ) -> Result<Option<String>, kube::Error> {
         let config = match AntreaConfig::read(client, &self.namespace).await? {
             Ok(config) => config,
             Err(why) => return Ok(Some(why.to_string())),
         };
         let on = config.controller.filter_not_disabled(&CONTROLLER_GATES);
         if !on.is_empty() {
-            return Ok(Some(format!("its feature gates {} are not disabled", on.join(", "))));
+            return Ok(Some(format!(
+                "its feature gates {} are not disabled",
+                on.join(", ")
+            )));
         }
         if self.pod.is_empty() {
             return Ok(Some("it does not report its Pod name".to_owned()));
         }
-        Ok(match get_if_readable::<Pod>(client, &self.namespace, &self.pod).await? {
-            Ok(pod) if config.is_loaded_by(&pod) => None,
-            Ok(_) => Some(format!("its Pod {} has not restarted since its configuration changed", self.pod)),
-            Err(why) => Some(why.to_string()),
-        })
+        Ok(
+            match get_if_readable::<Pod>(client, &self.namespace, &self.pod).await? {
+                Ok(pod) if config.is_loaded_by(&pod) => None,
+                Ok(_) => Some(format!(
+                    "its Pod {} has not restarted since its configuration changed",
+                    self.pod
+                )),
+                Err(why) => Some(why.to_string()),
+            },
+        )
     }
 }
 
 impl AntreaConfig {
     /// Whether a Pod of Antrea runs with this configuration. It reads the configuration once, when it starts.
     pub fn is_loaded_by(&self, pod: &Pod) -> bool {
-        pod.metadata.creation_timestamp.as_ref().map(|at| at.0.as_second()) >= self.changed
+        pod.metadata
+            .creation_timestamp
+            .as_ref()
+            .map(|at| at.0.as_second())
+            >= self.changed
     }
 
     /// Reads Antrea's configuration. The inner error says why it is unavailable.
-    pub async fn read(client: &Client, namespace: &str) -> Result<Result<AntreaConfig, ConfigError>, kube::Error> {
+    pub async fn read(
+        client: &Client,
+        namespace: &str,
+    ) -> Result<Result<AntreaConfig, ConfigError>, kube::Error> {
         let config = match get_if_readable::<ConfigMap>(client, namespace, CONFIG).await? {
             Ok(config) => config,
             Err(why) => return Ok(Err(why)),
@@ -157,28 +187,56 @@ impl AntreaConfig {
         let component = |file: &'static str| -> Result<Component, ConfigError> {
             let text = config.data.as_ref().and_then(|data| data.get(file));
             let text = text.ok_or_else(|| ConfigError::MissingFile(namespace.to_owned(), file))?;
-            serde_saphyr::from_str(text).map_err(|error| ConfigError::Malformed(file, Box::new(error)))
+            serde_saphyr::from_str(text)
+                .map_err(|error| ConfigError::Malformed(file, Box::new(error)))
         };
-        let is_of_data = |it: &&ManagedFieldsEntry| it.fields_v1.as_ref().is_none_or(|it| it.0.get("f:data").is_some());
+        let is_of_data = |it: &&ManagedFieldsEntry| {
+            it.fields_v1
+                .as_ref()
+                .is_none_or(|it| it.0.get("f:data").is_some())
+        };
         let writers = config.managed_fields().iter().filter(is_of_data);
-        let changed = writers.filter_map(|it| it.time.as_ref()).map(|at| at.0.as_second()).max();
+        let changed = writers
+            .filter_map(|it| it.time.as_ref())
+            .map(|at| at.0.as_second())
+            .max();
         let read = || {
-            let (controller, agents) = (component("antrea-controller.conf")?, component("antrea-agent.conf")?);
-            Ok(AntreaConfig { controller, agents, changed })
+            let (controller, agents) = (
+                component("antrea-controller.conf")?,
+                component("antrea-agent.conf")?,
+            );
+            Ok(AntreaConfig {
+                controller,
+                agents,
+                changed,
+            })
         };
         Ok(read())
     }
 }
 
 /// GETs an object. The inner error says that it is missing, or that the API server refused the request.
-async fn get_if_readable<K>(client: &Client, namespace: &str, name: &str) -> Result<Result<K, ConfigError>, kube::Error>
+async fn get_if_readable<K>(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+) -> Result<Result<K, ConfigError>, kube::Error>
 where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+        + Clone
+        + Debug
+        + DeserializeOwned,
 {
-    let answer = Api::<K>::namespaced(client.clone(), namespace).get(name).await;
+    let answer = Api::<K>::namespaced(client.clone(), namespace)
+        .get(name)
+        .await;
     match or_absent::<K, _>(answer, &(), name) {
         Ok(Ok(object)) => Ok(Ok(object)),
-        Ok(Err(_)) => Ok(Err(ConfigError::NotFound(K::kind(&()).into(), namespace.into(), name.into()))),
+        Ok(Err(_)) => Ok(Err(ConfigError::NotFound(
+            K::kind(&()).into(),
+            namespace.into(),
+            name.into(),
+        ))),
         Err(error @ kube::Error::Api(_)) => Ok(Err(ConfigError::Request(error.into()))),
         Err(error) => Err(error),
     }
@@ -200,11 +258,21 @@ mod tests {
             server.put_document("/apis/crd.antrea.io/v1beta1", list);
         };
         define("antreacontrollerinfos");
-        assert_eq!(AntreaController::find(&server.client()).await.expect("there is none"), None);
+        assert_eq!(
+            AntreaController::find(&server.client())
+                .await
+                .expect("there is none"),
+            None
+        );
         server.hide("antreacontrollerinfos", "404 page not found");
         assert!(AntreaController::find(&server.client()).await.is_err());
         define("egresses");
-        assert_eq!(AntreaController::find(&server.client()).await.expect("there is none"), None);
+        assert_eq!(
+            AntreaController::find(&server.client())
+                .await
+                .expect("there is none"),
+            None
+        );
     }
 
     /// Runs the check with this configuration, changed at 10:00, and a Pod that was created at `pod`.
@@ -226,26 +294,52 @@ mod tests {
             *it = json!({"metadata": {"name": "one", "creationTimestamp": pod}});
         });
         let heartbeat = Timestamp::now();
-        let controller = AntreaController { heartbeat, namespace: "antrea".to_owned(), pod: "one".to_owned() };
-        controller.find_write_conflict(&server.client()).await.expect("the API server answers")
+        let controller = AntreaController {
+            heartbeat,
+            namespace: "antrea".to_owned(),
+            pod: "one".to_owned(),
+        };
+        controller
+            .find_write_conflict(&server.client())
+            .await
+            .expect("the API server answers")
     }
 
     #[tokio::test]
     async fn a_controller_writes_nothing_only_if_it_started_with_all_its_features_off() {
         let off = "featureGates:\n  AntreaIPAM: false\n  Egress: false\n  ServiceExternalIP: false\napiPort: 10349\n";
         assert_eq!(may_write(Some(off), "2026-11-30T10:00:01Z").await, None);
-        let why = may_write(Some(off), "2026-11-30T09:59:59Z").await.expect("it may write");
+        let why = may_write(Some(off), "2026-11-30T09:59:59Z")
+            .await
+            .expect("it may write");
         assert!(why.contains("has not restarted"), "{why}");
-        let why = may_write(None, "2026-11-30T10:00:01Z").await.expect("it may write");
-        assert!(why.contains("ConfigMap antrea/antrea-config not found"), "{why}");
+        let why = may_write(None, "2026-11-30T10:00:01Z")
+            .await
+            .expect("it may write");
+        assert!(
+            why.contains("ConfigMap antrea/antrea-config not found"),
+            "{why}"
+        );
         for (left, config) in [
             ("Egress", off.replace("Egress: false", "Egress: true")),
             // The default of Antrea's release is not known here.
-            ("ServiceExternalIP", off.replace("  ServiceExternalIP: false\n", "#  ServiceExternalIP: true\n")),
-            ("AntreaIPAM, Egress, ServiceExternalIP", "featureGates:\n".to_owned()),
+            (
+                "ServiceExternalIP",
+                off.replace(
+                    "  ServiceExternalIP: false\n",
+                    "#  ServiceExternalIP: true\n",
+                ),
+            ),
+            (
+                "AntreaIPAM, Egress, ServiceExternalIP",
+                "featureGates:\n".to_owned(),
+            ),
         ] {
             let why = may_write(Some(&config), "2026-11-30T10:00:01Z").await;
-            assert_eq!(why, Some(format!("its feature gates {left} are not disabled")));
+            assert_eq!(
+                why,
+                Some(format!("its feature gates {left} are not disabled"))
+            );
         }
     }
 }

@@ -23,28 +23,52 @@ pub async fn check(client: &Client, plan: &Plan) -> Vec<Check> {
     let namespace = Some(client.default_namespace().to_owned());
     let mut needed = rbac::parse_role_permissions(MANIFEST, "ClusterRole");
     let of_secret = rbac::parse_role_permissions(MANIFEST, "Role").into_iter();
-    needed.extend(of_secret.map(|right| ResourceAttributes { namespace: namespace.clone(), ..right }));
+    needed.extend(of_secret.map(|right| ResourceAttributes {
+        namespace: namespace.clone(),
+        ..right
+    }));
     let findings = [
         check_crd(client, plan.installs_crds).await,
         rbac::check_permissions(client, "RBAC for BGP", needed, FILE).await,
     ];
-    findings.into_iter().map(|finding| Check::new(finding, false)).collect()
+    findings
+        .into_iter()
+        .map(|finding| Check::new(finding, false))
+        .collect()
 }
 
 async fn check_crd(client: &Client, installs_crds: bool) -> Finding {
-    let (about, api) = (format!("definition {DEFINITION}"), Api::<CustomResourceDefinition>::all(client.clone()));
-    let read = async { or_absent::<CustomResourceDefinition, _>(api.get(DEFINITION).await, &(), DEFINITION) };
-    let apply = |flags| format!("kubectl apply --server-side --field-manager=holdfast {flags}-k deploy/crds");
+    let (about, api) = (
+        format!("definition {DEFINITION}"),
+        Api::<CustomResourceDefinition>::all(client.clone()),
+    );
+    let read = async {
+        or_absent::<CustomResourceDefinition, _>(api.get(DEFINITION).await, &(), DEFINITION)
+    };
+    let apply = |flags| {
+        format!("kubectl apply --server-side --field-manager=holdfast {flags}-k deploy/crds")
+    };
     match with_timeout(read).await {
-        Ok(Ok(found)) if found.labels().get(LABEL).is_some_and(|value| value == STANDALONE) => {
+        Ok(Ok(found))
+            if found
+                .labels()
+                .get(LABEL)
+                .is_some_and(|value| value == STANDALONE) =>
+        {
             Finding::passed(about, "is Holdfast's CRD")
         }
         Ok(Ok(_)) => {
             let found = "is Antrea's CRD, so BGPPolicies have no status and no 4-byte ASNs";
             Finding::failed(about, found, apply("--force-conflicts "))
         }
-        Ok(Err(_)) if installs_crds => Finding::passed(about, "the CRD is missing; the chart will install it"),
-        Ok(Err(_)) => Finding::failed(about, "the CRD is missing, so the agents' BGP speakers stay off", apply("")),
+        Ok(Err(_)) if installs_crds => {
+            Finding::passed(about, "the CRD is missing; the chart will install it")
+        }
+        Ok(Err(_)) => Finding::failed(
+            about,
+            "the CRD is missing, so the agents' BGP speakers stay off",
+            apply(""),
+        ),
         Err(error) => Finding::unknown(about, &error.to_string()),
     }
 }

@@ -15,11 +15,17 @@ const ABOUT: &str = "Cilium's gateway";
 /// Cilium may be installed in any Namespace.
 pub async fn list_configs(client: &Client) -> Result<Vec<ConfigMap>, RequestError> {
     let named = ListParams::default().fields("metadata.name=cilium-config");
-    Ok(with_timeout(Api::<ConfigMap>::all(client.clone()).list(&named)).await?.items)
+    Ok(
+        with_timeout(Api::<ConfigMap>::all(client.clone()).list(&named))
+            .await?
+            .items,
+    )
 }
 
 pub fn read_flag(config: &BTreeMap<String, String>, key: &str, default: bool) -> bool {
-    config.get(key).map_or(default, |value| value == "true" || value == "strict")
+    config
+        .get(key)
+        .map_or(default, |value| value == "true" || value == "strict")
 }
 
 /// The values of Cilium's chart that its egress gateway needs, and that are not in effect.
@@ -32,10 +38,20 @@ fn list_missing_values(config: &BTreeMap<String, String>) -> Vec<&'static str> {
             "egressGateway.enabled=true",
         ),
         (flag("enable-bpf-masquerade", false), "bpf.masquerade=true"),
-        (flag("enable-ipv4-masquerade", true), "enableIPv4Masquerade=true"),
-        (flag("kube-proxy-replacement", false), "kubeProxyReplacement=true"),
+        (
+            flag("enable-ipv4-masquerade", true),
+            "enableIPv4Masquerade=true",
+        ),
+        (
+            flag("kube-proxy-replacement", false),
+            "kubeProxyReplacement=true",
+        ),
     ];
-    values.into_iter().filter(|(is_set, _)| !is_set).map(|(_, value)| value).collect()
+    values
+        .into_iter()
+        .filter(|(is_set, _)| !is_set)
+        .map(|(_, value)| value)
+        .collect()
 }
 
 /// Checks that Cilium's egress gateway is on.
@@ -48,11 +64,16 @@ pub async fn check_gateway(client: &Client) -> Check {
         let todo = "install Cilium, or use Holdfast's own gateway: leave out agent.egressCilium";
         return Finding::failed(ABOUT, "there is no ConfigMap cilium-config", todo).into();
     };
-    let (missing, source) =
-        (list_missing_values(data), format!("{}/cilium-config", config.namespace().unwrap_or_default()));
+    let (missing, source) = (
+        list_missing_values(data),
+        format!("{}/cilium-config", config.namespace().unwrap_or_default()),
+    );
     if missing.is_empty() {
         return Finding::passed(ABOUT, format!("it is on (ConfigMap {source})")).into();
     }
-    let todo = format!("set {} in Cilium's chart, and restart its agents", missing.join(" and "));
+    let todo = format!(
+        "set {} in Cilium's chart, and restart its agents",
+        missing.join(" and ")
+    );
     Finding::failed(ABOUT, format!("it is off (ConfigMap {source})"), todo).into()
 }

@@ -16,11 +16,14 @@ pub async fn check(client: &Client, mode: Mode, installs_crds: bool) -> Vec<Find
     let definitions = Api::<CustomResourceDefinition>::all(client.clone());
     let mut findings = Vec::new();
     for name in NAMES {
-        let read = async { or_absent::<CustomResourceDefinition, _>(definitions.get(name).await, &(), name) };
+        let read = async {
+            or_absent::<CustomResourceDefinition, _>(definitions.get(name).await, &(), name)
+        };
         findings.push(match with_timeout(read).await {
-            Ok(Err(_)) if installs_crds && mode == Mode::Standalone => {
-                Finding::passed(finding_subject(name), "the CRD is missing; the chart will install it")
-            }
+            Ok(Err(_)) if installs_crds && mode == Mode::Standalone => Finding::passed(
+                finding_subject(name),
+                "the CRD is missing; the chart will install it",
+            ),
             Ok(found) => check_crd(name, found.ok().as_ref(), mode),
             Err(error) => Finding::unknown(finding_subject(name), &error.to_string()),
         });
@@ -42,22 +45,49 @@ fn check_crd(name: &str, found: Option<&CustomResourceDefinition>, mode: Mode) -
         };
         return Finding::failed(finding_subject(name), "the CRD is missing", todo);
     };
-    let is_ours = definition.labels().get(LABEL).is_some_and(|value| value == STANDALONE);
+    let is_ours = definition
+        .labels()
+        .get(LABEL)
+        .is_some_and(|value| value == STANDALONE);
     match mode {
         Mode::Antrea if is_ours => {
-            let todo = format!("kubectl label customresourcedefinition {name} {LABEL}-, then apply Antrea's CRDs");
-            Finding::failed(finding_subject(name), format!("is Holdfast's CRD: it has the label {LABEL}"), todo)
+            let todo = format!(
+                "kubectl label customresourcedefinition {name} {LABEL}-, then apply Antrea's CRDs"
+            );
+            Finding::failed(
+                finding_subject(name),
+                format!("is Holdfast's CRD: it has the label {LABEL}"),
+                todo,
+            )
         }
         Mode::Antrea => Finding::passed(finding_subject(name), "is Antrea's CRD"),
         Mode::Standalone => check_standalone_crd(name, definition, is_ours),
     }
 }
 
-fn check_standalone_crd(name: &str, definition: &CustomResourceDefinition, is_ours: bool) -> Finding {
-    let stored = definition.status.as_ref().and_then(|status| status.stored_versions.as_ref());
-    let others: Vec<&str> = stored.into_iter().flatten().map(String::as_str).filter(|it| *it != VERSION).collect();
+fn check_standalone_crd(
+    name: &str,
+    definition: &CustomResourceDefinition,
+    is_ours: bool,
+) -> Finding {
+    let stored = definition
+        .status
+        .as_ref()
+        .and_then(|status| status.stored_versions.as_ref());
+    let others: Vec<&str> = stored
+        .into_iter()
+        .flatten()
+        .map(String::as_str)
+        .filter(|it| *it != VERSION)
+        .collect();
     if !others.is_empty() {
-        let (found, plural) = (format!("objects may still be stored in version {}", others.join(", ")), plural(name));
+        let (found, plural) = (
+            format!(
+                "objects may still be stored in version {}",
+                others.join(", ")
+            ),
+            plural(name),
+        );
         let status = format!(r#"{{"status":{{"storedVersions":["{VERSION}"]}}}}"#);
         let todo = format!(
             "kubectl get {plural}.{VERSION}.crd.antrea.io -o json | kubectl replace -f -\n\
@@ -65,21 +95,37 @@ fn check_standalone_crd(name: &str, definition: &CustomResourceDefinition, is_ou
         );
         return Finding::failed(finding_subject(name), found, todo);
     }
-    let has_webhook = definition.spec.conversion.as_ref().is_some_and(|conversion| conversion.strategy == "Webhook");
-    let is_served = definition.labels().get("served-by").is_some_and(|by| by == "antrea-controller");
+    let has_webhook = definition
+        .spec
+        .conversion
+        .as_ref()
+        .is_some_and(|conversion| conversion.strategy == "Webhook");
+    let is_served = definition
+        .labels()
+        .get("served-by")
+        .is_some_and(|by| by == "antrea-controller");
     if has_webhook || is_served {
         // antrea-controller keeps the certificates of all definitions with this label, and gives up at the first one
         // that has no webhook.
-        let patch =
-            r#"{"metadata":{"labels":{"served-by":null}},"spec":{"conversion":{"strategy":"None","webhook":null}}}"#;
-        let todo = format!("kubectl patch customresourcedefinition {name} --type=merge -p '{patch}'");
-        return Finding::failed(finding_subject(name), "uses antrea-controller as its conversion webhook", todo);
+        let patch = r#"{"metadata":{"labels":{"served-by":null}},"spec":{"conversion":{"strategy":"None","webhook":null}}}"#;
+        let todo =
+            format!("kubectl patch customresourcedefinition {name} --type=merge -p '{patch}'");
+        return Finding::failed(
+            finding_subject(name),
+            "uses antrea-controller as its conversion webhook",
+            todo,
+        );
     }
     if is_ours {
         return Finding::passed(finding_subject(name), "is Holdfast's CRD");
     }
-    let todo = "kubectl apply --server-side --field-manager=holdfast --force-conflicts -k deploy/crds";
-    Finding::failed(finding_subject(name), format!("is Antrea's CRD: it lacks the label {LABEL}"), todo)
+    let todo =
+        "kubectl apply --server-side --field-manager=holdfast --force-conflicts -k deploy/crds";
+    Finding::failed(
+        finding_subject(name),
+        format!("is Antrea's CRD: it lacks the label {LABEL}"),
+        todo,
+    )
 }
 
 fn plural(name: &str) -> &str {
@@ -112,11 +158,21 @@ mod tests {
             assert!(todo.contains(part), "{todo}");
             *definition.pointer_mut(path).expect("is there") = value;
         };
-        next("storedVersions", "/status/storedVersions", json!(["v1beta1"]));
+        next(
+            "storedVersions",
+            "/status/storedVersions",
+            json!(["v1beta1"]),
+        );
         next("served-by", "/metadata/labels", json!({}));
         next("conversion", "/spec/conversion/strategy", json!("None"));
-        next("--force-conflicts", "/metadata/labels", json!({LABEL: STANDALONE}));
+        next(
+            "--force-conflicts",
+            "/metadata/labels",
+            json!({LABEL: STANDALONE}),
+        );
         assert_eq!(todo(&definition, Mode::Standalone), None);
-        assert!(todo(&definition, Mode::Antrea).is_some_and(|todo| todo.contains("holdfast.dev/crds-")));
+        assert!(
+            todo(&definition, Mode::Antrea).is_some_and(|todo| todo.contains("holdfast.dev/crds-"))
+        );
     }
 }

@@ -16,7 +16,11 @@ pub struct Finding {
 impl Finding {
     /// A check that passed.
     pub fn passed(about: impl Into<String>, found: impl Into<String>) -> Finding {
-        Finding { about: about.into(), found: found.into(), todo: None }
+        Finding {
+            about: about.into(),
+            found: found.into(),
+            todo: None,
+        }
     }
 
     #[doc(hidden)]
@@ -26,13 +30,25 @@ impl Finding {
     }
 
     /// A check that failed, with its remedy.
-    pub fn failed(about: impl Into<String>, found: impl Into<String>, todo: impl Into<String>) -> Finding {
-        Finding { about: about.into(), found: found.into(), todo: Some(todo.into()) }
+    pub fn failed(
+        about: impl Into<String>,
+        found: impl Into<String>,
+        todo: impl Into<String>,
+    ) -> Finding {
+        Finding {
+            about: about.into(),
+            found: found.into(),
+            todo: Some(todo.into()),
+        }
     }
 
     #[doc(hidden)]
     #[deprecated = "use `failed`"]
-    pub fn unfit(about: impl Into<String>, found: impl Into<String>, todo: impl Into<String>) -> Finding {
+    pub fn unfit(
+        about: impl Into<String>,
+        found: impl Into<String>,
+        todo: impl Into<String>,
+    ) -> Finding {
         Self::failed(about, found, todo)
     }
 

@@ -32,7 +32,11 @@ pub struct Holder {
 
 impl std::fmt::Display for Holder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Raft cluster {} ({}, since {})", self.cluster, self.replica, self.since)
+        write!(
+            f,
+            "Raft cluster {} ({}, since {})",
+            self.cluster, self.replica, self.since
+        )
     }
 }
 
@@ -40,28 +44,54 @@ impl Holder {
     /// The Raft cluster that this Lease names. `None` if it was given up.
     pub fn from_lease(lease: &Lease) -> Option<Holder> {
         let spec = lease.spec.as_ref()?;
-        let cluster = spec.holder_identity.clone().filter(|holder| !holder.is_empty())?;
-        let replica =
-            lease.annotations().get(REPLICA_ANNOTATION).cloned().unwrap_or_else(|| "unknown replica".to_owned());
-        let since = spec.acquire_time.as_ref().map_or_else(|| "?".to_owned(), |at| at.0.to_string());
-        Some(Holder { cluster, replica, since })
+        let cluster = spec
+            .holder_identity
+            .clone()
+            .filter(|holder| !holder.is_empty())?;
+        let replica = lease
+            .annotations()
+            .get(REPLICA_ANNOTATION)
+            .cloned()
+            .unwrap_or_else(|| "unknown replica".to_owned());
+        let since = spec
+            .acquire_time
+            .as_ref()
+            .map_or_else(|| "?".to_owned(), |at| at.0.to_string());
+        Some(Holder {
+            cluster,
+            replica,
+            since,
+        })
     }
 }
 
 /// The Raft cluster that serves this Kubernetes API, if there is one. If a Lease names a Raft cluster, this looks until
 /// the Raft cluster renews it, or until it counts as gone. `looking` is called with that Raft cluster first.
-pub async fn serving(client: &Client, looking: impl FnOnce(&Holder)) -> Result<Option<Holder>, String> {
+pub async fn serving(
+    client: &Client,
+    looking: impl FnOnce(&Holder),
+) -> Result<Option<Holder>, String> {
     let leases = Api::<Lease>::namespaced(client.clone(), NAMESPACE);
     let read = async || -> Result<Option<(Holder, Option<String>)>, kube::Error> {
         let found = or_absent::<Lease, _>(leases.get(NAME).await, &(), NAME)?;
-        Ok(found.ok().and_then(|lease| Some((Holder::from_lease(&lease)?, lease.resource_version()))))
+        Ok(found
+            .ok()
+            .and_then(|lease| Some((Holder::from_lease(&lease)?, lease.resource_version()))))
     };
-    let Some((holder, first)) = with_timeout(read()).await.map_err(|error| error.to_string())? else { return Ok(None) };
+    let Some((holder, first)) = with_timeout(read())
+        .await
+        .map_err(|error| error.to_string())?
+    else {
+        return Ok(None);
+    };
     looking(&holder);
     let seen = Instant::now();
     while seen.elapsed() < DURATION {
         sleep(POLL_INTERVAL).await;
-        match with_timeout(read()).await.map_err(|error| error.to_string())? {
+        match with_timeout(read())
+            .await
+            .map_err(|error| error.to_string())?
+        {
             None => return Ok(None),
             Some((holder, version)) if version != first => return Ok(Some(holder)),
             Some(_) => {}

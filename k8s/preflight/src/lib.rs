@@ -55,7 +55,12 @@ pub async fn preflight(client: &Client, mode: Mode, cluster: Option<&str>) -> Ve
 ///
 /// With a `cluster`, or if the plan's Namespace has the controller that holds the Lease, the replicas run already. So
 /// storage and scheduling can only be warnings.
-pub async fn predict(client: &Client, mode: Mode, cluster: Option<&str>, plan: &Plan) -> Vec<Check> {
+pub async fn predict(
+    client: &Client,
+    mode: Mode,
+    cluster: Option<&str>,
+    plan: &Plan,
+) -> Vec<Check> {
     let lease = Box::pin(server::check_lease(client, cluster, Some(&plan.namespace))).await;
     let is_new = cluster.is_none() && !lease.is_ours;
 
@@ -72,17 +77,31 @@ pub async fn predict(client: &Client, mode: Mode, cluster: Option<&str>, plan: &
             }
         },
         async {
-            if plan.egress_gateway && !plan.egress_cilium { server::check_service_cidrs(client).await } else { None }
+            if plan.egress_gateway && !plan.egress_cilium {
+                server::check_service_cidrs(client).await
+            } else {
+                None
+            }
         },
         Box::pin(bgp::check(client, plan)),
     );
     storage.required &= is_new;
 
-    let checks = api.into_iter().map(Check::from).chain([storage]).chain(nodes).chain(pod_security);
+    let checks = api
+        .into_iter()
+        .map(Check::from)
+        .chain([storage])
+        .chain(nodes)
+        .chain(pod_security);
     checks.chain(cni).chain(service_cidrs).chain(bgp).collect()
 }
 
-async fn check_api_server(client: &Client, mode: Mode, lease: Finding, installs_crds: bool) -> Vec<Finding> {
+async fn check_api_server(
+    client: &Client,
+    mode: Mode,
+    lease: Finding,
+    installs_crds: bool,
+) -> Vec<Finding> {
     let (version, definitions, antrea, webhooks, api_services, rights) = tokio::join!(
         server::check_version(client),
         crds::check(client, mode, installs_crds),
@@ -91,5 +110,13 @@ async fn check_api_server(client: &Client, mode: Mode, lease: Finding, installs_
         api_services::check(client),
         rbac::check(client, mode),
     );
-    [vec![version, lease], definitions, antrea, webhooks, api_services, vec![rights]].concat()
+    [
+        vec![version, lease],
+        definitions,
+        antrea,
+        webhooks,
+        api_services,
+        vec![rights],
+    ]
+    .concat()
 }

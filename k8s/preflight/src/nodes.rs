@@ -18,7 +18,10 @@ const GATEWAY_RHEL_9_BUILD: u32 = 427;
 const CONTAINERD_CNI_1_0: (u32, u32) = (1, 6);
 const CONTAINERD_CNI_1_1: (u32, u32) = (2, 0);
 /// The taints of a Node without a Pod network, which `hostNetwork` tolerates.
-const NO_NETWORK_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/network-unavailable"];
+const NO_NETWORK_TAINTS: [&str; 2] = [
+    "node.kubernetes.io/not-ready",
+    "node.kubernetes.io/network-unavailable",
+];
 /// The maximum number of Nodes or versions in one finding.
 const LISTED_MAX: usize = 5;
 
@@ -34,9 +37,17 @@ struct NodeSummary {
 /// Checks every Node. `is_new`: whether the replicas have yet to be scheduled.
 pub async fn check(client: &Client, plan: &Plan, is_new: bool) -> Vec<Check> {
     let summary = |node: &Node| {
-        let system = node.status.as_ref().and_then(|status| status.node_info.clone());
-        let system = system.filter(|_| is_linux(node) && is_selected(node, &plan.agent_node_selector));
-        [NodeSummary { name: node.name_any(), blocker: scheduling_blocker(node, plan), system }]
+        let system = node
+            .status
+            .as_ref()
+            .and_then(|status| status.node_info.clone());
+        let system =
+            system.filter(|_| is_linux(node) && is_selected(node, &plan.agent_node_selector));
+        [NodeSummary {
+            name: node.name_any(),
+            blocker: scheduling_blocker(node, plan),
+            system,
+        }]
     };
     match list_all(&Api::<Node>::all(client.clone()), summary).await {
         Ok(nodes) => vec![
@@ -44,57 +55,92 @@ pub async fn check(client: &Client, plan: &Plan, is_new: bool) -> Vec<Check> {
             check_kernels(&nodes, plan),
             check_runtimes(&nodes, plan),
         ],
-        Err(error) => vec![Check::new(Finding::unknown("Nodes", &error.to_string()), plan.egress_gateway)],
+        Err(error) => vec![Check::new(
+            Finding::unknown("Nodes", &error.to_string()),
+            plan.egress_gateway,
+        )],
     }
 }
 
 fn is_linux(node: &Node) -> bool {
-    node.labels().get("kubernetes.io/os").is_none_or(|os| os == "linux")
+    node.labels()
+        .get("kubernetes.io/os")
+        .is_none_or(|os| os == "linux")
 }
 
 fn is_selected(node: &Node, selector: &BTreeMap<String, String>) -> bool {
-    selector.iter().all(|(key, value)| node.labels().get(key) == Some(value))
+    selector
+        .iter()
+        .all(|(key, value)| node.labels().get(key) == Some(value))
 }
 
 /// As for the scheduler, a Node's conditions count only by their taints.
 fn scheduling_blocker(node: &Node, plan: &Plan) -> Option<String> {
     let host_network = plan.host_network || (plan.ipam && plan.storage == Storage::Local);
-    let is_tolerated =
-        |key: &String| plan.tolerations.contains(key) || (host_network && NO_NETWORK_TAINTS.contains(&&**key));
-    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    let is_tolerated = |key: &String| {
+        plan.tolerations.contains(key) || (host_network && NO_NETWORK_TAINTS.contains(&&**key))
+    };
+    let mut taints = node
+        .spec
+        .iter()
+        .flat_map(|spec| spec.taints.iter().flatten());
     if !is_linux(node) {
         Some("does not run Linux".to_owned())
     } else if !is_selected(node, &plan.node_selector) {
         Some("does not match the nodeSelector".to_owned())
-    } else if node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)) {
+    } else if node
+        .spec
+        .as_ref()
+        .is_some_and(|spec| spec.unschedulable == Some(true))
+    {
         Some("is cordoned".to_owned())
     } else {
-        let taint = taints.find(|taint| taint.effect != "PreferNoSchedule" && !is_tolerated(&taint.key))?;
+        let taint =
+            taints.find(|taint| taint.effect != "PreferNoSchedule" && !is_tolerated(&taint.key))?;
         Some(format!("has the taint {}", taint.key))
     }
 }
 
 fn check_scheduling(nodes: &[NodeSummary], plan: &Plan) -> Finding {
     let about = "Nodes";
-    let blockers: Vec<_> =
-        nodes.iter().filter_map(|it| Some(format!("{} {}", it.name, it.blocker.as_ref()?))).collect();
+    let blockers: Vec<_> = nodes
+        .iter()
+        .filter_map(|it| Some(format!("{} {}", it.name, it.blocker.as_ref()?)))
+        .collect();
     let schedulable = nodes.len() - blockers.len();
-    let found = format!("{schedulable} of {} are schedulable, and the replicas need {}", nodes.len(), plan.replicas);
+    let found = format!(
+        "{schedulable} of {} are schedulable, and the replicas need {}",
+        nodes.len(),
+        plan.replicas
+    );
     if schedulable >= plan.replicas {
         return Finding::passed(about, found);
     }
     let has = |text: &str| blockers.iter().any(|blocker| blocker.contains(text));
     let remedies = [
         (true, "add Nodes, or uncordon them"),
-        (has(" the taint "), "or tolerate a taint with the chart value pod.tolerations (check it with --tolerate KEY)"),
+        (
+            has(" the taint "),
+            "or tolerate a taint with the chart value pod.tolerations (check it with --tolerate KEY)",
+        ),
         (
             NO_NETWORK_TAINTS.into_iter().any(has),
             "or, if there is no Pod network yet, set hostNetwork=true (--host-network)",
         ),
-        (schedulable > 0, "or set replicas=1 (--replicas 1), which is not highly available"),
+        (
+            schedulable > 0,
+            "or set replicas=1 (--replicas 1), which is not highly available",
+        ),
     ];
-    let todo: Vec<_> = remedies.into_iter().filter_map(|(applies, remedy)| applies.then_some(remedy)).collect();
-    let found = if blockers.is_empty() { found } else { format!("{found}: {}", join_truncated(&blockers)) };
+    let todo: Vec<_> = remedies
+        .into_iter()
+        .filter_map(|(applies, remedy)| applies.then_some(remedy))
+        .collect();
+    let found = if blockers.is_empty() {
+        found
+    } else {
+        format!("{found}: {}", join_truncated(&blockers))
+    };
     Finding::failed(about, found, todo.join(",\n"))
 }
 
@@ -110,13 +156,25 @@ fn check_kernels(nodes: &[NodeSummary], plan: &Plan) -> Check {
         "the Egress gateway needs Linux {major}.{minor} or the kernel of RHEL 9.4 (5.14.0-{GATEWAY_RHEL_9_BUILD}), but {}",
         join_truncated(&unsupported)
     );
-    Check::new(Finding::failed(about, found, upgrade_advice("kernels")), plan.egress_gateway)
+    Check::new(
+        Finding::failed(about, found, upgrade_advice("kernels")),
+        plan.egress_gateway,
+    )
 }
 
 /// Whether a kernel is known to have the gateway's features. Rocky, Alma and RHCOS number their builds as RHEL does.
 fn supports_gateway(version: &str) -> bool {
-    match version.strip_prefix("5.14.0-").filter(|release| release.contains(".el9")) {
-        Some(release) => release.split('.').next().and_then(|build| build.parse().ok()) >= Some(GATEWAY_RHEL_9_BUILD),
+    match version
+        .strip_prefix("5.14.0-")
+        .filter(|release| release.contains(".el9"))
+    {
+        Some(release) => {
+            release
+                .split('.')
+                .next()
+                .and_then(|build| build.parse().ok())
+                >= Some(GATEWAY_RHEL_9_BUILD)
+        }
         None => parse_version(version) >= Some(GATEWAY_KERNEL),
     }
 }
@@ -124,17 +182,37 @@ fn supports_gateway(version: &str) -> bool {
 fn check_runtimes(nodes: &[NodeSummary], plan: &Plan) -> Check {
     let about = "container runtimes";
     let versions = Versions::from_nodes(nodes, |system| &system.container_runtime_version);
-    let before =
-        |first| versions.describe_matching(|it| it.strip_prefix("containerd://").is_some_and(|it| is_older(it, first)));
+    let before = |first| {
+        versions.describe_matching(|it| {
+            it.strip_prefix("containerd://")
+                .is_some_and(|it| is_older(it, first))
+        })
+    };
     let (without_1_0, without_1_1) = (before(CONTAINERD_CNI_1_0), before(CONTAINERD_CNI_1_1));
     if !without_1_0.is_empty() {
         let (major, minor) = CONTAINERD_CNI_1_0;
-        let found = format!("IPAM needs containerd {major}.{minor}, but {}", join_truncated(&without_1_0));
-        Check::new(Finding::failed(about, found, upgrade_advice("runtimes")), plan.ipam)
+        let found = format!(
+            "IPAM needs containerd {major}.{minor}, but {}",
+            join_truncated(&without_1_0)
+        );
+        Check::new(
+            Finding::failed(about, found, upgrade_advice("runtimes")),
+            plan.ipam,
+        )
     } else if plan.ipam && !without_1_1.is_empty() {
         let (major, minor) = CONTAINERD_CNI_1_1;
-        let found = format!("cniVersion 1.1.0 needs containerd {major}.{minor}, but {}", join_truncated(&without_1_1));
-        Check::new(Finding::failed(about, found, "use cniVersion 1.0.0 in the chart value agent.networks"), false)
+        let found = format!(
+            "cniVersion 1.1.0 needs containerd {major}.{minor}, but {}",
+            join_truncated(&without_1_1)
+        );
+        Check::new(
+            Finding::failed(
+                about,
+                found,
+                "use cniVersion 1.0.0 in the chart value agent.networks",
+            ),
+            false,
+        )
     } else {
         Finding::passed(about, versions.describe_distinct()).into()
     }
@@ -151,18 +229,32 @@ fn upgrade_advice(what: &str) -> String {
 struct Versions<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> Versions<'a> {
-    fn from_nodes(nodes: &'a [NodeSummary], component: fn(&NodeSystemInfo) -> &String) -> Versions<'a> {
-        let all = nodes.iter().filter_map(|node| Some((node.name.as_str(), component(node.system.as_ref()?).as_str())));
+    fn from_nodes(
+        nodes: &'a [NodeSummary],
+        component: fn(&NodeSystemInfo) -> &String,
+    ) -> Versions<'a> {
+        let all = nodes.iter().filter_map(|node| {
+            Some((
+                node.name.as_str(),
+                component(node.system.as_ref()?).as_str(),
+            ))
+        });
         Versions(all.filter(|(_, version)| !version.is_empty()).collect())
     }
 
     fn describe_matching(&self, matches: impl Fn(&str) -> bool) -> Vec<String> {
         let matching = self.0.iter().filter(|(_, version)| matches(version));
-        matching.map(|(node, version)| format!("{node} has {version}")).collect()
+        matching
+            .map(|(node, version)| format!("{node} has {version}"))
+            .collect()
     }
 
     fn describe_distinct(&self) -> String {
-        let versions: BTreeSet<String> = self.0.iter().map(|(_, version)| (*version).to_owned()).collect();
+        let versions: BTreeSet<String> = self
+            .0
+            .iter()
+            .map(|(_, version)| (*version).to_owned())
+            .collect();
         if versions.is_empty() {
             "no Node reports a version".to_owned()
         } else {
@@ -178,13 +270,18 @@ fn is_older(version: &str, than: (u32, u32)) -> bool {
 
 /// The first two numbers of a version such as `5.15.0-91-generic`.
 fn parse_version(version: &str) -> Option<(u32, u32)> {
-    let mut numbers = version.trim_start_matches('v').split(|it: char| !it.is_ascii_digit()).map(str::parse);
+    let mut numbers = version
+        .trim_start_matches('v')
+        .split(|it: char| !it.is_ascii_digit())
+        .map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
 fn join_truncated(items: &[String]) -> String {
     match items.split_at_checked(LISTED_MAX) {
-        Some((named, rest)) if !rest.is_empty() => format!("{}, and {} more", named.join(", "), rest.len()),
+        Some((named, rest)) if !rest.is_empty() => {
+            format!("{}, and {} more", named.join(", "), rest.len())
+        }
         _ => items.join(", "),
     }
 }

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 /// The settings of an install on which its requirements depend. Each names the chart's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[allow(clippy::struct_excessive_bools, reason = "they are independent values of the chart")]
+#[allow(
+    clippy::struct_excessive_bools,
+    reason = "they are independent values of the chart"
+)]
 pub struct Plan {
     /// The release's Namespace.
     pub namespace: String,

@@ -29,29 +29,39 @@ struct Needs {
 pub async fn check(client: &Client, plan: &Plan) -> Option<Check> {
     let has_agents = plan.ipam || plan.egress_gateway;
     let is_local = plan.storage == Storage::Local;
-    let needs = Needs { host_network: has_agents || plan.host_network, host_path: has_agents || is_local };
+    let needs = Needs {
+        host_network: has_agents || plan.host_network,
+        host_path: has_agents || is_local,
+    };
     if !needs.host_network && !needs.host_path {
         return None;
     }
 
     // The kustomize bases label their Namespace, and the chart cannot.
     let uses_chart = plan.installs_crds || is_local;
-    Some(match check_namespace(client, &plan.namespace, needs).await {
-        Ok(finding) => Check::new(finding, uses_chart),
-        Err(why) => {
-            let todo = format!(
-                "if the cluster enforces a level by default, as Talos does, label Namespace {} with \
+    Some(
+        match check_namespace(client, &plan.namespace, needs).await {
+            Ok(finding) => Check::new(finding, uses_chart),
+            Err(why) => {
+                let todo = format!(
+                    "if the cluster enforces a level by default, as Talos does, label Namespace {} with \
                  {ENFORCE_LABEL}=privileged",
-                plan.namespace
-            );
-            Check::new(Finding::failed(ABOUT, format!("cannot be checked: {why}"), todo), false)
-        }
-    })
+                    plan.namespace
+                );
+                Check::new(
+                    Finding::failed(ABOUT, format!("cannot be checked: {why}"), todo),
+                    false,
+                )
+            }
+        },
+    )
 }
 
 async fn check_namespace(client: &Client, name: &str, needs: Needs) -> Result<Finding, String> {
     let own = get_namespace(client, name).await?;
-    let label = own.as_ref().and_then(|namespace| namespace.labels().get(ENFORCE_LABEL));
+    let label = own
+        .as_ref()
+        .and_then(|namespace| namespace.labels().get(ENFORCE_LABEL));
     let (tried, place) = if own.is_some() {
         (name, format!("Namespace {name}"))
     } else {
@@ -64,35 +74,62 @@ async fn check_namespace(client: &Client, name: &str, needs: Needs) -> Result<Fi
         Err(error) => {
             // Another check may reject the Pod first. The label is then the best evidence.
             let labelled = label.filter(|level| *level != "privileged").cloned();
-            parse_violated_level(&error).or(labelled).ok_or_else(|| error.to_string())?
+            parse_violated_level(&error)
+                .or(labelled)
+                .ok_or_else(|| error.to_string())?
         }
     };
 
-    let origin = if label.is_some() { "by its label" } else { "by the cluster's default, as on Talos" };
-    let found = format!("{place} enforces {level} {origin}, but agents, local storage and hostNetwork need privileged");
-    let create = if own.is_some() { String::new() } else { format!("kubectl create namespace {name}\n") };
-    let todo = format!("{create}kubectl label --overwrite namespace {name} {ENFORCE_LABEL}=privileged");
+    let origin = if label.is_some() {
+        "by its label"
+    } else {
+        "by the cluster's default, as on Talos"
+    };
+    let found = format!(
+        "{place} enforces {level} {origin}, but agents, local storage and hostNetwork need privileged"
+    );
+    let create = if own.is_some() {
+        String::new()
+    } else {
+        format!("kubectl create namespace {name}\n")
+    };
+    let todo =
+        format!("{create}kubectl label --overwrite namespace {name} {ENFORCE_LABEL}=privileged");
     Ok(Finding::failed(ABOUT, found, todo))
 }
 
 async fn get_namespace(client: &Client, name: &str) -> Result<Option<Namespace>, String> {
     let namespaces = Api::<Namespace>::all(client.clone());
-    let found = with_timeout(async { or_absent::<Namespace, _>(namespaces.get(name).await, &(), name) }).await;
+    let found =
+        with_timeout(async { or_absent::<Namespace, _>(namespaces.get(name).await, &(), name) })
+            .await;
     found.map(Result::ok).map_err(|error| error.to_string())
 }
 
 async fn find_unlabelled_namespace(client: &Client) -> Result<&'static str, String> {
     for name in STAND_INS {
-        if get_namespace(client, name).await?.is_some_and(|namespace| !namespace.labels().contains_key(ENFORCE_LABEL)) {
+        if get_namespace(client, name)
+            .await?
+            .is_some_and(|namespace| !namespace.labels().contains_key(ENFORCE_LABEL))
+        {
             return Ok(name);
         }
     }
-    Err(format!("the Namespace does not exist, and {} have levels of their own", STAND_INS.join(", ")))
+    Err(format!(
+        "the Namespace does not exist, and {} have levels of their own",
+        STAND_INS.join(", ")
+    ))
 }
 
 /// Submits a Pod that has these needs, and is otherwise `restricted`. Nothing is stored.
-async fn create_in_dry_run(client: &Client, namespace: &str, needs: Needs) -> Result<(), RequestError> {
-    let volumes = needs.host_path.then(|| json!([{"name": "host", "hostPath": {"path": "/var/lib/holdfast"}}]));
+async fn create_in_dry_run(
+    client: &Client,
+    namespace: &str,
+    needs: Needs,
+) -> Result<(), RequestError> {
+    let volumes = needs
+        .host_path
+        .then(|| json!([{"name": "host", "hostPath": {"path": "/var/lib/holdfast"}}]));
     let pod = json!({
         "metadata": {"generateName": "holdfast-preflight-"},
         "spec": {
@@ -108,8 +145,13 @@ async fn create_in_dry_run(client: &Client, namespace: &str, needs: Needs) -> Re
     });
     let pod: Pod = serde_json::from_value(pod).expect("it is a Pod");
 
-    let params = PostParams { dry_run: true, ..PostParams::default() };
-    with_timeout(Api::<Pod>::namespaced(client.clone(), namespace).create(&params, &pod)).await.map(drop)
+    let params = PostParams {
+        dry_run: true,
+        ..PostParams::default()
+    };
+    with_timeout(Api::<Pod>::namespaced(client.clone(), namespace).create(&params, &pod))
+        .await
+        .map(drop)
 }
 
 /// The level in a message such as `violates PodSecurity "baseline:latest": ...`.

@@ -25,14 +25,25 @@ pub async fn check_version(client: &Client) -> Finding {
     if is_supported(&version.major, &version.minor) {
         Finding::passed(about, format!("{} is supported", version.git_version))
     } else {
-        let found = format!("{} is older than 1.{OLDEST_MINOR_VERSION}", version.git_version);
-        Finding::failed(about, found, format!("upgrade Kubernetes to 1.{OLDEST_MINOR_VERSION} or newer"))
+        let found = format!(
+            "{} is older than 1.{OLDEST_MINOR_VERSION}",
+            version.git_version
+        );
+        Finding::failed(
+            about,
+            found,
+            format!("upgrade Kubernetes to 1.{OLDEST_MINOR_VERSION} or newer"),
+        )
     }
 }
 
 /// Whether a version is supported. Some providers write `33+` for the minor version.
 fn is_supported(major: &str, minor: &str) -> bool {
-    let number = |text: &str| text.trim_end_matches(|it: char| !it.is_ascii_digit()).parse::<u32>().unwrap_or(0);
+    let number = |text: &str| {
+        text.trim_end_matches(|it: char| !it.is_ascii_digit())
+            .parse::<u32>()
+            .unwrap_or(0)
+    };
     (number(major), number(minor)) >= (1, OLDEST_MINOR_VERSION)
 }
 
@@ -56,7 +67,11 @@ pub struct LeaseCheck {
 
 /// Checks that no other installation holds the Lease. Ours is the one with the ID `cluster`, or else the one in
 /// `namespace`, which the planned install would upgrade.
-pub async fn check_lease(client: &Client, cluster: Option<&str>, namespace: Option<&str>) -> LeaseCheck {
+pub async fn check_lease(
+    client: &Client,
+    cluster: Option<&str>,
+    namespace: Option<&str>,
+) -> LeaseCheck {
     let about = format!("Lease {NAMESPACE}/{NAME}");
     let holder = match serving(client, |_| ()).await {
         Ok(Some(holder)) => holder,
@@ -66,7 +81,12 @@ pub async fn check_lease(client: &Client, cluster: Option<&str>, namespace: Opti
                 is_ours: false,
             };
         }
-        Err(error) => return LeaseCheck { finding: Finding::unknown(about, &error), is_ours: false },
+        Err(error) => {
+            return LeaseCheck {
+                finding: Finding::unknown(about, &error),
+                is_ours: false,
+            };
+        }
     };
 
     let is_ours = match (cluster, namespace) {
@@ -90,12 +110,20 @@ pub async fn check_lease(client: &Client, cluster: Option<&str>, namespace: Opti
 /// StatefulSet must exist too.
 async fn is_installed_in(client: &Client, holder: &Holder, namespace: &str) -> bool {
     let sets = Api::<StatefulSet>::namespaced(client.clone(), namespace);
-    holder.replica.ends_with(&format!(", Namespace {namespace}")) && with_timeout(sets.get(STATEFUL_SET)).await.is_ok()
+    holder
+        .replica
+        .ends_with(&format!(", Namespace {namespace}"))
+        && with_timeout(sets.get(STATEFUL_SET)).await.is_ok()
 }
 
 #[test]
 fn versions_are_compared_as_numbers() {
-    for (major, minor, supported) in [("1", "31", true), ("1", "100+", true), ("1", "30+", false), ("", "", false)] {
+    for (major, minor, supported) in [
+        ("1", "31", true),
+        ("1", "100+", true),
+        ("1", "30+", false),
+        ("", "", false),
+    ] {
         assert_eq!(is_supported(major, minor), supported, "{major}.{minor}");
     }
 }

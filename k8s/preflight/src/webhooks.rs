@@ -11,8 +11,14 @@ use super::finding::Finding;
 
 /// The kinds of webhook configurations, with their plurals.
 const KINDS: [(&str, &str); 2] = [
-    ("ValidatingWebhookConfiguration", "validatingwebhookconfigurations"),
-    ("MutatingWebhookConfiguration", "mutatingwebhookconfigurations"),
+    (
+        "ValidatingWebhookConfiguration",
+        "validatingwebhookconfigurations",
+    ),
+    (
+        "MutatingWebhookConfiguration",
+        "mutatingwebhookconfigurations",
+    ),
 ];
 /// The resources that Holdfast or its users write.
 const RESOURCES: [&str; 3] = ["ippools", "externalippools", "egresses"];
@@ -55,7 +61,10 @@ struct Rule {
 impl Rule {
     /// Whether it matches pools or Egresses, or their status.
     fn matches_pools_or_egresses(&self) -> bool {
-        let of_group = self.api_groups.iter().any(|group| group == "*" || group == GROUP);
+        let of_group = self
+            .api_groups
+            .iter()
+            .any(|group| group == "*" || group == GROUP);
         let is_ours = |resource: &String| {
             let resource = resource.split('/').next().unwrap_or_default();
             resource == "*" || RESOURCES.contains(&resource)
@@ -82,7 +91,10 @@ pub async fn check_webhooks(client: &Client, mode: Mode) -> Vec<Finding> {
         }
     }
     if findings.is_empty() {
-        vec![Finding::passed("webhooks", "no admission webhook applies to pools or Egresses")]
+        vec![Finding::passed(
+            "webhooks",
+            "no admission webhook applies to pools or Egresses",
+        )]
     } else {
         findings
     }
@@ -103,14 +115,21 @@ async fn list_matching_webhooks(
     plural: &str,
 ) -> Result<Vec<(String, Webhook)>, ListError> {
     let group = GroupVersionKind::gvk("admissionregistration.k8s.io", "v1", kind);
-    let all = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::from_gvk_with_plural(&group, plural));
+    let all = Api::<DynamicObject>::all_with(
+        client.clone(),
+        &ApiResource::from_gvk_with_plural(&group, plural),
+    );
     let mut asked = Vec::new();
     for configuration in with_timeout(all.list(&ListParams::default())).await? {
         let name = format!("{} {}", kind.to_lowercase(), configuration.name_any());
-        let Some(webhooks) = configuration.data.get("webhooks") else { continue };
-        let webhooks =
-            Vec::<Webhook>::deserialize(webhooks).map_err(|error| ListError::Malformed(name.clone(), error))?;
-        let of_ours = webhooks.into_iter().filter(|webhook| webhook.rules.iter().any(Rule::matches_pools_or_egresses));
+        let Some(webhooks) = configuration.data.get("webhooks") else {
+            continue;
+        };
+        let webhooks = Vec::<Webhook>::deserialize(webhooks)
+            .map_err(|error| ListError::Malformed(name.clone(), error))?;
+        let of_ours = webhooks
+            .into_iter()
+            .filter(|webhook| webhook.rules.iter().any(Rule::matches_pools_or_egresses));
         asked.extend(of_ours.map(|webhook| (name.clone(), webhook)));
     }
     Ok(asked)
@@ -119,17 +138,33 @@ async fn list_matching_webhooks(
 /// Whether a Service has an endpoint that is ready.
 async fn has_endpoints(client: &Client, service: &Service) -> Result<bool, RequestError> {
     let slices = Api::<EndpointSlice>::namespaced(client.clone(), &service.namespace);
-    let of_service = ListParams::default().labels(&format!("kubernetes.io/service-name={}", service.name));
+    let of_service =
+        ListParams::default().labels(&format!("kubernetes.io/service-name={}", service.name));
     let slices = with_timeout(slices.list(&of_service)).await?;
-    let mut endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+    let mut endpoints = slices
+        .iter()
+        .flat_map(|slice| slice.endpoints.iter().flatten());
     // An endpoint without a `ready` condition counts as ready.
-    Ok(endpoints.any(|it| it.conditions.as_ref().and_then(|conditions| conditions.ready) != Some(false)))
+    Ok(endpoints.any(|it| {
+        it.conditions
+            .as_ref()
+            .and_then(|conditions| conditions.ready)
+            != Some(false)
+    }))
 }
 
 /// `configuration`: the webhook's configuration, as kubectl names it. `is_served`: whether its Service has an endpoint.
-fn check_webhook(configuration: &str, webhook: &Webhook, mode: Mode, is_served: Result<bool, RequestError>) -> Finding {
+fn check_webhook(
+    configuration: &str,
+    webhook: &Webhook,
+    mode: Mode,
+    is_served: Result<bool, RequestError>,
+) -> Finding {
     let about = format!("webhook {}", webhook.name);
-    let patch = format!(r#"{{"webhooks":[{{"$patch":"delete","name":"{}"}}]}}"#, webhook.name);
+    let patch = format!(
+        r#"{{"webhooks":[{{"$patch":"delete","name":"{}"}}]}}"#,
+        webhook.name
+    );
     let remove = format!("kubectl patch {configuration} -p '{patch}'");
     if mode == Mode::Standalone && webhook.name.ends_with(".antrea.io") {
         // Once its features are off, antrea-controller has no handler for it. The API server takes that for a refusal.
@@ -139,20 +174,29 @@ fn check_webhook(configuration: &str, webhook: &Webhook, mode: Mode, is_served: 
             remove,
         );
     }
-    let service = webhook.client_config.service.as_ref().map(|it| format!("Service {}/{}", it.namespace, it.name));
+    let service = webhook
+        .client_config
+        .service
+        .as_ref()
+        .map(|it| format!("Service {}/{}", it.namespace, it.name));
     let service = service.unwrap_or_else(|| "its URL".to_owned());
     let fails = webhook.failure_policy.as_deref() != Some("Ignore");
     match is_served {
         Err(error) => Finding::unknown(about, &error.to_string()),
         Ok(false) if fails => {
-            let found = format!("rejects all pools and Egresses, because {service} has no endpoints");
+            let found =
+                format!("rejects all pools and Egresses, because {service} has no endpoints");
             let todo = format!("start its backend, or if it was uninstalled: {remove}");
             Finding::failed(about, found, todo)
         }
-        Ok(_) if fails => {
-            Finding::passed(about, format!("is available; writes are rejected whenever {service} is unreachable"))
-        }
-        Ok(_) => Finding::passed(about, format!("fails open: writes are admitted while {service} is unreachable")),
+        Ok(_) if fails => Finding::passed(
+            about,
+            format!("is available; writes are rejected whenever {service} is unreachable"),
+        ),
+        Ok(_) => Finding::passed(
+            about,
+            format!("fails open: writes are admitted while {service} is unreachable"),
+        ),
     }
 }
 
@@ -174,11 +218,18 @@ mod tests {
 
     #[test]
     fn only_webhooks_of_our_kinds_count() {
-        for (resource, counts) in
-            [("ippools", true), ("egresses/status", true), ("*", true), ("*/*", true), ("tiers", false)]
-        {
+        for (resource, counts) in [
+            ("ippools", true),
+            ("egresses/status", true),
+            ("*", true),
+            ("*/*", true),
+            ("tiers", false),
+        ] {
             assert_eq!(
-                webhook("a", resource, None).rules.iter().any(Rule::matches_pools_or_egresses),
+                webhook("a", resource, None)
+                    .rules
+                    .iter()
+                    .any(Rule::matches_pools_or_egresses),
                 counts,
                 "{resource}"
             );
@@ -188,14 +239,26 @@ mod tests {
     #[test]
     fn a_webhook_without_endpoints_refuses_everything_unless_it_may_be_ignored() {
         let fits = |name, policy, mode, is_served| {
-            check_webhook("x", &webhook(name, "ippools", policy), mode, Ok(is_served)).todo.is_none()
+            check_webhook("x", &webhook(name, "ippools", policy), mode, Ok(is_served))
+                .todo
+                .is_none()
         };
         for mode in [Mode::Standalone, Mode::Antrea] {
-            assert!(!fits("judge.io", None, mode, false) && !fits("judge.io", Some("Fail"), mode, false));
-            assert!(fits("judge.io", None, mode, true) && fits("judge.io", Some("Ignore"), mode, false));
+            assert!(
+                !fits("judge.io", None, mode, false)
+                    && !fits("judge.io", Some("Fail"), mode, false)
+            );
+            assert!(
+                fits("judge.io", None, mode, true) && fits("judge.io", Some("Ignore"), mode, false)
+            );
         }
         // antrea-controller refuses pools once its features are off, even while it runs.
-        assert!(!fits("ippoolvalidator.antrea.io", None, Mode::Standalone, true));
+        assert!(!fits(
+            "ippoolvalidator.antrea.io",
+            None,
+            Mode::Standalone,
+            true
+        ));
         assert!(fits("ippoolvalidator.antrea.io", None, Mode::Antrea, true));
     }
 }

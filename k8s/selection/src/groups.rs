@@ -50,15 +50,21 @@ struct MatchCache {
 impl MatchCache {
     fn acquire(&mut self, namespace: Option<&Labels>, pod: &Labels) -> EgressMatch {
         let entry = self.uses.entry(self.rules.find_candidates(namespace?, pod));
-        let (precedence, uses) = entry.or_insert_with_key(|it| (Arc::new(Precedence::from_candidates(it.clone())), 0));
+        let (precedence, uses) =
+            entry.or_insert_with_key(|it| (Arc::new(Precedence::from_candidates(it.clone())), 0));
         self.overlaps_are_taken &= *uses > 0 || precedence.overlaps.is_empty();
         *uses += 1;
         Some(precedence.clone())
     }
 
     fn release(&mut self, egress_match: EgressMatch) {
-        let Some(precedence) = egress_match else { return };
-        let (_, uses) = self.uses.get_mut(&precedence.candidates).expect("a verdict is counted until it is released");
+        let Some(precedence) = egress_match else {
+            return;
+        };
+        let (_, uses) = self
+            .uses
+            .get_mut(&precedence.candidates)
+            .expect("a verdict is counted until it is released");
         *uses -= 1;
         if *uses == 0 {
             self.uses.remove(&precedence.candidates);
@@ -67,9 +73,17 @@ impl MatchCache {
     }
 
     /// Matches the affected groups of a Namespace again. Returns the Pods whose result has changed.
-    fn rematch_groups(&mut self, namespace: &mut Namespace, is_affected: impl Fn(&Labels) -> bool) -> Vec<Name> {
+    fn rematch_groups(
+        &mut self,
+        namespace: &mut Namespace,
+        is_affected: impl Fn(&Labels) -> bool,
+    ) -> Vec<Name> {
         let mut pods = Vec::new();
-        for (labels, group) in namespace.groups.iter_mut().filter(|(labels, _)| is_affected(labels)) {
+        for (labels, group) in namespace
+            .groups
+            .iter_mut()
+            .filter(|(labels, _)| is_affected(labels))
+        {
             let egress_match = self.acquire(namespace.labels.as_ref(), labels);
             if egress_match != group.egress_match {
                 pods.extend(group.pods.iter().cloned());
@@ -90,7 +104,11 @@ pub struct LabelGroups {
 impl LabelGroups {
     /// Adds a Pod to the group for its labels.
     pub fn add_pod(&mut self, uid: Name, namespace: Name, labels: Labels) -> GroupId {
-        let Namespace { labels: namespace_labels, groups, .. } = self.namespaces.entry(namespace.clone()).or_default();
+        let Namespace {
+            labels: namespace_labels,
+            groups,
+            ..
+        } = self.namespaces.entry(namespace.clone()).or_default();
         let entry = groups.entry(Arc::new(labels));
         let labels = entry.key().clone();
         let new = || LabelGroup {
@@ -103,8 +121,12 @@ impl LabelGroups {
 
     /// Removes a Pod from a group.
     pub fn remove_pod(&mut self, uid: &Name, id: &GroupId) {
-        let Some(namespace) = self.namespaces.get_mut(&id.namespace) else { return };
-        let Some(group) = namespace.groups.get_mut(&id.labels) else { return };
+        let Some(namespace) = self.namespaces.get_mut(&id.namespace) else {
+            return;
+        };
+        let Some(group) = namespace.groups.get_mut(&id.labels) else {
+            return;
+        };
         group.pods.remove(uid);
         if group.pods.is_empty() {
             self.match_cache.release(group.egress_match.take());
@@ -128,7 +150,9 @@ impl LabelGroups {
 
     /// Removes a Namespace as soon as it has no Pods.
     pub fn delete_namespace(&mut self, name: &Name) {
-        let Some(namespace) = self.namespaces.get_mut(name) else { return };
+        let Some(namespace) = self.namespaces.get_mut(name) else {
+            return;
+        };
         namespace.exists = false;
         if namespace.groups.is_empty() {
             self.namespaces.remove(name);
@@ -140,8 +164,15 @@ impl LabelGroups {
         let mut pods = Vec::new();
         for rule in self.match_cache.rules.put(name, rules) {
             for namespace in self.namespaces.values_mut() {
-                if namespace.labels.as_ref().is_some_and(|labels| rule.namespaces.matches(labels)) {
-                    pods.extend(self.match_cache.rematch_groups(namespace, |labels| rule.pods.matches(labels)));
+                if namespace
+                    .labels
+                    .as_ref()
+                    .is_some_and(|labels| rule.namespaces.matches(labels))
+                {
+                    pods.extend(
+                        self.match_cache
+                            .rematch_groups(namespace, |labels| rule.pods.matches(labels)),
+                    );
                 }
             }
         }
@@ -155,13 +186,25 @@ impl LabelGroups {
 
     /// The labels of a group and of its Namespace.
     pub fn labels<'a>(&'a self, id: &'a GroupId) -> PodLabels<'a> {
-        let of_namespace = self.namespaces.get(&id.namespace).and_then(|namespace| namespace.labels.as_ref());
-        PodLabels { namespace: &id.namespace, of_namespace, own: &id.labels }
+        let of_namespace = self
+            .namespaces
+            .get(&id.namespace)
+            .and_then(|namespace| namespace.labels.as_ref());
+        PodLabels {
+            namespace: &id.namespace,
+            of_namespace,
+            own: &id.labels,
+        }
     }
 
     /// The Egresses of a group. `None` while its Namespace is unknown.
     pub fn precedence(&self, id: &GroupId) -> Option<&Precedence> {
-        self.namespaces.get(&id.namespace)?.groups.get(&id.labels)?.egress_match.as_deref()
+        self.namespaces
+            .get(&id.namespace)?
+            .groups
+            .get(&id.labels)?
+            .egress_match
+            .as_deref()
     }
 
     /// Returns all overlaps, or `None` if they are known to be unchanged since the last call.
@@ -170,8 +213,16 @@ impl LabelGroups {
             return None;
         }
         let mut overlaps = Overlaps::new();
-        for (younger, older) in self.match_cache.uses.values().flat_map(|(precedence, _)| &precedence.overlaps) {
-            overlaps.entry(younger.clone()).or_default().insert(older.clone());
+        for (younger, older) in self
+            .match_cache
+            .uses
+            .values()
+            .flat_map(|(precedence, _)| &precedence.overlaps)
+        {
+            overlaps
+                .entry(younger.clone())
+                .or_default()
+                .insert(older.clone());
         }
         Some(overlaps)
     }

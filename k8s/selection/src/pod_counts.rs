@@ -52,16 +52,27 @@ impl PodCounts {
 
     /// Returns the Nodes that have started or stopped awaiting a Pod's address since the last call.
     pub fn take_awaiting_changes(&mut self) -> Vec<(Name, bool)> {
-        let nodes = self.by_node.take_changed().into_iter().map(|(node, count)| (node, count > 0));
+        let nodes = self
+            .by_node
+            .take_changed()
+            .into_iter()
+            .map(|(node, count)| (node, count > 0));
         let changed = |(node, awaits): &(Name, bool)| {
-            if *awaits { self.awaiting.insert(node.clone()) } else { self.awaiting.remove(node) }
+            if *awaits {
+                self.awaiting.insert(node.clone())
+            } else {
+                self.awaiting.remove(node)
+            }
         };
         nodes.filter(changed).collect()
     }
 
     /// All Nodes that await a Pod's address, as of the last [`PodCounts::take_awaiting_changes`].
     pub fn awaiting_nodes(&self) -> Vec<(Name, bool)> {
-        self.awaiting.iter().map(|node| (node.clone(), true)).collect()
+        self.awaiting
+            .iter()
+            .map(|node| (node.clone(), true))
+            .collect()
     }
 
     fn adjust_counts(&mut self, pod: &SelectedPod, step: i32) {
@@ -83,7 +94,11 @@ struct Counter {
 
 impl Counter {
     fn add(&mut self, name: &Name, step: i32) {
-        let count = self.counts.remove(name).unwrap_or_default().saturating_add_signed(step);
+        let count = self
+            .counts
+            .remove(name)
+            .unwrap_or_default()
+            .saturating_add_signed(step);
         if count > 0 {
             self.counts.insert(name.clone(), count);
         }
@@ -95,6 +110,9 @@ impl Counter {
             let count = self.counts.get(&name).copied().unwrap_or_default();
             (name, count)
         };
-        std::mem::take(&mut self.dirty).into_iter().map(counted).collect()
+        std::mem::take(&mut self.dirty)
+            .into_iter()
+            .map(counted)
+            .collect()
     }
 }

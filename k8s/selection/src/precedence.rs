@@ -56,7 +56,8 @@ struct Mentions {
 
 impl Precedence {
     pub fn from_candidates(candidates: Arc<[Candidate]>) -> Precedence {
-        let mut cidrs: BTreeMap<IpNet, Mentions> = default_routes().map(|it| (it, Mentions::default())).into();
+        let mut cidrs: BTreeMap<IpNet, Mentions> =
+            default_routes().map(|it| (it, Mentions::default())).into();
         for (at, Candidate { steering, .. }) in candidates.iter().enumerate() {
             for cidr in steering.prefixes() {
                 cidrs.entry(cidr).or_default().named_by.push(at);
@@ -67,29 +68,52 @@ impl Precedence {
         }
         let (mut winning, mut overlaps) = (BTreeSet::<&Name>::new(), BTreeSet::new());
         let families = default_routes().map(|root| {
-            let (mut default, mut by_destination) = (None, BTreeMap::<Option<Name>, Vec<IpNet>>::new());
+            let (mut default, mut by_destination) =
+                (None, BTreeMap::<Option<Name>, Vec<IpNet>>::new());
             // A CIDR sorts right before those inside it, so this stack holds the CIDRs that enclose the current one.
             let mut enclosing: Vec<(&IpNet, &Mentions, Option<&Name>)> = Vec::new();
             for (cidr, mentions) in cidrs.iter().filter(|(cidr, _)| root.contains(*cidr)) {
                 enclosing.retain(|(outer, ..)| outer.contains(cidr));
-                let path: Vec<&Mentions> = enclosing.iter().map(|it| it.1).chain([mentions]).collect();
+                let path: Vec<&Mentions> =
+                    enclosing.iter().map(|it| it.1).chain([mentions]).collect();
                 let tied = best_candidates(&candidates, &path);
                 let winner = tied.first().map(|at| &candidates[*at].egress);
                 winning.extend(winner);
-                for loser in tied.iter().skip(1).map(|at| &candidates[*at]).filter(|it| it.is_accepted) {
+                for loser in tied
+                    .iter()
+                    .skip(1)
+                    .map(|at| &candidates[*at])
+                    .filter(|it| it.is_accepted)
+                {
                     overlaps.extend(winner.map(|older| (loser.egress.clone(), older.clone())));
                 }
                 match enclosing.last() {
                     None => default = winner.cloned(),
                     Some((.., outer)) if *outer == winner => {}
-                    Some(_) => by_destination.entry(winner.cloned()).or_default().push(*cidr),
+                    Some(_) => by_destination
+                        .entry(winner.cloned())
+                        .or_default()
+                        .push(*cidr),
                 }
                 enclosing.push((cidr, mentions, winner));
             }
-            Winners { default, by_destination: by_destination.into_iter().collect() }
+            Winners {
+                default,
+                by_destination: by_destination.into_iter().collect(),
+            }
         });
-        let applied = candidates.iter().map(|it| &it.egress).filter(|egress| winning.remove(egress)).cloned().collect();
-        Precedence { candidates, families, applied, overlaps }
+        let applied = candidates
+            .iter()
+            .map(|it| &it.egress)
+            .filter(|egress| winning.remove(egress))
+            .cloned()
+            .collect();
+        Precedence {
+            candidates,
+            families,
+            applied,
+            overlaps,
+        }
     }
 
     pub fn winners(&self, pod: IpAddr) -> &Winners {
@@ -99,10 +123,15 @@ impl Precedence {
 
 /// The best candidates for the last CIDR of a path, oldest first. Only age breaks the tie between them.
 fn best_candidates(candidates: &[Candidate], path: &[&Mentions]) -> Vec<usize> {
-    let excluded: BTreeSet<usize> = path.iter().flat_map(|it| &it.excluded_by).copied().collect();
+    let excluded: BTreeSet<usize> = path
+        .iter()
+        .flat_map(|it| &it.excluded_by)
+        .copied()
+        .collect();
     for is_accepted in [true, false] {
         for mentions in path.iter().rev() {
-            let matches = |at: &usize| candidates[*at].is_accepted == is_accepted && !excluded.contains(at);
+            let matches =
+                |at: &usize| candidates[*at].is_accepted == is_accepted && !excluded.contains(at);
             let tied: Vec<usize> = mentions.named_by.iter().copied().filter(matches).collect();
             if !tied.is_empty() {
                 return tied;

@@ -35,13 +35,21 @@ enum Anchor {
 }
 
 fn anchors<'a>(namespace: &'a Labels, pod: &'a Labels) -> impl Iterator<Item = Anchor> + 'a {
-    let of_pod = pod.iter().map(|(key, value)| Anchor::Pod(key.clone(), value.clone()));
-    of_pod.chain(namespace.iter().map(|(key, value)| Anchor::Namespace(key.clone(), value.clone())))
+    let of_pod = pod
+        .iter()
+        .map(|(key, value)| Anchor::Pod(key.clone(), value.clone()));
+    of_pod.chain(
+        namespace
+            .iter()
+            .map(|(key, value)| Anchor::Namespace(key.clone(), value.clone())),
+    )
 }
 
 impl Rule {
     fn anchor(&self) -> Anchor {
-        anchors(&self.namespaces.match_labels, &self.pods.match_labels).next().unwrap_or(Anchor::Anywhere)
+        anchors(&self.namespaces.match_labels, &self.pods.match_labels)
+            .next()
+            .unwrap_or(Anchor::Anywhere)
     }
 }
 
@@ -65,7 +73,11 @@ impl Rules {
 
     /// The rules of an Egress.
     pub fn for_egress(&self, egress: &Name) -> impl Iterator<Item = &Rule> {
-        self.by_egress.get(egress).into_iter().flatten().map(Arc::as_ref)
+        self.by_egress
+            .get(egress)
+            .into_iter()
+            .flatten()
+            .map(Arc::as_ref)
     }
 
     /// Replaces the rules of an Egress. Returns the previous and the new ones, or none if they are the same.
@@ -76,15 +88,24 @@ impl Rules {
         }
         let mut changed = self.by_egress.remove(egress).unwrap_or_default();
         for previous in &changed {
-            let mut others = self.by_anchor.remove(&previous.anchor()).unwrap_or_default();
+            let mut others = self
+                .by_anchor
+                .remove(&previous.anchor())
+                .unwrap_or_default();
             others.retain(|other| !Arc::ptr_eq(other, previous));
             if !others.is_empty() {
                 self.by_anchor.insert(previous.anchor(), others);
             }
         }
         for rule in new {
-            self.by_anchor.entry(rule.anchor()).or_default().push(rule.clone());
-            self.by_egress.entry(egress.clone()).or_default().push(rule.clone());
+            self.by_anchor
+                .entry(rule.anchor())
+                .or_default()
+                .push(rule.clone());
+            self.by_egress
+                .entry(egress.clone())
+                .or_default()
+                .push(rule.clone());
             changed.push(rule);
         }
         changed
@@ -93,10 +114,15 @@ impl Rules {
     /// Returns the Egress versions that select a Pod: accepted versions first, then by age, oldest first.
     pub fn find_candidates(&self, namespace: &Labels, pod: &Labels) -> Arc<[Candidate]> {
         let anchors = anchors(namespace, pod).chain([Anchor::Anywhere]);
-        let candidates = anchors.filter_map(|anchor| self.by_anchor.get(&anchor)).flatten();
-        let matching = candidates.filter(|rule| rule.pods.matches(pod) && rule.namespaces.matches(namespace));
+        let candidates = anchors
+            .filter_map(|anchor| self.by_anchor.get(&anchor))
+            .flatten();
+        let matching =
+            candidates.filter(|rule| rule.pods.matches(pod) && rule.namespaces.matches(namespace));
         let mut ranked: Vec<&Arc<Rule>> = matching.collect();
-        ranked.sort_unstable_by(|a, b| (!a.is_accepted, &a.created).cmp(&(!b.is_accepted, &b.created)));
+        ranked.sort_unstable_by(|a, b| {
+            (!a.is_accepted, &a.created).cmp(&(!b.is_accepted, &b.created))
+        });
         let ranked = ranked.into_iter().map(|rule| Candidate {
             egress: rule.created.name.clone(),
             is_accepted: rule.is_accepted,

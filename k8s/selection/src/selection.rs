@@ -105,12 +105,26 @@ impl Selection {
         pod.addresses.shrink_to_fit();
         let uid = pod.uid.clone();
         self.remove_claims(&uid);
-        self.claims.extend(pod.addresses.iter().map(|address| (*address, uid.clone())));
-        let group = self.groups.add_pod(uid.clone(), pod.namespace.clone(), labels);
-        if let Some(previous) = self.members.remove(&uid).filter(|previous| previous.group != group) {
+        self.claims
+            .extend(pod.addresses.iter().map(|address| (*address, uid.clone())));
+        let group = self
+            .groups
+            .add_pod(uid.clone(), pod.namespace.clone(), labels);
+        if let Some(previous) = self
+            .members
+            .remove(&uid)
+            .filter(|previous| previous.group != group)
+        {
             self.groups.remove_pod(&uid, &previous.group);
         }
-        self.members.insert(uid.clone(), Member { pod, group, is_deleted: false });
+        self.members.insert(
+            uid.clone(),
+            Member {
+                pod,
+                group,
+                is_deleted: false,
+            },
+        );
         self.mark_pod_dirty(&uid);
     }
 
@@ -119,7 +133,9 @@ impl Selection {
         self.remove_claims(uid);
         self.counts.put(uid, None);
         let is_attached = self.attachments(uid).next().is_some();
-        let Some(member) = self.members.get_mut(uid) else { return };
+        let Some(member) = self.members.get_mut(uid) else {
+            return;
+        };
         member.is_deleted = true;
         if !is_attached {
             self.groups.remove_pod(uid, &member.group);
@@ -136,7 +152,11 @@ impl Selection {
         self.orphans.remove(&address);
         if let Some(previous) = self.attached.remove(&address) {
             self.attached_to.remove(&(previous.clone(), address));
-            if self.members.get(&previous).is_some_and(|member| member.is_deleted) {
+            if self
+                .members
+                .get(&previous)
+                .is_some_and(|member| member.is_deleted)
+            {
                 self.delete_pod(&previous);
             }
             self.update_pod_counts(&previous);
@@ -150,8 +170,13 @@ impl Selection {
 
     /// Marks the attached addresses whose Pods are missing from the complete list. Their containers may still run.
     pub fn find_orphans(&mut self, node_of: impl Fn(IpAddr) -> Option<Name>) {
-        let unknown = self.attached.iter().filter(|(_, uid)| !self.members.contains_key(*uid));
-        self.orphans = unknown.filter_map(|(address, _)| Some((*address, node_of(*address)?))).collect();
+        let unknown = self
+            .attached
+            .iter()
+            .filter(|(_, uid)| !self.members.contains_key(*uid));
+        self.orphans = unknown
+            .filter_map(|(address, _)| Some((*address, node_of(*address)?)))
+            .collect();
         self.dirty.extend(self.orphans.keys());
     }
 
@@ -173,7 +198,10 @@ impl Selection {
 
     /// A snapshot of all addresses, as of the last [`Selection::take_changes`].
     pub fn whole(&self) -> Vec<(IpAddr, Option<PodAddress>)> {
-        self.named.iter().map(|(address, pod)| (*address, Some(pod.clone()))).collect()
+        self.named
+            .iter()
+            .map(|(address, pod)| (*address, Some(pod.clone())))
+            .collect()
     }
 
     /// Returns the Nodes that have started or stopped awaiting a selected Pod's first address since the last call.
@@ -190,20 +218,47 @@ impl Selection {
     /// without rules.
     pub fn take_selected(&mut self) -> Vec<(Name, Option<u32>)> {
         let counted = |(egress, count): (Name, u32)| {
-            let count = self.groups.rules().contains_egress(&egress).then_some(count);
+            let count = self
+                .groups
+                .rules()
+                .contains_egress(&egress)
+                .then_some(count);
             (egress, count)
         };
-        self.counts.take_changed_counts().into_iter().map(counted).collect()
+        self.counts
+            .take_changed_counts()
+            .into_iter()
+            .map(counted)
+            .collect()
     }
 
     /// Explains a non-terminated Pod, by a linear scan. `selectorless` are the Egresses that have no valid selector.
-    pub fn explain(&self, namespace: &Name, name: &Name, selectorless: &BTreeSet<Name>) -> Option<PodSelection> {
-        let is_named = |it: &&Member| !it.is_deleted && it.pod.name == *name && it.pod.namespace == *namespace;
+    pub fn explain(
+        &self,
+        namespace: &Name,
+        name: &Name,
+        selectorless: &BTreeSet<Name>,
+    ) -> Option<PodSelection> {
+        let is_named =
+            |it: &&Member| !it.is_deleted && it.pod.name == *name && it.pod.namespace == *namespace;
         let Member { pod, group, .. } = self.members.values().find(is_named)?;
-        let claimed: BTreeSet<IpAddr> = pod.addresses.iter().copied().chain(self.attachments(&pod.uid)).collect();
-        let addresses = claimed.into_iter().filter(|address| self.owner_uid(*address) == Some(&pod.uid)).collect();
+        let claimed: BTreeSet<IpAddr> = pod
+            .addresses
+            .iter()
+            .copied()
+            .chain(self.attachments(&pod.uid))
+            .collect();
+        let addresses = claimed
+            .into_iter()
+            .filter(|address| self.owner_uid(*address) == Some(&pod.uid))
+            .collect();
         let (egress, why) = explain(self.groups.rules(), selectorless, self.groups.labels(group));
-        Some(PodSelection { node: pod.node.clone(), addresses, egress, why })
+        Some(PodSelection {
+            node: pod.node.clone(),
+            addresses,
+            egress,
+            why,
+        })
     }
 
     /// Returns all overlaps, or `None` if they are known to be unchanged since the last call.
@@ -213,16 +268,27 @@ impl Selection {
 
     /// The Egresses that have rules, and the addresses that are attached.
     pub fn known_egresses_and_addresses(&self) -> (BTreeSet<Name>, BTreeSet<IpAddr>) {
-        (self.groups.rules().egresses().cloned().collect(), self.attached.keys().copied().collect())
+        (
+            self.groups.rules().egresses().cloned().collect(),
+            self.attached.keys().copied().collect(),
+        )
     }
 
     fn resolve_address(&self, address: IpAddr) -> Option<PodAddress> {
         let uid = self.owner_uid(address)?;
         let Some(Member { pod, group, .. }) = self.members.get(uid) else {
             let node = self.orphans.get(&address)?.clone();
-            return Some(PodAddress { node, uid: share_runtime_uid(uid), is_orphan: true, ..PodAddress::default() });
+            return Some(PodAddress {
+                node,
+                uid: share_runtime_uid(uid),
+                is_orphan: true,
+                ..PodAddress::default()
+            });
         };
-        let Winners { default, by_destination } = self.groups.precedence(group)?.winners(address);
+        let Winners {
+            default,
+            by_destination,
+        } = self.groups.precedence(group)?.winners(address);
         let (egress, by_destination) = (default.clone(), by_destination.clone());
         Some(PodAddress {
             node: pod.node.clone(),
@@ -237,25 +303,36 @@ impl Selection {
     /// A restored ledger may have an attachment that ended long ago, so an orphan yields to a Pod's status.
     fn owner_uid(&self, address: IpAddr) -> Option<&Name> {
         match self.attached.get(&address) {
-            Some(uid) if self.members.contains_key(uid) || !self.orphans.contains_key(&address) => Some(uid),
+            Some(uid) if self.members.contains_key(uid) || !self.orphans.contains_key(&address) => {
+                Some(uid)
+            }
             orphan => self.owner_by_pod_status(address).or(orphan),
         }
     }
 
     /// Among the Pods whose status reports an address, prefers one that is not terminating, and then the newest.
     fn owner_by_pod_status(&self, address: IpAddr) -> Option<&Name> {
-        let claims = self.claims.range((address, Name::default())..).take_while(|(of, _)| *of == address);
+        let claims = self
+            .claims
+            .range((address, Name::default())..)
+            .take_while(|(of, _)| *of == address);
         let pods = claims.filter_map(|(_, uid)| Some(&self.members.get(uid)?.pod));
-        pods.max_by_key(|pod| (!pod.is_terminating, pod.created)).map(|pod| &pod.uid)
+        pods.max_by_key(|pod| (!pod.is_terminating, pod.created))
+            .map(|pod| &pod.uid)
     }
 
     fn attachments(&self, uid: &Name) -> impl Iterator<Item = IpAddr> {
-        let from = self.attached_to.range((uid.clone(), IpAddr::V4(Ipv4Addr::UNSPECIFIED))..);
-        from.take_while(move |(of, _)| of == uid).map(|(_, address)| *address)
+        let from = self
+            .attached_to
+            .range((uid.clone(), IpAddr::V4(Ipv4Addr::UNSPECIFIED))..);
+        from.take_while(move |(of, _)| of == uid)
+            .map(|(_, address)| *address)
     }
 
     fn remove_claims(&mut self, uid: &Name) {
-        let Some(member) = self.members.get_mut(uid) else { return };
+        let Some(member) = self.members.get_mut(uid) else {
+            return;
+        };
         for address in std::mem::take(&mut member.pod.addresses) {
             self.claims.remove(&(address, uid.clone()));
             self.dirty.insert(address);
@@ -263,7 +340,11 @@ impl Selection {
     }
 
     fn mark_pod_dirty(&mut self, uid: &Name) {
-        let shown = self.members.get(uid).into_iter().flat_map(|member| &member.pod.addresses);
+        let shown = self
+            .members
+            .get(uid)
+            .into_iter()
+            .flat_map(|member| &member.pod.addresses);
         let addresses: Vec<IpAddr> = shown.copied().chain(self.attachments(uid)).collect();
         self.dirty.extend(addresses);
         self.update_pod_counts(uid);
@@ -272,10 +353,19 @@ impl Selection {
     fn update_pod_counts(&mut self, uid: &Name) {
         let member = self.members.get(uid).filter(|member| !member.is_deleted);
         let selected = member.and_then(|Member { pod, group, .. }| {
-            let egresses = self.groups.precedence(group).filter(|it| !it.applied.is_empty())?.applied.clone();
+            let egresses = self
+                .groups
+                .precedence(group)
+                .filter(|it| !it.applied.is_empty())?
+                .applied
+                .clone();
             let may_get_address = pod.addresses.is_empty() || pod.needs_sandbox;
-            let is_awaited = !pod.is_terminating && may_get_address && self.attachments(uid).next().is_none();
-            Some(SelectedPod { egresses, awaited_on: is_awaited.then(|| pod.node.clone()) })
+            let is_awaited =
+                !pod.is_terminating && may_get_address && self.attachments(uid).next().is_none();
+            Some(SelectedPod {
+                egresses,
+                awaited_on: is_awaited.then(|| pod.node.clone()),
+            })
         });
         self.counts.put(uid, selected);
     }

@@ -22,40 +22,66 @@ pub enum Awaited {
 /// Classifies the update from the current status `there` to `wanted`.
 pub fn awaited(kind: Kind, there: &Value, wanted: &Value) -> Awaited {
     let differs = |field: &str| there.get(field) != wanted.get(field);
-    let is_moved = || ["egressNode", "egressIP", "egressIPs"].into_iter().any(differs);
+    let is_moved = || {
+        ["egressNode", "egressIP", "egressIPs"]
+            .into_iter()
+            .any(differs)
+    };
     if kind == Kind::Egress && is_moved() || spec_conditions(there) != spec_conditions(wanted) {
         return Awaited::ByOthers;
     }
-    if kind == Kind::IpPool { classify_reservation_changes(there, wanted) } else { Awaited::ByNobody }
+    if kind == Kind::IpPool {
+        classify_reservation_changes(there, wanted)
+    } else {
+        Awaited::ByNobody
+    }
 }
 
 /// Classifies the addresses that the current status does not list for the same ordinal. An address that has passed to
 /// another owner counts too, because the previous owner's Pod must not take it from the list.
 fn classify_reservation_changes(there: &Value, wanted: &Value) -> Awaited {
     let ordinal = |item: &'_ Value| item.pointer("/owner/statefulSet").cloned();
-    let shown: HashMap<&str, &Value> =
-        listed_items(there).iter().filter_map(|item| Some((item.get("ipAddress")?.as_str()?, item))).collect();
+    let shown: HashMap<&str, &Value> = listed_items(there)
+        .iter()
+        .filter_map(|item| Some((item.get("ipAddress")?.as_str()?, item)))
+        .collect();
     let mut namespaces = BTreeSet::new();
     for item in listed_items(wanted) {
-        let shown = item.get("ipAddress").and_then(Value::as_str).and_then(|address| shown.get(address));
+        let shown = item
+            .get("ipAddress")
+            .and_then(Value::as_str)
+            .and_then(|address| shown.get(address));
         if ordinal(item) == shown.and_then(|item| ordinal(item)) {
             continue;
         }
-        let of = |owner: &str| item.pointer(&format!("/owner/{owner}/namespace")).and_then(Value::as_str);
+        let of = |owner: &str| {
+            item.pointer(&format!("/owner/{owner}/namespace"))
+                .and_then(Value::as_str)
+        };
         match of("statefulSet").or_else(|| of("pod")) {
             Some(namespace) => drop(namespaces.insert(namespace.into())),
             // Only operators give addresses to owners of other kinds.
             None => return Awaited::ByOthers,
         }
     }
-    if namespaces.is_empty() { Awaited::ByNobody } else { Awaited::ByPods(namespaces) }
+    if namespaces.is_empty() {
+        Awaited::ByNobody
+    } else {
+        Awaited::ByPods(namespaces)
+    }
 }
 
 /// The conditions that respond to the spec. `Exhausted` is excluded: it changes with address usage.
 fn spec_conditions(status: &Value) -> Vec<[Option<&Value>; 3]> {
-    let conditions = status.get("conditions").and_then(Value::as_array).into_iter().flatten();
+    let conditions = status
+        .get("conditions")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
     let answers = conditions.filter(|condition| condition["type"] != "Exhausted");
-    answers.map(|condition| ["type", "status", "observedGeneration"].map(|field| condition.get(field))).collect()
+    answers
+        .map(|condition| ["type", "status", "observedGeneration"].map(|field| condition.get(field)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -87,28 +113,64 @@ mod tests {
     #[test]
     fn reservations_and_answers_to_edits_are_awaited_and_the_use_of_addresses_is_not() {
         let first = entry("10.0.0.2", Some(0), None);
-        let there = pool(&[first.clone(), entry("10.0.0.3", None, Some("vm"))], "True", 1, "False");
+        let there = pool(
+            &[first.clone(), entry("10.0.0.3", None, Some("vm"))],
+            "True",
+            1,
+            "False",
+        );
         let pods = || Awaited::ByPods(["db".into()].into());
         let with = |entries: &[Value]| pool(entries, "True", 1, "False");
         let only = [first.clone()];
         for (what, wanted, expected) in [
-            ("a Pod runs", with(&[entry("10.0.0.2", Some(0), Some("pg-0"))]), Awaited::ByNobody),
+            (
+                "a Pod runs",
+                with(&[entry("10.0.0.2", Some(0), Some("pg-0"))]),
+                Awaited::ByNobody,
+            ),
             ("an address is released", with(&[]), Awaited::ByNobody),
             (
                 "a Pod without an ordinal comes",
                 with(&[first.clone(), entry("10.0.0.4", None, Some("x"))]),
                 Awaited::ByNobody,
             ),
-            ("the last address is taken", pool(&only, "True", 1, "True"), Awaited::ByNobody),
-            ("an ordinal gets an address", with(&[first.clone(), entry("10.0.0.4", Some(1), None)]), pods()),
-            ("the address is another ordinal's", with(&[entry("10.0.0.2", Some(1), None)]), pods()),
-            ("the address is another owner's", with(&[entry("10.0.0.2", None, Some("vm"))]), pods()),
-            ("the pool is no longer in force", pool(&only, "False", 1, "False"), Awaited::ByOthers),
-            ("an edit was read", pool(&only, "True", 2, "False"), Awaited::ByOthers),
+            (
+                "the last address is taken",
+                pool(&only, "True", 1, "True"),
+                Awaited::ByNobody,
+            ),
+            (
+                "an ordinal gets an address",
+                with(&[first.clone(), entry("10.0.0.4", Some(1), None)]),
+                pods(),
+            ),
+            (
+                "the address is another ordinal's",
+                with(&[entry("10.0.0.2", Some(1), None)]),
+                pods(),
+            ),
+            (
+                "the address is another owner's",
+                with(&[entry("10.0.0.2", None, Some("vm"))]),
+                pods(),
+            ),
+            (
+                "the pool is no longer in force",
+                pool(&only, "False", 1, "False"),
+                Awaited::ByOthers,
+            ),
+            (
+                "an edit was read",
+                pool(&only, "True", 2, "False"),
+                Awaited::ByOthers,
+            ),
         ] {
             assert_eq!(awaited(Kind::IpPool, &there, &wanted), expected, "{what}");
         }
-        assert_eq!(awaited(Kind::IpPool, &Value::Null, &there), Awaited::ByOthers);
+        assert_eq!(
+            awaited(Kind::IpPool, &Value::Null, &there),
+            Awaited::ByOthers
+        );
     }
 
     #[test]
@@ -117,7 +179,13 @@ mod tests {
             let assigned = json!({"type": "IPAssigned", "status": "True", "message": message});
             json!({"egressNode": node, "egressIP": "1.1.1.2", "conditions": [assigned]})
         };
-        assert_eq!(awaited(Kind::Egress, &egress("a", "one"), &egress("a", "two")), Awaited::ByNobody);
-        assert_eq!(awaited(Kind::Egress, &egress("a", "one"), &egress("b", "one")), Awaited::ByOthers);
+        assert_eq!(
+            awaited(Kind::Egress, &egress("a", "one"), &egress("a", "two")),
+            Awaited::ByNobody
+        );
+        assert_eq!(
+            awaited(Kind::Egress, &egress("a", "one"), &egress("b", "one")),
+            Awaited::ByOthers
+        );
     }
 }

@@ -39,16 +39,28 @@ pub fn is_newer(there: &Value, managers: &[Manager], cluster: &str, index: u64) 
 }
 
 /// Like [`is_newer`], but compares `holdfast.<field>` with `at`.
-pub fn is_newer_in(field: &str, there: &Value, managers: &[Manager], cluster: &str, at: u64) -> bool {
-    let shown = there.get("holdfast").and_then(|holdfast| holdfast.get(field)?.as_u64());
-    let is_of_this_group = there.pointer("/holdfast/cluster").and_then(Value::as_str) == Some(cluster);
+pub fn is_newer_in(
+    field: &str,
+    there: &Value,
+    managers: &[Manager],
+    cluster: &str,
+    at: u64,
+) -> bool {
+    let shown = there
+        .get("holdfast")
+        .and_then(|holdfast| holdfast.get(field)?.as_u64());
+    let is_of_this_group =
+        there.pointer("/holdfast/cluster").and_then(Value::as_str) == Some(cluster);
     is_of_this_group
         && !is_owned_only_by_others(managers, &["status", "holdfast", field])
         && shown.is_some_and(|shown| shown > at)
 }
 
 fn is_owned_only_by_others(managers: &[Manager], path: &[&str]) -> bool {
-    let mut owners = managers.iter().filter(|manager| manager.owns(path)).peekable();
+    let mut owners = managers
+        .iter()
+        .filter(|manager| manager.owns(path))
+        .peekable();
     owners.peek().is_some() && owners.all(|manager| !manager.is_holdfast())
 }
 
@@ -70,7 +82,11 @@ pub fn spec_is_not_written(status: &mut Value, why: &str, generation: Option<i64
     put_condition(
         status,
         ConditionType::SpecWritten,
-        &Refusal { reason: ConditionReason::WRITE_FAILED, message, generation },
+        &Refusal {
+            reason: ConditionReason::WRITE_FAILED,
+            message,
+            generation,
+        },
         now,
     );
 }
@@ -78,12 +94,20 @@ pub fn spec_is_not_written(status: &mut Value, why: &str, generation: Option<i64
 /// Appends the condition `Ready` to an Egress that has `IPAssigned`. It is a copy of that, except that it is never true
 /// without the gateway, because an assignment alone SNATs no traffic.
 pub fn put_egress_ready(status: &mut Value, has_gateway: bool) {
-    let Some(conditions) = status.get_mut("conditions").and_then(Value::as_array_mut) else { return };
+    let Some(conditions) = status.get_mut("conditions").and_then(Value::as_array_mut) else {
+        return;
+    };
     let kind = ConditionType::Ready.to_string();
     conditions.retain(|condition| condition["type"] != *kind);
 
     let assigned = ConditionType::IPAssigned.to_string();
-    let Some(mut ready) = conditions.iter().find(|condition| condition["type"] == *assigned).cloned() else { return };
+    let Some(mut ready) = conditions
+        .iter()
+        .find(|condition| condition["type"] == *assigned)
+        .cloned()
+    else {
+        return;
+    };
     ready["type"] = kind.into();
     if !has_gateway && ready["status"] == "True" {
         ready["status"] = "False".into();
@@ -95,7 +119,11 @@ pub fn put_egress_ready(status: &mut Value, has_gateway: bool) {
 
 /// Puts the condition `AddressesUnique` into the status of an IPPool of which two Pods use one IP.
 pub fn put_duplicate(status: &mut Value, message: String, now: &str) {
-    let refusal = Refusal { reason: ConditionReason::DUPLICATE_ADDRESS, message, generation: None };
+    let refusal = Refusal {
+        reason: ConditionReason::DUPLICATE_ADDRESS,
+        message,
+        generation: None,
+    };
     put_condition(status, ConditionType::AddressesUnique, &refusal, now);
 }
 
@@ -106,19 +134,33 @@ pub fn loses_pods(status: &mut Value, older: Option<&BTreeSet<Name>>, there: &Va
     let message = match older {
         None => {
             let mut conditions = there["conditions"].as_array().into_iter().flatten();
-            let before = conditions.find(|condition| condition["type"] == shown.to_string().as_str());
-            before.and_then(|condition| condition["message"].as_str()).map(str::to_owned)
+            let before =
+                conditions.find(|condition| condition["type"] == shown.to_string().as_str());
+            before
+                .and_then(|condition| condition["message"].as_str())
+                .map(str::to_owned)
         }
         Some(older) if older.is_empty() => None,
         Some(older) => {
             let named: Vec<&str> = older.iter().take(OLDER_MAX).map(|name| &**name).collect();
             let es = if older.len() == 1 { "" } else { "es" };
-            let others = if older.len() > OLDER_MAX { " and others" } else { "" };
-            Some(format!("some selected Pods use the older Egress{es} {}{others}", named.join(", ")))
+            let others = if older.len() > OLDER_MAX {
+                " and others"
+            } else {
+                ""
+            };
+            Some(format!(
+                "some selected Pods use the older Egress{es} {}{others}",
+                named.join(", ")
+            ))
         }
     };
     if let Some(message) = message {
-        let why = Refusal { reason: ConditionReason::OLDER_EGRESS, message, generation: None };
+        let why = Refusal {
+            reason: ConditionReason::OLDER_EGRESS,
+            message,
+            generation: None,
+        };
         put_condition(status, shown, &why, now);
     }
 }
@@ -143,8 +185,13 @@ fn put_condition(status: &mut Value, shown: ConditionType, refusal: &Refusal, no
     if !conditions.is_array() {
         *conditions = Value::Array(Vec::new());
     }
-    let Some(conditions) = conditions.as_array_mut() else { return };
-    match conditions.iter_mut().find(|condition| condition["type"] == *shown) {
+    let Some(conditions) = conditions.as_array_mut() else {
+        return;
+    };
+    match conditions
+        .iter_mut()
+        .find(|condition| condition["type"] == *shown)
+    {
         Some(there) => *there = condition,
         None => conditions.push(condition),
     }
@@ -152,13 +199,20 @@ fn put_condition(status: &mut Value, shown: ConditionType, refusal: &Refusal, no
 
 /// Sets each condition's `observedGeneration`. Keeps the current `lastTransitionTime` unless its `status` has changed.
 pub fn complete(wanted: &mut Value, there: &Value, observed: Observed) {
-    let before = there.get("conditions").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+    let before = there
+        .get("conditions")
+        .and_then(Value::as_array)
+        .map_or(&[][..], Vec::as_slice);
     let conditions = wanted.get_mut("conditions").and_then(Value::as_array_mut);
     for condition in conditions.into_iter().flatten() {
-        let before = before.iter().find(|before| before["type"] == condition["type"]);
+        let before = before
+            .iter()
+            .find(|before| before["type"] == condition["type"]);
         let unless_flipped = before.filter(|before| before["status"] == condition["status"]);
         let since = unless_flipped.map(|before| &before["lastTransitionTime"]);
-        if let Some(since) = since.filter(|since| since.as_str().is_some_and(|since| !since.is_empty())) {
+        if let Some(since) =
+            since.filter(|since| since.as_str().is_some_and(|since| !since.is_empty()))
+        {
             condition["lastTransitionTime"] = since.clone();
         }
         if condition.get("observedGeneration").is_some() {
@@ -166,7 +220,9 @@ pub fn complete(wanted: &mut Value, there: &Value, observed: Observed) {
         }
         let generation = match observed {
             Observed::Generation(generation) => Some(generation.into()),
-            Observed::Unchanged => before.and_then(|before| before.get("observedGeneration")).cloned(),
+            Observed::Unchanged => before
+                .and_then(|before| before.get("observedGeneration"))
+                .cloned(),
         };
         if let Some(generation) = generation {
             condition["observedGeneration"] = generation;
@@ -177,15 +233,20 @@ pub fn complete(wanted: &mut Value, there: &Value, observed: Observed) {
 /// Whether a status needs no write. `holdfast.index` and `holdfast.term` alone make no difference: otherwise every
 /// entry and every election would lead to one.
 pub fn is_up_to_date(there: &Value, wanted: &Value) -> bool {
-    let (Some(there), Some(wanted)) = (there.as_object(), wanted.as_object()) else { return false };
+    let (Some(there), Some(wanted)) = (there.as_object(), wanted.as_object()) else {
+        return false;
+    };
     there.len() == wanted.len()
-        && wanted.iter().all(|(name, wanted)| match (name.as_str(), there.get(name)) {
-            (_, None) => false,
-            ("holdfast", Some(there)) => {
-                there == wanted || there["cluster"] == wanted["cluster"] && there["index"].is_u64()
-            }
-            (_, Some(there)) => there == wanted,
-        })
+        && wanted
+            .iter()
+            .all(|(name, wanted)| match (name.as_str(), there.get(name)) {
+                (_, None) => false,
+                ("holdfast", Some(there)) => {
+                    there == wanted
+                        || there["cluster"] == wanted["cluster"] && there["index"].is_u64()
+                }
+                (_, Some(there)) => there == wanted,
+            })
 }
 
 #[cfg(test)]
@@ -195,14 +256,18 @@ mod tests {
     use super::*;
 
     fn manager(name: &str, fields: &Value) -> Manager {
-        let value = json!({"manager": name, "subresource": "status", "fieldsV1": {"f:status": fields}});
+        let value =
+            json!({"manager": name, "subresource": "status", "fieldsV1": {"f:status": fields}});
         serde_json::from_value(value).expect("is one")
     }
 
     #[test]
     fn only_a_higher_index_from_the_same_cluster_is_newer() {
         let ours = vec![manager("holdfast", &json!({"f:holdfast": {"f:index": {}}}))];
-        let others = vec![manager("kubectl-edit", &json!({"f:holdfast": {"f:index": {}}}))];
+        let others = vec![manager(
+            "kubectl-edit",
+            &json!({"f:holdfast": {"f:index": {}}}),
+        )];
         let both = [ours.clone(), others.clone()].concat();
         for (cluster, shown, managers, expected) in [
             ("c", 11, &ours, true),
@@ -214,9 +279,17 @@ mod tests {
             ("c", 11, &Vec::new(), true),
         ] {
             let there = json!({"holdfast": {"cluster": cluster, "index": shown}});
-            assert_eq!(is_newer(&there, managers, "c", 10), expected, "{cluster} {shown} {managers:?}");
+            assert_eq!(
+                is_newer(&there, managers, "c", 10),
+                expected,
+                "{cluster} {shown} {managers:?}"
+            );
         }
-        for there in [json!(null), json!({}), json!({"holdfast": {"cluster": "c", "index": "11"}})] {
+        for there in [
+            json!(null),
+            json!({}),
+            json!({"holdfast": {"cluster": "c", "index": "11"}}),
+        ] {
             assert!(!is_newer(&there, &[], "c", 10), "{there}");
         }
     }
@@ -242,10 +315,22 @@ mod tests {
         let later = "2026-02-02T00:00:00Z";
         let wanted = completed(pool("True", later, 9, 1), Observed::Generation(3));
         assert!(is_up_to_date(&there, &wanted));
-        assert_eq!(wanted["conditions"][0]["lastTransitionTime"], "2026-01-01T00:00:00Z");
-        assert!(is_up_to_date(&there, &completed(pool("True", later, 9, 1), Observed::Unchanged)));
-        assert!(!is_up_to_date(&there, &completed(pool("True", later, 9, 1), Observed::Generation(4))));
-        assert!(!is_up_to_date(&there, &completed(pool("True", later, 9, 2), Observed::Unchanged)));
+        assert_eq!(
+            wanted["conditions"][0]["lastTransitionTime"],
+            "2026-01-01T00:00:00Z"
+        );
+        assert!(is_up_to_date(
+            &there,
+            &completed(pool("True", later, 9, 1), Observed::Unchanged)
+        ));
+        assert!(!is_up_to_date(
+            &there,
+            &completed(pool("True", later, 9, 1), Observed::Generation(4))
+        ));
+        assert!(!is_up_to_date(
+            &there,
+            &completed(pool("True", later, 9, 2), Observed::Unchanged)
+        ));
         // A condition that flips gets a new time.
         let flipped = completed(pool("False", later, 9, 1), Observed::Unchanged);
         assert!(!is_up_to_date(&there, &flipped));
@@ -253,7 +338,10 @@ mod tests {
         // A field too many, and fields too few.
         let mut more = there.clone();
         more["egressNode"] = "n".into();
-        assert!(!is_up_to_date(&more, &completed(pool("True", later, 9, 1), Observed::Unchanged)));
+        assert!(!is_up_to_date(
+            &more,
+            &completed(pool("True", later, 9, 1), Observed::Unchanged)
+        ));
         assert!(!is_up_to_date(&Value::Null, &pool("True", later, 9, 1)));
     }
 

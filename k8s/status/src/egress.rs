@@ -14,9 +14,16 @@ use super::shape::{Condition, EgressAddress, EgressStatus, Holdfast};
 /// Builds `spec` in its original form, with the IPs that the ledger allocated. `rest` is the part of the spec that is
 /// opaque to the ledger.
 pub fn egress_spec(row: &EgressRow, rest: &str) -> EgressSpec {
-    let OpaqueFields { applied_to, bandwidth, .. } = OpaqueFields::from_text(rest);
+    let OpaqueFields {
+        applied_to,
+        bandwidth,
+        ..
+    } = OpaqueFields::from_text(rest);
     let text = |address: IpAddr| Name::from(address.to_string());
-    let addresses = row.items.iter().map(|item| item.asked.or(item.chosen).map(text));
+    let addresses = row
+        .items
+        .iter()
+        .map(|item| item.asked.or(item.chosen).map(text));
     let pools = row.items.iter().filter_map(|item| item.pool.clone());
     let mut spec = EgressSpec {
         applied_to,
@@ -43,34 +50,74 @@ pub fn egress_spec(row: &EgressRow, rest: &str) -> EgressSpec {
 /// Builds `status`. Its singular fields show the first IP that has a Node.
 pub fn egress_status(ledger: &Ledger, row: &EgressRow, cluster: &str) -> EgressStatus {
     let placements = ledger.tables().placements();
-    let holdfast = Holdfast { cluster: cluster.into(), index: row.stamp.index, term: None };
+    let holdfast = Holdfast {
+        cluster: cluster.into(),
+        index: row.stamp.index,
+        term: None,
+    };
     if row.items.iter().all(|item| item.pool.is_none()) {
-        return EgressStatus { holdfast, ..EgressStatus::default() };
+        return EgressStatus {
+            holdfast,
+            ..EgressStatus::default()
+        };
     }
-    let granted: Vec<(IpAddr, Option<&PlacementRow>)> =
-        row.items.iter().filter_map(|item| item.granted().map(|address| (address, placements.get(&address)))).collect();
-    let first = granted.iter().find_map(|(address, placement)| Some((address, (*placement)?)));
+    let granted: Vec<(IpAddr, Option<&PlacementRow>)> = row
+        .items
+        .iter()
+        .filter_map(|item| {
+            item.granted()
+                .map(|address| (address, placements.get(&address)))
+        })
+        .collect();
+    let first = granted
+        .iter()
+        .find_map(|(address, placement)| Some((address, (*placement)?)));
     let addresses = granted.iter().map(|(ip, placement)| EgressAddress {
         ip: *ip,
-        node: placement.map(|placement| placement.node.clone()).unwrap_or_default(),
+        node: placement
+            .map(|placement| placement.node.clone())
+            .unwrap_or_default(),
     });
     EgressStatus {
-        egress_node: first.map(|(_, placement)| placement.node.clone()).unwrap_or_default(),
-        egress_ip: first.map(|(address, _)| address.to_string()).unwrap_or_default(),
+        egress_node: first
+            .map(|(_, placement)| placement.node.clone())
+            .unwrap_or_default(),
+        egress_ip: first
+            .map(|(address, _)| address.to_string())
+            .unwrap_or_default(),
         egress_ips: addresses.collect(),
-        conditions: vec![build_allocated_condition(ledger, row), build_assigned_condition(ledger, row, &granted)],
+        conditions: vec![
+            build_allocated_condition(ledger, row),
+            build_assigned_condition(ledger, row, &granted),
+        ],
         holdfast,
     }
 }
 
 pub(super) fn build_allocated_condition(ledger: &Ledger, row: &EgressRow) -> Condition {
     let total = row.items.len();
-    let done = row.items.iter().filter(|item| item.granted().is_some()).count();
+    let done = row
+        .items
+        .iter()
+        .filter(|item| item.granted().is_some())
+        .count();
     if done == total {
-        let message = if total == 1 { "the address is allocated".to_owned() } else { format!("{done} of {total}") };
-        return Condition::new(ConditionType::IPAllocated, true, row.stamp.at, ConditionReason::ALLOCATED, message);
+        let message = if total == 1 {
+            "the address is allocated".to_owned()
+        } else {
+            format!("{done} of {total}")
+        };
+        return Condition::new(
+            ConditionType::IPAllocated,
+            true,
+            row.stamp.at,
+            ConditionReason::ALLOCATED,
+            message,
+        );
     }
-    let waiting = (0..).zip(&row.items).filter(|(_, item)| item.waiting.is_some());
+    let waiting = (0..)
+        .zip(&row.items)
+        .filter(|(_, item)| item.waiting.is_some());
     let why = waiting.filter_map(|(position, _)| ledger.item_waiting(&row.created.name, position));
     let why = why.map(|waiting| format!("waiting: {waiting}"));
     Condition::new(
@@ -88,27 +135,54 @@ fn build_assigned_condition(
     granted: &[(IpAddr, Option<&PlacementRow>)],
 ) -> Condition {
     let total = row.items.len();
-    let placed: Vec<&PlacementRow> = granted.iter().filter_map(|(_, placement)| *placement).collect();
-    let at = placed.iter().map(|placement| placement.stamp.at).max().unwrap_or(row.stamp.at);
+    let placed: Vec<&PlacementRow> = granted
+        .iter()
+        .filter_map(|(_, placement)| *placement)
+        .collect();
+    let at = placed
+        .iter()
+        .map(|placement| placement.stamp.at)
+        .max()
+        .unwrap_or(row.stamp.at);
     if placed.len() == total {
         let nodes: Vec<&str> = placed.iter().map(|placement| &*placement.node).collect();
         let s = if nodes.len() == 1 { "" } else { "s" };
-        let stays =
-            granted.iter().filter_map(|(address, placement)| describe_unready_node(ledger, *address, (*placement)?));
-        let decided = format!("assigned to Node{s} {}, not confirmed by an agent", nodes.join(", "));
-        let message = std::iter::once(decided).chain(stays).collect::<Vec<_>>().join("; ");
-        return Condition::new(ConditionType::IPAssigned, true, at, ConditionReason::ASSIGNED, message);
+        let stays = granted.iter().filter_map(|(address, placement)| {
+            describe_unready_node(ledger, *address, (*placement)?)
+        });
+        let decided = format!(
+            "assigned to Node{s} {}, not confirmed by an agent",
+            nodes.join(", ")
+        );
+        let message = std::iter::once(decided)
+            .chain(stays)
+            .collect::<Vec<_>>()
+            .join("; ");
+        return Condition::new(
+            ConditionType::IPAssigned,
+            true,
+            at,
+            ConditionReason::ASSIGNED,
+            message,
+        );
     }
     let homeless = granted.iter().filter(|(_, placement)| placement.is_none());
     let homeless = homeless.map(|(address, _)| describe_unassigned(ledger, *address));
-    let staying =
-        granted.iter().filter_map(|(address, placement)| describe_unready_node(ledger, *address, (*placement)?));
+    let staying = granted
+        .iter()
+        .filter_map(|(address, placement)| describe_unready_node(ledger, *address, (*placement)?));
     Condition::new(
         ConditionType::IPAssigned,
         false,
         row.stamp.at,
         ConditionReason::ASSIGNMENT_ERROR,
-        format_progress(placed.len(), total, homeless.chain(describe_unallocated(granted.len(), total)).chain(staying)),
+        format_progress(
+            placed.len(),
+            total,
+            homeless
+                .chain(describe_unallocated(granted.len(), total))
+                .chain(staying),
+        ),
     )
 }
 
@@ -123,9 +197,15 @@ pub(super) fn describe_unallocated(granted: usize, total: usize) -> Option<Strin
 
 /// The message for an IP that stays on a Node which is not ready. The ledger leaves it there between two entries only
 /// if most Nodes of its pool are not ready.
-fn describe_unready_node(ledger: &Ledger, address: IpAddr, placement: &PlacementRow) -> Option<String> {
+fn describe_unready_node(
+    ledger: &Ledger,
+    address: IpAddr,
+    placement: &PlacementRow,
+) -> Option<String> {
     let is_unready = ledger.tables().life(&placement.node) == Some(Life::NotReady);
-    is_unready.then(|| format!("{address} is not moved: its Node is not ready, but neither are most other Nodes"))
+    is_unready.then(|| {
+        format!("{address} is not moved: its Node is not ready, but neither are most other Nodes")
+    })
 }
 
 /// Explains why no Node hosts an IP: how many Nodes fail each test.
@@ -141,14 +221,25 @@ pub(super) fn describe_unassigned(ledger: &Ledger, address: IpAddr) -> String {
         (why.at_capacity, "AtCapacity"),
         (why.eligible, "NotOnRing"),
     ];
-    let counted = tests.iter().filter(|(count, _)| *count > 0).map(|(count, test)| format!("{count} {test}"));
+    let counted = tests
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, test)| format!("{count} {test}"));
     let counted = counted.collect::<Vec<_>>();
-    let why = if counted.is_empty() { "there are no Nodes".to_owned() } else { counted.join(", ") };
+    let why = if counted.is_empty() {
+        "there are no Nodes".to_owned()
+    } else {
+        counted.join(", ")
+    };
     format!("no Node can host {address}: {why}")
 }
 
 /// `2 of 3; why; why`, without the count where there is only one address.
-pub(super) fn format_progress(done: usize, total: usize, why: impl Iterator<Item = String>) -> String {
+pub(super) fn format_progress(
+    done: usize,
+    total: usize,
+    why: impl Iterator<Item = String>,
+) -> String {
     let count = (total > 1).then(|| format!("{done} of {total}"));
     count.into_iter().chain(why).collect::<Vec<_>>().join("; ")
 }

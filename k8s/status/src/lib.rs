@@ -38,8 +38,8 @@ mod tests;
 
 pub use awaited::{Awaited, awaited};
 pub use completion::{
-    Observed, Refusal, complete, is_newer, is_newer_in, is_up_to_date, loses_pods, put_duplicate, put_egress_ready,
-    refuse, spec_is_not_written,
+    Observed, Refusal, complete, is_newer, is_newer_in, is_up_to_date, loses_pods, put_duplicate,
+    put_egress_ready, refuse, spec_is_not_written,
 };
 pub use egress::{egress_spec, egress_status};
 pub use egress_addresses::{
@@ -49,23 +49,24 @@ pub use export::{Exported, List, Metadata, Whole, egress_annotations, list, pool
 pub use ipam_claim::{claim_status, is_claim_unallocated};
 pub use listed_address::{ListedAddress, ListedPod, listed_items};
 pub use pool::{
-    external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, ip_pool_status, pool_changed, pool_entries,
+    external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, ip_pool_status, pool_changed,
+    pool_entries,
 };
 pub use realised::{Realisation, Realisations, Realised, TrafficFault, realised_status};
 #[doc(hidden)]
 #[deprecated = "use `LedgerRevision`"]
 pub use reservation::LedgerRevision as ShownRevision;
 pub use reservation::{
-    LedgerRevision, ReservationStatus, ReservedBlock, RetainedOrdinals, Times, cut_message, reservation_status,
-    shows_reservation,
+    LedgerRevision, ReservationStatus, ReservedBlock, RetainedOrdinals, Times, cut_message,
+    reservation_status, shows_reservation,
 };
 #[doc(hidden)]
 #[deprecated = "use `differs_only_in_pruned_count`"]
 pub use selected_pods::differs_only_in_pruned_count as lacks_only_pruned_count;
 pub use selected_pods::{differs_only_in_pruned_count, pruned_count, put_selected_pods};
 pub use shape::{
-    Condition, EgressAddress, EgressStatus, ExternalIpPoolStatus, Holdfast, IpAddressState, IpPoolStatus, Owner,
-    PodOwner, StatefulSetOwner, Usage, time_of,
+    Condition, EgressAddress, EgressStatus, ExternalIpPoolStatus, Holdfast, IpAddressState,
+    IpPoolStatus, Owner, PodOwner, StatefulSetOwner, Usage, time_of,
 };
 pub use size::{STATUS_MAX, cut_to_size, json_bytes, left_out};
 pub use steering::steered;

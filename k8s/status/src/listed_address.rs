@@ -58,7 +58,10 @@ pub struct ListedOrdinal {
 
 /// The unparsed items of `status.ipAddresses`.
 pub fn listed_items(status: &Value) -> &[Value] {
-    status.get("ipAddresses").and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    status
+        .get("ipAddresses")
+        .and_then(Value::as_array)
+        .map_or(&[], Vec::as_slice)
 }
 
 impl ListedAddress {
@@ -71,8 +74,10 @@ impl ListedAddress {
             #[serde(default)]
             owner: ListedOwner,
         }
-        let Item { ip_address, owner } = Item::deserialize(item).map_err(|error| error.to_string())?;
-        let address = address::parse(&ip_address).map_err(|_| format!("{ip_address:?} is not a valid IP address"))?;
+        let Item { ip_address, owner } =
+            Item::deserialize(item).map_err(|error| error.to_string())?;
+        let address = address::parse(&ip_address)
+            .map_err(|_| format!("{ip_address:?} is not a valid IP address"))?;
         Ok(ListedAddress { address, owner })
     }
 }

@@ -14,13 +14,19 @@ use holdfast_statemachine::row::{GrantRow, Holder, PodRef, PoolRow, Stamp};
 use holdfast_statemachine::{Ledger, PoolId, Range};
 
 use super::shape::{
-    Condition, ExternalIpPoolStatus, Holdfast, IpAddressState, IpPoolStatus, Owner, PodOwner, StatefulSetOwner,
+    Condition, ExternalIpPoolStatus, Holdfast, IpAddressState, IpPoolStatus, Owner, PodOwner,
+    StatefulSetOwner,
 };
 
 /// At most `limit` addresses above `after` that are held in the pool's ranges in effect, ascending.
 ///
 /// Addresses that are still held of a deleted pool of the same name lie outside these ranges.
-pub fn pool_entries(ledger: &Ledger, row: &PoolRow, after: Option<IpAddr>, limit: usize) -> Vec<IpAddressState> {
+pub fn pool_entries(
+    ledger: &Ledger,
+    row: &PoolRow,
+    after: Option<IpAddr>,
+    limit: usize,
+) -> Vec<IpAddressState> {
     let mut ranges = row.ranges.clone();
     ranges.sort_unstable_by_key(|range| range.first());
     let grants = ledger.tables().grants();
@@ -32,29 +38,65 @@ pub fn pool_entries(ledger: &Ledger, row: &PoolRow, after: Option<IpAddr>, limit
         };
         grants.range((from, Bound::Included(range.last())))
     });
-    held.take(limit).map(|(address, grant)| build_address_state(ledger, address, &grant)).collect()
+    held.take(limit)
+        .map(|(address, grant)| build_address_state(ledger, address, &grant))
+        .collect()
 }
 
 fn build_address_state(ledger: &Ledger, address: IpAddr, grant: &GrantRow) -> IpAddressState {
     let (phase, owner) = match &grant.holder {
         Holder::Ordinal { id, ordinal, .. } => match id.owner() {
-            ReservationOwner::IpamClaim(_) => {
-                ("Allocated", Owner { name: Some(id.describe_owner().into()), ..Owner::default() })
-            }
+            ReservationOwner::IpamClaim(_) => (
+                "Allocated",
+                Owner {
+                    name: Some(id.describe_owner().into()),
+                    ..Owner::default()
+                },
+            ),
             ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
                 let pod = ledger.pod_using(address).as_ref().map(pod_owner);
-                let stateful_set =
-                    Some(StatefulSetOwner { name: id.name.clone(), namespace: id.namespace.clone(), index: *ordinal });
-                let phase = if pod.is_some() { "Allocated" } else { "Reserved" };
-                (phase, Owner { pod, stateful_set, name: None })
+                let stateful_set = Some(StatefulSetOwner {
+                    name: id.name.clone(),
+                    namespace: id.namespace.clone(),
+                    index: *ordinal,
+                });
+                let phase = if pod.is_some() {
+                    "Allocated"
+                } else {
+                    "Reserved"
+                };
+                (
+                    phase,
+                    Owner {
+                        pod,
+                        stateful_set,
+                        name: None,
+                    },
+                )
             }
         },
-        Holder::Pod { pod, .. } => ("Allocated", Owner { pod: Some(pod_owner(pod)), ..Owner::default() }),
+        Holder::Pod { pod, .. } => (
+            "Allocated",
+            Owner {
+                pod: Some(pod_owner(pod)),
+                ..Owner::default()
+            },
+        ),
         Holder::Named { name, .. } | Holder::Egress { name } | Holder::Observed { owner: name } => {
-            ("Allocated", Owner { name: Some(name.clone()), ..Owner::default() })
+            (
+                "Allocated",
+                Owner {
+                    name: Some(name.clone()),
+                    ..Owner::default()
+                },
+            )
         }
     };
-    IpAddressState { ip_address: address, phase, owner }
+    IpAddressState {
+        ip_address: address,
+        phase,
+        owner,
+    }
 }
 
 fn pod_owner(pod: &PodRef) -> PodOwner {
@@ -68,7 +110,10 @@ fn pod_owner(pod: &PodRef) -> PodOwner {
 
 /// `spec` of an IPPool, as it was put.
 pub fn ip_pool_spec(wanted: &PutPool) -> IpPoolSpec {
-    IpPoolSpec { ip_ranges: to_ip_ranges(wanted), subnet_info: wanted.subnet.as_ref().map(subnet_info) }
+    IpPoolSpec {
+        ip_ranges: to_ip_ranges(wanted),
+        subnet_info: wanted.subnet.as_ref().map(subnet_info),
+    }
 }
 
 /// `spec` of an ExternalIPPool, as it was put.
@@ -82,28 +127,40 @@ pub fn external_ip_pool_spec(wanted: &PutPool) -> ExternalIpPoolSpec {
 
 fn to_ip_ranges(wanted: &PutPool) -> Vec<IpRange> {
     let range = |range: &RangeSpec| match range {
-        RangeSpec::Cidr(cidr) => IpRange { cidr: Some(cidr.clone()), ..IpRange::default() },
-        RangeSpec::StartEnd(start, end) => IpRange { cidr: None, start: Some(start.clone()), end: Some(end.clone()) },
+        RangeSpec::Cidr(cidr) => IpRange {
+            cidr: Some(cidr.clone()),
+            ..IpRange::default()
+        },
+        RangeSpec::StartEnd(start, end) => IpRange {
+            cidr: None,
+            start: Some(start.clone()),
+            end: Some(end.clone()),
+        },
     };
     wanted.ranges.iter().map(range).collect()
 }
 
 fn subnet_info(subnet: &Subnet) -> SubnetInfo {
-    SubnetInfo { gateway: subnet.gateway.clone(), prefix_length: subnet.prefix_length, vlan: subnet.vlan }
+    SubnetInfo {
+        gateway: subnet.gateway.clone(),
+        prefix_length: subnet.prefix_length,
+        vlan: subnet.vlan,
+    }
 }
 
 fn to_label_selector(selector: &Selector) -> LabelSelector {
-    let requirement = |requirement: &holdfast_statemachine::command::Requirement| LabelSelectorRequirement {
-        key: requirement.key.clone(),
-        operator: match requirement.operator {
-            Operator::In => "In",
-            Operator::NotIn => "NotIn",
-            Operator::Exists => "Exists",
-            Operator::DoesNotExist => "DoesNotExist",
-        }
-        .into(),
-        values: requirement.values.clone(),
-    };
+    let requirement =
+        |requirement: &holdfast_statemachine::command::Requirement| LabelSelectorRequirement {
+            key: requirement.key.clone(),
+            operator: match requirement.operator {
+                Operator::In => "In",
+                Operator::NotIn => "NotIn",
+                Operator::Exists => "Exists",
+                Operator::DoesNotExist => "DoesNotExist",
+            }
+            .into(),
+            values: requirement.values.clone(),
+        };
     LabelSelector {
         match_labels: selector.match_labels.clone(),
         match_expressions: selector.match_expressions.iter().map(requirement).collect(),
@@ -118,25 +175,48 @@ pub fn ip_pool_status(
     cluster: &str,
     held: Vec<IpAddressState>,
 ) -> IpPoolStatus {
-    let ExternalIpPoolStatus { usage, conditions, holdfast } = external_ip_pool_status(ledger, id, row, cluster);
-    IpPoolStatus { ip_addresses: held, usage, conditions, holdfast }
+    let ExternalIpPoolStatus {
+        usage,
+        conditions,
+        holdfast,
+    } = external_ip_pool_status(ledger, id, row, cluster);
+    IpPoolStatus {
+        ip_addresses: held,
+        usage,
+        conditions,
+        holdfast,
+    }
 }
 
 /// `status` of an ExternalIPPool.
-pub fn external_ip_pool_status(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> ExternalIpPoolStatus {
+pub fn external_ip_pool_status(
+    ledger: &Ledger,
+    id: &PoolId,
+    row: &PoolRow,
+    cluster: &str,
+) -> ExternalIpPoolStatus {
     let usage = ledger.usage(id).unwrap_or_default();
     let conditions = build_conditions(ledger, id, row, usage);
-    ExternalIpPoolStatus { usage: usage.into(), conditions, holdfast: build_holdfast_status(ledger, id, row, cluster) }
+    ExternalIpPoolStatus {
+        usage: usage.into(),
+        conditions,
+        holdfast: build_holdfast_status(ledger, id, row, cluster),
+    }
 }
 
 fn build_holdfast_status(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> Holdfast {
-    Holdfast { cluster: cluster.into(), index: pool_changed(ledger, id, row).index, term: None }
+    Holdfast {
+        cluster: cluster.into(),
+        index: pool_changed(ledger, id, row).index,
+        term: None,
+    }
 }
 
 /// When the rows that a pool's status shows last changed: its declaration, or the use of its addresses.
 pub fn pool_changed(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> Stamp {
     let used = ledger.tables().pool_uses().get(id).map(|used| used.stamp);
-    used.filter(|used| used.revision > row.stamp.revision).unwrap_or(row.stamp)
+    used.filter(|used| used.revision > row.stamp.revision)
+        .unwrap_or(row.stamp)
 }
 
 fn build_conditions(ledger: &Ledger, id: &PoolId, row: &PoolRow, usage: Usage) -> Vec<Condition> {
@@ -153,14 +233,26 @@ fn build_conditions(ledger: &Ledger, id: &PoolId, row: &PoolRow, usage: Usage) -
             1 => "the pool's only address is not free".to_owned(),
             total => format!("none of {total} addresses is free"),
         };
-        Condition::new(ConditionType::Exhausted, true, changed, ConditionReason::NONE_FREE, message + &kept)
+        Condition::new(
+            ConditionType::Exhausted,
+            true,
+            changed,
+            ConditionReason::NONE_FREE,
+            message + &kept,
+        )
     } else {
         let message = match (usage.free, usage.total) {
             (_, 1) => "the pool's only address is free".to_owned(),
             (1, total) => format!("1 of {total} addresses is free"),
             (free, total) => format!("{free} of {total} addresses are free"),
         };
-        Condition::new(ConditionType::Exhausted, false, changed, ConditionReason::FREE, message + &kept)
+        Condition::new(
+            ConditionType::Exhausted,
+            false,
+            changed,
+            ConditionReason::FREE,
+            message + &kept,
+        )
     };
     let ready = match &row.waiting {
         None => Condition::new(
@@ -171,7 +263,11 @@ fn build_conditions(ledger: &Ledger, id: &PoolId, row: &PoolRow, usage: Usage) -
             "the IP ranges are in effect".to_owned(),
         ),
         Some((_, recorded)) => {
-            let kept = if row.ranges.is_empty() { "" } else { "; the last accepted ranges stay in effect" };
+            let kept = if row.ranges.is_empty() {
+                ""
+            } else {
+                "; the last accepted ranges stay in effect"
+            };
             // The recorded reason is from the last attempt. The condition gives the current one.
             let waiting = ledger.pool_waiting(id).unwrap_or_else(|| recorded.clone());
             Condition::new(

@@ -7,7 +7,9 @@ use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType};
 use holdfast_statemachine::row::EgressRow;
 use holdfast_statemachine::{Ledger, Millis, Name};
 
-use super::egress::{build_allocated_condition, describe_unallocated, describe_unassigned, format_progress};
+use super::egress::{
+    build_allocated_condition, describe_unallocated, describe_unassigned, format_progress,
+};
 use super::shape::{Condition, EgressAddress, EgressStatus, Holdfast};
 
 /// The most faults that a condition names.
@@ -99,7 +101,13 @@ pub fn realised_status(
     let is_static = row.items.iter().all(|item| item.pool.is_none());
     let (mut shown, mut why) = (Vec::new(), Vec::new());
     let mut impaired = 0;
-    for ip in row.items.iter().filter_map(|item| if is_static { item.asked } else { item.granted() }) {
+    for ip in row.items.iter().filter_map(|item| {
+        if is_static {
+            item.asked
+        } else {
+            item.granted()
+        }
+    }) {
         let mut node = Name::default();
         match realised.get(&ip).map(|it| &it.state) {
             Some(Realised::On(carrier)) => node = Name::clone(carrier),
@@ -108,7 +116,9 @@ pub fn realised_status(
             Some(Realised::Impaired(host, text)) => {
                 node = Name::clone(host);
                 impaired += 1;
-                why.push(format!("{ip} is on Node {host}, but traffic is not forwarded: {text}"));
+                why.push(format!(
+                    "{ip} is on Node {host}, but traffic is not forwarded: {text}"
+                ));
             }
             // The gateway may be a moment behind the ledger.
             _ if is_static || ledger.tables().placements().contains_key(&ip) => {
@@ -116,7 +126,11 @@ pub fn realised_status(
             }
             _ => {
                 let withdrawals = realised.get(&ip).map_or(&[][..], |it| &it.withdrawals);
-                why.push([&[describe_unassigned(ledger, ip)], withdrawals].concat().join("; "));
+                why.push(
+                    [&[describe_unassigned(ledger, ip)], withdrawals]
+                        .concat()
+                        .join("; "),
+                );
             }
         }
         shown.push(EgressAddress { ip, node });
@@ -124,28 +138,69 @@ pub fn realised_status(
     let total = row.items.len();
     why.extend(describe_unallocated(shown.len(), total));
     let carried: Vec<&EgressAddress> = shown.iter().filter(|it| !it.node.is_empty()).collect();
-    let at = realised.values().map(|it| it.since).max().unwrap_or(row.stamp.at);
+    let at = realised
+        .values()
+        .map(|it| it.since)
+        .max()
+        .unwrap_or(row.stamp.at);
     let assigned = if why.is_empty() {
         let nodes: Vec<&str> = carried.iter().map(|it| &*it.node).collect();
-        let message = format!("hosted on Node{} {}", if total == 1 { "" } else { "s" }, nodes.join(", "));
-        Condition::new(ConditionType::IPAssigned, true, at, ConditionReason::ASSIGNED, message)
+        let message = format!(
+            "hosted on Node{} {}",
+            if total == 1 { "" } else { "s" },
+            nodes.join(", ")
+        );
+        Condition::new(
+            ConditionType::IPAssigned,
+            true,
+            at,
+            ConditionReason::ASSIGNED,
+            message,
+        )
     } else {
         let message = format_progress(carried.len() - impaired, total, why.into_iter());
-        Condition::new(ConditionType::IPAssigned, false, at, ConditionReason::ASSIGNMENT_ERROR, message)
+        Condition::new(
+            ConditionType::IPAssigned,
+            false,
+            at,
+            ConditionReason::ASSIGNMENT_ERROR,
+            message,
+        )
     };
-    let (egress_node, egress_ip) = carried.first().map(|it| (it.node.clone(), it.ip.to_string())).unwrap_or_default();
+    let (egress_node, egress_ip) = carried
+        .first()
+        .map(|it| (it.node.clone(), it.ip.to_string()))
+        .unwrap_or_default();
     let allocated = (!is_static).then(|| build_allocated_condition(ledger, row));
     EgressStatus {
         egress_node,
         egress_ip,
         egress_ips: shown,
-        conditions: allocated.into_iter().chain([assigned]).chain(traffic_condition(realised, at)).collect(),
-        holdfast: Holdfast { cluster: cluster.into(), index: row.stamp.index, term: Some(term) },
+        conditions: allocated
+            .into_iter()
+            .chain([assigned])
+            .chain(traffic_condition(realised, at))
+            .collect(),
+        holdfast: Holdfast {
+            cluster: cluster.into(),
+            index: row.stamp.index,
+            term: Some(term),
+        },
     }
 }
 
 fn traffic_condition(realised: &Realisations, at: Millis) -> Option<Condition> {
     let faults: BTreeSet<_> = realised.values().flat_map(|it| &it.faults).collect();
-    let messages: Vec<&str> = faults.iter().take(FAULTS_MAX).map(|(_, message)| message.as_str()).collect();
-    Some(Condition::new(ConditionType::TrafficPasses, false, at, faults.first()?.0.reason(), messages.join("; ")))
+    let messages: Vec<&str> = faults
+        .iter()
+        .take(FAULTS_MAX)
+        .map(|(_, message)| message.as_str())
+        .collect();
+    Some(Condition::new(
+        ConditionType::TrafficPasses,
+        false,
+        at,
+        faults.first()?.0.reason(),
+        messages.join("; "),
+    ))
 }

@@ -104,11 +104,26 @@ pub fn reservation_status(
     times: Times,
 ) -> ReservationStatus {
     let message = "the StatefulSet's current spec is in effect".to_owned();
-    let accepted = Condition::new(ConditionType::Accepted, true, times.now, ConditionReason::IN_FORCE, message);
-    let holdfast = LedgerRevision { cluster: cluster.into(), revision: ledger.tables().clock().revision };
+    let accepted = Condition::new(
+        ConditionType::Accepted,
+        true,
+        times.now,
+        ConditionReason::IN_FORCE,
+        message,
+    );
+    let holdfast = LedgerRevision {
+        cluster: cluster.into(),
+        revision: ledger.tables().clock().revision,
+    };
     let Some(row) = row else {
         let message = "the StatefulSet was never accepted: see the Accepted condition".to_owned();
-        let granted = Condition::new(ConditionType::Granted, false, times.now, ConditionReason::NOT_ACCEPTED, message);
+        let granted = Condition::new(
+            ConditionType::Granted,
+            false,
+            times.now,
+            ConditionReason::NOT_ACCEPTED,
+            message,
+        );
         return ReservationStatus {
             phase: "Pending",
             replicas: None,
@@ -139,7 +154,11 @@ pub fn reservation_status(
         phase,
         replicas: Some(spec.map_or(0, |spec| spec.replicas)),
         addresses,
-        blocks: blocks.iter().take(BLOCKS_MAX).map(|block| to_reserved_block(id, block)).collect(),
+        blocks: blocks
+            .iter()
+            .take(BLOCKS_MAX)
+            .map(|block| to_reserved_block(id, block))
+            .collect(),
         block_count: blocks.len(),
         headroom: headroom.join(", "),
         retained: find_retained_ordinals(ledger, id, spec),
@@ -153,7 +172,12 @@ impl ReservationStatus {
     #[must_use]
     pub fn joined(mut self, other: ReservationStatus) -> ReservationStatus {
         // A waiting network takes precedence, and one that the StatefulSet has left comes last.
-        let rank = |phase| ["Releasing", "Granted"].iter().position(|it| *it == phase).unwrap_or(2);
+        let rank = |phase| {
+            ["Releasing", "Granted"]
+                .iter()
+                .position(|it| *it == phase)
+                .unwrap_or(2)
+        };
         let (ours, theirs) = (rank(self.phase), rank(other.phase));
         if theirs > ours {
             self.conditions = other.conditions;
@@ -164,14 +188,24 @@ impl ReservationStatus {
             self.phase = "Partial";
         }
         let join = |a: String, b: String| {
-            cut_message([a, b].into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join("; "))
+            cut_message(
+                [a, b]
+                    .into_iter()
+                    .filter(|it| !it.is_empty())
+                    .collect::<Vec<_>>()
+                    .join("; "),
+            )
         };
         self.blocks.extend(other.blocks);
         self.blocks.truncate(BLOCKS_MAX);
-        let retained = self.retained.into_iter().chain(other.retained).reduce(|a, b| RetainedOrdinals {
-            ordinals: a.ordinals.max(b.ordinals),
-            until: a.until.zip(b.until).map(|(a, b)| a.max(b)),
-        });
+        let retained = self
+            .retained
+            .into_iter()
+            .chain(other.retained)
+            .reduce(|a, b| RetainedOrdinals {
+                ordinals: a.ordinals.max(b.ordinals),
+                until: a.until.zip(b.until).map(|(a, b)| a.max(b)),
+            });
         ReservationStatus {
             replicas: self.replicas.max(other.replicas),
             addresses: join(self.addresses, other.addresses),
@@ -184,7 +218,11 @@ impl ReservationStatus {
 
     /// Sets the network of the blocks of these pools.
     pub fn name_network(&mut self, label: &str, pools: &[Name]) {
-        for block in self.blocks.iter_mut().filter(|block| pools.contains(&block.pool)) {
+        for block in self
+            .blocks
+            .iter_mut()
+            .filter(|block| pools.contains(&block.pool))
+        {
             block.network.get_or_insert_with(|| network_name(label));
         }
     }
@@ -195,9 +233,19 @@ impl ReservationStatus {
             return;
         }
         self.phase = "Partial";
-        if let Some(granted) = self.conditions.iter_mut().find(|it| it.kind == ConditionType::Granted) {
+        if let Some(granted) = self
+            .conditions
+            .iter_mut()
+            .find(|it| it.kind == ConditionType::Granted)
+        {
             let message = cut_message(format!("waiting: {why}"));
-            *granted = Condition::new(ConditionType::Granted, false, now, ConditionReason::NOT_LISTED, message);
+            *granted = Condition::new(
+                ConditionType::Granted,
+                false,
+                now,
+                ConditionReason::NOT_LISTED,
+                message,
+            );
         }
     }
 }
@@ -213,8 +261,13 @@ fn compute_phase(
     let changed = row.stamp.at;
     if spec.is_none() {
         let message = "no replica needs addresses any more; the remaining ones stay reserved until they are released";
-        let granted =
-            Condition::new(ConditionType::Granted, false, changed, ConditionReason::RELEASING, message.to_owned());
+        let granted = Condition::new(
+            ConditionType::Granted,
+            false,
+            changed,
+            ConditionReason::RELEASING,
+            message.to_owned(),
+        );
         return ("Releasing", granted);
     }
     // The current reasons. There are none yet if later log entries are still to grant the addresses.
@@ -224,13 +277,34 @@ fn compute_phase(
     }
     let Some(first) = waiting.first() else {
         let message = "every replica has its addresses".to_owned();
-        return ("Granted", Condition::new(ConditionType::Granted, true, changed, ConditionReason::GRANTED, message));
+        return (
+            "Granted",
+            Condition::new(
+                ConditionType::Granted,
+                true,
+                changed,
+                ConditionReason::GRANTED,
+                message,
+            ),
+        );
     };
     let why: Vec<String> = waiting.iter().map(ToString::to_string).collect();
     let message = cut_message(format!("waiting: {}", why.join("; ")));
-    let granted =
-        Condition::new(ConditionType::Granted, false, waiting_since.unwrap_or(changed), first.into(), message);
-    (if holdings.is_empty() { "Pending" } else { "Partial" }, granted)
+    let granted = Condition::new(
+        ConditionType::Granted,
+        false,
+        waiting_since.unwrap_or(changed),
+        first.into(),
+        message,
+    );
+    (
+        if holdings.is_empty() {
+            "Pending"
+        } else {
+            "Partial"
+        },
+        granted,
+    )
 }
 
 /// Truncates a message to 1,024 bytes.
@@ -258,7 +332,11 @@ fn to_reserved_block(id: &StatefulSetId, block: &Block) -> ReservedBlock {
 }
 
 fn summarize_blocks(blocks: &[Block]) -> String {
-    let named: Vec<String> = blocks.iter().take(NAMED_MAX).map(|block| block.range.to_string()).collect();
+    let named: Vec<String> = blocks
+        .iter()
+        .take(NAMED_MAX)
+        .map(|block| block.range.to_string())
+        .collect();
     let mut line = named.join(", ");
     match blocks.len().saturating_sub(NAMED_MAX) {
         0 => {}
@@ -269,16 +347,30 @@ fn summarize_blocks(blocks: &[Block]) -> String {
 }
 
 /// The ordinals outside the replica range that have a row. One that never had a Pod has none, and is freed at once.
-fn find_retained_ordinals(ledger: &Ledger, id: &StatefulSetId, spec: Option<&ReserveSpec>) -> Option<RetainedOrdinals> {
-    let wanted = spec.map_or(0..0, |spec| spec.start..spec.start.saturating_add(spec.replicas));
+fn find_retained_ordinals(
+    ledger: &Ledger,
+    id: &StatefulSetId,
+    spec: Option<&ReserveSpec>,
+) -> Option<RetainedOrdinals> {
+    let wanted = spec.map_or(0..0, |spec| {
+        spec.start..spec.start.saturating_add(spec.replicas)
+    });
     let (ordinals, at) = (ledger.tables().ordinals(), |ordinal| (id.clone(), ordinal));
-    let rows = ordinals.range(at(0)..at(wanted.start)).chain(ordinals.range(at(wanted.end)..=at(u32::MAX)));
+    let rows = ordinals
+        .range(at(0)..at(wanted.start))
+        .chain(ordinals.range(at(wanted.end)..=at(u32::MAX)));
     let kept: Vec<OrdinalRow> = rows.map(|(_, row)| row).collect();
-    let ends: Option<Vec<Millis>> = kept.iter().map(|row| row.retained.map(|retained| retained.until)).collect();
+    let ends: Option<Vec<Millis>> = kept
+        .iter()
+        .map(|row| row.retained.map(|retained| retained.until))
+        .collect();
     let last = ends.and_then(|ends| ends.into_iter().max());
     // The address is free at this second, not before.
     let until = last.map(|last| time_of(i64::try_from(last.div_ceil(1_000)).unwrap_or(i64::MAX)));
-    (!kept.is_empty()).then_some(RetainedOrdinals { ordinals: kept.len(), until })
+    (!kept.is_empty()).then_some(RetainedOrdinals {
+        ordinals: kept.len(),
+        until,
+    })
 }
 
 /// Whether a status needs no write. The revision alone makes no difference: otherwise every change of the ledger would
@@ -295,7 +387,9 @@ pub fn shows_reservation(there: &Value, wanted: &Value) -> bool {
 mod tests {
     use holdfast_k8s_objects::{Kind, Object};
     use holdfast_k8s_translate::translate;
-    use holdfast_statemachine::command::{Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, ReleaseReservation};
+    use holdfast_statemachine::command::{
+        Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, ReleaseReservation,
+    };
     use holdfast_statemachine::{Action, Command, Entry, PoolKind, Source};
     use serde_json::json;
 
@@ -305,16 +399,26 @@ mod tests {
     const TIME: Millis = 1_796_025_600_000;
 
     fn id() -> StatefulSetId {
-        StatefulSetId { namespace: "db".into(), name: "pg".into() }
+        StatefulSetId {
+            namespace: "db".into(),
+            name: "pg".into(),
+        }
     }
 
     fn asked(kind: Kind, object: &Value) -> Action {
         let object = Object::from_value(kind, object).expect("is readable");
-        translate(&object, None).expect("is right").action.expect("asks for something")
+        translate(&object, None)
+            .expect("is right")
+            .action
+            .expect("asks for something")
     }
 
     fn pool(name: &str, first: &str, last: &str) -> Action {
-        let subnet = if first.contains(':') { json!(["2001:db8::1", 64]) } else { json!(["10.0.0.1", 16]) };
+        let subnet = if first.contains(':') {
+            json!(["2001:db8::1", 64])
+        } else {
+            json!(["10.0.0.1", 16])
+        };
         let pool = json!({
             "metadata": {"name": name, "uid": name},
             "spec": {
@@ -353,7 +457,11 @@ mod tests {
 
     fn unbind(ordinal: u32) -> Action {
         let owner = OwnerRef::Pod("db".into(), format!("pg-{ordinal}").into());
-        Action::ReleaseGrant(ReleaseGrant { owner, uid: format!("uid-{ordinal}").into(), revision: None })
+        Action::ReleaseGrant(ReleaseGrant {
+            owner,
+            uid: format!("uid-{ordinal}").into(),
+            revision: None,
+        })
     }
 
     /// Applies these actions, each in an entry of its own, one second after the other.
@@ -361,8 +469,17 @@ mod tests {
         for action in actions {
             let revision = ledger.tables().clock().revision;
             let proposed_at = ledger.tables().clock().time.max(TIME) + 1_000;
-            let command = Command { source: Source::Kubernetes, only_in_term: None, action };
-            let entry = Entry { index: revision + 100, term: 1, proposed_at, commands: vec![command] };
+            let command = Command {
+                source: Source::Kubernetes,
+                only_in_term: None,
+                action,
+            };
+            let entry = Entry {
+                index: revision + 100,
+                term: 1,
+                proposed_at,
+                commands: vec![command],
+            };
             for outcome in ledger.apply(&entry).outcomes {
                 outcome.expect("is accepted");
             }
@@ -371,34 +488,72 @@ mod tests {
 
     fn status(ledger: &Ledger) -> ReservationStatus {
         let row = ledger.tables().reservations().get(&id());
-        reservation_status(ledger, &id(), row, "c", Times { waiting_since: Some(TIME), now: TIME })
+        reservation_status(
+            ledger,
+            &id(),
+            row,
+            "c",
+            Times {
+                waiting_since: Some(TIME),
+                now: TIME,
+            },
+        )
     }
 
     /// Phase, addresses, and the status, the reason and the message of `Granted`.
     fn brief(status: &ReservationStatus) -> [String; 5] {
-        let granted = status.conditions.iter().find(|it| it.kind == ConditionType::Granted).expect("always there");
+        let granted = status
+            .conditions
+            .iter()
+            .find(|it| it.kind == ConditionType::Granted)
+            .expect("always there");
         let reason = granted.reason.to_string();
-        [status.phase, &status.addresses, granted.status, &reason, &granted.message].map(str::to_owned)
+        [
+            status.phase,
+            &status.addresses,
+            granted.status,
+            &reason,
+            &granted.message,
+        ]
+        .map(str::to_owned)
     }
 
     #[test]
     fn a_wait_is_reported_with_numbers_and_a_time() {
         let mut ledger = Ledger::new();
-        apply(&mut ledger, [pool("a", "10.0.0.10", "10.0.0.12"), set(5, "a", &json!({}))]);
+        apply(
+            &mut ledger,
+            [pool("a", "10.0.0.10", "10.0.0.12"), set(5, "a", &json!({}))],
+        );
         let waits = status(&ledger);
         let message = "waiting: no pool has enough IPv4 addresses; IPPool a: 5 needed, 3 free, largest free run 3";
-        assert_eq!(brief(&waits), ["Pending", "", "False", "Exhausted", message]);
-        assert_eq!((waits.replicas, &*waits.conditions[1].last_transition_time), (Some(5), "2026-11-30T08:00:00Z"));
+        assert_eq!(
+            brief(&waits),
+            ["Pending", "", "False", "Exhausted", message]
+        );
+        assert_eq!(
+            (waits.replicas, &*waits.conditions[1].last_transition_time),
+            (Some(5), "2026-11-30T08:00:00Z")
+        );
         apply(&mut ledger, [set(2, "a", &json!({}))]);
         let all = "every replica has its addresses";
-        assert_eq!(brief(&status(&ledger)), ["Granted", "10.0.0.10-10.0.0.11", "True", "Granted", all]);
+        assert_eq!(
+            brief(&status(&ledger)),
+            ["Granted", "10.0.0.10-10.0.0.11", "True", "Granted", all]
+        );
         // The growth waits, and what is held stays.
         apply(&mut ledger, [set(4, "a", &json!({}))]);
         let partial = status(&ledger);
-        assert_eq!(brief(&partial)[..4], ["Partial", "10.0.0.10-10.0.0.11", "False", "Exhausted"]);
+        assert_eq!(
+            brief(&partial)[..4],
+            ["Partial", "10.0.0.10-10.0.0.11", "False", "Exhausted"]
+        );
         assert_eq!(
             partial.holdfast,
-            LedgerRevision { cluster: "c".into(), revision: ledger.tables().clock().revision }
+            LedgerRevision {
+                cluster: "c".into(),
+                revision: ledger.tables().clock().revision
+            }
         );
     }
 
@@ -406,16 +561,31 @@ mod tests {
     fn blocks_have_a_pool_and_a_first_ordinal_and_headroom_is_behind_them() {
         let mut ledger = Ledger::new();
         let headroom = json!({"holdfast.dev/headroom": "2"});
-        let pools = [pool("a", "10.0.0.10", "10.0.0.99"), pool("b", "2001:db8::10", "2001:db8::99")];
-        apply(&mut ledger, pools.into_iter().chain([set(3, "a, b", &headroom)]));
+        let pools = [
+            pool("a", "10.0.0.10", "10.0.0.99"),
+            pool("b", "2001:db8::10", "2001:db8::99"),
+        ];
+        apply(
+            &mut ledger,
+            pools.into_iter().chain([set(3, "a, b", &headroom)]),
+        );
         let shown = serde_json::to_value(status(&ledger)).expect("is JSON");
         let blocks = json!([
             {"addresses": "10.0.0.10-10.0.0.12", "pool": "a", "firstOrdinal": 0},
             {"addresses": "2001:db8::10-2001:db8::12", "pool": "b", "firstOrdinal": 0},
         ]);
-        assert_eq!((&shown["blocks"], &shown["blockCount"]), (&blocks, &json!(2)));
-        assert_eq!(shown["headroom"], "10.0.0.13-10.0.0.14, 2001:db8::13-2001:db8::14");
-        assert_eq!(shown["addresses"], "10.0.0.10-10.0.0.12, 2001:db8::10-2001:db8::12");
+        assert_eq!(
+            (&shown["blocks"], &shown["blockCount"]),
+            (&blocks, &json!(2))
+        );
+        assert_eq!(
+            shown["headroom"],
+            "10.0.0.13-10.0.0.14, 2001:db8::13-2001:db8::14"
+        );
+        assert_eq!(
+            shown["addresses"],
+            "10.0.0.10-10.0.0.12, 2001:db8::10-2001:db8::12"
+        );
         assert_eq!(shown["retained"], Value::Null);
     }
 
@@ -423,7 +593,13 @@ mod tests {
     fn retention_has_an_end_only_if_every_ordinal_has_one() {
         let mut ledger = Ledger::new();
         let rules = json!({"holdfast.dev/when-scaled": "30m", "holdfast.dev/when-deleted": "1h"});
-        let grown = [pool("a", "10.0.0.10", "10.0.0.99"), set(3, "a", &rules), bind(0), bind(1), bind(2)];
+        let grown = [
+            pool("a", "10.0.0.10", "10.0.0.99"),
+            set(3, "a", &rules),
+            bind(0),
+            bind(1),
+            bind(2),
+        ];
         apply(&mut ledger, grown);
         apply(&mut ledger, [set(1, "a", &rules), unbind(2)]);
         // The Pod of ordinal 1 still runs, so nobody knows when its address is free.
@@ -435,9 +611,21 @@ mod tests {
             Some(time_of(i64::try_from(millis / 1_000).expect("is a time")))
         };
         assert_eq!(retained(&ledger), Some((2, time(&ledger, 30))));
-        assert_eq!(brief(&status(&ledger))[..2], ["Granted", "10.0.0.10-10.0.0.12"]);
+        assert_eq!(
+            brief(&status(&ledger))[..2],
+            ["Granted", "10.0.0.10-10.0.0.12"]
+        );
         // The StatefulSet is deleted, and its last Pod ends.
-        apply(&mut ledger, [Action::ReleaseReservation(ReleaseReservation { id: id(), uid: "u".into() }), unbind(0)]);
+        apply(
+            &mut ledger,
+            [
+                Action::ReleaseReservation(ReleaseReservation {
+                    id: id(),
+                    uid: "u".into(),
+                }),
+                unbind(0),
+            ],
+        );
         let released = status(&ledger);
         assert_eq!((released.phase, released.replicas), ("Releasing", Some(0)));
         assert_eq!(retained(&ledger), Some((3, time(&ledger, 60))));
@@ -447,7 +635,9 @@ mod tests {
     fn a_status_has_a_bounded_size() {
         let mut ledger = Ledger::new();
         // No two of the addresses are consecutive.
-        let fixed: Vec<String> = (0..150).map(|n| format!("10.0.{}.{}", n / 100, 10 + n % 100 * 2)).collect();
+        let fixed: Vec<String> = (0..150)
+            .map(|n| format!("10.0.{}.{}", n / 100, 10 + n % 100 * 2))
+            .collect();
         let template = json!({
             "ipam.antrea.io/ippools": "a",
             "ipam.antrea.io/pod-ips": fixed.join(","),
@@ -456,10 +646,19 @@ mod tests {
             "metadata": {"name": "pg", "namespace": "db", "uid": "u"},
             "spec": {"replicas": 150, "template": {"metadata": {"annotations": template}}},
         });
-        apply(&mut ledger, [pool("a", "10.0.0.10", "10.0.200.250"), asked(Kind::StatefulSet, &scattered)]);
+        apply(
+            &mut ledger,
+            [
+                pool("a", "10.0.0.10", "10.0.200.250"),
+                asked(Kind::StatefulSet, &scattered),
+            ],
+        );
         let shown = status(&ledger);
         assert_eq!((shown.blocks.len(), shown.block_count), (BLOCKS_MAX, 150));
-        assert_eq!(shown.addresses, "10.0.0.10, 10.0.0.12, 10.0.0.14 and 147 more blocks");
+        assert_eq!(
+            shown.addresses,
+            "10.0.0.10, 10.0.0.12, 10.0.0.14 and 147 more blocks"
+        );
         assert!(serde_json::to_string(&shown).expect("is JSON").len() < 16 << 10);
     }
 
@@ -475,7 +674,10 @@ mod tests {
         let at = |cluster: &str, revision: u64| json!({"phase": "Granted", "holdfast": {"cluster": cluster, "revision": revision}});
         assert!(shows_reservation(&at("c", 1), &at("c", 2)));
         assert!(!shows_reservation(&at("c", 1), &at("d", 1)));
-        assert!(!shows_reservation(&json!({"phase": "Granted"}), &at("c", 1)));
+        assert!(!shows_reservation(
+            &json!({"phase": "Granted"}),
+            &at("c", 1)
+        ));
         assert!(!shows_reservation(&Value::Null, &at("c", 1)));
     }
 }

@@ -16,7 +16,10 @@ pub fn put_selected_pods(status: &mut Value, count: Option<u32>, there: &Value) 
 
 /// The `selectedPods` that was written but not stored. The API server prunes it if the CRD is older.
 pub fn pruned_count(written: &Value, stored: &Value) -> Option<u64> {
-    written.get(FIELD).filter(|_| stored.get(FIELD).is_none())?.as_u64()
+    written
+        .get(FIELD)
+        .filter(|_| stored.get(FIELD).is_none())?
+        .as_u64()
 }
 
 /// Whether a status differs only in the count that was pruned from the last write, so that another write is useless.

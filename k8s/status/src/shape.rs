@@ -121,7 +121,13 @@ impl Condition {
         message: String,
     ) -> Condition {
         let status = if holds { "True" } else { "False" };
-        Condition { kind, status, last_transition_time: format_millis(at), reason, message }
+        Condition {
+            kind,
+            status,
+            last_transition_time: format_millis(at),
+            reason,
+            message,
+        }
     }
 }
 
@@ -194,5 +200,8 @@ fn format_millis(millis: Millis) -> String {
 
 /// Formats seconds since the Unix epoch as a Kubernetes timestamp. Values out of range become the maximum.
 pub fn time_of(seconds: i64) -> String {
-    Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX).strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    Timestamp::from_second(seconds)
+        .unwrap_or(Timestamp::MAX)
+        .strftime("%Y-%m-%dT%H:%M:%SZ")
+        .to_string()
 }

@@ -16,7 +16,11 @@ const OTHER_FIELDS_BYTES: usize = 16 << 10;
 ///
 /// Addresses in use go first because antrea-controller, if it takes over the pool, would give away what is not listed.
 pub fn cut_to_size(status: &mut IpPoolStatus, largest: usize) -> Result<bool, serde_json::Error> {
-    let sizes = status.ip_addresses.iter().map(entry_bytes).collect::<Result<Vec<usize>, _>>()?;
+    let sizes = status
+        .ip_addresses
+        .iter()
+        .map(entry_bytes)
+        .collect::<Result<Vec<usize>, _>>()?;
     let most = largest.saturating_sub(OTHER_FIELDS_BYTES);
     if sizes.iter().sum::<usize>() <= most {
         return Ok(true);
@@ -47,7 +51,11 @@ pub fn cut_to_size(status: &mut IpPoolStatus, largest: usize) -> Result<bool, se
         "; the list is truncated: {left_out} of the {all} held addresses {are} omitted; `holdfast grant list` shows \
          all of them"
     );
-    if let Some(ready) = status.conditions.iter_mut().find(|condition| condition.kind == ConditionType::Ready) {
+    if let Some(ready) = status
+        .conditions
+        .iter_mut()
+        .find(|condition| condition.kind == ConditionType::Ready)
+    {
         ready.message.push_str(&note);
     }
     Ok(false)
@@ -56,8 +64,12 @@ pub fn cut_to_size(status: &mut IpPoolStatus, largest: usize) -> Result<bool, se
 /// The number of held addresses that Holdfast omitted from a truncated status.
 pub fn left_out(status: &Value) -> u64 {
     let is_ours = status.get("holdfast").is_some_and(Value::is_object);
-    let held = status.pointer("/usage/used").and_then(Value::as_u64).filter(|_| is_ours);
-    held.unwrap_or_default().saturating_sub(listed_items(status).len() as u64)
+    let held = status
+        .pointer("/usage/used")
+        .and_then(Value::as_u64)
+        .filter(|_| is_ours);
+    held.unwrap_or_default()
+        .saturating_sub(listed_items(status).len() as u64)
 }
 
 /// Bytes of an entry in the list, with its comma.
@@ -95,8 +107,15 @@ mod tests {
     fn status(entries: u32) -> IpPoolStatus {
         let entry = |n: u32| IpAddressState {
             ip_address: IpAddr::from((0x0a00_0000 + n).to_be_bytes()),
-            phase: if n.is_multiple_of(4) { "Allocated" } else { "Reserved" },
-            owner: Owner { name: Some("x".repeat(100).into()), ..Owner::default() },
+            phase: if n.is_multiple_of(4) {
+                "Allocated"
+            } else {
+                "Reserved"
+            },
+            owner: Owner {
+                name: Some("x".repeat(100).into()),
+                ..Owner::default()
+            },
         };
         let ready = Condition {
             kind: ConditionType::Ready,
@@ -107,7 +126,12 @@ mod tests {
         };
         IpPoolStatus {
             ip_addresses: (0..entries).map(entry).collect(),
-            usage: Usage { total: 0, used: entries.into(), free: 0, largest_free_run: 0 },
+            usage: Usage {
+                total: 0,
+                used: entries.into(),
+                free: 0,
+                largest_free_run: 0,
+            },
             conditions: vec![ready],
             holdfast: Holdfast::default(),
         }
@@ -124,19 +148,40 @@ mod tests {
     fn addresses_in_use_are_kept_first_and_the_list_stays_sorted() {
         let mut large = status(1_000);
         assert!(!cut_to_size(&mut large, 100_000).expect("is JSON"));
-        let in_use = large.ip_addresses.iter().filter(|entry| entry.phase == "Allocated").count();
+        let in_use = large
+            .ip_addresses
+            .iter()
+            .filter(|entry| entry.phase == "Allocated")
+            .count();
         assert_eq!(in_use, 250);
         let kept = large.ip_addresses.len();
         assert!((300..1_000).contains(&kept), "{kept}");
-        assert!(large.ip_addresses.is_sorted_by_key(|entry| entry.ip_address));
-        let lowest_reserved = large.ip_addresses.iter().filter(|entry| entry.phase == "Reserved");
-        let expected = status(1_000).ip_addresses.into_iter().filter(|entry| entry.phase == "Reserved");
+        assert!(
+            large
+                .ip_addresses
+                .is_sorted_by_key(|entry| entry.ip_address)
+        );
+        let lowest_reserved = large
+            .ip_addresses
+            .iter()
+            .filter(|entry| entry.phase == "Reserved");
+        let expected = status(1_000)
+            .ip_addresses
+            .into_iter()
+            .filter(|entry| entry.phase == "Reserved");
         assert!(lowest_reserved.cloned().eq(expected.take(kept - 250)));
         let message = &large.conditions[0].message;
         let left_out = 1_000 - kept;
-        assert!(message.contains(&format!("{left_out} of the 1000 held addresses are omitted")), "{message}");
+        assert!(
+            message.contains(&format!(
+                "{left_out} of the 1000 held addresses are omitted"
+            )),
+            "{message}"
+        );
         let mut written = serde_json::to_value(&large).expect("is JSON");
-        assert!(json_bytes(&written) <= 100_000 && json_bytes(&written) == written.to_string().len());
+        assert!(
+            json_bytes(&written) <= 100_000 && json_bytes(&written) == written.to_string().len()
+        );
         // Whoever reads the status knows how many are missing, unless another writer counts otherwise.
         assert_eq!(super::left_out(&written), left_out as u64);
         written["holdfast"].take();

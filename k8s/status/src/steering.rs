@@ -10,16 +10,31 @@ use super::shape::Condition;
 pub fn steered(rest: &str, has_gateway: bool, at: Millis) -> Option<Condition> {
     let steering = Some(OpaqueFields::from_text(rest).steering).filter(|it| !it.is_default())?;
     let (reason, message) = if has_gateway {
-        let ports = if steering.keeps_ports { "; source-ports=keep" } else { "" };
+        let ports = if steering.keeps_ports {
+            "; source-ports=keep"
+        } else {
+            ""
+        };
         (
             ConditionReason::IN_FORCE,
-            format!("applies to {}; balance={}{ports}", steering.describe_destinations(), steering.balance),
+            format!(
+                "applies to {}; balance={}{ports}",
+                steering.describe_destinations(),
+                steering.balance
+            ),
         )
     } else {
         (
             ConditionReason::NO_GATEWAY,
-            "destinations, balance and source-ports have no effect without the Egress gateway".to_owned(),
+            "destinations, balance and source-ports have no effect without the Egress gateway"
+                .to_owned(),
         )
     };
-    Some(Condition::new(ConditionType::Steered, has_gateway, at, reason, message))
+    Some(Condition::new(
+        ConditionType::Steered,
+        has_gateway,
+        at,
+        reason,
+        message,
+    ))
 }

@@ -68,7 +68,12 @@ impl<'a> Jwt<'a> {
     pub fn parse(token: &'a str) -> Option<Jwt<'a>> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
-        Some(Jwt { signed, signature, header: decode(header)?, claims: decode(claims)? })
+        Some(Jwt {
+            signed,
+            signature,
+            header: decode(header)?,
+            claims: decode(claims)?,
+        })
     }
 
     /// The `iss` claim.
@@ -83,7 +88,11 @@ impl<'a> Jwt<'a> {
 
     /// Its user, with the groups into which the API server puts every ServiceAccount.
     pub fn user(&self) -> TokenUser {
-        let Bound { namespace, node, pod } = &self.claims.bound;
+        let Bound {
+            namespace,
+            node,
+            pod,
+        } = &self.claims.bound;
         let groups = vec![
             "system:serviceaccounts".to_owned(),
             format!("system:serviceaccounts:{namespace}"),

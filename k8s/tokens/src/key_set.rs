@@ -13,7 +13,9 @@ use holdfast_k8s_client::{FailedRequest, with_timeout};
 use http::Request;
 use kube::Client;
 use ring::error::Unspecified;
-use ring::signature::{ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey};
+use ring::signature::{
+    ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +55,13 @@ impl KeySet {
         let Discovery { issuer } = get_json(client, "/.well-known/openid-configuration").await?;
         // The `jwks_uri` of the first answer may name a host outside the cluster.
         let Published { keys } = get_json(client, "/openid/v1/jwks").await?;
-        Ok(KeySet { issuer, keys: keys.into_iter().filter_map(|key| serde_json::from_value(key).ok()).collect() })
+        Ok(KeySet {
+            issuer,
+            keys: keys
+                .into_iter()
+                .filter_map(|key| serde_json::from_value(key).ok())
+                .collect(),
+        })
     }
 
     /// Reads a file.
@@ -76,7 +84,9 @@ impl KeySet {
 
     /// The key of this issuer with this id.
     pub fn key(&self, issuer: &str, id: &str) -> Option<&Key> {
-        self.keys.iter().find(|key| self.issuer == issuer && key.id() == id)
+        self.keys
+            .iter()
+            .find(|key| self.issuer == issuer && key.id() == id)
     }
 }
 
@@ -92,12 +102,16 @@ impl Key {
         let signature = decode_base64(signature)?;
         match self {
             Key::Rsa { n, e, .. } => {
-                let key = RsaPublicKeyComponents { n: decode_base64(n)?, e: decode_base64(e)? };
+                let key = RsaPublicKeyComponents {
+                    n: decode_base64(n)?,
+                    e: decode_base64(e)?,
+                };
                 key.verify(&RSA_PKCS1_2048_8192_SHA256, signed.as_bytes(), &signature)
             }
             Key::Ecdsa { x, y, .. } => {
                 let point = [vec![UNCOMPRESSED], decode_base64(x)?, decode_base64(y)?].concat();
-                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(signed.as_bytes(), &signature)
+                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point)
+                    .verify(signed.as_bytes(), &signature)
             }
         }
     }
@@ -107,9 +121,16 @@ fn decode_base64(text: &str) -> Result<Vec<u8>, Unspecified> {
     BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|_| Unspecified)
 }
 
-async fn get_json<T: DeserializeOwned>(client: &Client, path: &'static str) -> Result<T, FailedRequest> {
-    let request = Request::get(path).body(Vec::new()).expect("the path is a constant");
-    with_timeout(client.request::<T>(request)).await.map_err(|error| error.with_context(path))
+async fn get_json<T: DeserializeOwned>(
+    client: &Client,
+    path: &'static str,
+) -> Result<T, FailedRequest> {
+    let request = Request::get(path)
+        .body(Vec::new())
+        .expect("the path is a constant");
+    with_timeout(client.request::<T>(request))
+        .await
+        .map_err(|error| error.with_context(path))
 }
 
 #[cfg(test)]

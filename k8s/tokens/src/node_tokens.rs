@@ -71,13 +71,23 @@ impl NodeTokens {
             }
             KeySet::default()
         });
-        let trusted = Mutex::new(Arc::new(Trusted { keys, verified: Mutex::default() }));
-        NodeTokens { client, file, trusted, unknown_key: Notify::new() }
+        let trusted = Mutex::new(Arc::new(Trusted {
+            keys,
+            verified: Mutex::default(),
+        }));
+        NodeTokens {
+            client,
+            file,
+            trusted,
+            unknown_key: Notify::new(),
+        }
     }
 
     /// Verifies a token without I/O. The result is unknown unless it names a Node and a user that passes `is_agent`.
     pub fn check(&self, token: &str, is_agent: impl FnOnce(&TokenUser) -> bool) -> Verdict {
-        let Some(jwt) = Jwt::parse(token) else { return Verdict::Unknown };
+        let Some(jwt) = Jwt::parse(token) else {
+            return Verdict::Unknown;
+        };
         let user = jwt.user();
         if !is_agent(&user) {
             return Verdict::Unknown;
@@ -133,13 +143,19 @@ impl NodeTokens {
         let file = self.file.clone();
         let stored = tokio::task::spawn_blocking(move || keys.store(&file)).await;
         let stored = stored.unwrap_or_else(|error| Err(io::Error::other(error)));
-        stored.map_err(|source| RefreshError::Store { file: self.file.clone(), source })
+        stored.map_err(|source| RefreshError::Store {
+            file: self.file.clone(),
+            source,
+        })
     }
 
     fn set_trusted_keys(&self, keys: &KeySet) {
         let mut trusted = self.trusted.lock();
         if trusted.keys != *keys {
-            *trusted = Arc::new(Trusted { keys: keys.clone(), verified: Mutex::default() });
+            *trusted = Arc::new(Trusted {
+                keys: keys.clone(),
+                verified: Mutex::default(),
+            });
         }
     }
 }
@@ -175,7 +191,11 @@ mod tests {
         fn new(id: &'static str) -> Signer {
             let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
             let private = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("a key");
-            Signer { id, pair: EcdsaKeyPair::from_pkcs8(algorithm, private.as_ref(), &random).expect("a key") }
+            Signer {
+                id,
+                pair: EcdsaKeyPair::from_pkcs8(algorithm, private.as_ref(), &random)
+                    .expect("a key"),
+            }
         }
 
         fn token(&self) -> String {
@@ -190,8 +210,13 @@ mod tests {
             });
             claims[field] = value;
             let header = json!({"alg": "ES256", "kid": self.id});
-            let text = [header, claims].map(|part| encode(part.to_string())).join(".");
-            let signature = self.pair.sign(&SystemRandom::new(), text.as_bytes()).expect("signs");
+            let text = [header, claims]
+                .map(|part| encode(part.to_string()))
+                .join(".");
+            let signature = self
+                .pair
+                .sign(&SystemRandom::new(), text.as_bytes())
+                .expect("signs");
             format!("{text}.{}", encode(signature))
         }
     }
@@ -206,7 +231,11 @@ mod tests {
     impl Fixture {
         fn new(signer: &Signer) -> Arc<Fixture> {
             let directory = tempfile::tempdir().expect("a directory");
-            let fixture = Fixture { key: Mutex::default(), fetches: AtomicUsize::new(0), directory };
+            let fixture = Fixture {
+                key: Mutex::default(),
+                fetches: AtomicUsize::new(0),
+                directory,
+            };
             fixture.publish(signer);
             Arc::new(fixture)
         }
@@ -226,9 +255,14 @@ mod tests {
                 } else {
                     json!({"issuer": ISSUER})
                 };
-                std::future::ready(Ok::<_, kube::Error>(Response::new(Body::from(body.to_string().into_bytes()))))
+                std::future::ready(Ok::<_, kube::Error>(Response::new(Body::from(
+                    body.to_string().into_bytes(),
+                ))))
             };
-            NodeTokens::new(Client::new(tower::service_fn(answer), "default"), self.directory.path())
+            NodeTokens::new(
+                Client::new(tower::service_fn(answer), "default"),
+                self.directory.path(),
+            )
         }
     }
 
@@ -237,7 +271,11 @@ mod tests {
     }
 
     fn accepted() -> Verdict {
-        let groups = ["system:serviceaccounts", "system:serviceaccounts:ns", "system:authenticated"];
+        let groups = [
+            "system:serviceaccounts",
+            "system:serviceaccounts:ns",
+            "system:authenticated",
+        ];
         Verdict::Accepted(TokenUser {
             name: AGENT.to_owned(),
             groups: groups.map(str::to_owned).to_vec(),
@@ -264,16 +302,40 @@ mod tests {
         let now = Timestamp::now().as_second();
         for (field, value, verdict) in [
             ("aud", json!("holdfast"), accepted()),
-            ("aud", json!(["another"]), Verdict::Refused("the token's audience is not holdfast")),
-            ("exp", json!(now - 600), Verdict::Refused("the token has expired")),
+            (
+                "aud",
+                json!(["another"]),
+                Verdict::Refused("the token's audience is not holdfast"),
+            ),
+            (
+                "exp",
+                json!(now - 600),
+                Verdict::Refused("the token has expired"),
+            ),
             ("exp", Value::Null, Verdict::Unknown),
             ("nbf", json!(now + 30), accepted()),
-            ("nbf", json!(now + 600), Verdict::Refused("the token is not valid yet")),
+            (
+                "nbf",
+                json!(now + 600),
+                Verdict::Refused("the token is not valid yet"),
+            ),
             ("iss", json!("https://another"), Verdict::Unknown),
-            ("sub", json!("system:serviceaccount:ns:admin"), Verdict::Unknown),
-            ("kubernetes.io", json!({"namespace": "ns"}), Verdict::Unknown),
+            (
+                "sub",
+                json!("system:serviceaccount:ns:admin"),
+                Verdict::Unknown,
+            ),
+            (
+                "kubernetes.io",
+                json!({"namespace": "ns"}),
+                Verdict::Unknown,
+            ),
         ] {
-            assert_eq!(check(&tokens, &signer.token_with(field, value)), verdict, "{field}");
+            assert_eq!(
+                check(&tokens, &signer.token_with(field, value)),
+                verdict,
+                "{field}"
+            );
         }
     }
 

@@ -62,21 +62,44 @@ enum ReviewError {
 impl Tokens {
     /// Creates an authenticator with an empty cache.
     pub fn new(client: Client) -> Tokens {
-        Tokens { client, known: Mutex::default(), review_permits: Semaphore::new(CONCURRENT_REVIEWS_MAX) }
+        Tokens {
+            client,
+            known: Mutex::default(),
+            review_permits: Semaphore::new(CONCURRENT_REVIEWS_MAX),
+        }
     }
 
     /// Authenticates a token. `None` if the API server rejects it; an error if the review fails and nothing is cached.
     pub async fn user(&self, token: &str) -> Result<Option<TokenUser>, String> {
-        let known = self.known.lock().get(token).filter(|known| Timestamp::now() < known.expires).cloned();
-        if let Some(known) = known.as_ref().filter(|known| known.reviewed.elapsed() < CACHE_TTL) {
+        let known = self
+            .known
+            .lock()
+            .get(token)
+            .filter(|known| Timestamp::now() < known.expires)
+            .cloned();
+        if let Some(known) = known
+            .as_ref()
+            .filter(|known| known.reviewed.elapsed() < CACHE_TTL)
+        {
             return Ok(Some(known.user.clone()));
         }
         let reviewed = Instant::now();
-        let _permit = self.review_permits.acquire().await.map_err(|error| error.to_string())?;
+        let _permit = self
+            .review_permits
+            .acquire()
+            .await
+            .map_err(|error| error.to_string())?;
         match self.review(token).await {
             Ok(Some(user)) => {
                 if let Some(expires) = parse_expiry(token) {
-                    self.cache_review(token, CachedReview { user: user.clone(), reviewed, expires });
+                    self.cache_review(
+                        token,
+                        CachedReview {
+                            user: user.clone(),
+                            reviewed,
+                            expires,
+                        },
+                    );
                 }
                 Ok(Some(user))
             }
@@ -84,7 +107,9 @@ impl Tokens {
                 self.forget(token);
                 Ok(None)
             }
-            Err(why) => known.map(|known| Some(known.user)).ok_or_else(|| why.to_string()),
+            Err(why) => known
+                .map(|known| Some(known.user))
+                .ok_or_else(|| why.to_string()),
         }
     }
 
@@ -94,28 +119,53 @@ impl Tokens {
     }
 
     async fn review(&self, token: &str) -> Result<Option<TokenUser>, ReviewError> {
-        let spec = TokenReviewSpec { token: token.to_owned(), audiences: Some(vec![AUDIENCE.to_owned()]) };
-        let review = TokenReview { spec, ..TokenReview::default() };
+        let spec = TokenReviewSpec {
+            token: token.to_owned(),
+            audiences: Some(vec![AUDIENCE.to_owned()]),
+        };
+        let review = TokenReview {
+            spec,
+            ..TokenReview::default()
+        };
         let reviews = Api::<TokenReview>::all(self.client.clone());
-        let status = with_timeout(reviews.create(&PostParams::default(), &review)).await?.status.unwrap_or_default();
+        let status = with_timeout(reviews.create(&PostParams::default(), &review))
+            .await?
+            .status
+            .unwrap_or_default();
         // An API server without audience support returns none, and then the token may be intended for any service.
-        let is_meant = status.audiences.unwrap_or_default().iter().any(|audience| audience == AUDIENCE);
+        let is_meant = status
+            .audiences
+            .unwrap_or_default()
+            .iter()
+            .any(|audience| audience == AUDIENCE);
         if status.authenticated != Some(true) || !is_meant {
             return Ok(None);
         }
         let user = status.user.unwrap_or_default();
         let mut extra = user.extra.unwrap_or_default();
-        let [node, node_uid, pod_uid] =
-            [NODE, NODE_UID, POD_UID].map(|key| extra.remove(key).and_then(|mut values| values.pop()));
-        let name = user.username.filter(|name| !name.is_empty()).ok_or(ReviewError::NoUsername)?;
-        Ok(Some(TokenUser { name, groups: user.groups.unwrap_or_default(), node, node_uid, pod_uid }))
+        let [node, node_uid, pod_uid] = [NODE, NODE_UID, POD_UID]
+            .map(|key| extra.remove(key).and_then(|mut values| values.pop()));
+        let name = user
+            .username
+            .filter(|name| !name.is_empty())
+            .ok_or(ReviewError::NoUsername)?;
+        Ok(Some(TokenUser {
+            name,
+            groups: user.groups.unwrap_or_default(),
+            node,
+            node_uid,
+            pod_uid,
+        }))
     }
 
     fn cache_review(&self, token: &str, known: CachedReview) {
         let mut all = self.known.lock();
         all.insert(token.to_owned(), known);
         if all.len() > CACHED_MAX
-            && let Some(oldest) = all.iter().min_by_key(|(_, known)| known.reviewed).map(|(token, _)| token.clone())
+            && let Some(oldest) = all
+                .iter()
+                .min_by_key(|(_, known)| known.reviewed)
+                .map(|(token, _)| token.clone())
         {
             all.remove(&oldest);
         }
@@ -160,7 +210,8 @@ mod tests {
                 let status = server.status.lock().clone();
                 std::future::ready(match status {
                     Some(status) => {
-                        let body = json!({"metadata": {}, "spec": {}, "status": status}).to_string();
+                        let body =
+                            json!({"metadata": {}, "spec": {}, "status": status}).to_string();
                         Ok(Response::new(Body::from(body.into_bytes())))
                     }
                     None => Err(kube::Error::Service("away".into())),
@@ -192,18 +243,29 @@ mod tests {
         let server = Arc::new(Server::default());
         let (tokens, token) = (server.tokens(), token(3_600));
         server.say(Some(alice(AUDIENCE)));
-        let user = TokenUser { name: "alice".to_owned(), groups: vec!["staff".to_owned()], ..TokenUser::default() };
+        let user = TokenUser {
+            name: "alice".to_owned(),
+            groups: vec!["staff".to_owned()],
+            ..TokenUser::default()
+        };
         for _ in 0..3 {
             assert_eq!(tokens.user(&token).await, Ok(Some(user.clone())));
         }
         assert_eq!(server.reviewed(), 1);
         tokio::time::advance(CACHE_TTL).await;
         server.say(None);
-        assert_eq!(tokens.user(&token).await, Ok(Some(user)), "the API server is away");
+        assert_eq!(
+            tokens.user(&token).await,
+            Ok(Some(user)),
+            "the API server is away"
+        );
         server.say(Some(json!({"authenticated": false})));
         assert_eq!(tokens.user(&token).await, Ok(None), "the token was revoked");
         server.say(None);
-        assert!(tokens.user(&token).await.is_err(), "nothing is remembered of it");
+        assert!(
+            tokens.user(&token).await.is_err(),
+            "nothing is remembered of it"
+        );
     }
 
     #[tokio::test]
@@ -212,8 +274,16 @@ mod tests {
         let mut status = alice(AUDIENCE);
         status["user"]["extra"] = json!({NODE: ["n1"], NODE_UID: ["u1"], POD_UID: ["p1"]});
         server.say(Some(status));
-        let user = server.tokens().user(&token(3_600)).await.expect("an answer").expect("a user");
-        assert_eq!((user.node.as_deref(), user.node_uid.as_deref()), (Some("n1"), Some("u1")));
+        let user = server
+            .tokens()
+            .user(&token(3_600))
+            .await
+            .expect("an answer")
+            .expect("a user");
+        assert_eq!(
+            (user.node.as_deref(), user.node_uid.as_deref()),
+            (Some("n1"), Some("u1"))
+        );
         assert_eq!(user.pod_uid.as_deref(), Some("p1"));
     }
 
@@ -226,7 +296,10 @@ mod tests {
         server.say(Some(alice(AUDIENCE)));
         let old = token(-1);
         for _ in 0..2 {
-            assert!(tokens.user(&old).await.is_ok_and(|user| user.is_some()), "the API server decides");
+            assert!(
+                tokens.user(&old).await.is_ok_and(|user| user.is_some()),
+                "the API server decides"
+            );
         }
         assert_eq!(server.reviewed(), 3);
     }
@@ -237,7 +310,10 @@ mod tests {
         let (tokens, token) = (server.tokens(), token(3_600));
         server.say(Some(alice(AUDIENCE)));
         for number in 0..=CACHED_MAX {
-            tokens.user(&format!("{token}{number}")).await.expect("the API server answers");
+            tokens
+                .user(&format!("{token}{number}"))
+                .await
+                .expect("the API server answers");
             tokio::time::advance(Duration::from_millis(1)).await;
         }
         server.say(None);

@@ -30,29 +30,62 @@ impl Accepted {
         let mut accepted = Accepted::default();
         match object {
             Object::StatefulSet(_) => {
-                let id = StatefulSetId { namespace: metadata.namespace(), name: metadata.name.clone() };
-                let row = tables.reservations().get(&id).filter(|row| row.uid == uid(Kind::StatefulSet, metadata));
-                if let Some(spec) = row.and_then(|row| row.spec.as_ref()).filter(|spec| !spec.pools.is_empty()) {
+                let id = StatefulSetId {
+                    namespace: metadata.namespace(),
+                    name: metadata.name.clone(),
+                };
+                let row = tables
+                    .reservations()
+                    .get(&id)
+                    .filter(|row| row.uid == uid(Kind::StatefulSet, metadata));
+                if let Some(spec) = row
+                    .and_then(|row| row.spec.as_ref())
+                    .filter(|spec| !spec.pools.is_empty())
+                {
                     accepted.pools = Some(spec.pools.clone());
                     accepted.fixed = Some(spec.fixed.clone());
                 }
-                let networks = tables.reservations().range(id.on_network("")..).take_while(|(of, _)| id.includes(of));
+                let networks = tables
+                    .reservations()
+                    .range(id.on_network("")..)
+                    .take_while(|(of, _)| id.includes(of));
                 let declared = networks.filter(|(of, row)| {
-                    row.source == Source::Kubernetes && (row.spec.is_some() || tables.is_adopted(of))
+                    row.source == Source::Kubernetes
+                        && (row.spec.is_some() || tables.is_adopted(of))
                 });
-                accepted.networks = declared.map(|(of, row)| (of.clone(), row.clone())).collect();
+                accepted.networks = declared
+                    .map(|(of, row)| (of.clone(), row.clone()))
+                    .collect();
             }
             Object::IpPool(_) | Object::ExternalIpPool(_) => {
-                let kind = if object.kind() == Kind::IpPool { PoolKind::IpPool } else { PoolKind::ExternalIpPool };
-                let id = PoolId { kind, name: metadata.name.clone() };
-                let row = tables.pools().get(&id).filter(|row| row.wanted.uid == uid(object.kind(), metadata));
-                let excluded = tables.pool_exclusions().get(&id).map(|row| row.ranges.clone());
+                let kind = if object.kind() == Kind::IpPool {
+                    PoolKind::IpPool
+                } else {
+                    PoolKind::ExternalIpPool
+                };
+                let id = PoolId {
+                    kind,
+                    name: metadata.name.clone(),
+                };
+                let row = tables
+                    .pools()
+                    .get(&id)
+                    .filter(|row| row.wanted.uid == uid(object.kind(), metadata));
+                let excluded = tables
+                    .pool_exclusions()
+                    .get(&id)
+                    .map(|row| row.ranges.clone());
                 accepted.exclude = row.map(|_| excluded.unwrap_or_default());
                 accepted.tenants = row.map(|row| row.wanted.tenants.clone());
             }
             Object::IpamClaim(_) => {
-                let row = tables.reservations().get(&StatefulSetId::for_claim(&metadata.namespace(), &metadata.name));
-                let row = row.filter(|row| row.uid == uid(Kind::IpamClaim, metadata) && row.waiting.is_none());
+                let row = tables.reservations().get(&StatefulSetId::for_claim(
+                    &metadata.namespace(),
+                    &metadata.name,
+                ));
+                let row = row.filter(|row| {
+                    row.uid == uid(Kind::IpamClaim, metadata) && row.waiting.is_none()
+                });
                 accepted.fixed = row.and_then(|row| Some(row.spec.as_ref()?.fixed.clone()));
             }
             _ => {}

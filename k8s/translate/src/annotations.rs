@@ -101,7 +101,10 @@ pub(super) enum Site {
     PodTemplate,
 }
 
-const POOL_KINDS: &[Site] = &[Site::Object(Kind::IpPool), Site::Object(Kind::ExternalIpPool)];
+const POOL_KINDS: &[Site] = &[
+    Site::Object(Kind::IpPool),
+    Site::Object(Kind::ExternalIpPool),
+];
 
 /// The names of all supported annotations.
 pub fn names() -> impl Iterator<Item = &'static str> {
@@ -113,25 +116,57 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 const SUPPORTED: [(&str, &[Site], &str); 27] = [
     (
         POOLS,
-        &[Site::PodTemplate, Site::Object(Kind::Pod), Site::Object(Kind::Namespace)],
+        &[
+            Site::PodTemplate,
+            Site::Object(Kind::Pod),
+            Site::Object(Kind::Namespace),
+        ],
         "Pod templates (spec.template.metadata), Pods and Namespaces",
     ),
-    (FIXED, &[Site::PodTemplate, Site::Object(Kind::Pod)], "Pod templates (spec.template.metadata)"),
+    (
+        FIXED,
+        &[Site::PodTemplate, Site::Object(Kind::Pod)],
+        "Pod templates (spec.template.metadata)",
+    ),
     (CAPACITY, &[Site::Object(Kind::Node)], "Nodes"),
     (ROUTER_ID, &[Site::Object(Kind::Node)], "Nodes"),
     (HEADROOM, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
-    (CONTIGUOUS, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
-    (WHEN_SCALED, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
+    (
+        CONTIGUOUS,
+        &[Site::Object(Kind::StatefulSet)],
+        "StatefulSets",
+    ),
+    (
+        WHEN_SCALED,
+        &[Site::Object(Kind::StatefulSet)],
+        "StatefulSets",
+    ),
     (
         WHEN_DELETED,
-        &[Site::Object(Kind::StatefulSet), Site::PodTemplate, Site::Object(Kind::Pod)],
+        &[
+            Site::Object(Kind::StatefulSet),
+            Site::PodTemplate,
+            Site::Object(Kind::Pod),
+        ],
         "StatefulSets, Pod templates and Pods",
     ),
-    (IDENTITY, &[Site::Object(Kind::Pod)], "Pods without a StatefulSet"),
-    (IDENTITY_LABELS, &[Site::Object(Kind::Pod)], "Pods without a StatefulSet"),
+    (
+        IDENTITY,
+        &[Site::Object(Kind::Pod)],
+        "Pods without a StatefulSet",
+    ),
+    (
+        IDENTITY_LABELS,
+        &[Site::Object(Kind::Pod)],
+        "Pods without a StatefulSet",
+    ),
     (
         RECORD,
-        &[Site::Object(Kind::StatefulSet), Site::Object(Kind::Pod), Site::Object(Kind::IpamClaim)],
+        &[
+            Site::Object(Kind::StatefulSet),
+            Site::Object(Kind::Pod),
+            Site::Object(Kind::IpamClaim),
+        ],
         "StatefulSets, Pods and IPAMClaims",
     ),
     (COOL_DOWN, POOL_KINDS, "IPPools and ExternalIPPools"),
@@ -142,14 +177,34 @@ const SUPPORTED: [(&str, &[Site], &str); 27] = [
     (IMPORT, &[Site::Object(Kind::IpPool)], "IPPools"),
     (STATIC_NODE, &[Site::Object(Kind::Egress)], "Egresses"),
     (DESTINATIONS, &[Site::Object(Kind::Egress)], "Egresses"),
-    (EXCLUDED_DESTINATIONS, &[Site::Object(Kind::Egress)], "Egresses"),
+    (
+        EXCLUDED_DESTINATIONS,
+        &[Site::Object(Kind::Egress)],
+        "Egresses",
+    ),
     (BALANCE, &[Site::Object(Kind::Egress)], "Egresses"),
     (SOURCE_PORTS, &[Site::Object(Kind::Egress)], "Egresses"),
     (DELETE_IN_USE, POOL_KINDS, "IPPools and ExternalIPPools"),
-    (ALLOWED_POOLS, &[Site::Object(Kind::Namespace)], "Namespaces"),
-    (EXTERNAL_IP_POOL, &[Site::Object(Kind::CiliumPolicy)], "CiliumEgressGatewayPolicies"),
-    (EGRESS_IP, &[Site::Object(Kind::CiliumPolicy)], "CiliumEgressGatewayPolicies"),
-    (HOSTED_SINCE, &[Site::Object(Kind::CiliumPolicy)], "CiliumEgressGatewayPolicies"),
+    (
+        ALLOWED_POOLS,
+        &[Site::Object(Kind::Namespace)],
+        "Namespaces",
+    ),
+    (
+        EXTERNAL_IP_POOL,
+        &[Site::Object(Kind::CiliumPolicy)],
+        "CiliumEgressGatewayPolicies",
+    ),
+    (
+        EGRESS_IP,
+        &[Site::Object(Kind::CiliumPolicy)],
+        "CiliumEgressGatewayPolicies",
+    ),
+    (
+        HOSTED_SINCE,
+        &[Site::Object(Kind::CiliumPolicy)],
+        "CiliumEgressGatewayPolicies",
+    ),
 ];
 
 fn split_prefix(name: &str) -> Option<(&str, &str)> {
@@ -159,35 +214,46 @@ fn split_prefix(name: &str) -> Option<(&str, &str)> {
 /// Whether any rule reads an annotation of this name, if only to warn that it has no effect.
 pub fn is_read(name: &str) -> bool {
     split_prefix(name).is_some_and(|(prefix, own_name)| {
-        KNOWN_PREFIXES.contains(&prefix) || prefix == SHARED_PREFIX || has_misspelt_prefix(prefix, own_name)
+        KNOWN_PREFIXES.contains(&prefix)
+            || prefix == SHARED_PREFIX
+            || has_misspelt_prefix(prefix, own_name)
     })
 }
 
 /// Whether this is a supported annotation with a typo in its prefix. The rest must match exactly, because other
 /// projects may have similar annotations.
 fn has_misspelt_prefix(prefix: &str, own_name: &str) -> bool {
-    let mut known = SUPPORTED.iter().filter_map(|(known, ..)| split_prefix(known));
+    let mut known = SUPPORTED
+        .iter()
+        .filter_map(|(known, ..)| split_prefix(known));
     known.any(|(known, its_name)| its_name == own_name && closest_match(prefix, [known]).is_some())
 }
 
 /// The reason why a Holdfast or Antrea annotation has no effect at `site`. `None` if it is valid there, or foreign.
 pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {
     if let Some((_, sites, places)) = SUPPORTED.iter().find(|(known, ..)| *known == name) {
-        return (!sites.contains(&site)).then(|| format!("has no effect here: it applies only to {places}"));
+        return (!sites.contains(&site))
+            .then(|| format!("has no effect here: it applies only to {places}"));
     }
     let (prefix, own_name) = split_prefix(name).filter(|_| is_read(name))?;
     // Compare without the prefix, which may be the misspelt part.
-    let without_prefix = |known: &'static str| split_prefix(known).map_or(known, |(_, own_name)| own_name);
-    let resembled = closest_match(own_name, SUPPORTED.iter().map(|(known, ..)| without_prefix(known)));
-    let meant = SUPPORTED.iter().map(|(known, ..)| *known).find(|known| Some(without_prefix(known)) == resembled);
+    let without_prefix =
+        |known: &'static str| split_prefix(known).map_or(known, |(_, own_name)| own_name);
+    let resembled = closest_match(
+        own_name,
+        SUPPORTED.iter().map(|(known, ..)| without_prefix(known)),
+    );
+    let meant = SUPPORTED
+        .iter()
+        .map(|(known, ..)| *known)
+        .find(|known| Some(without_prefix(known)) == resembled);
     // An annotation of a shared prefix is misspelt only if it resembles one that is read.
     let is_misspelt = KNOWN_PREFIXES.contains(&prefix) || meant.is_some();
     is_misspelt.then(|| format!("is not a known annotation{}", did_you_mean(meant)))
 }
 
 /// The names that [`is_object_name`] accepts, for error messages.
-pub const NAME_ALLOWED: &str =
-    "lower-case letters, digits, '-' and '.', beginning and ending with a letter or digit, at most 253 characters";
+pub const NAME_ALLOWED: &str = "lower-case letters, digits, '-' and '.', beginning and ending with a letter or digit, at most 253 characters";
 
 /// An invalid annotation value, or an invalid item in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -200,7 +266,10 @@ pub struct Fault {
 
 impl Fault {
     pub(super) fn new(value: &str, allowed: impl Into<String>) -> Fault {
-        Fault { value: value.to_owned(), allowed: allowed.into() }
+        Fault {
+            value: value.to_owned(),
+            allowed: allowed.into(),
+        }
     }
 }
 
@@ -212,19 +281,33 @@ pub(super) fn field_path(at: &str, key: &str) -> String {
 /// Whether this is a valid Kubernetes object name (a DNS-1123 subdomain).
 pub fn is_object_name(name: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    let label =
-        |label: &str| !label.is_empty() && !label.starts_with('-') && !label.ends_with('-') && label.bytes().all(inner);
+    let label = |label: &str| {
+        !label.is_empty()
+            && !label.starts_with('-')
+            && !label.ends_with('-')
+            && label.bytes().all(inner)
+    };
     name.len() <= 253 && name.split('.').all(label)
 }
 
 pub(super) fn split_list(value: &str) -> impl Iterator<Item = &str> {
-    value.split(',').map(str::trim).filter(|item| !item.is_empty())
+    value
+        .split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
 }
 
 /// Rejects a list that exceeds the ledger's limit.
 pub(super) fn check_length<T>(list: Vec<T>, max: usize) -> Result<Vec<T>, Fault> {
     let is_short = list.len() <= max;
-    if is_short { Ok(list) } else { Err(Fault::new(&format!("{} items", list.len()), format!("at most {max}"))) }
+    if is_short {
+        Ok(list)
+    } else {
+        Err(Fault::new(
+            &format!("{} items", list.len()),
+            format!("at most {max}"),
+        ))
+    }
 }
 
 /// Parses [`POOLS`]: a list of pool names without duplicates.
@@ -232,7 +315,10 @@ pub fn pools(value: &str) -> Result<Vec<Name>, Fault> {
     let mut seen = BTreeSet::new();
     let name = |item| {
         if !is_object_name(item) {
-            return Err(Fault::new(item, format!("names of IPPools, comma-separated: {NAME_ALLOWED}")));
+            return Err(Fault::new(
+                item,
+                format!("names of IPPools, comma-separated: {NAME_ALLOWED}"),
+            ));
         }
         if !seen.insert(item) {
             return Err(Fault::new(item, "each pool may be listed only once"));
@@ -251,8 +337,12 @@ pub fn fixed(value: &str) -> Result<Vec<IpAddr>, Fault> {
     let address = |item: &str| {
         let address = address::parse(item).map_err(|bad| {
             let allowed = match bad {
-                BadAddress::Mapped(_) | BadAddress::Zone(_) | BadAddress::Prefix(_) => bad.to_string(),
-                BadAddress::NoAddress | BadAddress::Spaces => "IPv4 or IPv6 addresses, comma-separated".to_owned(),
+                BadAddress::Mapped(_) | BadAddress::Zone(_) | BadAddress::Prefix(_) => {
+                    bad.to_string()
+                }
+                BadAddress::NoAddress | BadAddress::Spaces => {
+                    "IPv4 or IPv6 addresses, comma-separated".to_owned()
+                }
             };
             Fault::new(item, allowed)
         })?;
@@ -261,14 +351,15 @@ pub fn fixed(value: &str) -> Result<Vec<IpAddr>, Fault> {
         }
         Ok(address)
     };
-    let addresses = split_list(value).map(address).collect::<Result<Vec<IpAddr>, Fault>>()?;
+    let addresses = split_list(value)
+        .map(address)
+        .collect::<Result<Vec<IpAddr>, Fault>>()?;
     check_length(addresses, ReserveSpec::FIXED_MAX)
 }
 
 /// Parses [`EXCLUDE`]: a list of addresses, CIDRs and `FIRST-LAST` ranges. A CIDR means all of its addresses.
 pub fn exclude(value: &str) -> Result<Vec<Range>, Fault> {
-    const ALLOWED: &str =
-        "addresses, CIDRs and ranges, comma-separated, such as 10.0.0.7, 10.0.0.16/28, 10.0.0.40-10.0.0.49";
+    const ALLOWED: &str = "addresses, CIDRs and ranges, comma-separated, such as 10.0.0.7, 10.0.0.16/28, 10.0.0.40-10.0.0.49";
     let range = |item: &str| {
         if item.contains('/') {
             return pool_spec::network(item).ok_or_else(|| Fault::new(item, ALLOWED));
@@ -283,7 +374,12 @@ pub fn exclude(value: &str) -> Result<Vec<Range>, Fault> {
         let ascending = "a range of one IP family, with the lower address first";
         Range::new(end(first)?, end(last)?).ok_or_else(|| Fault::new(item, ascending))
     };
-    check_length(split_list(value).map(range).collect::<Result<Vec<Range>, Fault>>()?, Extended::EXCLUDE_MAX)
+    check_length(
+        split_list(value)
+            .map(range)
+            .collect::<Result<Vec<Range>, Fault>>()?,
+        Extended::EXCLUDE_MAX,
+    )
 }
 
 /// Parses [`HEADROOM`].
@@ -321,7 +417,9 @@ pub fn when_deleted(value: &str) -> Result<Retention, Fault> {
 
 fn parse_delayed_release(value: &str, else_allowed: &str) -> Result<Retention, Fault> {
     let millis = duration::parse(value);
-    millis.map(Retention::After).ok_or_else(|| Fault::new(value, format!("{else_allowed}{}", duration::ALLOWED)))
+    millis
+        .map(Retention::After)
+        .ok_or_else(|| Fault::new(value, format!("{else_allowed}{}", duration::ALLOWED)))
 }
 
 /// Parses [`CAPACITY`]. Out-of-range numbers are accepted.
@@ -331,7 +429,11 @@ pub fn capacity(value: &str) -> Result<i64, Fault> {
 
 /// Parses [`ROUTER_ID`].
 pub fn router_id(value: &str) -> Result<Ipv4Addr, Fault> {
-    let id = value.trim().parse::<Ipv4Addr>().ok().filter(|id| !id.is_unspecified());
+    let id = value
+        .trim()
+        .parse::<Ipv4Addr>()
+        .ok()
+        .filter(|id| !id.is_unspecified());
     id.ok_or_else(|| Fault::new(value, "an IPv4 address other than 0.0.0.0"))
 }
 
@@ -342,7 +444,9 @@ pub fn cool_down(value: &str) -> Result<Millis, Fault> {
 
 /// Parses [`STRICT`].
 pub fn strict(value: &str) -> Result<bool, Fault> {
-    value.parse().map_err(|_| Fault::new(value, "true or false"))
+    value
+        .parse()
+        .map_err(|_| Fault::new(value, "true or false"))
 }
 
 /// Parses [`NAMESPACES`]: a label selector.
@@ -350,23 +454,34 @@ pub fn namespaces(value: &str) -> Result<Selector, Fault> {
     if value.len() > SELECTOR_MAX {
         return Err(Fault::new(value, format!("at most {SELECTOR_MAX} bytes")));
     }
-    value.parse().map_err(|bad: BadSelector| Fault::new(value, bad.to_string()))
+    value
+        .parse()
+        .map_err(|bad: BadSelector| Fault::new(value, bad.to_string()))
 }
 
 /// Parses [`QUOTA`].
 pub fn quota(value: &str) -> Result<u32, Fault> {
-    value.parse().map_err(|_| Fault::new(value, format!("an integer from 0 to {}", u32::MAX)))
+    value
+        .parse()
+        .map_err(|_| Fault::new(value, format!("an integer from 0 to {}", u32::MAX)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn faults<T: std::fmt::Debug>(read: fn(&str) -> Result<T, Fault>, cases: &[(&str, &str, &str)]) {
+    fn faults<T: std::fmt::Debug>(
+        read: fn(&str) -> Result<T, Fault>,
+        cases: &[(&str, &str, &str)],
+    ) {
         for (value, item, allowed) in cases {
             let fault = read(value).expect_err(value);
             assert_eq!(fault.value, *item, "{value:?}");
-            assert!(fault.allowed.contains(allowed), "{value:?}: {}", fault.allowed);
+            assert!(
+                fault.allowed.contains(allowed),
+                "{value:?}: {}",
+                fault.allowed
+            );
         }
     }
 
@@ -380,7 +495,10 @@ mod tests {
             (" , ", vec![]),
             ("v4.pool-1", vec!["v4.pool-1"]),
         ] {
-            assert_eq!(pools(value).expect(value), names.into_iter().map(Name::from).collect::<Vec<_>>());
+            assert_eq!(
+                pools(value).expect(value),
+                names.into_iter().map(Name::from).collect::<Vec<_>>()
+            );
         }
         let long = "a".repeat(254);
         faults(
@@ -400,7 +518,10 @@ mod tests {
     fn fixed_addresses_are_of_either_family() {
         let addresses = fixed(" 10.0.0.5, 2001:db8::5,,10.0.0.6 ").expect("reads");
         assert_eq!(
-            addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            addresses
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>(),
             ["10.0.0.5", "2001:db8::5", "10.0.0.6"]
         );
         assert_eq!(fixed("").expect("reads"), Vec::<IpAddr>::new());
@@ -409,7 +530,11 @@ mod tests {
             &[
                 ("10.0.0.5,10.0.0.256", "10.0.0.256", "IPv4 or IPv6"),
                 ("10.0.0.5 10.0.0.6", "10.0.0.5 10.0.0.6", "comma-separated"),
-                ("10.0.0.5/24", "10.0.0.5/24", "without a prefix length: write 10.0.0.5"),
+                (
+                    "10.0.0.5/24",
+                    "10.0.0.5/24",
+                    "without a prefix length: write 10.0.0.5",
+                ),
                 ("::ffff:10.0.0.5", "::ffff:10.0.0.5", "write 10.0.0.5"),
                 ("::1,0::1", "0::1", "once"),
             ],
@@ -420,35 +545,80 @@ mod tests {
     fn headroom_is_a_bounded_integer() {
         assert_eq!(headroom("0"), Ok(0));
         assert_eq!(headroom("65536"), Ok(65_536));
-        faults(headroom, &[("-1", "-1", "0 to 65536"), ("65537", "65537", "0 to 65536"), ("", "", "0 to 65536")]);
-        faults(headroom, &[("3 ", "3 ", "integer"), ("1.5", "1.5", "integer")]);
+        faults(
+            headroom,
+            &[
+                ("-1", "-1", "0 to 65536"),
+                ("65537", "65537", "0 to 65536"),
+                ("", "", "0 to 65536"),
+            ],
+        );
+        faults(
+            headroom,
+            &[("3 ", "3 ", "integer"), ("1.5", "1.5", "integer")],
+        );
     }
 
     #[test]
     fn lists_are_bounded() {
-        let pool_list = |count: usize| (0..count).map(|n| format!("p{n}")).collect::<Vec<_>>().join(",");
-        assert_eq!(pools(&pool_list(16)).expect("as long as it may be").len(), 16);
+        let pool_list = |count: usize| {
+            (0..count)
+                .map(|n| format!("p{n}"))
+                .collect::<Vec<_>>()
+                .join(",")
+        };
+        assert_eq!(
+            pools(&pool_list(16)).expect("as long as it may be").len(),
+            16
+        );
         faults(pools, &[(&pool_list(17), "17 items", "at most 16")]);
         let address = |n: u32| std::net::Ipv4Addr::from(0x0a00_0000 + n).to_string();
         let addresses = |count: u32| (0..count).map(address).collect::<Vec<_>>().join(",");
-        assert_eq!(fixed(&addresses(4_096)).expect("as long as it may be").len(), 4_096);
+        assert_eq!(
+            fixed(&addresses(4_096))
+                .expect("as long as it may be")
+                .len(),
+            4_096
+        );
         faults(fixed, &[(&addresses(4_097), "4097 items", "at most 4096")]);
     }
 
     #[test]
     fn tenants_are_a_selector_and_a_number() {
-        assert_eq!(namespaces("team=web"), Ok("team=web".parse().expect("is one")));
+        assert_eq!(
+            namespaces("team=web"),
+            Ok("team=web".parse().expect("is one"))
+        );
         let long = format!("team={}", "a,b".repeat(400));
-        faults(namespaces, &[("team within (a)", "team within (a)", "such as team=web"), (&long, &long, "1024 bytes")]);
+        faults(
+            namespaces,
+            &[
+                ("team within (a)", "team within (a)", "such as team=web"),
+                (&long, &long, "1024 bytes"),
+            ],
+        );
         assert_eq!(quota("12"), Ok(12));
-        faults(quota, &[("-1", "-1", "an integer from 0 to "), ("many", "many", "an integer"), ("", "", "an integer")]);
+        faults(
+            quota,
+            &[
+                ("-1", "-1", "an integer from 0 to "),
+                ("many", "many", "an integer"),
+                ("", "", "an integer"),
+            ],
+        );
     }
 
     #[test]
     fn contiguous_is_required_or_preferred() {
         assert_eq!(contiguous("required"), Ok(Contiguity::Required));
         assert_eq!(contiguous("preferred"), Ok(Contiguity::Preferred));
-        faults(contiguous, &[("Required", "Required", "required or preferred"), ("true", "true", "required or")]);
+        faults(
+            contiguous,
+            &[
+                ("Required", "Required", "required or preferred"),
+                ("true", "true", "required or"),
+            ],
+        );
     }
 
     #[test]
@@ -461,13 +631,21 @@ mod tests {
             ("example.com/headroom", set, None),
             ("plain", set, None),
             ("ipam.cilium.io/ip-pool", set, None),
-            ("holdfast.io/headroom", set, Some("is not a known annotation; did you mean holdfast.dev/headroom?")),
+            (
+                "holdfast.io/headroom",
+                set,
+                Some("is not a known annotation; did you mean holdfast.dev/headroom?"),
+            ),
             (
                 "ipam.antrea.com/ippools",
                 Site::PodTemplate,
                 Some("is not a known annotation; did you mean ipam.antrea.io/ippools?"),
             ),
-            ("ipam.antrea.io/fixed-ips", Site::PodTemplate, Some("is not a known annotation")),
+            (
+                "ipam.antrea.io/fixed-ips",
+                Site::PodTemplate,
+                Some("is not a known annotation"),
+            ),
             // Antrea's agents write these.
             ("node.antrea.io/mac-address", node, None),
             ("node.antrea.io/transport-addresses", node, None),
@@ -481,10 +659,26 @@ mod tests {
                      Namespaces",
                 ),
             ),
-            (HEADROOM, Site::PodTemplate, Some("has no effect here: it applies only to StatefulSets")),
-            (COOL_DOWN, set, Some("has no effect here: it applies only to IPPools and ExternalIPPools")),
-            ("holdfast.dev/headrom", set, Some("is not a known annotation; did you mean holdfast.dev/headroom?")),
-            ("holdfast.dev/colour", set, Some("is not a known annotation")),
+            (
+                HEADROOM,
+                Site::PodTemplate,
+                Some("has no effect here: it applies only to StatefulSets"),
+            ),
+            (
+                COOL_DOWN,
+                set,
+                Some("has no effect here: it applies only to IPPools and ExternalIPPools"),
+            ),
+            (
+                "holdfast.dev/headrom",
+                set,
+                Some("is not a known annotation; did you mean holdfast.dev/headroom?"),
+            ),
+            (
+                "holdfast.dev/colour",
+                set,
+                Some("is not a known annotation"),
+            ),
             (
                 "holdfast.dev/ippools",
                 Site::PodTemplate,
@@ -502,7 +696,11 @@ mod tests {
             ),
         ];
         for (name, site, expected) in cases {
-            assert_eq!(why_ignored(name, site).as_deref(), expected, "{name} on {site:?}");
+            assert_eq!(
+                why_ignored(name, site).as_deref(),
+                expected,
+                "{name} on {site:?}"
+            );
         }
     }
 
@@ -513,8 +711,17 @@ mod tests {
         assert_eq!(when_scaled("10m"), Ok(Retention::After(600_000)));
         assert_eq!(when_deleted("release"), Ok(Retention::Release));
         assert_eq!(when_deleted("7d"), Ok(Retention::After(604_800_000)));
-        faults(when_scaled, &[("keep", "keep", "retain, release or a duration")]);
-        faults(when_deleted, &[("retain", "retain", "release or a duration"), ("10", "10", "90s")]);
+        faults(
+            when_scaled,
+            &[("keep", "keep", "retain, release or a duration")],
+        );
+        faults(
+            when_deleted,
+            &[
+                ("retain", "retain", "release or a duration"),
+                ("10", "10", "90s"),
+            ],
+        );
         assert_eq!(cool_down("90s"), Ok(90_000));
         assert_eq!((strict("true"), strict("false")), (Ok(true), Ok(false)));
         faults(strict, &[("yes", "yes", "true or false")]);

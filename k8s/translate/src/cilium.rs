@@ -27,24 +27,42 @@ pub fn is_managed_policy(policy: &CiliumPolicy) -> bool {
 }
 
 /// Reads a policy's request. `None` if it has no pool annotation.
-pub fn parse_cilium_request(policy: &CiliumPolicy) -> Result<Option<CiliumRequest>, Vec<FieldProblem>> {
+pub fn parse_cilium_request(
+    policy: &CiliumPolicy,
+) -> Result<Option<CiliumRequest>, Vec<FieldProblem>> {
     let name = policy.metadata.name.clone();
-    let mut diagnostics = Diagnostics::new(ObjectRef { kind: Kind::CiliumPolicy.name().into(), namespace: None, name });
+    let mut diagnostics = Diagnostics::new(ObjectRef {
+        kind: Kind::CiliumPolicy.name().into(),
+        namespace: None,
+        name,
+    });
     let request = check_policy(policy, &mut diagnostics);
     diagnostics.finish(None).map(|_| request)
 }
 
-pub(super) fn check_policy(policy: &CiliumPolicy, diagnostics: &mut Diagnostics) -> Option<CiliumRequest> {
-    let (all, field) = (&policy.metadata.annotations, |key| annotations::field_path("metadata", key));
+pub(super) fn check_policy(
+    policy: &CiliumPolicy,
+    diagnostics: &mut Diagnostics,
+) -> Option<CiliumRequest> {
+    let (all, field) = (&policy.metadata.annotations, |key| {
+        annotations::field_path("metadata", key)
+    });
     let Some(pool) = all.get(EXTERNAL_IP_POOL).map(|pool| pool.trim()) else {
         if all.contains_key(EGRESS_IP) {
-            let text = format!("{} has no effect without {EXTERNAL_IP_POOL}", field(EGRESS_IP));
+            let text = format!(
+                "{} has no effect without {EXTERNAL_IP_POOL}",
+                field(EGRESS_IP)
+            );
             diagnostics.warn(EventReason::AnnotationIgnored, text);
         }
         return None;
     };
     if !annotations::is_object_name(pool) {
-        diagnostics.reject_field(field(EXTERNAL_IP_POOL), pool, "the name of one ExternalIPPool");
+        diagnostics.reject_field(
+            field(EXTERNAL_IP_POOL),
+            pool,
+            "the name of one ExternalIPPool",
+        );
     }
     let address = all.get(EGRESS_IP).and_then(|text| {
         address::parse(text.trim())
@@ -53,12 +71,20 @@ pub(super) fn check_policy(policy: &CiliumPolicy, diagnostics: &mut Diagnostics)
     });
     let interface = &policy.spec.egress_gateway.interface;
     if !interface.is_empty() {
-        let allowed = "remove it, because Holdfast sets egressIP, and Cilium ignores a policy that has both";
+        let allowed =
+            "remove it, because Holdfast sets egressIP, and Cilium ignores a policy that has both";
         diagnostics.reject_field("spec.egressGateway.interface", interface, allowed);
     }
     if let count @ 1.. = policy.spec.egress_gateways.len() {
         let allowed = "remove it, because Holdfast sets egressGateway, which Cilium ignores beside egressGateways";
-        diagnostics.reject_field("spec.egressGateways", &format!("a list of {count}"), allowed);
+        diagnostics.reject_field(
+            "spec.egressGateways",
+            &format!("a list of {count}"),
+            allowed,
+        );
     }
-    Some(CiliumRequest { pool: pool.into(), address })
+    Some(CiliumRequest {
+        pool: pool.into(),
+        address,
+    })
 }

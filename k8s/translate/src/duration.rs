@@ -3,13 +3,20 @@
 use holdfast_statemachine::Millis;
 
 /// The syntax that [`parse`] accepts, for error messages.
-pub const ALLOWED: &str = "a duration in ms, s, m, h or d, such as 90s, 1h30m or 7d, of at most 36500d";
+pub const ALLOWED: &str =
+    "a duration in ms, s, m, h or d, such as 90s, 1h30m or 7d, of at most 36500d";
 
 const DAY: Millis = 24 * 60 * 60 * 1000;
 /// The maximum duration, a hundred years. No deadline computed from it overflows a timestamp.
 pub const LONGEST: Millis = 36_500 * DAY;
 /// Largest first.
-const UNITS: [(&str, Millis); 5] = [("d", DAY), ("h", 60 * 60 * 1000), ("m", 60 * 1000), ("s", 1000), ("ms", 1)];
+const UNITS: [(&str, Millis); 5] = [
+    ("d", DAY),
+    ("h", 60 * 60 * 1000),
+    ("m", 60 * 1000),
+    ("s", 1000),
+    ("ms", 1),
+];
 
 /// Parses a duration. `None` if it is invalid, not a whole number of milliseconds, or longer than 36,500 days.
 ///
@@ -21,13 +28,21 @@ pub fn parse(text: &str) -> Option<Millis> {
     let (mut rest, mut units, mut total) = (text, UNITS.into_iter(), 0);
     loop {
         let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-        let (name, after) = after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
+        let (name, after) = after.split_at(
+            after
+                .find(|c: char| c.is_ascii_digit())
+                .unwrap_or(after.len()),
+        );
         let (_, unit) = units.find(|(known, _)| *known == name)?;
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         let scale = Millis::checked_pow(10, fraction.len().try_into().ok()?)?;
-        let scaled = format!("{whole}{fraction}").parse::<Millis>().ok()?.checked_mul(unit)?;
-        total =
-            (scaled / scale).checked_add(total).filter(|total| scaled.is_multiple_of(scale) && *total <= LONGEST)?;
+        let scaled = format!("{whole}{fraction}")
+            .parse::<Millis>()
+            .ok()?
+            .checked_mul(unit)?;
+        total = (scaled / scale)
+            .checked_add(total)
+            .filter(|total| scaled.is_multiple_of(scale) && *total <= LONGEST)?;
         if after.is_empty() {
             return Some(total);
         }
@@ -37,8 +52,13 @@ pub fn parse(text: &str) -> Option<Millis> {
 
 /// Formats a duration with the largest single unit that is exact. [`parse`] reads the result.
 pub fn format(millis: Millis) -> String {
-    let exact = UNITS.into_iter().find(|(_, unit)| millis > 0 && millis.is_multiple_of(*unit));
-    exact.map_or_else(|| "0s".to_owned(), |(name, unit)| format!("{}{name}", millis / unit))
+    let exact = UNITS
+        .into_iter()
+        .find(|(_, unit)| millis > 0 && millis.is_multiple_of(*unit));
+    exact.map_or_else(
+        || "0s".to_owned(),
+        |(name, unit)| format!("{}{name}", millis / unit),
+    )
 }
 
 #[cfg(test)]

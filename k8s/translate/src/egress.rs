@@ -29,13 +29,23 @@ const ITEMS_MAX: usize = 16;
 pub(super) fn translate_egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgress {
     let (metadata, spec) = (&egress.metadata, &egress.spec);
     let plural = !spec.egress_ips.is_empty() || !spec.external_ip_pools.is_empty();
-    let items = if plural { plural_items(spec, diagnostics) } else { singular_items(spec, diagnostics) };
+    let items = if plural {
+        plural_items(spec, diagnostics)
+    } else {
+        singular_items(spec, diagnostics)
+    };
     parse_selectors(&spec.applied_to, diagnostics);
     check_static_node(egress, &items, diagnostics);
     let (applied_to, bandwidth) = (spec.applied_to.clone(), spec.bandwidth.clone());
     let steering = parse_steering(&metadata.annotations, diagnostics);
     let static_node = metadata.annotations.get(annotations::STATIC_NODE).cloned();
-    let rest = OpaqueFields { applied_to, bandwidth, steering, static_node }.to_text();
+    let rest = OpaqueFields {
+        applied_to,
+        bandwidth,
+        steering,
+        static_node,
+    }
+    .to_text();
     if rest.len() > PutEgress::REST_MAX {
         let allowed = format!(
             "appliedTo, bandwidth and destinations together must not exceed {} bytes of JSON",
@@ -54,24 +64,39 @@ pub(super) fn translate_egress(egress: &Egress, diagnostics: &mut Diagnostics) -
 }
 
 fn check_static_node(egress: &Egress, items: &[EgressItem], diagnostics: &mut Diagnostics) {
-    let Some(node) = egress.metadata.annotations.get(annotations::STATIC_NODE) else { return };
+    let Some(node) = egress.metadata.annotations.get(annotations::STATIC_NODE) else {
+        return;
+    };
     let field = annotations::field_path("metadata", annotations::STATIC_NODE);
     if items.iter().any(|item| item.pool.is_some()) {
-        let text = format!("{field} has no effect here: it applies only to Egresses without an ExternalIPPool");
+        let text = format!(
+            "{field} has no effect here: it applies only to Egresses without an ExternalIPPool"
+        );
         diagnostics.warn(EventReason::AnnotationIgnored, text);
     } else if !annotations::is_object_name(node) {
-        let text = format!("{field}: {node:?} is not a valid Node name; no Node will host the egress IP");
+        let text =
+            format!("{field}: {node:?} is not a valid Node name; no Node will host the egress IP");
         diagnostics.warn(EventReason::AnnotationMalformed, text);
     }
 }
 
 /// The selectors of Namespaces and of Pods. As with Antrea, one that is missing matches everything, unless both are.
-fn parse_selectors(applied_to: &AppliedTo, diagnostics: &mut Diagnostics) -> Option<(Selector, Selector)> {
-    let AppliedTo { pod_selector, namespace_selector } = applied_to;
-    let pods = pod_selector.as_ref().map(|it| diagnostics.parse_selector("spec.appliedTo.podSelector", it));
-    let namespaces =
-        namespace_selector.as_ref().map(|it| diagnostics.parse_selector("spec.appliedTo.namespaceSelector", it));
-    (pods.is_some() || namespaces.is_some()).then(|| (namespaces.unwrap_or_default(), pods.unwrap_or_default()))
+fn parse_selectors(
+    applied_to: &AppliedTo,
+    diagnostics: &mut Diagnostics,
+) -> Option<(Selector, Selector)> {
+    let AppliedTo {
+        pod_selector,
+        namespace_selector,
+    } = applied_to;
+    let pods = pod_selector
+        .as_ref()
+        .map(|it| diagnostics.parse_selector("spec.appliedTo.podSelector", it));
+    let namespaces = namespace_selector
+        .as_ref()
+        .map(|it| diagnostics.parse_selector("spec.appliedTo.namespaceSelector", it));
+    (pods.is_some() || namespaces.is_some())
+        .then(|| (namespaces.unwrap_or_default(), pods.unwrap_or_default()))
 }
 
 /// The Namespace selector and the Pod selector of an Egress. `None` if it has no selector or an invalid one.
@@ -89,17 +114,28 @@ pub fn parse_steering_leniently(egress: &Egress) -> (Steering, bool) {
 }
 
 fn egress_ref(name: &Name) -> ObjectRef {
-    ObjectRef { kind: Kind::Egress.name().into(), namespace: None, name: name.clone() }
+    ObjectRef {
+        kind: Kind::Egress.name().into(),
+        namespace: None,
+        name: name.clone(),
+    }
 }
 
 fn parse_address(field: &str, text: &str, diagnostics: &mut Diagnostics) -> Option<IpAddr> {
     let read = address::parse(text);
-    read.map_err(|bad| diagnostics.reject_field(field, text, bad.to_string())).ok()
+    read.map_err(|bad| diagnostics.reject_field(field, text, bad.to_string()))
+        .ok()
 }
 
 fn singular_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressItem> {
-    let pool = spec.external_ip_pool.clone().filter(|pool| !pool.is_empty());
-    let address = spec.egress_ip.as_ref().and_then(|text| parse_address("spec.egressIP", text, diagnostics));
+    let pool = spec
+        .external_ip_pool
+        .clone()
+        .filter(|pool| !pool.is_empty());
+    let address = spec
+        .egress_ip
+        .as_ref()
+        .and_then(|text| parse_address("spec.egressIP", text, diagnostics));
     if pool.is_none() && spec.egress_ip.is_none() {
         diagnostics.reject_missing_field(
             "spec.egressIP",
@@ -110,9 +146,16 @@ fn singular_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<Egres
 }
 
 fn plural_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressItem> {
-    for (field, held) in [("spec.egressIP", &spec.egress_ip), ("spec.externalIPPool", &spec.external_ip_pool)] {
+    for (field, held) in [
+        ("spec.egressIP", &spec.egress_ip),
+        ("spec.externalIPPool", &spec.external_ip_pool),
+    ] {
         if let Some(held) = held {
-            diagnostics.reject_field(field, held, "must not be set together with egressIPs or externalIPPools");
+            diagnostics.reject_field(
+                field,
+                held,
+                "must not be set together with egressIPs or externalIPPools",
+            );
         }
     }
     let (ips, pools) = (&spec.egress_ips, &spec.external_ip_pools);
@@ -126,7 +169,10 @@ fn plural_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressI
         return items;
     }
     if let Some(text) = ips.get(pools.len()) {
-        let allowed = format!("at most one address for each of the {} externalIPPools", pools.len());
+        let allowed = format!(
+            "at most one address for each of the {} externalIPPools",
+            pools.len()
+        );
         diagnostics.reject_field(format!("spec.egressIPs[{}]", pools.len()), text, allowed);
     }
     let mut items = Vec::new();
@@ -139,8 +185,12 @@ fn plural_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressI
             diagnostics.reject_field(field, pool, "each pool may be listed only once");
         }
         let text = ips.get(i).filter(|text| !text.is_empty());
-        let address = text.and_then(|text| parse_address(&format!("spec.egressIPs[{i}]"), text, diagnostics));
-        items.push(EgressItem { pool: Some(pool.clone()), address });
+        let address =
+            text.and_then(|text| parse_address(&format!("spec.egressIPs[{i}]"), text, diagnostics));
+        items.push(EgressItem {
+            pool: Some(pool.clone()),
+            address,
+        });
     }
     validate_items("spec.externalIPPools", &items, diagnostics);
     items
@@ -148,7 +198,11 @@ fn plural_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressI
 
 fn validate_items(field: &str, items: &[EgressItem], diagnostics: &mut Diagnostics) {
     if items.len() > ITEMS_MAX {
-        diagnostics.reject_field(field, &format!("{} items", items.len()), format!("at most {ITEMS_MAX} items"));
+        diagnostics.reject_field(
+            field,
+            &format!("{} items", items.len()),
+            format!("at most {ITEMS_MAX} items"),
+        );
     }
     let mut seen = BTreeSet::new();
     for (i, item) in items.iter().enumerate() {
@@ -166,22 +220,34 @@ fn validate_items(field: &str, items: &[EgressItem], diagnostics: &mut Diagnosti
 
 /// The addresses that an Egress names, and whether each is static.
 fn named_addresses(put: &PutEgress) -> impl Iterator<Item = (IpAddr, bool)> {
-    put.items.iter().filter_map(|item| Some((item.address?, item.pool.is_none())))
+    put.items
+        .iter()
+        .filter_map(|item| Some((item.address?, item.pool.is_none())))
 }
 
-fn shared_ip_warning(put: &PutEgress, (address, is_static): (IpAddr, bool), other: &Name) -> Warning {
+fn shared_ip_warning(
+    put: &PutEgress,
+    (address, is_static): (IpAddr, bool),
+    other: &Name,
+) -> Warning {
     let object = egress_ref(&put.name);
     let text = if is_static {
         format!("static IP {address} is also used by Egress {other}; both Egresses keep it")
     } else {
         format!("{address} is also the static IP of Egress {other}; both Egresses keep it")
     };
-    Warning { object, reason: EventReason::AddressShared, text }
+    Warning {
+        object,
+        reason: EventReason::AddressShared,
+        text,
+    }
 }
 
 /// Warns of each address that an earlier Egress in the list also has, if it is static in either. If both take it from a
 /// pool, the ledger grants it to only one.
-pub(super) fn warn_of_shared_ips<'a>(egresses: impl Iterator<Item = &'a PutEgress>) -> Vec<Warning> {
+pub(super) fn warn_of_shared_ips<'a>(
+    egresses: impl Iterator<Item = &'a PutEgress>,
+) -> Vec<Warning> {
     let mut first: BTreeMap<IpAddr, (&Name, bool)> = BTreeMap::new();
     let mut warnings = Vec::new();
     for put in egresses {
@@ -207,8 +273,15 @@ pub fn shared_with(tables: &Tables, put: &PutEgress) -> Vec<Warning> {
             None => item.asked == Some(address),
             Some(_) => is_static && item.granted() == Some(address),
         };
-        let mut others = tables.egresses().iter().filter(|(name, _)| **name != put.name);
-        others.find(|(_, row)| row.items.iter().any(has)).map(|(name, _)| name)
+        let mut others = tables
+            .egresses()
+            .iter()
+            .filter(|(name, _)| **name != put.name);
+        others
+            .find(|(_, row)| row.items.iter().any(has))
+            .map(|(name, _)| name)
     };
-    named_addresses(put).filter_map(|named| Some(shared_ip_warning(put, named, other(named)?))).collect()
+    named_addresses(put)
+        .filter_map(|named| Some(shared_ip_warning(put, named, other(named)?)))
+        .collect()
 }

@@ -21,10 +21,16 @@ pub fn parse_identity(pod: &Object) -> Result<Option<PodIdentity>, Vec<FieldProb
     diagnostics.finish(None).map(|_| identity)
 }
 
-pub(super) fn check_identity(pod: &ObjectMeta, diagnostics: &mut Diagnostics) -> Option<PodIdentity> {
+pub(super) fn check_identity(
+    pod: &ObjectMeta,
+    diagnostics: &mut Diagnostics,
+) -> Option<PodIdentity> {
     let all = &pod.annotations;
     if !all.contains_key(WHEN_DELETED) {
-        for key in [IDENTITY, IDENTITY_LABELS].into_iter().filter(|key| all.contains_key(*key)) {
+        for key in [IDENTITY, IDENTITY_LABELS]
+            .into_iter()
+            .filter(|key| all.contains_key(*key))
+        {
             warn_of_ignored(key, &format!("without {WHEN_DELETED}"), diagnostics);
         }
         return None;
@@ -38,7 +44,9 @@ pub(super) fn check_identity(pod: &ObjectMeta, diagnostics: &mut Diagnostics) ->
         fallback,
         &duration::format(RETURN_PERIOD),
     );
-    let Some(Retention::After(retention @ 1..)) = retention else { return None };
+    let Some(Retention::After(retention @ 1..)) = retention else {
+        return None;
+    };
 
     let name = match (all.get(IDENTITY), all.get(IDENTITY_LABELS)) {
         (Some(name), keys) => {
@@ -77,8 +85,14 @@ fn join_labels(pod: &ObjectMeta, keys: &str, diagnostics: &mut Diagnostics) -> O
 
     let name = values.join(".");
     if name.is_empty() || name.len() > NAME_MAX {
-        let allowed = format!("label keys, comma-separated, whose values have at most {NAME_MAX} characters together");
-        diagnostics.reject_field(annotations::field_path("metadata", IDENTITY_LABELS), keys, allowed);
+        let allowed = format!(
+            "label keys, comma-separated, whose values have at most {NAME_MAX} characters together"
+        );
+        diagnostics.reject_field(
+            annotations::field_path("metadata", IDENTITY_LABELS),
+            keys,
+            allowed,
+        );
     }
     Some(name.into())
 }
@@ -86,6 +100,9 @@ fn join_labels(pod: &ObjectMeta, keys: &str, diagnostics: &mut Diagnostics) -> O
 fn warn_of_ignored(key: &str, why: &str, diagnostics: &mut Diagnostics) {
     diagnostics.warn(
         EventReason::AnnotationIgnored,
-        format!("{} has no effect {why}", annotations::field_path("metadata", key)),
+        format!(
+            "{} has no effect {why}",
+            annotations::field_path("metadata", key)
+        ),
     );
 }

@@ -52,29 +52,48 @@ pub(super) fn translate_claim(
     };
     if !allows_claims(&network) {
         if matches!(parse_ipam(&network), Ok(NetworkIpam::Ours(_))) {
-            let why = format!("set \"{OPT_IN}\": true at the top level of that network's configuration");
+            let why =
+                format!("set \"{OPT_IN}\": true at the top level of that network's configuration");
             warn_of_ignored_claim(claim, &why, diagnostics);
         }
         return None;
     }
 
     let pools = match parse_ipam(&network) {
-        Ok(NetworkIpam::Ours(pools)) if pools.is_empty() => diagnostics.namespace_pools(within, None),
+        Ok(NetworkIpam::Ours(pools)) if pools.is_empty() => {
+            diagnostics.namespace_pools(within, None)
+        }
         Ok(NetworkIpam::Ours(pools)) => pools,
         Ok(NetworkIpam::Other | NetworkIpam::Unknown) => return None,
         Err(error) => {
-            diagnostics.reject_field("spec.network", &claim.spec.network, format!("a valid network, but {error}"));
+            diagnostics.reject_field(
+                "spec.network",
+                &claim.spec.network,
+                format!("a valid network, but {error}"),
+            );
             return None;
         }
     };
     if pools.is_empty() {
-        let allowed = format!("a network with ipam.pools, unless the Namespace has {}", annotations::POOLS);
+        let allowed = format!(
+            "a network with ipam.pools, unless the Namespace has {}",
+            annotations::POOLS
+        );
         diagnostics.reject_field("spec.network", &claim.spec.network, allowed);
     }
     // Once the claim holds an IP, no change of its status takes that away.
-    let held =
-        |listed: IpAddr| accepted.fixed.iter().flatten().copied().find(|it| Family::of(*it) == Family::of(listed));
-    let fixed = parse_listed_addresses(claim, diagnostics).into_iter().map(|it| held(it).unwrap_or(it)).collect();
+    let held = |listed: IpAddr| {
+        accepted
+            .fixed
+            .iter()
+            .flatten()
+            .copied()
+            .find(|it| Family::of(*it) == Family::of(listed))
+    };
+    let fixed = parse_listed_addresses(claim, diagnostics)
+        .into_iter()
+        .map(|it| held(it).unwrap_or(it))
+        .collect();
     let spec = ReserveSpec {
         start: 0,
         replicas: 1,
@@ -87,7 +106,11 @@ pub(super) fn translate_claim(
         rolled_out: true,
         namespace_labels: namespace::labels(&claim.metadata.namespace(), within),
     };
-    Some(Reserve { id: claim_id(&claim.metadata), uid: uid(Kind::IpamClaim, &claim.metadata), spec })
+    Some(Reserve {
+        id: claim_id(&claim.metadata),
+        uid: uid(Kind::IpamClaim, &claim.metadata),
+        spec,
+    })
 }
 
 /// The IPs of `status.ips`, IPv4 first. A prefix length is ignored, because the pool determines it.
@@ -96,7 +119,13 @@ fn parse_listed_addresses(claim: &IpamClaim, diagnostics: &mut Diagnostics) -> V
     for (at, text) in claim.status.ips.iter().enumerate() {
         let field = format!("status.ips[{at}]");
         match address::parse(text.split_once('/').map_or(text, |(address, _)| address)) {
-            Ok(address) if all.iter().all(|other| Family::of(*other) != Family::of(address)) => all.push(address),
+            Ok(address)
+                if all
+                    .iter()
+                    .all(|other| Family::of(*other) != Family::of(address)) =>
+            {
+                all.push(address)
+            }
             Ok(_) => diagnostics.reject_field(field, text, "at most one IP of each family"),
             Err(bad) => diagnostics.reject_field(field, text, bad.to_string()),
         }
@@ -110,11 +139,23 @@ fn parse_listed_addresses(claim: &IpamClaim, diagnostics: &mut Diagnostics) -> V
 fn find_claimed_network(claim: &IpamClaim, lookup: &dyn ObjectLookup) -> Option<Network> {
     let name = &*claim.spec.network;
     let is_named = |network: &Network| {
-        !name.is_empty() && network.spec.config.contains(name) && network.config().is_ok_and(|it| it["name"] == name)
+        !name.is_empty()
+            && network.spec.config.contains(name)
+            && network.config().is_ok_and(|it| it["name"] == name)
     };
     let is_foreign = |network: &Network| network.metadata.namespace() != claim.metadata.namespace();
-    let all = if lookup.has_networks() { lookup.find_networks(&is_named) } else { Vec::new() };
-    all.into_iter().min_by_key(|it| (is_foreign(it), !allows_claims(it), it.metadata.creation_timestamp))
+    let all = if lookup.has_networks() {
+        lookup.find_networks(&is_named)
+    } else {
+        Vec::new()
+    };
+    all.into_iter().min_by_key(|it| {
+        (
+            is_foreign(it),
+            !allows_claims(it),
+            it.metadata.creation_timestamp,
+        )
+    })
 }
 
 /// Says why no network has a claim's name. It names only networks of the claim's Namespace, which its author may read.
@@ -122,7 +163,8 @@ fn explain_missing_network(claim: &IpamClaim, lookup: &dyn ObjectLookup) -> Stri
     let name = &*claim.spec.network;
     let is_meant = |network: &Network| {
         let has_text = network.config().is_err() && network.spec.config.contains(name);
-        network.metadata.namespace() == claim.metadata.namespace() && (network.metadata.name == name || has_text)
+        network.metadata.namespace() == claim.metadata.namespace()
+            && (network.metadata.name == name || has_text)
     };
     let Some(network) = lookup.find_networks(&is_meant).into_iter().next() else {
         return "no NetworkAttachmentDefinition has valid JSON with this \"name\" in its spec.config".to_owned();
@@ -131,12 +173,18 @@ fn explain_missing_network(claim: &IpamClaim, lookup: &dyn ObjectLookup) -> Stri
     let object = format!("NetworkAttachmentDefinition {}", network.metadata.name);
     match network.config() {
         Err(error) => format!("spec.config of {object} is not JSON: {error}"),
-        Ok(config) => format!("it must be the \"name\" in spec.config of {object}, which is {}", config["name"]),
+        Ok(config) => format!(
+            "it must be the \"name\" in spec.config of {object}, which is {}",
+            config["name"]
+        ),
     }
 }
 
 fn warn_of_ignored_claim(claim: &IpamClaim, why: &str, diagnostics: &mut Diagnostics) {
-    let text = format!("spec.network: no IP is allocated on {:?}: {why}", &*claim.spec.network);
+    let text = format!(
+        "spec.network: no IP is allocated on {:?}: {why}",
+        &*claim.spec.network
+    );
     diagnostics.warn(EventReason::AnnotationIgnored, text);
 }
 
@@ -172,15 +220,25 @@ pub(super) fn list_pod_claims(
                     diagnostics.warn(EventReason::AnnotationIgnored, text);
                 }
             }
-            _ => claims.push(ClaimReference { interface: one.interface, claim: one.claim }),
+            _ => claims.push(ClaimReference {
+                interface: one.interface,
+                claim: one.claim,
+            }),
         }
     }
     claims
 }
 
 /// KubeVirt's controller adds a claim only on networks that have opted in.
-fn warn_of_missing_claim(network: &Selection, lookup: &dyn ObjectLookup, diagnostics: &mut Diagnostics) {
-    if matches!(find_network(network, lookup).and_then(|it| parse_ipam(&it)), Ok(NetworkIpam::Ours(_))) {
+fn warn_of_missing_claim(
+    network: &Selection,
+    lookup: &dyn ObjectLookup,
+    diagnostics: &mut Diagnostics,
+) {
+    if matches!(
+        find_network(network, lookup).and_then(|it| parse_ipam(&it)),
+        Ok(NetworkIpam::Ours(_))
+    ) {
         let text = format!(
             "the VM has no IPAMClaim on network {}, so its IP is released with this Pod, and it cannot migrate: set \
              \"{OPT_IN}\": true at the top level of the network's configuration, and restart the VM",
@@ -192,34 +250,55 @@ fn warn_of_missing_claim(network: &Selection, lookup: &dyn ObjectLookup, diagnos
 
 /// The IPAMClaims that a Pod names.
 pub fn list_claim_names(pod: &ObjectMeta) -> Vec<Name> {
-    list_claim_selections(pod, "ipam-claim-reference").into_iter().map(|it| it.claim).collect()
+    list_claim_selections(pod, "ipam-claim-reference")
+        .into_iter()
+        .map(|it| it.claim)
+        .collect()
 }
 
 /// The interface for which a Pod names this IPAMClaim.
 pub fn find_claimed_interface(pod: &ObjectMeta, claim: &str) -> Option<Name> {
-    list_claim_selections(pod, claim).into_iter().find(|it| it.claim == claim).map(|it| it.interface)
+    list_claim_selections(pod, claim)
+        .into_iter()
+        .find(|it| it.claim == claim)
+        .map(|it| it.interface)
 }
 
 /// Whether a Pod runs the VM of a claim. KubeVirt's controller names a claim `VM.NIC`, and a NIC's name has no dot.
 pub fn is_launcher_of_claim(pod: &ObjectMeta, claim: &str) -> bool {
     let vm = claim.rsplit_once('.').map(|(vm, _)| vm);
-    pod.controller().is_some_and(|owner| Some(&*owner.name) == vm) && Launcher::from_pod(pod).is_some()
+    pod.controller()
+        .is_some_and(|owner| Some(&*owner.name) == vm)
+        && Launcher::from_pod(pod).is_some()
 }
 
 /// The interface that a Pod has on a claim's network without naming any claim, because the Pod is older.
-pub fn find_unclaimed_interface(pod: &ObjectMeta, claim: &IpamClaim, lookup: &dyn ObjectLookup) -> Option<Name> {
+pub fn find_unclaimed_interface(
+    pod: &ObjectMeta,
+    claim: &IpamClaim,
+    lookup: &dyn ObjectLookup,
+) -> Option<Name> {
     let is_on_network = |selection: &Selection| {
-        let config = find_network(selection, lookup).ok().and_then(|network| network.config().ok());
+        let config = find_network(selection, lookup)
+            .ok()
+            .and_then(|network| network.config().ok());
         config.is_some_and(|config| config["name"] == *claim.spec.network)
     };
 
     let selected = Selection::all(&pod.annotations, &pod.namespace()).ok()?;
-    selected.into_iter().find(|it| it.claim.is_empty() && is_on_network(it)).map(|it| it.interface)
+    selected
+        .into_iter()
+        .find(|it| it.claim.is_empty() && is_on_network(it))
+        .map(|it| it.interface)
 }
 
 /// Parses the annotation only if it contains this text, which that of most Pods does not.
 fn list_claim_selections(pod: &ObjectMeta, text: &str) -> Vec<Selection> {
-    if ![NETWORKS, DEFAULT_NETWORK].iter().any(|key| pod.annotations.get(*key).is_some_and(|it| it.contains(text))) {
+    if ![NETWORKS, DEFAULT_NETWORK].iter().any(|key| {
+        pod.annotations
+            .get(*key)
+            .is_some_and(|it| it.contains(text))
+    }) {
         return Vec::new();
     }
 

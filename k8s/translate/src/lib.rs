@@ -33,8 +33,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::command::{
-    DeleteEgress, DeleteNode, DeletePool, Extended, Grant, ObjectId, Owner, OwnerRef, PodOwner, ReleaseGrant,
-    ReleaseReservation, ReserveSpec, Selector, StatefulSetId,
+    DeleteEgress, DeleteNode, DeletePool, Extended, Grant, ObjectId, Owner, OwnerRef, PodOwner,
+    ReleaseGrant, ReleaseReservation, ReserveSpec, Selector, StatefulSetId,
 };
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Command, Name, PoolId, PoolKind, Source, Tables};
@@ -44,8 +44,8 @@ pub use cilium::{CiliumRequest, is_managed_policy, parse_cilium_request};
 pub use egress::{egress_selectors, parse_steering_leniently, shared_with};
 pub use identity::parse_identity;
 pub use ipam_claim::{
-    ClaimReference, find_claimed_interface, find_unclaimed_interface, is_claim_with_addresses, is_launcher_of_claim,
-    list_claim_names,
+    ClaimReference, find_claimed_interface, find_unclaimed_interface, is_claim_with_addresses,
+    is_launcher_of_claim, list_claim_names,
 };
 pub use networks::ObjectLookup;
 #[doc(hidden)]
@@ -61,8 +61,9 @@ pub use pod::pod_request as pod_wish;
 #[deprecated = "use `pod_request_with_networks`"]
 pub use pod::pod_request_with_networks as pod_wish_among;
 pub use pod::{
-    PodRequest, Remains, find_ordinal, is_gone as pod_is_gone, member, named_and_used, names_others, pod_request,
-    pod_request_with_networks, remains, requests_address, split_pod_name,
+    PodRequest, Remains, find_ordinal, is_gone as pod_is_gone, member, named_and_used,
+    names_others, pod_request, pod_request_with_networks, remains, requests_address,
+    split_pod_name,
 };
 pub use pool::check_range_count;
 pub use stateful_set::{needs_namespace, served_networks};
@@ -80,7 +81,11 @@ use uid::uid;
 use validation::Diagnostics;
 
 /// Validates the label selector at this path of an object that the ledger does not record.
-pub fn parse_selector(object: ObjectRef, at: &str, written: &LabelSelector) -> Result<Selector, Vec<FieldProblem>> {
+pub fn parse_selector(
+    object: ObjectRef,
+    at: &str,
+    written: &LabelSelector,
+) -> Result<Selector, Vec<FieldProblem>> {
     let mut diagnostics = Diagnostics::new(object);
     let selector = diagnostics.parse_selector(at, written);
     diagnostics.finish(None).map(|_| selector)
@@ -106,46 +111,86 @@ impl Plan {
         namespace: Option<&Namespace>,
         lookup: &ManifestLookup,
     ) -> bool {
-        let Object::StatefulSet(set) = object else { return false };
+        let Object::StatefulSet(set) = object else {
+            return false;
+        };
         let id = stateful_set::stateful_set_id(&set.metadata);
-        let mut annotations =
-            namespace.map(|it| &it.metadata.annotations).into_iter().chain([&set.spec.template.metadata.annotations]);
+        let mut annotations = namespace
+            .map(|it| &it.metadata.annotations)
+            .into_iter()
+            .chain([&set.spec.template.metadata.annotations]);
         let text = match annotations.find_map(networks::find_misspelt_key) {
             Some((key, meant)) => {
-                format!("it is left as it is, because of the annotation {key}: did you mean {meant}?")
+                format!(
+                    "it is left as it is, because of the annotation {key}: did you mean {meant}?"
+                )
             }
-            None if namespace.is_none() && needs_namespace(set) && lookup.reserved.contains(&id) => format!(
-                "it is left as it is, because Namespace {} may name its pools and is not in the input: add the \
+            None if namespace.is_none()
+                && needs_namespace(set)
+                && lookup.reserved.contains(&id) =>
+            {
+                format!(
+                    "it is left as it is, because Namespace {} may name its pools and is not in the input: add the \
                  Namespace, or set {} on the Pod template (to \"\" to release the IPs)",
-                id.namespace,
-                annotations::POOLS
-            ),
+                    id.namespace,
+                    annotations::POOLS
+                )
+            }
             None => return false,
         };
 
-        let on_networks = lookup.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
-        let known: Vec<_> = on_networks.chain(lookup.reserved.get(&id)).cloned().collect();
+        let on_networks = lookup
+            .reserved
+            .range(id.on_network("")..)
+            .take_while(|of| id.includes(of));
+        let known: Vec<_> = on_networks
+            .chain(lookup.reserved.get(&id))
+            .cloned()
+            .collect();
         if known.is_empty() {
             return false;
         }
         let declare = |id| (ObjectId::Reservation(id), uid(object.kind(), &set.metadata));
         self.declared.extend(known.into_iter().map(declare));
-        self.warnings.push(Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text });
+        self.warnings.push(Warning {
+            object: object.reference(),
+            reason: EventReason::AnnotationIgnored,
+            text,
+        });
         true
     }
 
     /// Keeps declaring a StatefulSet's reservations that an invalid network may hide. Returns whether it has any.
-    fn keep_reservations(&mut self, object: &Object, namespace: Option<&Namespace>, lookup: &ManifestLookup) -> bool {
-        let Object::StatefulSet(set) = object else { return false };
-        let (id, uid) = (stateful_set::stateful_set_id(&set.metadata), uid(object.kind(), &set.metadata));
+    fn keep_reservations(
+        &mut self,
+        object: &Object,
+        namespace: Option<&Namespace>,
+        lookup: &ManifestLookup,
+    ) -> bool {
+        let Object::StatefulSet(set) = object else {
+            return false;
+        };
+        let (id, uid) = (
+            stateful_set::stateful_set_id(&set.metadata),
+            uid(object.kind(), &set.metadata),
+        );
         let (layout, count) = (
             LazyCell::new(|| stateful_set::stateful_set_network_layout(object, namespace, lookup)),
             self.declared.len(),
         );
-        let on_networks = lookup.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
+        let on_networks = lookup
+            .reserved
+            .range(id.on_network("")..)
+            .take_while(|of| id.includes(of));
         for kept in on_networks.filter(|it| layout.keeps_reservation(it)) {
-            if self.declared.insert(ObjectId::Reservation(kept.clone()), uid.clone()).is_none() {
-                let text = format!("the block of {kept} is kept as it is, until all of its networks can be read");
+            if self
+                .declared
+                .insert(ObjectId::Reservation(kept.clone()), uid.clone())
+                .is_none()
+            {
+                let text = format!(
+                    "the block of {kept} is kept as it is, until all of its networks can be read"
+                );
                 self.warnings.push(Warning {
                     object: object.reference(),
                     reason: EventReason::AnnotationIgnored,
@@ -158,7 +203,10 @@ impl Plan {
 }
 
 /// Translates an object in its Namespace (`None`: one without annotations). A Namespace itself yields no action.
-pub fn translate(object: &Object, namespace: Option<&Namespace>) -> Result<Translated, Vec<FieldProblem>> {
+pub fn translate(
+    object: &Object,
+    namespace: Option<&Namespace>,
+) -> Result<Translated, Vec<FieldProblem>> {
     translate_over(Accepted::default(), object, namespace)
 }
 
@@ -189,7 +237,8 @@ pub fn translate_among(
         }
         Object::Network(_) => None,
         Object::IpamClaim(claim) => {
-            ipam_claim::translate_claim(claim, namespace, &accepted, lookup, &mut diagnostics).map(Action::Reserve)
+            ipam_claim::translate_claim(claim, namespace, &accepted, lookup, &mut diagnostics)
+                .map(Action::Reserve)
         }
         Object::CiliumPolicy(policy) => {
             cilium::check_policy(policy, &mut diagnostics);
@@ -203,10 +252,20 @@ pub fn translate_among(
                 None,
                 "false",
             );
-            Some(Action::PutPool(pool::translate_ip_pool(pool, accepted.tenants, &mut diagnostics)))
+            Some(Action::PutPool(pool::translate_ip_pool(
+                pool,
+                accepted.tenants,
+                &mut diagnostics,
+            )))
         }
-        Object::ExternalIpPool(pool) => Some(Action::PutPool(pool::translate_external_ip_pool(pool, &mut diagnostics))),
-        Object::Node(node) => Some(Action::PutNode(node::translate_node(node, &mut diagnostics))),
+        Object::ExternalIpPool(pool) => Some(Action::PutPool(pool::translate_external_ip_pool(
+            pool,
+            &mut diagnostics,
+        ))),
+        Object::Node(node) => Some(Action::PutNode(node::translate_node(
+            node,
+            &mut diagnostics,
+        ))),
         Object::Pod(pod) => pod::translate_pod(pod, namespace, lookup, &mut diagnostics),
         Object::StatefulSet(set) => Some(Action::Reserve(stateful_set::translate_stateful_set(
             set,
@@ -215,12 +274,16 @@ pub fn translate_among(
             lookup,
             &mut diagnostics,
         ))),
-        Object::Egress(egress) => Some(Action::PutEgress(egress::translate_egress(egress, &mut diagnostics))),
+        Object::Egress(egress) => Some(Action::PutEgress(egress::translate_egress(
+            egress,
+            &mut diagnostics,
+        ))),
     };
     let mut extension = Extension::default();
     match (object, &action) {
         (_, Some(Action::PutPool(put))) => {
-            extension.exclude = pool::parse_exclusions(object.metadata(), put, excluded, &mut diagnostics);
+            extension.exclude =
+                pool::parse_exclusions(object.metadata(), put, excluded, &mut diagnostics);
         }
         (Object::Node(node), _) => extension.addresses = node::node_ips(node),
         (Object::Egress(egress), Some(Action::PutEgress(put))) => {
@@ -230,7 +293,10 @@ pub fn translate_among(
         }
         _ => {}
     }
-    Ok(Translated { extension, ..diagnostics.finish(action)? })
+    Ok(Translated {
+        extension,
+        ..diagnostics.finish(action)?
+    })
 }
 
 /// Validates an object on its own, without its Namespace.
@@ -260,8 +326,17 @@ pub fn plan_with_existing_reservations<'a>(
         let metadata = object.metadata();
         let created = metadata.creation_timestamp;
         // The name decides only between timestamps: the sort is stable, and keeps the reading order of the rest.
-        let kind = if is_claim_with_addresses(object) { Kind::Pod } else { object.kind() };
-        (kind, created.is_none(), created, created.map(|_| metadata.name.clone()))
+        let kind = if is_claim_with_addresses(object) {
+            Kind::Pod
+        } else {
+            object.kind()
+        };
+        (
+            kind,
+            created.is_none(),
+            created,
+            created.map(|_| metadata.name.clone()),
+        )
     });
     let namespaces: BTreeMap<&Name, &Namespace> = objects
         .iter()
@@ -270,9 +345,21 @@ pub fn plan_with_existing_reservations<'a>(
             _ => None,
         })
         .collect();
-    let key = |ObjectRef { namespace, name, .. }, kind| Key { kind, namespace: namespace.unwrap_or_default(), name };
-    let lookup =
-        ManifestLookup { objects: objects.iter().map(|it| (key(it.reference(), it.kind()), *it)).collect(), reserved };
+    let key = |ObjectRef {
+                   namespace, name, ..
+               },
+               kind| Key {
+        kind,
+        namespace: namespace.unwrap_or_default(),
+        name,
+    };
+    let lookup = ManifestLookup {
+        objects: objects
+            .iter()
+            .map(|it| (key(it.reference(), it.kind()), *it))
+            .collect(),
+        reserved,
+    };
     let mut plan = Plan::default();
     let mut problems = BTreeSet::new();
     let mut named = BTreeMap::new();
@@ -283,21 +370,39 @@ pub fn plan_with_existing_reservations<'a>(
             continue;
         }
         match translate_among(Accepted::default(), object, namespace, &lookup) {
-            Ok(Translated { action, further, extension, warnings, .. }) => {
+            Ok(Translated {
+                action,
+                further,
+                extension,
+                warnings,
+                ..
+            }) => {
                 for action in &further {
                     if let Action::Reserve(reserve) = action {
-                        plan.declared.insert(ObjectId::Reservation(reserve.id.clone()), reserve.uid.clone());
+                        plan.declared.insert(
+                            ObjectId::Reservation(reserve.id.clone()),
+                            reserve.uid.clone(),
+                        );
                     }
                 }
                 let has_kept = plan.keep_reservations(object, namespace, &lookup);
                 // A fixed address may belong to the network that cannot be read.
-                let is_unclear =
-                    |it: &Action| has_kept && matches!(it, Action::Reserve(it) if !it.spec.fixed.is_empty());
-                let command = |action| Command { source: source.clone(), only_in_term, action };
-                let actions = action.map(|action| extension.of(action)).into_iter().chain(further);
+                let is_unclear = |it: &Action| {
+                    has_kept && matches!(it, Action::Reserve(it) if !it.spec.fixed.is_empty())
+                };
+                let command = |action| Command {
+                    source: source.clone(),
+                    only_in_term,
+                    action,
+                };
+                let actions = action
+                    .map(|action| extension.of(action))
+                    .into_iter()
+                    .chain(further);
                 for action in actions.filter(|it| !is_unclear(it)) {
                     named.extend(
-                        pod::unreported_fixed_addresses(object).map(|addresses| (plan.commands.len(), addresses)),
+                        pod::unreported_fixed_addresses(object)
+                            .map(|addresses| (plan.commands.len(), addresses)),
                     );
                     plan.commands.push(command(action));
                 }
@@ -310,18 +415,28 @@ pub fn plan_with_existing_reservations<'a>(
         }
     }
     plan.commands = order_pods_after_templates(plan.commands, &named);
-    let egresses = plan.commands.iter().filter_map(|command| match &command.action {
-        Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => Some(put),
-        _ => None,
-    });
+    let egresses = plan
+        .commands
+        .iter()
+        .filter_map(|command| match &command.action {
+            Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => Some(put),
+            _ => None,
+        });
     plan.warnings.extend(egress::warn_of_shared_ips(egresses));
-    if problems.is_empty() { Ok(plan) } else { Err(problems.into_iter().collect()) }
+    if problems.is_empty() {
+        Ok(plan)
+    } else {
+        Err(problems.into_iter().collect())
+    }
 }
 
 /// Moves a Pod after the StatefulSets if it was created with its StatefulSet's current fixed addresses. If it were
 /// bound first, it would seem to use the address that its ordinal gives up next (R7.8). `named` has the fixed addresses
 /// of Pods by the index of their commands.
-fn order_pods_after_templates(commands: Vec<Command>, named: &BTreeMap<usize, Vec<IpAddr>>) -> Vec<Command> {
+fn order_pods_after_templates(
+    commands: Vec<Command>,
+    named: &BTreeMap<usize, Vec<IpAddr>>,
+) -> Vec<Command> {
     let specs: BTreeMap<&StatefulSetId, &ReserveSpec> = commands
         .iter()
         .filter_map(|command| match &command.action {
@@ -330,7 +445,14 @@ fn order_pods_after_templates(commands: Vec<Command>, named: &BTreeMap<usize, Ve
         })
         .collect();
     let rank = |(at, command): (usize, &Command)| match &command.action {
-        Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some((id, ordinal)), .. }), .. }) => {
+        Action::Grant(Grant {
+            owner:
+                Owner::Pod(PodOwner {
+                    ordinal: Some((id, ordinal)),
+                    ..
+                }),
+            ..
+        }) => {
             let spec = specs.get(id).filter(|spec| spec.wanted().contains(ordinal));
             u8::from(spec.is_some_and(|spec| named.get(&at) == Some(&spec.fixed)))
         }
@@ -351,11 +473,20 @@ pub fn declared(object: &Object) -> Option<(ObjectId, Name)> {
         Object::Namespace(_) | Object::Network(_) | Object::CiliumPolicy(_) => return None,
         Object::IpamClaim(_) => ObjectId::Reservation(ipam_claim::claim_id(metadata)),
         Object::Pod(pod) if pod::is_gone(pod) => return None,
-        Object::IpPool(_) => ObjectId::Pool(PoolId { kind: PoolKind::IpPool, name }),
-        Object::ExternalIpPool(_) => ObjectId::Pool(PoolId { kind: PoolKind::ExternalIpPool, name }),
+        Object::IpPool(_) => ObjectId::Pool(PoolId {
+            kind: PoolKind::IpPool,
+            name,
+        }),
+        Object::ExternalIpPool(_) => ObjectId::Pool(PoolId {
+            kind: PoolKind::ExternalIpPool,
+            name,
+        }),
         Object::Node(_) => ObjectId::Node(name),
         Object::Pod(_) => ObjectId::Pod(metadata.namespace(), name),
-        Object::StatefulSet(_) => ObjectId::Reservation(StatefulSetId { namespace: metadata.namespace(), name }),
+        Object::StatefulSet(_) => ObjectId::Reservation(StatefulSetId {
+            namespace: metadata.namespace(),
+            name,
+        }),
         Object::Egress(_) => ObjectId::Egress(name),
     };
     Some((id, uid(object.kind(), metadata)))
@@ -363,32 +494,61 @@ pub fn declared(object: &Object) -> Option<(ObjectId, Name)> {
 
 /// The ledger's objects from this source that are no longer declared, with their recorded UIDs. A watched directory or
 /// `--prune` deletes them. An object that is declared with another UID is replaced by its own put command.
-pub fn gone(tables: &Tables, source: &Source, declared: &BTreeMap<ObjectId, Name>) -> Vec<(ObjectId, Name)> {
-    let pools = tables.pools().iter().map(|(id, row)| (&row.source, ObjectId::Pool(id.clone()), &row.wanted.uid));
+pub fn gone(
+    tables: &Tables,
+    source: &Source,
+    declared: &BTreeMap<ObjectId, Name>,
+) -> Vec<(ObjectId, Name)> {
+    let pools = tables
+        .pools()
+        .iter()
+        .map(|(id, row)| (&row.source, ObjectId::Pool(id.clone()), &row.wanted.uid));
     let reservations = tables
         .reservations()
         .iter()
         .filter(|(id, row)| row.spec.is_some() || tables.is_adopted(id))
         .map(|(id, row)| (&row.source, ObjectId::Reservation(id.clone()), &row.uid));
-    let egresses = tables.egresses().iter().map(|(name, row)| (&row.source, ObjectId::Egress(name.clone()), &row.uid));
-    let nodes = tables.nodes().iter().map(|(name, row)| (&row.source, ObjectId::Node(name.clone()), &row.uid));
+    let egresses = tables
+        .egresses()
+        .iter()
+        .map(|(name, row)| (&row.source, ObjectId::Egress(name.clone()), &row.uid));
+    let nodes = tables
+        .nodes()
+        .iter()
+        .map(|(name, row)| (&row.source, ObjectId::Node(name.clone()), &row.uid));
     let objects = pools.chain(reservations).chain(egresses).chain(nodes);
-    let objects = objects.filter(|(of, ..)| *of == source).map(|(_, id, uid)| (id, uid.clone()));
-    let bound = tables.ordinals().values().filter_map(|row| row.pod).map(|bound| (bound.source, bound.pod));
-    let outside = tables.grants().values().filter_map(|grant| match grant.holder {
-        Holder::Pod { pod, source } => Some((source, pod)),
-        _ => None,
-    });
+    let objects = objects
+        .filter(|(of, ..)| *of == source)
+        .map(|(_, id, uid)| (id, uid.clone()));
+    let bound = tables
+        .ordinals()
+        .values()
+        .filter_map(|row| row.pod)
+        .map(|bound| (bound.source, bound.pod));
+    let outside = tables
+        .grants()
+        .values()
+        .filter_map(|grant| match grant.holder {
+            Holder::Pod { pod, source } => Some((source, pod)),
+            _ => None,
+        });
     let pods = bound.chain(outside).filter(|(of, _)| of == source);
     let pods = pods.map(|(_, pod)| (ObjectId::Pod(pod.namespace, pod.name), pod.uid));
     // Once each, though a Pod can be bound and hold several addresses.
-    let gone: BTreeSet<(ObjectId, Name)> = objects.chain(pods).filter(|(id, _)| !declared.contains_key(id)).collect();
+    let gone: BTreeSet<(ObjectId, Name)> = objects
+        .chain(pods)
+        .filter(|(id, _)| !declared.contains_key(id))
+        .collect();
     gone.into_iter().collect()
 }
 
 /// The commands that delete these objects, each conditional on its UID. Egresses go first, so that none is moved just
 /// before its deletion. Pools go last, so that none is retired because of holders that are deleted with it.
-pub fn deletions(gone: &[(ObjectId, Name)], source: &Source, only_in_term: Option<u64>) -> Vec<Command> {
+pub fn deletions(
+    gone: &[(ObjectId, Name)],
+    source: &Source,
+    only_in_term: Option<u64>,
+) -> Vec<Command> {
     let order = |id: &ObjectId| match id {
         ObjectId::Egress(_) => 0,
         ObjectId::Pod(..) => 1,
@@ -400,12 +560,22 @@ pub fn deletions(gone: &[(ObjectId, Name)], source: &Source, only_in_term: Optio
     gone.sort_by_key(|(id, _)| (order(id), id));
     let action = |(id, uid): &(ObjectId, Name)| match (id.clone(), uid.clone()) {
         (ObjectId::Egress(name), uid) => Action::DeleteEgress(DeleteEgress { name, uid }),
-        (ObjectId::Pod(namespace, name), uid) => {
-            Action::ReleaseGrant(ReleaseGrant { owner: OwnerRef::Pod(namespace, name), uid, revision: None })
+        (ObjectId::Pod(namespace, name), uid) => Action::ReleaseGrant(ReleaseGrant {
+            owner: OwnerRef::Pod(namespace, name),
+            uid,
+            revision: None,
+        }),
+        (ObjectId::Reservation(id), uid) => {
+            Action::ReleaseReservation(ReleaseReservation { id, uid })
         }
-        (ObjectId::Reservation(id), uid) => Action::ReleaseReservation(ReleaseReservation { id, uid }),
         (ObjectId::Node(name), uid) => Action::DeleteNode(DeleteNode { name, uid }),
         (ObjectId::Pool(pool), uid) => Action::DeletePool(DeletePool { pool, uid }),
     };
-    gone.into_iter().map(|item| Command { source: source.clone(), only_in_term, action: action(item) }).collect()
+    gone.into_iter()
+        .map(|item| Command {
+            source: source.clone(),
+            only_in_term,
+            action: action(item),
+        })
+        .collect()
 }

@@ -8,7 +8,9 @@ use std::net::IpAddr;
 
 use holdfast_cni::Ipam;
 use holdfast_k8s_objects::key::Key;
-use holdfast_k8s_objects::network::{DEFAULT_NETWORK, IPAM_TYPE, NETWORK_STATUS, NETWORKS, Selection, main_plugin};
+use holdfast_k8s_objects::network::{
+    DEFAULT_NETWORK, IPAM_TYPE, NETWORK_STATUS, NETWORKS, Selection, main_plugin,
+};
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::spelling::closest_match;
 use holdfast_k8s_objects::{IpPool, Kind, Network, Object};
@@ -59,8 +61,9 @@ impl ObjectLookup for BTreeMap<Key, &Object> {
     }
 
     fn find_networks(&self, is_wanted: &dyn Fn(&Network) -> bool) -> Vec<Network> {
-        let networks =
-            self.range(Key::cluster(Kind::Network, Name::default())..).map_while(|(_, object)| match object {
+        let networks = self
+            .range(Key::cluster(Kind::Network, Name::default())..)
+            .map_while(|(_, object)| match object {
                 Object::Network(network) => Some(&**network),
                 _ => None,
             });
@@ -137,16 +140,27 @@ impl Layout {
         annotated: &[Name],
         lookup: &dyn ObjectLookup,
     ) -> Layout {
-        let mut layout = Layout { pools: annotated.to_vec(), ..Layout::default() };
+        let mut layout = Layout {
+            pools: annotated.to_vec(),
+            ..Layout::default()
+        };
         let selected = Selection::all(annotations, &set.namespace).unwrap_or_else(|allowed| {
             layout.is_partial = true;
-            layout.warnings.push((EventReason::AnnotationMalformed, format!("the value is not allowed: {allowed}")));
+            layout.warnings.push((
+                EventReason::AnnotationMalformed,
+                format!("the value is not allowed: {allowed}"),
+            ));
             Vec::new()
         });
         let mut without_pools = Vec::new();
-        for (at, one) in selected.iter().enumerate().filter(|(_, one)| !one.names_addresses()) {
+        for (at, one) in selected
+            .iter()
+            .enumerate()
+            .filter(|(_, one)| !one.names_addresses())
+        {
             let label = choose_label(&selected, at, set, lookup);
-            let mut pools = match find_network(one, lookup).and_then(|network| parse_ipam(&network)) {
+            let mut pools = match find_network(one, lookup).and_then(|network| parse_ipam(&network))
+            {
                 Ok(NetworkIpam::Ours(pools)) => pools,
                 Ok(NetworkIpam::Other) => continue,
                 Ok(NetworkIpam::Unknown) => {
@@ -166,7 +180,10 @@ impl Layout {
             if pools.is_empty() {
                 layout.warn_of_ignored_network(
                     &label,
-                    &format!("neither its ipam.pools nor {} names a pool", annotations::POOLS),
+                    &format!(
+                        "neither its ipam.pools nor {} names a pool",
+                        annotations::POOLS
+                    ),
                 );
                 layout.undecided.push(label);
             } else if layout.networks.len() == NETWORKS_MAX {
@@ -175,7 +192,11 @@ impl Layout {
                     &format!("a StatefulSet has reservations on at most {NETWORKS_MAX} networks"),
                 );
             } else {
-                layout.networks.push(ReservedNetwork { label, interface: one.interface.clone(), pools });
+                layout.networks.push(ReservedNetwork {
+                    label,
+                    interface: one.interface.clone(),
+                    pools,
+                });
             }
         }
         if without_pools.len() > 1 && annotated.len() > 1 {
@@ -192,35 +213,52 @@ impl Layout {
 
     /// Whether a reservation on a network stays although it is not in this layout, because a mistake may hide it.
     pub fn keeps_reservation(&self, id: &StatefulSetId) -> bool {
-        id.network().is_some_and(|label| self.is_partial || self.undecided.iter().any(|it| it == label))
+        id.network()
+            .is_some_and(|label| self.is_partial || self.undecided.iter().any(|it| it == label))
     }
 
     fn warn_of_ignored_network(&mut self, label: &str, why: &str) {
-        self.warnings.push((EventReason::AnnotationIgnored, format!("nothing is reserved on network {label}: {why}")));
+        self.warnings.push((
+            EventReason::AnnotationIgnored,
+            format!("nothing is reserved on network {label}: {why}"),
+        ));
     }
 
     /// Assigns the annotation's block of each family to the first network that allocates from its pool, or that has
     /// used it so far. Removes the pools of the other networks from the annotation's reservation.
-    fn share_annotated_pools(&mut self, set: &StatefulSetId, annotated: &[Name], lookup: &dyn ObjectLookup) {
+    fn share_annotated_pools(
+        &mut self,
+        set: &StatefulSetId,
+        annotated: &[Name],
+        lookup: &dyn ObjectLookup,
+    ) {
         if self.networks.is_empty() {
             return;
         }
         let family = |pool: &Name| {
-            let gateway =
-                find_ip_pool(pool, lookup).and_then(|pool| address::parse(&pool.spec.subnet_info?.gateway).ok());
+            let gateway = find_ip_pool(pool, lookup)
+                .and_then(|pool| address::parse(&pool.spec.subnet_info?.gateway).ok());
             gateway.map_or(Family::V4, Family::of)
         };
         let firsts = Family::ALL.map(|of| annotated.iter().find(|pool| family(pool) == of));
         for first in firsts.iter().flatten() {
             let names = |network: &ReservedNetwork| network.pools.contains(first);
-            let lacks_block = |it: &ReservedNetwork| names(it) && !lookup.is_reserved(&set.on_network(&it.label));
-            let at = self.networks.iter().position(lacks_block).or_else(|| self.networks.iter().position(names));
+            let lacks_block =
+                |it: &ReservedNetwork| names(it) && !lookup.is_reserved(&set.on_network(&it.label));
+            let at = self
+                .networks
+                .iter()
+                .position(lacks_block)
+                .or_else(|| self.networks.iter().position(names));
             if let Some(at) = at.filter(|_| !self.served.iter().any(names)) {
                 self.served.push(self.networks.remove(at));
             }
         }
-        let named_by = |networks: &[ReservedNetwork], pool: &Name| networks.iter().any(|it| it.pools.contains(pool));
-        self.pools.retain(|pool| named_by(&self.served, pool) || !named_by(&self.networks, pool));
+        let named_by = |networks: &[ReservedNetwork], pool: &Name| {
+            networks.iter().any(|it| it.pools.contains(pool))
+        };
+        self.pools
+            .retain(|pool| named_by(&self.served, pool) || !named_by(&self.networks, pool));
         for pool in self.served.iter().flat_map(|network| &network.pools) {
             if firsts[family(pool) as usize].is_none() && !self.pools.contains(pool) {
                 self.pools.push(pool.clone());
@@ -229,19 +267,38 @@ impl Layout {
     }
 
     /// For each fixed address, the index of the network whose pools contain it. `None` is the annotation's reservation.
-    pub fn find_owning_networks(&self, fixed: &[IpAddr], lookup: &dyn ObjectLookup) -> Vec<Option<usize>> {
+    pub fn find_owning_networks(
+        &self,
+        fixed: &[IpAddr],
+        lookup: &dyn ObjectLookup,
+    ) -> Vec<Option<usize>> {
         if self.networks.is_empty() || fixed.is_empty() {
             return vec![None; fixed.len()];
         }
         let own = Some((None, &self.pools)).filter(|(_, pools)| !pools.is_empty());
-        let all = own.into_iter().chain(self.networks.iter().enumerate().map(|(at, it)| (Some(at), &it.pools)));
-        let pools: Vec<(Option<usize>, Option<Vec<Range>>)> =
-            all.flat_map(|(owner, pools)| pools.iter().map(move |pool| (owner, usable_ranges(pool, lookup)))).collect();
+        let all = own.into_iter().chain(
+            self.networks
+                .iter()
+                .enumerate()
+                .map(|(at, it)| (Some(at), &it.pools)),
+        );
+        let pools: Vec<(Option<usize>, Option<Vec<Range>>)> = all
+            .flat_map(|(owner, pools)| {
+                pools
+                    .iter()
+                    .map(move |pool| (owner, usable_ranges(pool, lookup)))
+            })
+            .collect();
         let owner = |address: &IpAddr| {
-            let giving = pools.iter().find(|(_, ranges)| ranges.iter().flatten().any(|it| it.contains(*address)));
+            let giving = pools
+                .iter()
+                .find(|(_, ranges)| ranges.iter().flatten().any(|it| it.contains(*address)));
             // A pool that does not exist yet may contain it. If none does, the reservation reports that.
             let unknown = || pools.iter().find(|(_, ranges)| ranges.is_none());
-            giving.or_else(unknown).or(pools.first()).and_then(|(owner, _)| *owner)
+            giving
+                .or_else(unknown)
+                .or(pools.first())
+                .and_then(|(owner, _)| *owner)
         };
         fixed.iter().map(owner).collect()
     }
@@ -249,30 +306,58 @@ impl Layout {
     /// Reports its warnings about a Pod template.
     pub fn report_warnings(&self, lookup: &dyn ObjectLookup, diagnostics: &mut Diagnostics) {
         for (reason, text) in self.warnings.iter().filter(|_| lookup.has_networks()) {
-            diagnostics
-                .warn(*reason, format!("{}: {text}", annotations::field_path("spec.template.metadata", NETWORKS)));
+            diagnostics.warn(
+                *reason,
+                format!(
+                    "{}: {text}",
+                    annotations::field_path("spec.template.metadata", NETWORKS)
+                ),
+            );
         }
     }
 }
 
 /// Among the interfaces on one network, the first without a reservation under its own name gets the label without
 /// `@INTERFACE`. So reordering them changes no address.
-fn choose_label(all: &[Selection], at: usize, set: &StatefulSetId, lookup: &dyn ObjectLookup) -> String {
-    let Selection { namespace, name, .. } = &all[at];
-    let plain = if *namespace == set.namespace { name.to_string() } else { format!("{namespace}:{name}") };
+fn choose_label(
+    all: &[Selection],
+    at: usize,
+    set: &StatefulSetId,
+    lookup: &dyn ObjectLookup,
+) -> String {
+    let Selection {
+        namespace, name, ..
+    } = &all[at];
+    let plain = if *namespace == set.namespace {
+        name.to_string()
+    } else {
+        format!("{namespace}:{name}")
+    };
     let with_interface = |it: &Selection| format!("{plain}@{}", it.interface);
     let takes_plain = |it: &Selection| {
-        (&it.namespace, &it.name) == (namespace, name) && !lookup.is_reserved(&set.on_network(&with_interface(it)))
+        (&it.namespace, &it.name) == (namespace, name)
+            && !lookup.is_reserved(&set.on_network(&with_interface(it)))
     };
-    if all.iter().position(takes_plain) == Some(at) { plain } else { with_interface(&all[at]) }
+    if all.iter().position(takes_plain) == Some(at) {
+        plain
+    } else {
+        with_interface(&all[at])
+    }
 }
 
 /// An annotation that resembles one which names pools or networks and is missing, with that one.
 pub(super) fn find_misspelt_key(all: &BTreeMap<Name, Name>) -> Option<(&Name, &'static str)> {
-    let missing = [annotations::POOLS, NETWORKS, DEFAULT_NETWORK].into_iter().filter(|it| !all.contains_key(*it));
-    let is_known =
-        |key: &str| annotations::names().chain([NETWORKS, DEFAULT_NETWORK, NETWORK_STATUS]).any(|it| it == key);
-    all.keys().filter(|key| !is_known(key)).find_map(|key| Some((key, closest_match(key, missing.clone())?)))
+    let missing = [annotations::POOLS, NETWORKS, DEFAULT_NETWORK]
+        .into_iter()
+        .filter(|it| !all.contains_key(*it));
+    let is_known = |key: &str| {
+        annotations::names()
+            .chain([NETWORKS, DEFAULT_NETWORK, NETWORK_STATUS])
+            .any(|it| it == key)
+    };
+    all.keys()
+        .filter(|key| !is_known(key))
+        .find_map(|key| Some((key, closest_match(key, missing.clone())?)))
 }
 
 /// A network whose IPAM configuration cannot be used.
@@ -287,11 +372,22 @@ pub(super) enum NetworkError {
     #[error("{0}: {1}")]
     Ipam(Key, #[source] holdfast_cni::Error),
     #[error("ipam.pools of {key}: {value} is not allowed: {allowed}")]
-    Pools { key: Key, value: String, allowed: String },
+    Pools {
+        key: Key,
+        value: String,
+        allowed: String,
+    },
 }
 
-pub(super) fn find_network(one: &Selection, lookup: &dyn ObjectLookup) -> Result<Box<Network>, NetworkError> {
-    let key = Key { kind: Kind::Network, namespace: one.namespace.clone(), name: one.name.clone() };
+pub(super) fn find_network(
+    one: &Selection,
+    lookup: &dyn ObjectLookup,
+) -> Result<Box<Network>, NetworkError> {
+    let key = Key {
+        kind: Kind::Network,
+        namespace: one.namespace.clone(),
+        name: one.name.clone(),
+    };
     match lookup.object(&key) {
         Some(Object::Network(network)) => Ok(network),
         _ => Err(NetworkError::NotFound(key)),
@@ -299,9 +395,17 @@ pub(super) fn find_network(one: &Selection, lookup: &dyn ObjectLookup) -> Result
 }
 
 pub(super) fn parse_ipam(network: &Network) -> Result<NetworkIpam, NetworkError> {
-    let key = Key { kind: Kind::Network, namespace: network.metadata.namespace(), name: network.metadata.name.clone() };
-    let mut config = network.config().map_err(|error| NetworkError::Json(key.clone(), error))?;
-    let Some(ipam) = main_plugin(&mut config).map(|plugin| &plugin["ipam"]) else { return Ok(NetworkIpam::Unknown) };
+    let key = Key {
+        kind: Kind::Network,
+        namespace: network.metadata.namespace(),
+        name: network.metadata.name.clone(),
+    };
+    let mut config = network
+        .config()
+        .map_err(|error| NetworkError::Json(key.clone(), error))?;
+    let Some(ipam) = main_plugin(&mut config).map(|plugin| &plugin["ipam"]) else {
+        return Ok(NetworkIpam::Unknown);
+    };
     match ipam["type"].as_str().unwrap_or_default() {
         IPAM_TYPE => {}
         other if other.starts_with("holdfast") || closest_match(other, [IPAM_TYPE]).is_some() => {
@@ -311,11 +415,20 @@ pub(super) fn parse_ipam(network: &Network) -> Result<NetworkIpam, NetworkError>
     }
     let Some(list) = ipam.get("pools").or(ipam.get("ippools")) else {
         // An unknown key may be a misspelt `pools`.
-        return Ipam::read(ipam).map(|_| NetworkIpam::Ours(Vec::new())).map_err(|error| NetworkError::Ipam(key, error));
+        return Ipam::read(ipam)
+            .map(|_| NetworkIpam::Ours(Vec::new()))
+            .map_err(|error| NetworkError::Ipam(key, error));
     };
-    let refuse = |allowed| NetworkError::Pools { key: key.clone(), value: list.to_string(), allowed };
-    let names = Vec::<String>::deserialize(list).map_err(|_| refuse("a list of IPPool names".to_owned()))?;
-    annotations::pools(&names.join(",")).map(NetworkIpam::Ours).map_err(|fault| refuse(fault.allowed))
+    let refuse = |allowed| NetworkError::Pools {
+        key: key.clone(),
+        value: list.to_string(),
+        allowed,
+    };
+    let names = Vec::<String>::deserialize(list)
+        .map_err(|_| refuse("a list of IPPool names".to_owned()))?;
+    annotations::pools(&names.join(","))
+        .map(NetworkIpam::Ours)
+        .map_err(|fault| refuse(fault.allowed))
 }
 
 fn find_ip_pool(name: &Name, lookup: &dyn ObjectLookup) -> Option<Box<IpPool>> {
@@ -327,7 +440,9 @@ fn find_ip_pool(name: &Name, lookup: &dyn ObjectLookup) -> Option<Box<IpPool>> {
 
 fn usable_ranges(name: &Name, lookup: &dyn ObjectLookup) -> Option<Vec<Range>> {
     let object = lookup.object(&Key::cluster(Kind::IpPool, name.clone()))?;
-    let Object::IpPool(pool) = &object else { return None };
+    let Object::IpPool(pool) = &object else {
+        return None;
+    };
     let put = pool::translate_ip_pool(pool, None, &mut Diagnostics::new(object.reference()));
     pool_spec::usable_in(Mode::Standalone, &put).ok()
 }

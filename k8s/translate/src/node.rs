@@ -20,24 +20,43 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 pub(super) fn translate_node(node: &Node, diagnostics: &mut Diagnostics) -> PutNode {
     let metadata = &node.metadata;
     let key = annotations::CAPACITY;
-    let capacity =
-        diagnostics.parse_or_fallback(&metadata.annotations, key, annotations::capacity, None, "the default capacity");
+    let capacity = diagnostics.parse_or_fallback(
+        &metadata.annotations,
+        key,
+        annotations::capacity,
+        None,
+        "the default capacity",
+    );
     let capacity = capacity.map(|asked| {
         let used = asked.clamp(0, CAPACITY_MAX);
         if used != asked {
             // The ledger would note it, too, but only if the command changed something.
             let field = annotations::field_path("metadata", key);
-            let text = format!("{field}: {asked} is outside the range 0 to {CAPACITY_MAX}; using {used}");
+            let text =
+                format!("{field}: {asked} is outside the range 0 to {CAPACITY_MAX}; using {used}");
             diagnostics.warn(EventReason::CapacityClamped, text);
         }
         used
     });
     // The ledger has no use for the router ID, but this reports a mistake in it.
     let (key, used) = (annotations::ROUTER_ID, "the default router ID");
-    diagnostics.parse_or_fallback(&metadata.annotations, key, annotations::router_id, None, used);
-    let ready =
-        node.status.conditions.iter().all(|condition| &*condition.kind != "Ready" || &*condition.status == "True");
-    let is_out_of_service = node.spec.taints.iter().any(|taint| &*taint.key == OUT_OF_SERVICE);
+    diagnostics.parse_or_fallback(
+        &metadata.annotations,
+        key,
+        annotations::router_id,
+        None,
+        used,
+    );
+    let ready = node
+        .status
+        .conditions
+        .iter()
+        .all(|condition| &*condition.kind != "Ready" || &*condition.status == "True");
+    let is_out_of_service = node
+        .spec
+        .taints
+        .iter()
+        .any(|taint| &*taint.key == OUT_OF_SERVICE);
     PutNode {
         name: metadata.name.clone(),
         uid: uid(Kind::Node, metadata),
@@ -54,6 +73,13 @@ pub(super) fn translate_node(node: &Node, diagnostics: &mut Diagnostics) -> PutN
 
 /// The IPs in `status.addresses`, ascending. Host names are not resolved.
 pub(super) fn node_ips(node: &Node) -> Vec<IpAddr> {
-    let all = node.status.addresses.iter().filter_map(|it| address::parse(&it.address).ok());
-    all.collect::<BTreeSet<IpAddr>>().into_iter().take(Extended::ADDRESSES_MAX).collect()
+    let all = node
+        .status
+        .addresses
+        .iter()
+        .filter_map(|it| address::parse(&it.address).ok());
+    all.collect::<BTreeSet<IpAddr>>()
+        .into_iter()
+        .take(Extended::ADDRESSES_MAX)
+        .collect()
 }

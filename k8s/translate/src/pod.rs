@@ -9,7 +9,9 @@ use holdfast_k8s_objects::network::Selection;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, POD_NAME_LABEL, Pod};
-use holdfast_statemachine::command::{Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, StatefulSetId};
+use holdfast_statemachine::command::{
+    Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, StatefulSetId,
+};
 use holdfast_statemachine::{Action, Family, Millis, Name, PoolKind, address};
 
 use super::identity::check_identity;
@@ -37,7 +39,10 @@ pub struct Remains {
 
 impl Remains {
     /// The value for a Pod that was never observed. It assumes the default grace period.
-    pub const UNKNOWN: Remains = Remains { node: None, grace: 30_000 + KUBELET_MARGIN };
+    pub const UNKNOWN: Remains = Remains {
+        node: None,
+        grace: 30_000 + KUBELET_MARGIN,
+    };
 }
 
 /// The time beyond its grace period for which a Pod may run on a Ready Node.
@@ -54,14 +59,22 @@ const KUBELET_MARGIN: Millis = 60_000;
 /// `Failed` too, but only for Pods whose Node was deleted or is out of service, or that have no Node. So any other last
 /// phase means that the object was deleted by force.
 pub fn remains(object: &Object) -> Option<Remains> {
-    let Object::Pod(pod) = object else { return None };
+    let Object::Pod(pod) = object else {
+        return None;
+    };
     let node = pod.spec.node_name.clone().filter(|node| !node.is_empty())?;
     if pod.spec.host_network || is_gone(pod) {
         return None;
     }
     let seconds = pod.spec.termination_grace_period_seconds.unwrap_or(30);
-    let grace = u64::try_from(seconds).unwrap_or(0).saturating_mul(1000).saturating_add(KUBELET_MARGIN);
-    Some(Remains { node: Some(node), grace })
+    let grace = u64::try_from(seconds)
+        .unwrap_or(0)
+        .saturating_mul(1000)
+        .saturating_add(KUBELET_MARGIN);
+    Some(Remains {
+        node: Some(node),
+        grace,
+    })
 }
 
 /// - A terminated Pod releases its grant, whoever owns the Pod now. An orphan keeps its ordinal until then.
@@ -82,7 +95,11 @@ pub(super) fn translate_pod(
     if is_gone(pod) {
         // Whatever its annotations say.
         let owner = OwnerRef::Pod(metadata.namespace(), metadata.name.clone());
-        return Some(Action::ReleaseGrant(ReleaseGrant { owner, uid, revision: None }));
+        return Some(Action::ReleaseGrant(ReleaseGrant {
+            owner,
+            uid,
+            revision: None,
+        }));
     }
     list_pod_claims(metadata, lookup, diagnostics);
     if owning_stateful_set(metadata).is_none() {
@@ -90,11 +107,25 @@ pub(super) fn translate_pod(
     }
 
     let key = annotations::POOLS;
-    let own = diagnostics.parse_or_last_accepted("metadata", &metadata.annotations, key, annotations::pools, None);
-    let set = owning_stateful_set(metadata).or_else(|| Some(find_ordinal_of_orphan(metadata, lookup)?.0))?;
+    let own = diagnostics.parse_or_last_accepted(
+        "metadata",
+        &metadata.annotations,
+        key,
+        annotations::pools,
+        None,
+    );
+    let set = owning_stateful_set(metadata)
+        .or_else(|| Some(find_ordinal_of_orphan(metadata, lookup)?.0))?;
     let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(namespace, None));
-    let id = StatefulSetId { namespace: metadata.namespace(), name: set.clone() };
-    let Layout { pools, mut networks, .. } = Layout::from_annotations(&metadata.annotations, &id, &pools, lookup);
+    let id = StatefulSetId {
+        namespace: metadata.namespace(),
+        name: set.clone(),
+    };
+    let Layout {
+        pools,
+        mut networks,
+        ..
+    } = Layout::from_annotations(&metadata.annotations, &id, &pools, lookup);
     retain_reserved_networks(&mut networks, &id, namespace, lookup);
     if pools.is_empty() && networks.is_empty() {
         return None;
@@ -107,8 +138,17 @@ pub(super) fn translate_pod(
         return None;
     };
     let own = (!pools.is_empty()).then(|| build_binding(pod, (id.clone(), ordinal), None, pools));
-    let on = |ReservedNetwork { label, interface, pools }| {
-        build_binding(pod, (id.on_network(&label), ordinal), Some(interface), pools)
+    let on = |ReservedNetwork {
+                  label,
+                  interface,
+                  pools,
+              }| {
+        build_binding(
+            pod,
+            (id.on_network(&label), ordinal),
+            Some(interface),
+            pools,
+        )
     };
     let mut all = own.into_iter().chain(networks.into_iter().map(on));
     let first = all.next();
@@ -126,8 +166,9 @@ fn retain_reserved_networks(
 ) {
     if !networks.is_empty() {
         let set = lookup.object(&Key::stateful_set(id));
-        let reserved =
-            set.map(|set| stateful_set::stateful_set_network_layout(&set, within, lookup).networks).unwrap_or_default();
+        let reserved = set
+            .map(|set| stateful_set::stateful_set_network_layout(&set, within, lookup).networks)
+            .unwrap_or_default();
         networks.retain(|network| reserved.iter().any(|it| it.label == network.label));
     }
 }
@@ -176,13 +217,23 @@ pub fn pod_request_with_networks(
     );
     let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(Some(within), None));
     let (mut ordinal, mut reservations, mut lacking) = (None, Vec::new(), None);
-    if let Some((set, number)) = find_ordinal(metadata).or_else(|| find_ordinal_of_orphan(metadata, lookup)) {
-        let id = StatefulSetId { namespace: metadata.namespace(), name: set };
+    if let Some((set, number)) =
+        find_ordinal(metadata).or_else(|| find_ordinal_of_orphan(metadata, lookup))
+    {
+        let id = StatefulSetId {
+            namespace: metadata.namespace(),
+            name: set,
+        };
         let mut layout = Layout::from_annotations(&metadata.annotations, &id, &pools, lookup);
         let joined = layout.networks.len();
         retain_reserved_networks(&mut layout.networks, &id, Some(within), lookup);
         reservations.extend((!layout.pools.is_empty()).then(|| id.clone()));
-        reservations.extend(layout.networks.iter().map(|network| id.on_network(&network.label)));
+        reservations.extend(
+            layout
+                .networks
+                .iter()
+                .map(|network| id.on_network(&network.label)),
+        );
         ordinal = (!reservations.is_empty()).then_some(number);
         lacking = (layout.networks.len() < joined).then_some(id);
     }
@@ -196,7 +247,10 @@ pub fn pod_request_with_networks(
         )
     };
     let addresses = ordinal.is_none().then(fixed).flatten().unwrap_or_default();
-    let (claims, launcher) = (list_pod_claims(metadata, lookup, &mut diagnostics), Launcher::from_pod(metadata));
+    let (claims, launcher) = (
+        list_pod_claims(metadata, lookup, &mut diagnostics),
+        Launcher::from_pod(metadata),
+    );
     diagnostics.finish(None)?;
     let namespace_labels = namespace::labels(&metadata.namespace(), Some(within));
     Ok(PodRequest {
@@ -213,17 +267,30 @@ pub fn pod_request_with_networks(
 }
 
 /// Builds the grant that binds a Pod to its ordinal, with the addresses that it reports: R25.8.
-fn build_binding(pod: &Pod, ordinal: (StatefulSetId, u32), interface: Option<Name>, pools: Vec<Name>) -> Action {
+fn build_binding(
+    pod: &Pod,
+    ordinal: (StatefulSetId, u32),
+    interface: Option<Name>,
+    pools: Vec<Name>,
+) -> Action {
     let metadata = &pod.metadata;
     let shown: Vec<IpAddr> = if ordinal.0.network().is_some() {
-        let on_network =
-            pod.reported_addresses().into_iter().filter(|it| it.interface.is_some() && it.interface == interface);
+        let on_network = pod
+            .reported_addresses()
+            .into_iter()
+            .filter(|it| it.interface.is_some() && it.interface == interface);
         on_network.map(|it| it.address).collect()
     } else {
-        pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok()).collect()
+        pod.status
+            .pod_ips
+            .iter()
+            .filter_map(|it| address::parse(&it.ip).ok())
+            .collect()
     };
-    let addresses =
-        Family::ALL.iter().filter_map(|family| shown.iter().copied().find(|it| Family::of(*it) == *family)).collect();
+    let addresses = Family::ALL
+        .iter()
+        .filter_map(|family| shown.iter().copied().find(|it| Family::of(*it) == *family))
+        .collect();
     let owner = PodOwner {
         namespace: metadata.namespace(),
         name: metadata.name.clone(),
@@ -232,7 +299,12 @@ fn build_binding(pod: &Pod, ordinal: (StatefulSetId, u32), interface: Option<Nam
         interface,
         ..PodOwner::default()
     };
-    Action::Grant(Grant { owner: Owner::Pod(owner), kind: PoolKind::IpPool, pools, addresses })
+    Action::Grant(Grant {
+        owner: Owner::Pod(owner),
+        kind: PoolKind::IpPool,
+        pools,
+        addresses,
+    })
 }
 
 /// Binds the Pod that has the name of an ordinal's Pod to that ordinal, if it may use an address that the ordinal
@@ -251,12 +323,18 @@ pub fn member(
     held: &BTreeMap<IpAddr, Name>,
     is_rolled_out: bool,
 ) -> Option<Action> {
-    let Object::Pod(pod) = object else { return None };
+    let Object::Pod(pod) = object else {
+        return None;
+    };
     let metadata = &pod.metadata;
     if pod.spec.host_network || is_gone(pod) {
         return None;
     }
-    let has = pod.status.pod_ips.iter().filter_map(|it| held.get(&address::parse(&it.ip).ok()?));
+    let has = pod
+        .status
+        .pod_ips
+        .iter()
+        .filter_map(|it| held.get(&address::parse(&it.ip).ok()?));
     let mut pools: Vec<Name> = has.cloned().collect();
     let is_of_set = owning_stateful_set(metadata).is_some_and(|set| set == ordinal.0.name);
     let is_nobodys = metadata.controller().is_none();
@@ -271,7 +349,12 @@ pub fn member(
         );
         let has_own = own.is_some();
         pools.extend(own.unwrap_or_else(|| diagnostics.namespace_pools(namespace, None)));
-        if pools.is_empty() && !has_own && is_of_set && is_rolled_out && pod.status.pod_ips.is_empty() {
+        if pools.is_empty()
+            && !has_own
+            && is_of_set
+            && is_rolled_out
+            && pod.status.pod_ips.is_empty()
+        {
             pools.extend(held.values().cloned());
         }
     }
@@ -283,32 +366,59 @@ pub fn member(
 /// Whether a Pod has fixed addresses and `is_held` is false for all of them. Its template is then newer than the
 /// ledger's version of its StatefulSet.
 pub fn names_others(object: &Object, is_held: impl Fn(&IpAddr) -> bool) -> bool {
-    let Object::Pod(pod) = object else { return false };
-    let named = pod.metadata.annotations.get(annotations::FIXED).and_then(|text| annotations::fixed(text).ok());
+    let Object::Pod(pod) = object else {
+        return false;
+    };
+    let named = pod
+        .metadata
+        .annotations
+        .get(annotations::FIXED)
+        .and_then(|text| annotations::fixed(text).ok());
     named.is_some_and(|named| !named.is_empty() && !named.iter().any(is_held))
 }
 
 /// Whether a Pod requests this address, in its annotation or for one of its networks.
 pub fn requests_address(object: &Object, address: IpAddr) -> bool {
     let metadata = object.metadata();
-    let fixed = metadata.annotations.get(annotations::FIXED).and_then(|text| annotations::fixed(text).ok());
+    let fixed = metadata
+        .annotations
+        .get(annotations::FIXED)
+        .and_then(|text| annotations::fixed(text).ok());
     let selected = Selection::all(&metadata.annotations, &metadata.namespace()).unwrap_or_default();
-    fixed.into_iter().flatten().chain(selected.iter().flat_map(Selection::list_addresses)).any(|it| it == address)
+    fixed
+        .into_iter()
+        .flatten()
+        .chain(selected.iter().flat_map(Selection::list_addresses))
+        .any(|it| it == address)
 }
 
 /// The fixed addresses of a Pod that its status also reports.
 pub fn named_and_used(object: &Object) -> Vec<IpAddr> {
-    let Object::Pod(pod) = object else { return Vec::new() };
-    let named = pod.metadata.annotations.get(annotations::FIXED).and_then(|text| annotations::fixed(text).ok());
-    let Some(named) = named.filter(|_| !is_gone(pod)) else { return Vec::new() };
-    let used = pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok());
+    let Object::Pod(pod) = object else {
+        return Vec::new();
+    };
+    let named = pod
+        .metadata
+        .annotations
+        .get(annotations::FIXED)
+        .and_then(|text| annotations::fixed(text).ok());
+    let Some(named) = named.filter(|_| !is_gone(pod)) else {
+        return Vec::new();
+    };
+    let used = pod
+        .status
+        .pod_ips
+        .iter()
+        .filter_map(|it| address::parse(&it.ip).ok());
     used.filter(|address| named.contains(address)).collect()
 }
 
 /// A Pod's fixed addresses, if its status reports none of them: it has not started, or they are on a secondary
 /// interface.
 pub(super) fn unreported_fixed_addresses(object: &Object) -> Option<Vec<IpAddr>> {
-    let Object::Pod(pod) = object else { return None };
+    let Object::Pod(pod) = object else {
+        return None;
+    };
     let named = annotations::fixed(pod.metadata.annotations.get(annotations::FIXED)?).ok()?;
     (!named.is_empty() && named_and_used(object).is_empty()).then_some(named)
 }
@@ -316,12 +426,20 @@ pub(super) fn unreported_fixed_addresses(object: &Object) -> Option<Vec<IpAddr>>
 /// Warns of fixed addresses on a Pod in a file, where only a StatefulSet can have them. Pods from the Kubernetes API
 /// get no warning, since the annotation applies when their Node starts them.
 pub(super) fn warn_of_ignored_addresses(object: &Object) -> Option<Warning> {
-    let Object::Pod(pod) = object else { return None };
+    let Object::Pod(pod) = object else {
+        return None;
+    };
     let names_addresses = pod.metadata.annotations.contains_key(annotations::FIXED);
     (names_addresses && pod.metadata.controller().is_none()).then(|| {
         let field = annotations::field_path("metadata", annotations::FIXED);
-        let text = format!("{field} has no effect here: it applies only to Pod templates (spec.template.metadata)");
-        Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text }
+        let text = format!(
+            "{field} has no effect here: it applies only to Pod templates (spec.template.metadata)"
+        );
+        Warning {
+            object: object.reference(),
+            reason: EventReason::AnnotationIgnored,
+            text,
+        }
     })
 }
 
@@ -336,8 +454,14 @@ fn find_ordinal_of_orphan(pod: &ObjectMeta, lookup: &dyn ObjectLookup) -> Option
     let is_orphan = pod.controller().is_none() && pod.labels.get(POD_NAME_LABEL) == Some(&pod.name);
     let (name, ordinal) = split_pod_name(&pod.name).filter(|_| is_orphan)?;
 
-    let key = Key { kind: Kind::StatefulSet, namespace: pod.namespace(), name: name.into() };
-    let Object::StatefulSet(set) = lookup.object(&key)? else { return None };
+    let key = Key {
+        kind: Kind::StatefulSet,
+        namespace: pod.namespace(),
+        name: name.into(),
+    };
+    let Object::StatefulSet(set) = lookup.object(&key)? else {
+        return None;
+    };
     let is_wanted = ordinal.checked_sub(set.spec.ordinals.start)? < set.spec.replicas.unwrap_or(1);
     is_wanted.then_some((key.name, ordinal))
 }
@@ -357,14 +481,26 @@ fn owning_stateful_set(metadata: &ObjectMeta) -> Option<Name> {
 /// The number in `<set>-<number>`, as the StatefulSet controller writes it: no sign, no leading zero.
 fn parse_ordinal(name: &str, set: &str) -> Option<u32> {
     let digits = name.strip_prefix(set)?.strip_prefix('-')?;
-    digits.parse().ok().filter(|ordinal: &u32| ordinal.to_string() == digits)
+    digits
+        .parse()
+        .ok()
+        .filter(|ordinal: &u32| ordinal.to_string() == digits)
 }
 
 #[test]
 fn only_a_name_that_the_controller_gives_has_an_ordinal() {
     assert_eq!(split_pod_name("web-0"), Some(("web", 0)));
     assert_eq!(split_pod_name("web-1-17"), Some(("web-1", 17)));
-    for other in ["web-", "web-01", "web-+1", "web-a", "web", "web1", "-1", "web-4294967296"] {
+    for other in [
+        "web-",
+        "web-01",
+        "web-+1",
+        "web-a",
+        "web",
+        "web1",
+        "-1",
+        "web-4294967296",
+    ] {
         assert_eq!(split_pod_name(other), None, "{other}");
     }
 }

@@ -13,7 +13,11 @@ use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
 
-pub(super) fn translate_ip_pool(pool: &IpPool, accepted: Option<Tenants>, diagnostics: &mut Diagnostics) -> PutPool {
+pub(super) fn translate_ip_pool(
+    pool: &IpPool,
+    accepted: Option<Tenants>,
+    diagnostics: &mut Diagnostics,
+) -> PutPool {
     if pool.spec.subnet_info.is_none() {
         diagnostics.reject_missing_field(
             "spec.subnetInfo",
@@ -22,26 +26,62 @@ pub(super) fn translate_ip_pool(pool: &IpPool, accepted: Option<Tenants>, diagno
     }
     let tenants = parse_tenants(&pool.metadata, accepted, diagnostics);
     let subnet = pool.spec.subnet_info.as_ref();
-    PutPool { tenants, ..build_put_pool(Kind::IpPool, &pool.metadata, &pool.spec.ip_ranges, subnet, diagnostics) }
+    PutPool {
+        tenants,
+        ..build_put_pool(
+            Kind::IpPool,
+            &pool.metadata,
+            &pool.spec.ip_ranges,
+            subnet,
+            diagnostics,
+        )
+    }
 }
 
 /// Parses the Namespace selector and the quota. Egresses are cluster-scoped, so an ExternalIPPool has no tenants.
-fn parse_tenants(metadata: &ObjectMeta, accepted: Option<Tenants>, diagnostics: &mut Diagnostics) -> Tenants {
+fn parse_tenants(
+    metadata: &ObjectMeta,
+    accepted: Option<Tenants>,
+    diagnostics: &mut Diagnostics,
+) -> Tenants {
     let all = &metadata.annotations;
     let (previous, previous_quota) = accepted.map(|it| (it.namespaces, it.quota)).unzip();
-    let namespaces =
-        diagnostics.parse_or_last_accepted("metadata", all, annotations::NAMESPACES, annotations::namespaces, previous);
+    let namespaces = diagnostics.parse_or_last_accepted(
+        "metadata",
+        all,
+        annotations::NAMESPACES,
+        annotations::namespaces,
+        previous,
+    );
     let quota = |text: &str| annotations::quota(text).map(Some);
-    let quota = diagnostics.parse_or_last_accepted("metadata", all, annotations::QUOTA, quota, previous_quota);
-    Tenants { namespaces: namespaces.unwrap_or_default(), quota: quota.flatten() }
+    let quota = diagnostics.parse_or_last_accepted(
+        "metadata",
+        all,
+        annotations::QUOTA,
+        quota,
+        previous_quota,
+    );
+    Tenants {
+        namespaces: namespaces.unwrap_or_default(),
+        quota: quota.flatten(),
+    }
 }
 
-pub(super) fn translate_external_ip_pool(pool: &ExternalIpPool, diagnostics: &mut Diagnostics) -> PutPool {
+pub(super) fn translate_external_ip_pool(
+    pool: &ExternalIpPool,
+    diagnostics: &mut Diagnostics,
+) -> PutPool {
     let node_selector = diagnostics.parse_selector("spec.nodeSelector", &pool.spec.node_selector);
     let subnet = pool.spec.subnet_info.as_ref();
     PutPool {
         node_selector,
-        ..build_put_pool(Kind::ExternalIpPool, &pool.metadata, &pool.spec.ip_ranges, subnet, diagnostics)
+        ..build_put_pool(
+            Kind::ExternalIpPool,
+            &pool.metadata,
+            &pool.spec.ip_ranges,
+            subnet,
+            diagnostics,
+        )
     }
 }
 
@@ -52,9 +92,16 @@ fn build_put_pool(
     subnet_info: Option<&SubnetInfo>,
     diagnostics: &mut Diagnostics,
 ) -> PutPool {
-    let pool_kind = if kind == Kind::IpPool { PoolKind::IpPool } else { PoolKind::ExternalIpPool };
+    let pool_kind = if kind == Kind::IpPool {
+        PoolKind::IpPool
+    } else {
+        PoolKind::ExternalIpPool
+    };
     let put = PutPool {
-        pool: PoolId { kind: pool_kind, name: metadata.name.clone() },
+        pool: PoolId {
+            kind: pool_kind,
+            name: metadata.name.clone(),
+        },
         uid: uid(kind, metadata),
         ranges: parse_ranges(written, diagnostics),
         subnet: subnet_info.map(to_subnet),
@@ -68,7 +115,11 @@ fn build_put_pool(
     let complete = !written.is_empty() && put.ranges.len() == written.len();
     if complete
         && (put.subnet.is_some() || pool_kind == PoolKind::ExternalIpPool)
-        && let Err(Rejection::Malformed { field, value, allowed }) = pool_spec::usable(&put)
+        && let Err(Rejection::Malformed {
+            field,
+            value,
+            allowed,
+        }) = pool_spec::usable(&put)
     {
         diagnostics.reject_field(&*field, &value, &*allowed);
     }
@@ -83,20 +134,41 @@ pub(super) fn parse_exclusions(
     diagnostics: &mut Diagnostics,
 ) -> Vec<Range> {
     let key = annotations::EXCLUDE;
-    let exclude =
-        diagnostics.parse_or_last_accepted("metadata", &metadata.annotations, key, annotations::exclude, accepted);
-    let Some(exclude) = exclude else { return Vec::new() };
-    for item in metadata.annotations.get(key).into_iter().flat_map(|text| text.split(',')) {
-        warn_of_host_bits(&annotations::field_path("metadata", key), item.trim(), diagnostics);
+    let exclude = diagnostics.parse_or_last_accepted(
+        "metadata",
+        &metadata.annotations,
+        key,
+        annotations::exclude,
+        accepted,
+    );
+    let Some(exclude) = exclude else {
+        return Vec::new();
+    };
+    for item in metadata
+        .annotations
+        .get(key)
+        .into_iter()
+        .flat_map(|text| text.split(','))
+    {
+        warn_of_host_bits(
+            &annotations::field_path("metadata", key),
+            item.trim(),
+            diagnostics,
+        );
     }
     // Excluding the gateway is harmless, because the pool never allocates it.
     let gateway = pool_spec::gateway(put).and_then(|gateway| Range::new(gateway, gateway));
     let written = put.ranges.iter().filter_map(|range| match range {
         RangeSpec::Cidr(cidr) => pool_spec::network(cidr),
-        RangeSpec::StartEnd(start, end) => Range::new(address::parse(start).ok()?, address::parse(end).ok()?),
+        RangeSpec::StartEnd(start, end) => {
+            Range::new(address::parse(start).ok()?, address::parse(end).ok()?)
+        }
     });
     let known: Vec<Range> = written.chain(gateway).collect();
-    if let Some(stray) = exclude.iter().find(|it| known.iter().all(|range| range.intersection(**it).is_none())) {
+    if let Some(stray) = exclude
+        .iter()
+        .find(|it| known.iter().all(|range| range.intersection(**it).is_none()))
+    {
         let (field, stray) = (annotations::field_path("metadata", key), stray.brief());
         diagnostics.warn(
             EventReason::AnnotationIgnored,
@@ -113,34 +185,67 @@ pub fn check_range_count(object: &Object) -> Option<FieldProblem> {
         Object::ExternalIpPool(pool) => pool.spec.ip_ranges.len(),
         _ => return None,
     };
-    let (value, allowed) = (format!("{count} ranges"), format!("at most {RANGES_MAX} ranges"));
+    let (value, allowed) = (
+        format!("{count} ranges"),
+        format!("at most {RANGES_MAX} ranges"),
+    );
     (count > RANGES_MAX as usize)
         .then(|| FieldProblem::invalid_text(&object.reference(), "spec.ipRanges", &value, allowed))
 }
 
 /// Warns of the import annotation on a pool in a file: only the bridge records the addresses of running Pods.
 pub(super) fn warn_of_import(object: &Object) -> Option<Warning> {
-    let imports = object.metadata().annotations.get(annotations::IMPORT).is_some_and(|value| value == "true");
+    let imports = object
+        .metadata()
+        .annotations
+        .get(annotations::IMPORT)
+        .is_some_and(|value| value == "true");
     (imports && object.kind() == Kind::IpPool).then(|| {
         let field = annotations::field_path("metadata", annotations::IMPORT);
-        let text = format!("{field} has no effect in a file: record IPs in use with `holdfast grant --address`");
-        Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text }
+        let text = format!(
+            "{field} has no effect in a file: record IPs in use with `holdfast grant --address`"
+        );
+        Warning {
+            object: object.reference(),
+            reason: EventReason::AnnotationIgnored,
+            text,
+        }
     })
 }
 
 fn parse_cool_down(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> Millis {
     let key = annotations::COOL_DOWN;
-    diagnostics.parse_or_fallback(&metadata.annotations, key, annotations::cool_down, None, "0s").unwrap_or(0)
+    diagnostics
+        .parse_or_fallback(
+            &metadata.annotations,
+            key,
+            annotations::cool_down,
+            None,
+            "0s",
+        )
+        .unwrap_or(0)
 }
 
 /// An invalid value counts as `true`: its author probably wants no address to be reused too early.
 fn parse_strict(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> bool {
     let key = annotations::STRICT;
-    diagnostics.parse_or_fallback(&metadata.annotations, key, annotations::strict, Some(true), "true").unwrap_or(false)
+    diagnostics
+        .parse_or_fallback(
+            &metadata.annotations,
+            key,
+            annotations::strict,
+            Some(true),
+            "true",
+        )
+        .unwrap_or(false)
 }
 
 fn to_subnet(info: &SubnetInfo) -> Subnet {
-    Subnet { gateway: info.gateway.clone(), prefix_length: info.prefix_length, vlan: info.vlan }
+    Subnet {
+        gateway: info.gateway.clone(),
+        prefix_length: info.prefix_length,
+        vlan: info.vlan,
+    }
 }
 
 fn parse_ranges(written: &[IpRange], diagnostics: &mut Diagnostics) -> Vec<RangeSpec> {
@@ -156,10 +261,16 @@ fn parse_ranges(written: &[IpRange], diagnostics: &mut Diagnostics) -> Vec<Range
                 warn_of_host_bits(&format!("{at}.cidr"), cidr, diagnostics);
                 ranges.push(RangeSpec::Cidr(cidr.clone()));
             }
-            (None, Some(start), Some(end)) => ranges.push(RangeSpec::StartEnd(start.clone(), end.clone())),
-            (Some(cidr), ..) => diagnostics.reject_field(format!("{at}.cidr"), cidr, format!("{EITHER}, not both")),
+            (None, Some(start), Some(end)) => {
+                ranges.push(RangeSpec::StartEnd(start.clone(), end.clone()))
+            }
+            (Some(cidr), ..) => {
+                diagnostics.reject_field(format!("{at}.cidr"), cidr, format!("{EITHER}, not both"))
+            }
             (None, Some(_), None) => diagnostics.reject_missing_field(format!("{at}.end"), EITHER),
-            (None, None, Some(_)) => diagnostics.reject_missing_field(format!("{at}.start"), EITHER),
+            (None, None, Some(_)) => {
+                diagnostics.reject_missing_field(format!("{at}.start"), EITHER)
+            }
             (None, None, None) => diagnostics.reject_missing_field(at, EITHER),
         }
     }
@@ -168,7 +279,9 @@ fn parse_ranges(written: &[IpRange], diagnostics: &mut Diagnostics) -> Vec<Range
 
 /// `10.0.0.5/24` may be a typo for `10.0.0.5/32`, or for a range that begins there.
 fn warn_of_host_bits(at: &str, cidr: &str, diagnostics: &mut Diagnostics) {
-    let written = cidr.split_once('/').and_then(|(text, length)| Some((address::parse(text).ok()?, length)));
+    let written = cidr
+        .split_once('/')
+        .and_then(|(text, length)| Some((address::parse(text).ok()?, length)));
     if let (Some((written, length)), Some(network)) = (written, pool_spec::network(cidr))
         && network.first() != written
     {

@@ -41,12 +41,22 @@ pub struct Slot {
 impl Slot {
     /// The slot in which a holder has an address.
     pub fn of(holder: &Holder, address: IpAddr) -> Slot {
-        let slot = Slot { network: None, interface: None, family: Family::of(address), ordinal: None };
+        let slot = Slot {
+            network: None,
+            interface: None,
+            family: Family::of(address),
+            ordinal: None,
+        };
         match holder {
-            Holder::Ordinal { id, ordinal, .. } => {
-                Slot { network: id.network().map(Name::from), ordinal: Some(*ordinal), ..slot }
-            }
-            Holder::Pod { pod, .. } => Slot { interface: pod.interface.clone(), ..slot },
+            Holder::Ordinal { id, ordinal, .. } => Slot {
+                network: id.network().map(Name::from),
+                ordinal: Some(*ordinal),
+                ..slot
+            },
+            Holder::Pod { pod, .. } => Slot {
+                interface: pod.interface.clone(),
+                ..slot
+            },
             Holder::Named { .. } | Holder::Egress { .. } | Holder::Observed { .. } => slot,
         }
     }
@@ -57,13 +67,19 @@ impl Slot {
         let namespace = metadata.namespace();
 
         let id = match (object, self.ordinal) {
-            (Object::StatefulSet(_), Some(_)) => StatefulSetId { namespace, name: metadata.name.clone() },
+            (Object::StatefulSet(_), Some(_)) => StatefulSetId {
+                namespace,
+                name: metadata.name.clone(),
+            },
             (Object::IpamClaim(_), Some(0)) if self.network.is_none() => {
                 StatefulSetId::for_claim(&namespace, &metadata.name)
             }
             (Object::Pod(_), Some(ordinal)) => {
                 let (set, _) = split_pod_name(&metadata.name).filter(|(_, own)| *own == ordinal)?;
-                StatefulSetId { namespace, name: set.into() }
+                StatefulSetId {
+                    namespace,
+                    name: set.into(),
+                }
             }
             (Object::Pod(_), None) => {
                 let name = parse_identity(object).ok()??.name;
@@ -74,13 +90,23 @@ impl Slot {
                     container_id: None,
                     interface: self.interface.clone(),
                 };
-                return Some(Holder::Pod { pod, source: Source::Kubernetes });
+                return Some(Holder::Pod {
+                    pod,
+                    source: Source::Kubernetes,
+                });
             }
             _ => return None,
         };
 
-        let id = self.network.as_ref().map_or_else(|| id.clone(), |network| id.on_network(network));
-        Some(Holder::Ordinal { id, ordinal: self.ordinal?, former: false })
+        let id = self
+            .network
+            .as_ref()
+            .map_or_else(|| id.clone(), |network| id.on_network(network));
+        Some(Holder::Ordinal {
+            id,
+            ordinal: self.ordinal?,
+            former: false,
+        })
     }
 }
 
@@ -125,12 +151,21 @@ impl Block {
             family: Family::of(self.ip),
             ordinal,
         };
-        Some((slot, (address::offset(self.ip, n.into())?, self.pool.clone())))
+        Some((
+            slot,
+            (address::offset(self.ip, n.into())?, self.pool.clone()),
+        ))
     }
 
     fn has_valid_names(&self) -> bool {
-        self.pool.iter().all(|pool| annotations::is_object_name(pool))
-            && self.network.iter().chain(&self.interface).all(|name| name.len() <= 512)
+        self.pool
+            .iter()
+            .all(|pool| annotations::is_object_name(pool))
+            && self
+                .network
+                .iter()
+                .chain(&self.interface)
+                .all(|name| name.len() <= 512)
     }
 }
 
@@ -140,10 +175,13 @@ fn owner_name(object: &ObjectMeta) -> String {
 
 /// An object's record. It is empty if there is none, or if it was written for an object of another name.
 pub fn parse(object: &ObjectMeta) -> Result<Record, Fault> {
-    let Some(text) = object.annotations.get(RECORD) else { return Ok(Record::new()) };
+    let Some(text) = object.annotations.get(RECORD) else {
+        return Ok(Record::new());
+    };
     let refuse = |why: &str| Fault::new(text, format!("the JSON that Holdfast writes ({why})"));
 
-    let written: Written = serde_json::from_str(text).map_err(|error| refuse(&error.to_string()))?;
+    let written: Written =
+        serde_json::from_str(text).map_err(|error| refuse(&error.to_string()))?;
     if written.owner != owner_name(object) {
         return Ok(Record::new());
     }
@@ -151,7 +189,10 @@ pub fn parse(object: &ObjectMeta) -> Result<Record, Fault> {
         return Err(refuse("a name is invalid"));
     }
 
-    let entries = written.ips.iter().flat_map(|block| (0..block.count.unwrap_or(1)).map_while(|n| block.nth(n)));
+    let entries = written
+        .ips
+        .iter()
+        .flat_map(|block| (0..block.count.unwrap_or(1)).map_while(|n| block.nth(n)));
     Ok(entries.take(ADDRESSES_MAX).collect())
 }
 
@@ -161,25 +202,49 @@ pub fn format(object: &ObjectMeta, record: &Record) -> Option<String> {
     for (slot, entry) in record.iter().take(ADDRESSES_MAX) {
         if let Some(last) = ips.last_mut()
             && let count = last.count.unwrap_or(1)
-            && last.nth(count).is_some_and(|next| (&next.0, &next.1) == (slot, entry))
+            && last
+                .nth(count)
+                .is_some_and(|next| (&next.0, &next.1) == (slot, entry))
         {
             last.count = Some(count + 1);
             continue;
         }
 
-        let Slot { network, interface, ordinal, .. } = slot.clone();
-        ips.push(Block { ip: entry.0, count: None, pool: entry.1.clone(), ordinal, network, interface });
+        let Slot {
+            network,
+            interface,
+            ordinal,
+            ..
+        } = slot.clone();
+        ips.push(Block {
+            ip: entry.0,
+            count: None,
+            pool: entry.1.clone(),
+            ordinal,
+            network,
+            interface,
+        });
     }
     ips.truncate(BLOCKS_MAX);
 
-    let written = (!ips.is_empty()).then(|| Written { owner: owner_name(object), ips })?;
+    let written = (!ips.is_empty()).then(|| Written {
+        owner: owner_name(object),
+        ips,
+    })?;
     Some(serde_json::to_string(&written).expect("a record holds only numbers, texts and lists"))
 }
 
 /// The addresses of a record, each to be set aside for the object's holder of its slot.
 pub fn list_preferences(object: &Object, record: &Record) -> Vec<SetAside> {
     let preference = |(slot, (address, pool)): (&Slot, &(IpAddr, Option<Name>))| {
-        Some(SetAside::new(*address, PoolId { kind: PoolKind::IpPool, name: pool.clone()? }, slot.holder_in(object)?))
+        Some(SetAside::new(
+            *address,
+            PoolId {
+                kind: PoolKind::IpPool,
+                name: pool.clone()?,
+            },
+            slot.holder_in(object)?,
+        ))
     };
     record.iter().filter_map(preference).collect()
 }

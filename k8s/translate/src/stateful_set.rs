@@ -34,24 +34,42 @@ pub(super) fn translate_stateful_set(
     let replicas = set.spec.replicas.unwrap_or(1);
     let start = set.spec.ordinals.start;
     if replicas > REPLICAS_MAX {
-        diagnostics.reject_field("spec.replicas", &replicas.to_string(), format!("0 to {REPLICAS_MAX}"));
+        diagnostics.reject_field(
+            "spec.replicas",
+            &replicas.to_string(),
+            format!("0 to {REPLICAS_MAX}"),
+        );
     }
     if u64::from(start) + u64::from(replicas) > ORDINALS_END {
         let allowed = format!("start + replicas must not exceed {ORDINALS_END}");
         diagnostics.reject_field("spec.ordinals.start", &start.to_string(), allowed);
     }
     let own = &metadata.annotations;
-    let headroom = diagnostics.parse_or_fallback(own, annotations::HEADROOM, annotations::headroom, None, "0");
+    let headroom =
+        diagnostics.parse_or_fallback(own, annotations::HEADROOM, annotations::headroom, None, "0");
     let required = Some(Contiguity::Required);
-    let contiguity =
-        diagnostics.parse_or_fallback(own, annotations::CONTIGUOUS, annotations::contiguous, required, "required");
-    let when_scaled =
-        diagnostics.parse_or_fallback(own, annotations::WHEN_SCALED, annotations::when_scaled, None, "retain");
+    let contiguity = diagnostics.parse_or_fallback(
+        own,
+        annotations::CONTIGUOUS,
+        annotations::contiguous,
+        required,
+        "required",
+    );
+    let when_scaled = diagnostics.parse_or_fallback(
+        own,
+        annotations::WHEN_SCALED,
+        annotations::when_scaled,
+        None,
+        "retain",
+    );
     // A released address cannot be recovered, but one that is retained for too long can be released.
     let longest = Some(Retention::After(duration::LONGEST));
     // Operators that create StatefulSets often pass annotations only to the Pod template.
-    let retaining =
-        if own.contains_key(annotations::WHEN_DELETED) { own } else { &set.spec.template.metadata.annotations };
+    let retaining = if own.contains_key(annotations::WHEN_DELETED) {
+        own
+    } else {
+        &set.spec.template.metadata.annotations
+    };
     let when_deleted = diagnostics.parse_or_fallback(
         retaining,
         annotations::WHEN_DELETED,
@@ -88,32 +106,59 @@ pub(super) fn translate_stateful_set(
         .networks
         .iter()
         .filter(|(id, _)| !layout.keeps_reservation(id) && networks.iter().all(|(of, _)| of != id));
-    let left: Vec<_> = left.map(|(id, row)| ReleaseReservation { id: id.clone(), uid: row.uid.clone() }).collect();
-    diagnostics.further.extend(networks.into_iter().map(|(id, draws)| Action::Reserve(reserve(id, draws))));
-    diagnostics.further.extend(left.into_iter().map(Action::ReleaseReservation));
+    let left: Vec<_> = left
+        .map(|(id, row)| ReleaseReservation {
+            id: id.clone(),
+            uid: row.uid.clone(),
+        })
+        .collect();
+    diagnostics.further.extend(
+        networks
+            .into_iter()
+            .map(|(id, draws)| Action::Reserve(reserve(id, draws))),
+    );
+    diagnostics
+        .further
+        .extend(left.into_iter().map(Action::ReleaseReservation));
     reserve(id, own)
 }
 
 /// Whether a StatefulSet's Namespace decides its pools, because its Pod template does not.
 pub fn needs_namespace(set: &StatefulSet) -> bool {
     let template = &set.spec.template;
-    !template.spec.host_network && !template.metadata.annotations.contains_key(annotations::POOLS)
+    !template.spec.host_network
+        && !template
+            .metadata
+            .annotations
+            .contains_key(annotations::POOLS)
 }
 
 pub(super) fn stateful_set_id(set: &ObjectMeta) -> StatefulSetId {
-    StatefulSetId { namespace: set.namespace(), name: set.name.clone() }
+    StatefulSetId {
+        namespace: set.namespace(),
+        name: set.name.clone(),
+    }
 }
 
 /// The pools and the fixed addresses of one reservation.
 type PoolsAndAddresses = (Vec<Name>, Vec<IpAddr>);
 
 /// The reservations of its Pod template, whose pool annotation names these pools.
-pub(super) fn template_layout(set: &StatefulSet, pools: &[Name], lookup: &dyn ObjectLookup) -> Layout {
+pub(super) fn template_layout(
+    set: &StatefulSet,
+    pools: &[Name],
+    lookup: &dyn ObjectLookup,
+) -> Layout {
     let template = &set.spec.template;
     if template.spec.host_network {
         return Layout::default();
     }
-    Layout::from_annotations(&template.metadata.annotations, &stateful_set_id(&set.metadata), pools, lookup)
+    Layout::from_annotations(
+        &template.metadata.annotations,
+        &stateful_set_id(&set.metadata),
+        pools,
+        lookup,
+    )
 }
 
 /// Like `template_layout`, with the pools read from the object. Errors and warnings are discarded.
@@ -122,9 +167,15 @@ pub(super) fn stateful_set_network_layout(
     namespace: Option<&Namespace>,
     lookup: &dyn ObjectLookup,
 ) -> Layout {
-    let Object::StatefulSet(set) = object else { return Layout::default() };
-    let (pools, _) =
-        requested_pools_and_addresses(set, namespace, &Accepted::default(), &mut Diagnostics::new(object.reference()));
+    let Object::StatefulSet(set) = object else {
+        return Layout::default();
+    };
+    let (pools, _) = requested_pools_and_addresses(
+        set,
+        namespace,
+        &Accepted::default(),
+        &mut Diagnostics::new(object.reference()),
+    );
     template_layout(set, &pools, lookup)
 }
 
@@ -151,17 +202,40 @@ fn split_by_network(
 ) -> (PoolsAndAddresses, Vec<(StatefulSetId, PoolsAndAddresses)>) {
     let owners = layout.find_owning_networks(fixed, lookup);
     let draws = |owner: Option<usize>, pools: &[Name]| -> PoolsAndAddresses {
-        (pools.to_vec(), fixed.iter().zip(&owners).filter(|(_, of)| **of == owner).map(|(it, _)| *it).collect())
+        (
+            pools.to_vec(),
+            fixed
+                .iter()
+                .zip(&owners)
+                .filter(|(_, of)| **of == owner)
+                .map(|(it, _)| *it)
+                .collect(),
+        )
     };
     let own = draws(None, &layout.pools);
     if layout.is_partial && !accepted.networks.is_empty() {
         // A network that is deleted and created again, or not listed yet, must cost no ordinal its address.
-        let kept = accepted.networks.iter().filter_map(|(id, row)| Some((id, row.spec.as_ref()?)));
+        let kept = accepted
+            .networks
+            .iter()
+            .filter_map(|(id, row)| Some((id, row.spec.as_ref()?)));
         let kept = kept.map(|(id, spec)| (id.clone(), (spec.pools.clone(), spec.fixed.clone())));
-        return (accepted.pools.clone().zip(accepted.fixed.clone()).unwrap_or(own), kept.collect());
+        return (
+            accepted
+                .pools
+                .clone()
+                .zip(accepted.fixed.clone())
+                .unwrap_or(own),
+            kept.collect(),
+        );
     }
     let networks = layout.networks.iter().enumerate();
-    (own, networks.map(|(at, it)| (id.on_network(&it.label), draws(Some(at), &it.pools))).collect())
+    (
+        own,
+        networks
+            .map(|(at, it)| (id.on_network(&it.label), draws(Some(at), &it.pools)))
+            .collect(),
+    )
 }
 
 fn requested_pools_and_addresses(
@@ -173,18 +247,32 @@ fn requested_pools_and_addresses(
     let template = &set.spec.template;
     let own = &template.metadata.annotations;
     let at = "spec.template.metadata";
-    let pools =
-        diagnostics.parse_or_last_accepted(at, own, annotations::POOLS, annotations::pools, accepted.pools.clone());
-    let fixed =
-        diagnostics.parse_or_last_accepted(at, own, annotations::FIXED, annotations::fixed, accepted.fixed.clone());
+    let pools = diagnostics.parse_or_last_accepted(
+        at,
+        own,
+        annotations::POOLS,
+        annotations::pools,
+        accepted.pools.clone(),
+    );
+    let fixed = diagnostics.parse_or_last_accepted(
+        at,
+        own,
+        annotations::FIXED,
+        annotations::fixed,
+        accepted.fixed.clone(),
+    );
     let fixed = fixed.unwrap_or_default();
     if template.spec.host_network {
         return (Vec::new(), Vec::new());
     }
-    let pools = pools.unwrap_or_else(|| diagnostics.namespace_pools(namespace, accepted.pools.clone()));
+    let pools =
+        pools.unwrap_or_else(|| diagnostics.namespace_pools(namespace, accepted.pools.clone()));
     if pools.is_empty() && !fixed.is_empty() && !selects_networks(own) {
         let field = annotations::field_path(at, annotations::FIXED);
-        let text = format!("{field} has no effect: {} names no pool, here or on the Namespace", annotations::POOLS);
+        let text = format!(
+            "{field} has no effect: {} names no pool, here or on the Namespace",
+            annotations::POOLS
+        );
         diagnostics.warn(EventReason::AnnotationIgnored, text);
     }
     (pools, fixed)
@@ -196,7 +284,9 @@ fn requested_pools_and_addresses(
 /// With `OnDelete`, the controller of Kubernetes up to 1.36 never makes the update revision the current one. It creates
 /// Pods of the newest template alone, so it is enough that all Pods have that one.
 fn is_rolled_out(set: &StatefulSet) -> bool {
-    let Some(status) = &set.status else { return true };
+    let Some(status) = &set.status else {
+        return true;
+    };
     let seen = match (set.metadata.generation, status.observed_generation) {
         (Some(generation), Some(observed)) => observed >= generation,
         _ => true,

@@ -14,13 +14,18 @@ use holdfast_statemachine::command::{EgressItem, PutEgress};
 use holdfast_statemachine::{Family, Name, address, pool_spec};
 use ipnet::IpNet;
 
-use super::annotations::{self, BALANCE, DESTINATIONS, DESTINATIONS_MAX, EXCLUDED_DESTINATIONS, Fault, SOURCE_PORTS};
+use super::annotations::{
+    self, BALANCE, DESTINATIONS, DESTINATIONS_MAX, EXCLUDED_DESTINATIONS, Fault, SOURCE_PORTS,
+};
 use super::networks::ObjectLookup;
 use super::pool;
 use super::validation::Diagnostics;
 
 /// An invalid annotation rejects the Egress, and has its default in the result.
-pub(super) fn parse_steering(all: &BTreeMap<Name, Name>, diagnostics: &mut Diagnostics) -> Steering {
+pub(super) fn parse_steering(
+    all: &BTreeMap<Name, Name>,
+    diagnostics: &mut Diagnostics,
+) -> Steering {
     let steering = Steering {
         destinations: diagnostics
             .parse_or_last_accepted("metadata", all, DESTINATIONS, parse_destinations, None)
@@ -28,18 +33,31 @@ pub(super) fn parse_steering(all: &BTreeMap<Name, Name>, diagnostics: &mut Diagn
         excluded: diagnostics
             .parse_or_last_accepted("metadata", all, EXCLUDED_DESTINATIONS, parse_cidrs, None)
             .unwrap_or_default(),
-        balance: diagnostics.parse_or_last_accepted("metadata", all, BALANCE, parse_balance, None).unwrap_or_default(),
+        balance: diagnostics
+            .parse_or_last_accepted("metadata", all, BALANCE, parse_balance, None)
+            .unwrap_or_default(),
         keeps_ports: diagnostics
             .parse_or_last_accepted("metadata", all, SOURCE_PORTS, parse_keep, None)
             .unwrap_or_default(),
     };
-    let excluded = |named: &IpNet| Some((*named, *steering.excluded.iter().find(|it| it.contains(named))?));
+    let excluded = |named: &IpNet| {
+        Some((
+            *named,
+            *steering.excluded.iter().find(|it| it.contains(named))?,
+        ))
+    };
     if let Some((named, excluded)) = steering.destinations.iter().find_map(excluded) {
         let field = annotations::field_path("metadata", DESTINATIONS);
-        let text = format!("{field}: {named} has no effect: it is within {excluded} in {EXCLUDED_DESTINATIONS}");
+        let text = format!(
+            "{field}: {named} has no effect: it is within {excluded} in {EXCLUDED_DESTINATIONS}"
+        );
         diagnostics.warn(EventReason::AnnotationIgnored, text);
     }
-    let is_stray = |it: &&IpNet| !steering.prefixes().any(|named| named.contains(*it) || it.contains(&named));
+    let is_stray = |it: &&IpNet| {
+        !steering
+            .prefixes()
+            .any(|named| named.contains(*it) || it.contains(&named))
+    };
     if let Some(stray) = steering.excluded.iter().find(is_stray) {
         let field = annotations::field_path("metadata", EXCLUDED_DESTINATIONS);
         let text = format!("{field}: {stray} has no effect: it is outside {DESTINATIONS}");
@@ -58,46 +76,86 @@ pub(super) fn check_families(
     let find_family = |item: &EgressItem| {
         item.address.map(Family::of).or_else(|| {
             let object = lookup.object(&Key::cluster(Kind::ExternalIpPool, item.pool.clone()?))?;
-            let Object::ExternalIpPool(found) = &object else { return None };
-            pool_spec::family(&pool::translate_external_ip_pool(found, &mut Diagnostics::new(object.reference())))
+            let Object::ExternalIpPool(found) = &object else {
+                return None;
+            };
+            pool_spec::family(&pool::translate_external_ip_pool(
+                found,
+                &mut Diagnostics::new(object.reference()),
+            ))
         })
     };
-    let lacks_ip =
-        |it: &&IpNet| put.items.iter().all(|item| find_family(item).is_some_and(|of| of != Family::of(it.addr())));
+    let lacks_ip = |it: &&IpNet| {
+        put.items
+            .iter()
+            .all(|item| find_family(item).is_some_and(|of| of != Family::of(it.addr())))
+    };
     if let Some(named) = steering.destinations.iter().find(lacks_ip) {
         let field = annotations::field_path("metadata", DESTINATIONS);
-        let text = format!("{field}: traffic to {named} is dropped: the Egress has no IP of that family");
+        let text =
+            format!("{field}: traffic to {named} is dropped: the Egress has no IP of that family");
         diagnostics.warn(EventReason::AnnotationIgnored, text);
     }
 }
 
 /// Checks the limits on `PutEgress::rest` of an Egress that comes as a command, and not as an object.
 pub fn check_egress_limits(rest: &str) -> Result<(), Fault> {
-    let Steering { destinations, excluded, .. } = OpaqueFields::from_text(rest).steering;
-    [destinations, excluded]
-        .into_iter()
-        .try_for_each(|it| annotations::check_length(Vec::from_iter(it), DESTINATIONS_MAX).map(drop))
+    let Steering {
+        destinations,
+        excluded,
+        ..
+    } = OpaqueFields::from_text(rest).steering;
+    [destinations, excluded].into_iter().try_for_each(|it| {
+        annotations::check_length(Vec::from_iter(it), DESTINATIONS_MAX).map(drop)
+    })
 }
 
 /// An empty list is refused. It is most likely a template's missing value, and must not stand for all destinations.
 fn parse_destinations(value: &str) -> Result<BTreeSet<IpNet>, Fault> {
     let named = Some(parse_cidrs(value)?).filter(|it| !it.is_empty());
-    named.ok_or_else(|| Fault::new(value, "at least one CIDR; for all destinations, remove the annotation"))
+    named.ok_or_else(|| {
+        Fault::new(
+            value,
+            "at least one CIDR; for all destinations, remove the annotation",
+        )
+    })
 }
 
 fn parse_cidrs(value: &str) -> Result<BTreeSet<IpNet>, Fault> {
-    let all = annotations::split_list(value).map(parse_cidr).collect::<Result<Vec<IpNet>, Fault>>()?;
-    Ok(annotations::check_length(all, DESTINATIONS_MAX)?.into_iter().collect())
+    let all = annotations::split_list(value)
+        .map(parse_cidr)
+        .collect::<Result<Vec<IpNet>, Fault>>()?;
+    Ok(annotations::check_length(all, DESTINATIONS_MAX)?
+        .into_iter()
+        .collect())
 }
 
 fn parse_cidr(item: &str) -> Result<IpNet, Fault> {
-    let malformed = || Fault::new(item, "CIDRs, comma-separated, such as 192.0.2.0/24, 2001:db8::/32");
-    let (first, length) = item.split_once('/').map_or((item, None), |(first, length)| (first, Some(length)));
+    let malformed = || {
+        Fault::new(
+            item,
+            "CIDRs, comma-separated, such as 192.0.2.0/24, 2001:db8::/32",
+        )
+    };
+    let (first, length) = item
+        .split_once('/')
+        .map_or((item, None), |(first, length)| (first, Some(length)));
     let first = address::parse(first).map_err(|_| malformed())?;
-    let Some(length) = length else { return Err(Fault::new(item, format!("a CIDR: write {}", IpNet::from(first)))) };
-    let cidr: IpNet = format!("{first}/{length}").parse().map_err(|_| malformed())?;
+    let Some(length) = length else {
+        return Err(Fault::new(
+            item,
+            format!("a CIDR: write {}", IpNet::from(first)),
+        ));
+    };
+    let cidr: IpNet = format!("{first}/{length}")
+        .parse()
+        .map_err(|_| malformed())?;
     if cidr != cidr.trunc() {
-        let allowed = format!("a CIDR without host bits: write {} or {}", cidr.trunc(), IpNet::from(first));
+        let allowed = format!(
+            "a CIDR without host bits: write {} or {}",
+            cidr.trunc(),
+            IpNet::from(first)
+        );
         return Err(Fault::new(item, allowed));
     }
     Ok(cidr)

@@ -23,28 +23,65 @@ pub(super) struct Diagnostics {
 
 impl Diagnostics {
     pub(super) fn new(object: ObjectRef) -> Diagnostics {
-        Diagnostics { object, further: Vec::new(), problems: Vec::new(), unread: Vec::new(), warnings: Vec::new() }
+        Diagnostics {
+            object,
+            further: Vec::new(),
+            problems: Vec::new(),
+            unread: Vec::new(),
+            warnings: Vec::new(),
+        }
     }
 
     /// Rejects the object because of an invalid value.
-    pub(super) fn reject_field(&mut self, field: impl Into<String>, value: &str, allowed: impl Into<String>) {
-        self.problems.push(FieldProblem::invalid_text(&self.object, field, value, allowed));
+    pub(super) fn reject_field(
+        &mut self,
+        field: impl Into<String>,
+        value: &str,
+        allowed: impl Into<String>,
+    ) {
+        self.problems.push(FieldProblem::invalid_text(
+            &self.object,
+            field,
+            value,
+            allowed,
+        ));
     }
 
     /// Rejects the object because of a missing required field.
-    pub(super) fn reject_missing_field(&mut self, field: impl Into<String>, allowed: impl Into<String>) {
-        self.problems.push(FieldProblem::missing(&self.object, field, allowed));
+    pub(super) fn reject_missing_field(
+        &mut self,
+        field: impl Into<String>,
+        allowed: impl Into<String>,
+    ) {
+        self.problems
+            .push(FieldProblem::missing(&self.object, field, allowed));
     }
 
     /// Records a probable mistake that does not reject the object.
     pub(super) fn warn(&mut self, reason: EventReason, text: String) {
-        self.warnings.push(Warning { object: self.object.clone(), reason, text });
+        self.warnings.push(Warning {
+            object: self.object.clone(),
+            reason,
+            text,
+        });
     }
 
     pub(super) fn finish(self, action: Option<Action>) -> Result<Translated, Vec<FieldProblem>> {
-        let Diagnostics { further, mut problems, unread, warnings, .. } = self;
+        let Diagnostics {
+            further,
+            mut problems,
+            unread,
+            warnings,
+            ..
+        } = self;
         if problems.is_empty() {
-            return Ok(Translated { action, further, extension: Extension::default(), warnings, unread });
+            return Ok(Translated {
+                action,
+                further,
+                extension: Extension::default(),
+                warnings,
+                unread,
+            });
         }
         problems.extend(unread);
         Err(problems)
@@ -78,8 +115,17 @@ impl Diagnostics {
         fault: &Fault,
         accepted: Option<T>,
     ) -> Option<T> {
-        let list = if accepted.is_some() { &mut self.unread } else { &mut self.problems };
-        list.push(FieldProblem::invalid_text(object, annotations::field_path(at, key), &fault.value, &*fault.allowed));
+        let list = if accepted.is_some() {
+            &mut self.unread
+        } else {
+            &mut self.problems
+        };
+        list.push(FieldProblem::invalid_text(
+            object,
+            annotations::field_path(at, key),
+            &fault.value,
+            &*fault.allowed,
+        ));
         accepted
     }
 
@@ -97,7 +143,8 @@ impl Diagnostics {
             Ok(value) => Some(value),
             Err(Fault { value, allowed }) => {
                 let field = annotations::field_path("metadata", key);
-                let text = format!("{field}: {value:?} is not allowed: {allowed}; using {fallback_text}");
+                let text =
+                    format!("{field}: {value:?} is not allowed: {allowed}; using {fallback_text}");
                 self.warn(EventReason::AnnotationMalformed, text);
                 fallback
             }
@@ -111,7 +158,11 @@ impl Diagnostics {
             self.reject_field("metadata.name", &metadata.name, annotations::NAME_ALLOWED);
         }
         if object.kind().namespaced() && !annotations::is_object_name(&metadata.namespace()) {
-            self.reject_field("metadata.namespace", &metadata.namespace(), annotations::NAME_ALLOWED);
+            self.reject_field(
+                "metadata.namespace",
+                &metadata.namespace(),
+                annotations::NAME_ALLOWED,
+            );
         }
     }
 
@@ -120,7 +171,11 @@ impl Diagnostics {
         // A Pod that is controlled has the annotations of its template: one warning about that is enough.
         let is_copy = object.kind() == Kind::Pod && object.metadata().controller().is_some();
         if !is_copy {
-            self.warn_of_ignored_annotations("metadata", &object.metadata().annotations, Site::Object(object.kind()));
+            self.warn_of_ignored_annotations(
+                "metadata",
+                &object.metadata().annotations,
+                Site::Object(object.kind()),
+            );
         }
         if let Object::StatefulSet(set) = object {
             self.warn_of_ignored_annotations(
@@ -134,7 +189,10 @@ impl Diagnostics {
     fn warn_of_ignored_annotations(&mut self, at: &str, all: &BTreeMap<Name, Name>, site: Site) {
         for key in all.keys() {
             if let Some(why) = annotations::why_ignored(key, site) {
-                self.warn(EventReason::AnnotationIgnored, format!("{} {why}", annotations::field_path(at, key)));
+                self.warn(
+                    EventReason::AnnotationIgnored,
+                    format!("{} {why}", annotations::field_path(at, key)),
+                );
             }
         }
     }
@@ -159,7 +217,11 @@ impl Diagnostics {
                 "Exists" => Operator::Exists,
                 "DoesNotExist" => Operator::DoesNotExist,
                 other => {
-                    self.reject_field(format!("{at}.operator"), other, "In, NotIn, Exists or DoesNotExist");
+                    self.reject_field(
+                        format!("{at}.operator"),
+                        other,
+                        "In, NotIn, Exists or DoesNotExist",
+                    );
                     continue;
                 }
             };
@@ -170,27 +232,56 @@ impl Diagnostics {
                     format!("{} needs at least one value", written.operator),
                 );
             } else if !takes_values && let Some(first) = written.values.first() {
-                self.reject_field(format!("{at}.values[0]"), first, format!("{} takes no values", written.operator));
+                self.reject_field(
+                    format!("{at}.values[0]"),
+                    first,
+                    format!("{} takes no values", written.operator),
+                );
             }
             if written.key.is_empty() {
                 self.reject_field(format!("{at}.key"), "", "a label key");
             }
             let (key, values) = (written.key.clone(), written.values.clone());
-            match_expressions.push(Requirement { key, operator, values });
+            match_expressions.push(Requirement {
+                key,
+                operator,
+                values,
+            });
         }
-        Selector { match_labels: selector.match_labels.clone(), match_expressions }
+        Selector {
+            match_labels: selector.match_labels.clone(),
+            match_expressions,
+        }
     }
 
     /// The Namespace's pools, for an object that names none. If they are invalid, the last accepted pools apply.
     /// Without those, the object is rejected. The error names the Namespace.
-    pub(super) fn namespace_pools(&mut self, namespace: Option<&Namespace>, accepted: Option<Vec<Name>>) -> Vec<Name> {
-        let Some(namespace) = namespace else { return Vec::new() };
-        let Some(value) = namespace.metadata.annotations.get(annotations::POOLS) else { return Vec::new() };
+    pub(super) fn namespace_pools(
+        &mut self,
+        namespace: Option<&Namespace>,
+        accepted: Option<Vec<Name>>,
+    ) -> Vec<Name> {
+        let Some(namespace) = namespace else {
+            return Vec::new();
+        };
+        let Some(value) = namespace.metadata.annotations.get(annotations::POOLS) else {
+            return Vec::new();
+        };
         annotations::pools(value).unwrap_or_else(|fault| {
             let kind = Kind::Namespace.name().into();
-            let object = ObjectRef { kind, namespace: None, name: namespace.metadata.name.clone() };
-            self.record_invalid_annotation(&object, "metadata", annotations::POOLS, &fault, accepted)
-                .unwrap_or_default()
+            let object = ObjectRef {
+                kind,
+                namespace: None,
+                name: namespace.metadata.name.clone(),
+            };
+            self.record_invalid_annotation(
+                &object,
+                "metadata",
+                annotations::POOLS,
+                &fault,
+                accepted,
+            )
+            .unwrap_or_default()
         })
     }
 }

@@ -4,8 +4,8 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 
 use etherparse::{
-    ArpHardwareId, ArpOperation, ArpPacket, ArpPacketSlice, EtherType, Ethernet2Slice, IpNumber, Ipv6Slice,
-    PacketBuilder, icmpv6,
+    ArpHardwareId, ArpOperation, ArpPacket, ArpPacketSlice, EtherType, Ethernet2Slice, IpNumber,
+    Ipv6Slice, PacketBuilder, icmpv6,
 };
 
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
@@ -23,7 +23,12 @@ pub fn announcement(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
         IpAddr::V4(address) => build_arp_request(mac, address.octets(), address.octets()),
         IpAddr::V6(address) => {
             let body = [&address.octets()[..], &TARGET_MAC, &mac].concat();
-            build_icmpv6_multicast(mac, (address, ALL_NODES), (icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, OVERRIDE), &body)
+            build_icmpv6_multicast(
+                mac,
+                (address, ALL_NODES),
+                (icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, OVERRIDE),
+                &body,
+            )
         }
     }
 }
@@ -34,7 +39,12 @@ pub fn probe(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
         IpAddr::V4(address) => build_arp_request(mac, [0; 4], address.octets()),
         IpAddr::V6(address) => {
             let ends = (Ipv6Addr::UNSPECIFIED, solicited_group(address));
-            build_icmpv6_multicast(mac, ends, (icmpv6::TYPE_NEIGHBOR_SOLICITATION, [0; 4]), &address.octets())
+            build_icmpv6_multicast(
+                mac,
+                ends,
+                (icmpv6::TYPE_NEIGHBOR_SOLICITATION, [0; 4]),
+                &address.octets(),
+            )
         }
     }
 }
@@ -42,13 +52,22 @@ pub fn probe(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
 /// An ordinary ARP request or neighbour solicitation from `source`, which must be of the target's IP family.
 pub fn solicitation(mac: [u8; 6], source: IpAddr, target: IpAddr) -> io::Result<Vec<u8>> {
     match (source, target) {
-        (IpAddr::V4(source), IpAddr::V4(target)) => build_arp_request(mac, source.octets(), target.octets()),
+        (IpAddr::V4(source), IpAddr::V4(target)) => {
+            build_arp_request(mac, source.octets(), target.octets())
+        }
         (IpAddr::V6(source), IpAddr::V6(target)) => {
             let ends = (source, solicited_group(target));
             let body = [&target.octets()[..], &SOURCE_MAC, &mac].concat();
-            build_icmpv6_multicast(mac, ends, (icmpv6::TYPE_NEIGHBOR_SOLICITATION, [0; 4]), &body)
+            build_icmpv6_multicast(
+                mac,
+                ends,
+                (icmpv6::TYPE_NEIGHBOR_SOLICITATION, [0; 4]),
+                &body,
+            )
         }
-        _ => Err(io::Error::other("the source and the target are in different IP families")),
+        _ => Err(io::Error::other(
+            "the source and the target are in different IP families",
+        )),
     }
 }
 
@@ -59,14 +78,25 @@ fn solicited_group(address: Ipv6Addr) -> Ipv6Addr {
 /// The sender's IP and MAC address in an ARP packet.
 pub fn arp_sender(packet: &[u8]) -> Option<(IpAddr, [u8; 6])> {
     let arp = ArpPacketSlice::from_slice(packet).ok()?;
-    Some((<[u8; 4]>::try_from(arp.sender_protocol_addr()).ok()?.into(), arp.sender_hw_addr().try_into().ok()?))
+    Some((
+        <[u8; 4]>::try_from(arp.sender_protocol_addr()).ok()?.into(),
+        arp.sender_hw_addr().try_into().ok()?,
+    ))
 }
 
 /// The target IP and MAC address in a neighbour advertisement. `None` for other messages.
 pub fn advertiser(message: &[u8]) -> Option<(IpAddr, [u8; 6])> {
-    let ([icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, ..], body) = message.split_first_chunk::<8>()? else { return None };
+    let ([icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, ..], body) = message.split_first_chunk::<8>()?
+    else {
+        return None;
+    };
     let (target, options) = body.split_first_chunk::<16>()?;
-    Some(((*target).into(), options.chunks(8).find_map(|it| it.strip_prefix(&TARGET_MAC)?.try_into().ok())?))
+    Some((
+        (*target).into(),
+        options
+            .chunks(8)
+            .find_map(|it| it.strip_prefix(&TARGET_MAC)?.try_into().ok())?,
+    ))
 }
 
 /// The address that an Ethernet frame claims for its sender, and the sender's MAC address: RFC 5227, 2.1.1, and
@@ -77,8 +107,12 @@ pub fn claim(frame: &[u8]) -> Option<(IpAddr, [u8; 6])> {
         EtherType::ARP => arp_sender(ethernet.payload_slice()),
         EtherType::IPV6 => {
             let packet = Ipv6Slice::from_slice(ethernet.payload_slice()).ok()?;
-            let message = Some(packet.payload()).filter(|it| it.ip_number == IpNumber::IPV6_ICMP)?.payload;
-            let ([icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, ..], body) = message.split_first_chunk::<8>()? else {
+            let message = Some(packet.payload())
+                .filter(|it| it.ip_number == IpNumber::IPV6_ICMP)?
+                .payload;
+            let ([icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, ..], body) =
+                message.split_first_chunk::<8>()?
+            else {
                 return None;
             };
             // The option with the MAC address may be missing.
@@ -90,7 +124,15 @@ pub fn claim(frame: &[u8]) -> Option<(IpAddr, [u8; 6])> {
 
 fn build_arp_request(mac: [u8; 6], sender: [u8; 4], target: [u8; 4]) -> io::Result<Vec<u8>> {
     let (mut frame, request) = (Vec::new(), ArpOperation::REQUEST);
-    let arp = ArpPacket::new(ArpHardwareId::ETHERNET, EtherType::IPV4, request, &mac, &sender, &[0; 6], &target);
+    let arp = ArpPacket::new(
+        ArpHardwareId::ETHERNET,
+        EtherType::IPV4,
+        request,
+        &mac,
+        &sender,
+        &[0; 6],
+        &target,
+    );
     let builder = PacketBuilder::ethernet2(mac, [0xff; 6]).arp(arp.map_err(io::Error::other)?);
     builder.write(&mut frame).map_err(io::Error::other)?;
     Ok(frame)
@@ -104,7 +146,9 @@ fn build_icmpv6_multicast(
 ) -> io::Result<Vec<u8>> {
     let (mut frame, mut group) = (Vec::new(), [0x33; 6]);
     group[2..].copy_from_slice(&to.octets()[12..]);
-    let builder = PacketBuilder::ethernet2(mac, group).ipv6(from.octets(), to.octets(), 255).icmpv6_raw(kind, 0, flags);
+    let builder = PacketBuilder::ethernet2(mac, group)
+        .ipv6(from.octets(), to.octets(), 255)
+        .icmpv6_raw(kind, 0, flags);
     builder.write(&mut frame, body).map_err(io::Error::other)?;
     Ok(frame)
 }
@@ -112,7 +156,10 @@ fn build_icmpv6_multicast(
 #[test]
 fn an_announcement_claims_its_address_and_a_probe_does_not() -> io::Result<()> {
     let mac = [2, 0, 0, 0, 0, 1];
-    for address in [IpAddr::from([10, 0, 0, 7]), Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 7).into()] {
+    for address in [
+        IpAddr::from([10, 0, 0, 7]),
+        Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 7).into(),
+    ] {
         let frame = announcement(mac, address)?;
         assert_eq!(claim(&frame), Some((address, mac)));
         assert!((0..frame.len()).all(|cut| claim(&frame[..cut]).is_none()));

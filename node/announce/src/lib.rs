@@ -20,30 +20,48 @@ pub type Frame = fn([u8; 6], IpAddr) -> io::Result<Vec<u8>>;
 impl Lan {
     /// Opens the socket. Needs the capability `NET_RAW`.
     pub fn open() -> io::Result<Lan> {
-        Ok(Lan(socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?))
+        Ok(Lan(socket(
+            AddressFamily::Packet,
+            SockType::Raw,
+            SockFlag::SOCK_CLOEXEC,
+            None,
+        )?))
     }
 
     /// Sends each frame on its interface, and returns the first error.
-    pub fn send<'a>(&self, frames: impl IntoIterator<Item = (&'a str, Frame, IpAddr)>) -> io::Result<()> {
+    pub fn send<'a>(
+        &self,
+        frames: impl IntoIterator<Item = (&'a str, Frame, IpAddr)>,
+    ) -> io::Result<()> {
         self.send_built(
-            frames.into_iter().map(|(interface, frame, address)| (interface, move |mac| frame(mac, address))),
+            frames
+                .into_iter()
+                .map(|(interface, frame, address)| (interface, move |mac| frame(mac, address))),
         )
     }
 
     /// Like [`Lan::send`], with a function that builds each frame from its interface's MAC address.
-    pub fn send_built<'a, B>(&self, frames: impl IntoIterator<Item = (&'a str, B)>) -> io::Result<()>
+    pub fn send_built<'a, B>(
+        &self,
+        frames: impl IntoIterator<Item = (&'a str, B)>,
+    ) -> io::Result<()>
     where
         B: FnOnce([u8; 6]) -> io::Result<Vec<u8>>,
     {
-        let links = getifaddrs()?.filter_map(|it| Some((it.interface_name, *it.address?.as_link_addr()?)));
+        let links =
+            getifaddrs()?.filter_map(|it| Some((it.interface_name, *it.address?.as_link_addr()?)));
         // Only Ethernet links have neighbour caches to update.
-        let links: Vec<(String, LinkAddr)> = links.filter(|(_, link)| link.hatype() == ARPHRD_ETHER).collect();
+        let links: Vec<(String, LinkAddr)> = links
+            .filter(|(_, link)| link.hatype() == ARPHRD_ETHER)
+            .collect();
         let mut result = Ok(());
         for (interface, build) in frames {
             if let Some((_, link)) = links.iter().find(|(name, _)| name == interface)
                 && let Some(mac) = link.addr()
             {
-                result = result.and(sendto(self.0.as_raw_fd(), &build(mac)?, link, MsgFlags::empty()).map(drop));
+                result = result.and(
+                    sendto(self.0.as_raw_fd(), &build(mac)?, link, MsgFlags::empty()).map(drop),
+                );
             }
         }
         Ok(result?)

@@ -27,8 +27,12 @@ pub struct AttachmentId {
 impl AttachmentId {
     /// Validates both names as the CNI specification and Linux do, which also prevents path traversal.
     pub fn new(container: &str, interface: &str) -> Result<AttachmentId, Error> {
-        let wrong = |name, value, allowed| Err(Code::InvalidVariable.not_allowed(name, format!("{value:?}"), allowed));
-        let is_plain = container.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
+        let wrong = |name, value, allowed| {
+            Err(Code::InvalidVariable.not_allowed(name, format!("{value:?}"), allowed))
+        };
+        let is_plain = container
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
         if !is_plain || container.len() > 200 || !container.starts_with(char::is_alphanumeric) {
             return wrong(
                 "CNI_CONTAINERID",
@@ -38,9 +42,16 @@ impl AttachmentId {
         }
         let is_odd = |c: char| c.is_whitespace() || c.is_control() || "/:".contains(c);
         if !(1..=15).contains(&interface.len()) || interface.contains(is_odd) {
-            return wrong("CNI_IFNAME", interface, "1 to 15 bytes without a space, a slash or a colon");
+            return wrong(
+                "CNI_IFNAME",
+                interface,
+                "1 to 15 bytes without a space, a slash or a colon",
+            );
         }
-        Ok(AttachmentId { container: container.to_owned(), interface: interface.to_owned() })
+        Ok(AttachmentId {
+            container: container.to_owned(),
+            interface: interface.to_owned(),
+        })
     }
 
     /// `CNI_CONTAINERID`.
@@ -112,7 +123,8 @@ pub struct Add {
 impl Add {
     /// Whether both are for one interface of one Pod, so that they get the same addresses.
     pub fn is_like(&self, other: &Add) -> bool {
-        (&self.pod, &self.network, &self.id.interface) == (&other.pod, &other.network, &other.id.interface)
+        (&self.pod, &self.network, &self.id.interface)
+            == (&other.pod, &other.network, &other.id.interface)
     }
 }
 

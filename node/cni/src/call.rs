@@ -47,7 +47,9 @@ pub struct Call {
 pub fn variable(name: &str) -> Result<String, Error> {
     let value = std::env::var(name).ok().filter(|value| !value.is_empty());
     value.ok_or_else(|| {
-        Code::InvalidVariable.because(format_args!("{name} is missing: the container runtime must set it"))
+        Code::InvalidVariable.because(format_args!(
+            "{name} is missing: the container runtime must set it"
+        ))
     })
 }
 
@@ -56,7 +58,13 @@ impl Call {
         let (command, since) = match name {
             "ADD" => (Command::Add, 0),
             // A runtime follows a refused ADD with a DEL, and cannot remove the sandbox until that succeeds.
-            "DEL" => return Ok(Call { command: Command::Del, version: NEWEST, config: config.unwrap_or_default() }),
+            "DEL" => {
+                return Ok(Call {
+                    command: Command::Del,
+                    version: NEWEST,
+                    config: config.unwrap_or_default(),
+                });
+            }
             "CHECK" => (Command::Check, 2),
             "GC" => (Command::Gc, 4),
             "STATUS" => (Command::Status, 4),
@@ -66,13 +74,26 @@ impl Call {
             }
         };
         let config = config.map_err(|error| {
-            Code::Undecodable.because(format!("the network configuration is not valid JSON: {error}"))
+            Code::Undecodable.because(format!(
+                "the network configuration is not valid JSON: {error}"
+            ))
         })?;
         let (asked, known) = (&config["cniVersion"], &VERSIONS[since..]);
-        let version = known.iter().find(|version| asked == *version).ok_or_else(|| {
-            Code::IncompatibleVersion.not_allowed("cniVersion", asked, format!("{} for {name}", known.join(", ")))
-        })?;
-        Ok(Call { command, version, config })
+        let version = known
+            .iter()
+            .find(|version| asked == *version)
+            .ok_or_else(|| {
+                Code::IncompatibleVersion.not_allowed(
+                    "cniVersion",
+                    asked,
+                    format!("{} for {name}", known.join(", ")),
+                )
+            })?;
+        Ok(Call {
+            command,
+            version,
+            config,
+        })
     }
 
     /// The attachment that the environment names.
@@ -83,7 +104,8 @@ impl Call {
     /// The value at a path of keys. One that is missing reads as `null`.
     pub fn field<T: DeserializeOwned>(&self, path: &[&str]) -> Result<T, Error> {
         let value = path.iter().fold(&self.config, |value, key| &value[key]);
-        T::deserialize(value).map_err(|error| Code::InvalidConfiguration.not_allowed(&path.join("."), value, error))
+        T::deserialize(value)
+            .map_err(|error| Code::InvalidConfiguration.not_allowed(&path.join("."), value, error))
     }
 
     /// The addresses that `prevResult` has on this interface of the sandbox, or on no particular one.
@@ -102,9 +124,20 @@ impl Call {
             interface: Option<isize>,
         }
         let Previous { ips, interfaces } = self.field(&["prevResult"])?;
-        let is_ours = |at: usize| interfaces[at]["name"] == interface && interfaces[at]["sandbox"].is_string();
-        let is_here = |ip: &Ip| ip.interface.and_then(|at| usize::try_from(at).ok()).is_none_or(is_ours);
-        Ok(ips.into_iter().flatten().filter(is_here).map(|ip| ip.address).collect())
+        let is_ours = |at: usize| {
+            interfaces[at]["name"] == interface && interfaces[at]["sandbox"].is_string()
+        };
+        let is_here = |ip: &Ip| {
+            ip.interface
+                .and_then(|at| usize::try_from(at).ok())
+                .is_none_or(is_ours)
+        };
+        Ok(ips
+            .into_iter()
+            .flatten()
+            .filter(is_here)
+            .map(|ip| ip.address)
+            .collect())
     }
 }
 
@@ -113,7 +146,10 @@ fn convert_result(version: &str, mut result: Value) -> Value {
     let ips = result.get_mut("ips").and_then(Value::as_array_mut);
     for ip in ips.into_iter().flatten().filter_map(Value::as_object_mut) {
         if version < "1.0.0" {
-            let is_v6 = ip.get("address").and_then(Value::as_str).is_some_and(|address| address.contains(':'));
+            let is_v6 = ip
+                .get("address")
+                .and_then(Value::as_str)
+                .is_some_and(|address| address.contains(':'));
             ip.insert("version".to_owned(), if is_v6 { "6" } else { "4" }.into());
         } else {
             ip.remove("version");
@@ -127,7 +163,11 @@ pub fn run(plugin: impl FnOnce(&Call) -> Result<Option<Value>, Error>) -> ExitCo
     let mut version = json!(NEWEST);
     let answer = variable("CNI_COMMAND").and_then(|command| {
         let config = serde_json::from_reader::<_, Value>(io::stdin().lock().take(INPUT_MAX));
-        if let Some(asked) = config.as_ref().ok().and_then(|config| config["cniVersion"].as_str()) {
+        if let Some(asked) = config
+            .as_ref()
+            .ok()
+            .and_then(|config| config["cniVersion"].as_str())
+        {
             version = asked.into();
         }
         if command == "VERSION" {

@@ -54,15 +54,26 @@ impl Directory {
 
     /// Leaves a conflict for the agent, which reports it with the DEL that follows the failed ADD.
     pub fn put_conflict(&self, conflict: &Conflict) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(self.conflicts())?;
-        fs::write(self.conflicts().join(conflict.add.id.to_string()), serde_json::to_vec(conflict)?)
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(self.conflicts())?;
+        fs::write(
+            self.conflicts().join(conflict.add.id.to_string()),
+            serde_json::to_vec(conflict)?,
+        )
     }
 
     /// The conflicts that can be read. The next probe finds any other again.
     pub fn read_conflicts(&self) -> Vec<Conflict> {
-        let read =
-            |id: AttachmentId| serde_json::from_slice(&fs::read(self.conflicts().join(id.to_string())).ok()?).ok();
-        list_attachment_ids(&self.conflicts()).into_iter().flatten().filter_map(read).collect()
+        let read = |id: AttachmentId| {
+            serde_json::from_slice(&fs::read(self.conflicts().join(id.to_string())).ok()?).ok()
+        };
+        list_attachment_ids(&self.conflicts())
+            .into_iter()
+            .flatten()
+            .filter_map(read)
+            .collect()
     }
 
     /// The record of an attachment. A record torn by a power cut counts as missing: the controller has a copy.
@@ -76,14 +87,20 @@ impl Directory {
 
     /// All records.
     pub fn records(&self) -> io::Result<Vec<Record>> {
-        list_attachment_ids(&self.journal())?.iter().filter_map(|id| self.record(id).transpose()).collect()
+        list_attachment_ids(&self.journal())?
+            .iter()
+            .filter_map(|id| self.record(id).transpose())
+            .collect()
     }
 
     /// Ends an attachment. This never waits for the agent.
     ///
     /// The file is empty, so it cannot be torn, and it needs no data block on a full disk.
     pub fn end(&self, id: &AttachmentId) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(self.spool())?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(self.spool())?;
         File::create(self.spool().join(id.to_string()))?;
         File::open(self.spool())?.sync_all()?;
         // If the notification is lost, the agent finds the file with its next heartbeat.
@@ -115,5 +132,7 @@ fn list_attachment_ids(folder: &Path) -> io::Result<BTreeSet<AttachmentId>> {
         entries => entries?,
     };
     let id = |entry: fs::DirEntry| entry.file_name().into_string().ok()?.try_into().ok();
-    entries.filter_map(|entry| entry.map(id).transpose()).collect()
+    entries
+        .filter_map(|entry| entry.map(id).transpose())
+        .collect()
 }

@@ -32,11 +32,19 @@ pub enum Code {
 impl Code {
     /// An error of this code.
     pub fn because(self, why: impl fmt::Display) -> Error {
-        Error { code: self as u32, msg: why.to_string() }
+        Error {
+            code: self as u32,
+            msg: why.to_string(),
+        }
     }
 
     /// An error of this code about the value of a field.
-    pub fn not_allowed(self, field: &str, value: impl fmt::Display, allowed: impl fmt::Display) -> Error {
+    pub fn not_allowed(
+        self,
+        field: &str,
+        value: impl fmt::Display,
+        allowed: impl fmt::Display,
+    ) -> Error {
         self.because(format_args!("{field}: {value} is not allowed: {allowed}"))
     }
 }

@@ -74,7 +74,8 @@ impl Ipam {
     /// Reads a section. An unknown key is an error, because it may be a range that was meant to limit the addresses.
     pub fn read(section: &Value) -> Result<Ipam, Error> {
         fn read<T: DeserializeOwned>(field: &str, value: &Value) -> Result<T, Error> {
-            T::deserialize(value).map_err(|error| Code::InvalidConfiguration.not_allowed(field, value, error))
+            T::deserialize(value)
+                .map_err(|error| Code::InvalidConfiguration.not_allowed(field, value, error))
         }
         let mut ipam = Ipam::default();
         for (key, value) in &read::<Map<String, Value>>("ipam", section)? {
@@ -102,8 +103,13 @@ impl Ipam {
     ///
     /// That address can be a real one: on a point-to-point link, on a Node that routes its Pods, and in IPv6 as the
     /// anycast address of the routers, which a default route gives away.
-    pub fn select_gateway(&self, plugin: &Value, &Address { address, gateway }: &Address) -> Option<IpAddr> {
-        let is_anycast_route = |it: &Route| it.gw.is_none() && it.dst.prefix_len() == 0 && it.dst.addr().is_ipv6();
+    pub fn select_gateway(
+        &self,
+        plugin: &Value,
+        &Address { address, gateway }: &Address,
+    ) -> Option<IpAddr> {
+        let is_anycast_route =
+            |it: &Route| it.gw.is_none() && it.dst.prefix_len() == 0 && it.dst.addr().is_ipv6();
         let is_real = gateway != address.network()
             || address.prefix_len() + 1 >= address.max_prefix_len()
             || needs_gateway(plugin)
@@ -114,7 +120,11 @@ impl Ipam {
 
 /// Whether a main plugin makes the Node the Pods' gateway.
 pub fn needs_gateway(plugin: &Value) -> bool {
-    let is_flag = |key: &str| ["isGateway", "isDefaultGateway"].iter().any(|it| it.eq_ignore_ascii_case(key));
+    let is_flag = |key: &str| {
+        ["isGateway", "isDefaultGateway"]
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(key))
+    };
     let mut fields = plugin.as_object().into_iter().flatten();
     plugin["type"] == "ptp" || fields.any(|(key, value)| is_flag(key) && value == true)
 }

@@ -3,15 +3,19 @@
 use std::io;
 
 use netgauze_bgp_pkt::notification::{
-    BgpNotificationMessage, CeaseError, FiniteStateMachineError, HoldTimerExpiredError, MessageHeaderError,
-    OpenMessageError,
+    BgpNotificationMessage, CeaseError, FiniteStateMachineError, HoldTimerExpiredError,
+    MessageHeaderError, OpenMessageError,
 };
 use netgauze_bgp_pkt::wire::deserializer::BgpMessageParsingError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{field} is {value}, but must be {allowed}")]
-    Invalid { field: &'static str, value: String, allowed: &'static str },
+    Invalid {
+        field: &'static str,
+        value: String,
+        allowed: &'static str,
+    },
     #[error("cannot set the TCP MD5 password, which needs a kernel with CONFIG_TCP_MD5SIG: {0}")]
     Md5(nix::Error),
     /// TCP MD5 drops a segment with a wrong or missing signature in silence, so the causes look alike.
@@ -27,16 +31,22 @@ pub enum Error {
     Notified(String),
     #[error("the router has ASN {found}, but the BGPPolicy says {expected}")]
     PeerAsn { found: u32, expected: u32 },
-    #[error("no route to the router with a TTL of {ttl}: if it is further away, raise the peer's multihopTTL")]
+    #[error(
+        "no route to the router with a TTL of {ttl}: if it is further away, raise the peer's multihopTTL"
+    )]
     Unreachable { ttl: u8 },
     #[error(
         "another BGP daemon on this Node peers with this router, or did so in the last 2 minutes, and a second session \
          would replace its own: advertise through that daemon with --egress-route-link"
     )]
     OtherDaemon,
-    #[error("the router's hold time is {0} s, but must be 3 s or more, so that it drops a failed Node's routes")]
+    #[error(
+        "the router's hold time is {0} s, but must be 3 s or more, so that it drops a failed Node's routes"
+    )]
     HoldTime(u16),
-    #[error("the router refuses the hold time: lower the router's minimum hold time, or raise holdTimeSeconds")]
+    #[error(
+        "the router refuses the hold time: lower the router's minimum hold time, or raise holdTimeSeconds"
+    )]
     HoldTimeRefused,
     #[error("the router has not enabled {0} unicast for this session")]
     Family(&'static str),
@@ -55,18 +65,31 @@ impl Error {
         let value = Box::default();
         Some(match self {
             Error::HoldTimer => {
-                Notification::HoldTimerExpiredError(HoldTimerExpiredError::Unspecific { sub_code: 0, value })
+                Notification::HoldTimerExpiredError(HoldTimerExpiredError::Unspecific {
+                    sub_code: 0,
+                    value,
+                })
             }
-            Error::PeerAsn { .. } => Notification::OpenMessageError(OpenMessageError::BadPeerAs { value }),
-            Error::OtherDaemon => Notification::CeaseError(CeaseError::ConnectionCollisionResolution { value }),
-            Error::HoldTime(_) => Notification::OpenMessageError(OpenMessageError::UnacceptableHoldTime { value }),
-            Error::Family(_) => Notification::OpenMessageError(OpenMessageError::UnsupportedCapability { value }),
+            Error::PeerAsn { .. } => {
+                Notification::OpenMessageError(OpenMessageError::BadPeerAs { value })
+            }
+            Error::OtherDaemon => {
+                Notification::CeaseError(CeaseError::ConnectionCollisionResolution { value })
+            }
+            Error::HoldTime(_) => {
+                Notification::OpenMessageError(OpenMessageError::UnacceptableHoldTime { value })
+            }
+            Error::Family(_) => {
+                Notification::OpenMessageError(OpenMessageError::UnsupportedCapability { value })
+            }
             Error::Length(length) => {
                 let value = length.to_be_bytes().into();
                 Notification::MessageHeaderError(MessageHeaderError::BadMessageLength { value })
             }
             Error::Malformed(error) => error.clone().into(),
-            Error::OutOfOrder => Notification::FiniteStateMachineError(FiniteStateMachineError::Unspecific { value }),
+            Error::OutOfOrder => {
+                Notification::FiniteStateMachineError(FiniteStateMachineError::Unspecific { value })
+            }
             Error::Invalid { .. }
             | Error::Md5(_)
             | Error::NoAnswer

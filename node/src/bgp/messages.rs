@@ -14,11 +14,13 @@ use netgauze_bgp_pkt::nlri::{Ipv4Unicast, Ipv4UnicastAddress, Ipv6Unicast, Ipv6U
 use netgauze_bgp_pkt::notification::{BgpNotificationMessage, OpenMessageError};
 use netgauze_bgp_pkt::open::{BgpOpenMessage, BgpOpenMessageParameter};
 use netgauze_bgp_pkt::path_attribute::{
-    As2PathSegment, As4Path, As4PathSegment, AsPath, AsPathSegmentType, LocalPreference, MpReach, MpUnreach,
-    MultiExitDiscriminator, NextHop, Origin, PathAttribute, PathAttributeValue,
+    As2PathSegment, As4Path, As4PathSegment, AsPath, AsPathSegmentType, LocalPreference, MpReach,
+    MpUnreach, MultiExitDiscriminator, NextHop, Origin, PathAttribute, PathAttributeValue,
 };
 use netgauze_bgp_pkt::update::BgpUpdateMessage;
-use netgauze_bgp_pkt::wire::deserializer::{BGP_MAX_MESSAGE_LENGTH, BGP_MIN_MESSAGE_LENGTH, BgpParsingContext};
+use netgauze_bgp_pkt::wire::deserializer::{
+    BGP_MAX_MESSAGE_LENGTH, BGP_MIN_MESSAGE_LENGTH, BgpParsingContext,
+};
 use netgauze_iana::address_family::AddressType;
 use netgauze_parse_utils::WritablePdu;
 use netgauze_parse_utils::reader::SliceReader;
@@ -46,12 +48,16 @@ pub enum Received {
 
 /// Takes the first message out of a buffer, if it is complete. A NOTIFICATION is an error.
 pub fn take_message(buffer: &mut Vec<u8>) -> Result<Option<Received>, Error> {
-    let Some(&[.., high, low, kind]) = buffer.first_chunk::<19>() else { return Ok(None) };
+    let Some(&[.., high, low, kind]) = buffer.first_chunk::<19>() else {
+        return Ok(None);
+    };
     let length = u16::from_be_bytes([high, low]);
     if !(BGP_MIN_MESSAGE_LENGTH..=BGP_MAX_MESSAGE_LENGTH).contains(&length) {
         return Err(Error::Length(length));
     }
-    let Some(bytes) = buffer.get(..usize::from(length)) else { return Ok(None) };
+    let Some(bytes) = buffer.get(..usize::from(length)) else {
+        return Ok(None);
+    };
     // The speaker learns no routes, so it skips UPDATEs unparsed: a parse error would end the session.
     let received = if kind == BgpMessageType::Update as u8 {
         Received::Update
@@ -67,7 +73,12 @@ pub fn take_message(buffer: &mut Vec<u8>) -> Result<Option<Received>, Error> {
             BgpMessage::Notification(notification) => {
                 // The names of the code and the subcode, without the router's data.
                 let text = format!("{notification:?}");
-                return Err(Error::Notified(text.split(' ').next().unwrap_or_default().replace('(', ", ")));
+                return Err(Error::Notified(
+                    text.split(' ')
+                        .next()
+                        .unwrap_or_default()
+                        .replace('(', ", "),
+                ));
             }
         }
     };
@@ -77,32 +88,62 @@ pub fn take_message(buffer: &mut Vec<u8>) -> Result<Option<Received>, Error> {
 
 /// Skips the capabilities that it cannot read, as RFC 5492 asks.
 pub fn parse(bytes: &[u8]) -> Result<BgpMessage, Error> {
-    let mut context = BgpParsingContext::new(true, HashMap::new(), HashMap::new(), true, true, false, true);
-    Ok(BgpMessage::parse(&mut SliceReader::new(bytes), &mut context)?)
+    let mut context = BgpParsingContext::new(
+        true,
+        HashMap::new(),
+        HashMap::new(),
+        true,
+        true,
+        false,
+        true,
+    );
+    Ok(BgpMessage::parse(
+        &mut SliceReader::new(bytes),
+        &mut context,
+    )?)
 }
 
 pub fn write_message(buffer: &mut Vec<u8>, message: &BgpMessage) {
-    message.write(buffer).expect("the speaker's messages are short");
+    message
+        .write(buffer)
+        .expect("the speaker's messages are short");
 }
 
 fn address_family(peering: &Peering) -> AddressType {
-    if peering.address.is_ipv4() { AddressType::Ipv4Unicast } else { AddressType::Ipv6Unicast }
+    if peering.address.is_ipv4() {
+        AddressType::Ipv4Unicast
+    } else {
+        AddressType::Ipv6Unicast
+    }
 }
 
 /// The OPEN that asks a router to keep the routes for `restart_time` after the connection is closed.
 pub fn build_open(peering: &Peering, has_restarted: bool, restart_time: Duration) -> BgpMessage {
-    let seconds = u16::try_from(restart_time.as_secs()).unwrap_or(u16::MAX).min(RESTART_SECONDS_MAX);
+    let seconds = u16::try_from(restart_time.as_secs())
+        .unwrap_or(u16::MAX)
+        .min(RESTART_SECONDS_MAX);
     // The kernel forwards without the agent. The End-of-RIB right after the OPEN removes stale routes.
-    let forwarding = [GracefulRestartAddressFamily::new(true, address_family(peering))];
-    let graceful_restart = GracefulRestartCapability::new(has_restarted, false, seconds, forwarding);
+    let forwarding = [GracefulRestartAddressFamily::new(
+        true,
+        address_family(peering),
+    )];
+    let graceful_restart =
+        GracefulRestartCapability::new(has_restarted, false, seconds, forwarding);
     let capabilities = BgpOpenMessageParameter::new_capabilities([
-        BgpCapability::MultiProtocolExtensions(MultiProtocolExtensionsCapability::new(address_family(peering))),
+        BgpCapability::MultiProtocolExtensions(MultiProtocolExtensionsCapability::new(
+            address_family(peering),
+        )),
         BgpCapability::RouteRefresh,
         BgpCapability::FourOctetAs(FourOctetAsCapability::new(peering.local_asn)),
         BgpCapability::GracefulRestartCapability(graceful_restart),
     ]);
     let asn = u16::try_from(peering.local_asn).unwrap_or(AS_TRANS);
-    BgpMessage::Open(BgpOpenMessage::new(asn, peering.hold_seconds, peering.router_id, [capabilities]))
+    BgpMessage::Open(BgpOpenMessage::new(
+        asn,
+        peering.hold_seconds,
+        peering.router_id,
+        [capabilities],
+    ))
 }
 
 /// The capabilities in a router's OPEN.
@@ -117,7 +158,10 @@ pub struct Capabilities {
 /// Checks a router's OPEN.
 pub fn validate_open(peering: &Peering, open: &BgpOpenMessage) -> Result<Capabilities, Error> {
     if open.my_asn4() != peering.asn {
-        return Err(Error::PeerAsn { found: open.my_asn4(), expected: peering.asn });
+        return Err(Error::PeerAsn {
+            found: open.my_asn4(),
+            expected: peering.asn,
+        });
     }
     if open.hold_time() < HOLD_SECONDS_MIN {
         return Err(Error::HoldTime(open.hold_time()));
@@ -128,7 +172,11 @@ pub fn validate_open(peering: &Peering, open: &BgpOpenMessage) -> Result<Capabil
             BgpCapability::FourOctetAs(_) => offered.four_octet_as = true,
             BgpCapability::GracefulRestartCapability(restart) => {
                 offered.graceful_restart = true;
-                if restart.address_families().iter().any(|it| it.address_type() == address_family(peering)) {
+                if restart
+                    .address_families()
+                    .iter()
+                    .any(|it| it.address_type() == address_family(peering))
+                {
                     offered.restart_time = Duration::from_secs(restart.time().into());
                 }
             }
@@ -140,7 +188,11 @@ pub fn validate_open(peering: &Peering, open: &BgpOpenMessage) -> Result<Capabil
         families.push(AddressType::Ipv4Unicast);
     }
     if !families.contains(&address_family(peering)) {
-        return Err(Error::Family(if peering.address.is_ipv4() { "IPv4" } else { "IPv6" }));
+        return Err(Error::Family(if peering.address.is_ipv4() {
+            "IPv4"
+        } else {
+            "IPv6"
+        }));
     }
     Ok(offered)
 }
@@ -165,17 +217,28 @@ pub fn build_announcement(
     let long_path = || [As4PathSegment::new(AsPathSegmentType::AsSequence, [asn])];
     let mut values = vec![
         PathAttributeValue::Origin(Origin::IGP),
-        PathAttributeValue::MultiExitDiscriminator(MultiExitDiscriminator::new(med_for_epoch(epoch))),
+        PathAttributeValue::MultiExitDiscriminator(MultiExitDiscriminator::new(med_for_epoch(
+            epoch,
+        ))),
     ];
     if is_internal {
-        values.push(PathAttributeValue::AsPath(AsPath::As4PathSegments(Box::default())));
-        values.push(PathAttributeValue::LocalPreference(LocalPreference::new(LOCAL_PREF)));
+        values.push(PathAttributeValue::AsPath(AsPath::As4PathSegments(
+            Box::default(),
+        )));
+        values.push(PathAttributeValue::LocalPreference(LocalPreference::new(
+            LOCAL_PREF,
+        )));
     } else if offered.four_octet_as {
-        values.push(PathAttributeValue::AsPath(AsPath::as4_path_segments(long_path())));
+        values.push(PathAttributeValue::AsPath(AsPath::as4_path_segments(
+            long_path(),
+        )));
     } else {
         let short = u16::try_from(asn).ok();
-        let segment = As2PathSegment::new(AsPathSegmentType::AsSequence, [short.unwrap_or(AS_TRANS)]);
-        values.push(PathAttributeValue::AsPath(AsPath::as2_path_segments([segment])));
+        let segment =
+            As2PathSegment::new(AsPathSegmentType::AsSequence, [short.unwrap_or(AS_TRANS)]);
+        values.push(PathAttributeValue::AsPath(AsPath::as2_path_segments([
+            segment,
+        ])));
         if short.is_none() {
             values.push(PathAttributeValue::As4Path(As4Path::new(long_path())));
         }
@@ -187,7 +250,11 @@ pub fn build_announcement(
             reachable.push(nlri);
         }
         (IpAddr::V6(next_hop_global), Nlri::V6(nlri)) => {
-            let reach = MpReach::Ipv6Unicast { next_hop_global, next_hop_local: None, nlri: Box::new([nlri]) };
+            let reach = MpReach::Ipv6Unicast {
+                next_hop_global,
+                next_hop_local: None,
+                nlri: Box::new([nlri]),
+            };
             values.push(PathAttributeValue::MpReach(reach));
         }
         _ => return None,
@@ -215,7 +282,13 @@ pub fn build_end_of_rib(peering: &Peering) -> BgpMessage {
 }
 
 fn build_ipv6_withdrawal(nlri: Box<[Ipv6UnicastAddress]>) -> BgpMessage {
-    build_update(Vec::new(), vec![PathAttributeValue::MpUnreach(MpUnreach::Ipv6Unicast { nlri })], Vec::new())
+    build_update(
+        Vec::new(),
+        vec![PathAttributeValue::MpUnreach(MpUnreach::Ipv6Unicast {
+            nlri,
+        })],
+        Vec::new(),
+    )
 }
 
 fn build_update(
@@ -224,8 +297,12 @@ fn build_update(
     reachable: Vec<Ipv4UnicastAddress>,
 ) -> BgpMessage {
     let attribute = |value: PathAttributeValue| {
-        let (optional, transitive) = (value.can_be_optional() == Some(true), value.can_be_transitive() == Some(true));
-        PathAttribute::from(optional, transitive, false, false, value).expect("the flags are those of the value")
+        let (optional, transitive) = (
+            value.can_be_optional() == Some(true),
+            value.can_be_transitive() == Some(true),
+        );
+        PathAttribute::from(optional, transitive, false, false, value)
+            .expect("the flags are those of the value")
     };
     let attributes: Vec<PathAttribute> = values.into_iter().map(attribute).collect();
     BgpMessage::Update(BgpUpdateMessage::new(withdrawn, attributes, reachable))
@@ -240,8 +317,14 @@ enum Nlri {
 impl Nlri {
     fn from_address(address: IpAddr) -> Option<Nlri> {
         Some(match address {
-            IpAddr::V4(four) => Nlri::V4(Ipv4UnicastAddress::new(None, Ipv4Unicast::from_net(four.into()).ok()?)),
-            IpAddr::V6(six) => Nlri::V6(Ipv6UnicastAddress::new(None, Ipv6Unicast::from_net(six.into()).ok()?)),
+            IpAddr::V4(four) => Nlri::V4(Ipv4UnicastAddress::new(
+                None,
+                Ipv4Unicast::from_net(four.into()).ok()?,
+            )),
+            IpAddr::V6(six) => Nlri::V6(Ipv6UnicastAddress::new(
+                None,
+                Ipv6Unicast::from_net(six.into()).ok()?,
+            )),
         })
     }
 }

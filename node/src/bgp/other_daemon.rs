@@ -28,15 +28,27 @@ fn has_socket(state: &str, matches: impl Fn(SocketAddr, SocketAddr) -> bool) -> 
         let (local, remote) = (fields.next()?, fields.next()?);
         Some(fields.next()? == state && matches(parse_endpoint(local)?, parse_endpoint(remote)?))
     };
-    let mut tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(std::fs::read_to_string);
+    let mut tables = ["/proc/net/tcp", "/proc/net/tcp6"]
+        .into_iter()
+        .flat_map(std::fs::read_to_string);
     tables.any(|table| table.lines().any(|line| is_match(line) == Some(true)))
 }
 
 /// The address is printed as 32-bit words in the machine's byte order.
 fn parse_endpoint(text: &str) -> Option<SocketAddr> {
     let (address, port) = text.split_once(':')?;
-    let word = |at: usize| u32::from_str_radix(address.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
-    let words: Vec<_> = (0..address.len()).step_by(8).map(word).collect::<Option<_>>()?;
+    let word = |at: usize| {
+        u32::from_str_radix(address.get(at..at + 8)?, 16)
+            .ok()
+            .map(u32::to_ne_bytes)
+    };
+    let words: Vec<_> = (0..address.len())
+        .step_by(8)
+        .map(word)
+        .collect::<Option<_>>()?;
     let address: IpAddr = from_octets(words.as_flattened())?;
-    Some(SocketAddr::new(address.to_canonical(), u16::from_str_radix(port, 16).ok()?))
+    Some(SocketAddr::new(
+        address.to_canonical(),
+        u16::from_str_radix(port, 16).ok()?,
+    ))
 }

@@ -24,8 +24,11 @@ use super::{messages, other_daemon};
 /// The restart time of all sessions but the last, so a crash leaves routes no longer than a power cut does.
 const RESTART_TIME: Duration = Duration::from_secs(HOLD_SECONDS_MIN as u64);
 /// A router refuses connections for a moment after a session has ended.
-const BACKOFF: ExponentialBackoff =
-    ExponentialBackoff { min: Duration::from_millis(50), max: Duration::from_secs(2), jitter: 0.25 };
+const BACKOFF: ExponentialBackoff = ExponentialBackoff {
+    min: Duration::from_millis(50),
+    max: Duration::from_secs(2),
+    jitter: 0.25,
+};
 /// How long the last session stays up. BGP acknowledges nothing, and a router that sees the close before it has
 /// processed the End-of-RIB drops the routes.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
@@ -55,13 +58,18 @@ pub enum Stop {
 
 impl Desired {
     pub fn peers(&self) -> &[Peer] {
-        if self.config.policy.is_empty() { &[] } else { &self.config.peers }
+        if self.config.policy.is_empty() {
+            &[]
+        } else {
+            &self.config.peers
+        }
     }
 
     /// Whether the peer is still wanted with these settings.
     fn has_peer(&self, config: &BgpConfig, peer: &Peer) -> bool {
         self.stop.is_none()
-            && (self.config.local_asn, &self.config.router_id) == (config.local_asn, &config.router_id)
+            && (self.config.local_asn, &self.config.router_id)
+                == (config.local_asn, &config.router_id)
             && self.peers().contains(peer)
     }
 }
@@ -71,8 +79,17 @@ pub fn peer_key(peer: &Peer) -> PeerKey {
 }
 
 /// Runs until the speaker stops, or the peer is removed or changed.
-pub async fn run(config: BgpConfig, peer: Peer, mut desired: watch::Receiver<Desired>, statuses: Arc<Statuses>) {
-    let task = Task { config, peer, statuses };
+pub async fn run(
+    config: BgpConfig,
+    peer: Peer,
+    mut desired: watch::Receiver<Desired>,
+    statuses: Arc<Statuses>,
+) {
+    let task = Task {
+        config,
+        peer,
+        statuses,
+    };
     match Peering::new(&task.config, &task.peer) {
         Ok(peering) => task.maintain_session(&peering, &mut desired).await,
         Err(error) => {
@@ -93,7 +110,11 @@ impl Task {
     async fn maintain_session(&self, peering: &Peering, desired: &mut watch::Receiver<Desired>) {
         // A new session would stop the router's restart timer, which bounds the routes of the previous agent.
         self.report_state(State::Idle, "the agent does not know its egress IPs yet");
-        drop(desired.wait_for(|it| it.routes.is_some() || !it.has_peer(&self.config, &self.peer)).await);
+        drop(
+            desired
+                .wait_for(|it| it.routes.is_some() || !it.has_peer(&self.config, &self.peer))
+                .await,
+        );
         let (mut failures, mut has_restarted, mut last_error) = (0_u32, true, String::new());
         let mut router_restart_end = Instant::now();
         loop {
@@ -119,16 +140,24 @@ impl Task {
                         ..self.build_status(State::Established, "")
                     });
                     let began = Instant::now();
-                    let Some(error) = self.serve_session(peering, &mut session, desired).await else {
+                    let Some(error) = self.serve_session(peering, &mut session, desired).await
+                    else {
                         return end_session(peering, session, desired).await;
                     };
                     // RFC 4724: only a connection that the router ends without a NOTIFICATION begins its restart.
                     let is_restart = match &error {
-                        Error::Io(it) => matches!(it.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe),
+                        Error::Io(it) => matches!(
+                            it.kind(),
+                            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
+                        ),
                         other => matches!(other, Error::Closed),
                     };
-                    router_restart_end =
-                        Instant::now() + if is_restart { session.capabilities.restart_time } else { Duration::ZERO };
+                    router_restart_end = Instant::now()
+                        + if is_restart {
+                            session.capabilities.restart_time
+                        } else {
+                            Duration::ZERO
+                        };
                     has_restarted = false;
                     last_error.clear();
                     // A router that ends each session at once, as for a prefix limit, must not cause a tight reconnect
@@ -146,28 +175,51 @@ impl Task {
                 last_error = text;
             }
             let is_router_restarting = Instant::now() < router_restart_end;
-            self.set_status(&BgpPeerStatus { is_router_restarting, ..self.build_status(State::Idle, &last_error) });
+            self.set_status(&BgpPeerStatus {
+                is_router_restarting,
+                ..self.build_status(State::Idle, &last_error)
+            });
             if let Some(session) = failed {
                 session.close(error.to_notification()).await;
             }
-            drop(timeout(BACKOFF.delay_after(failures), self.wait_until_removed(desired)).await);
+            drop(
+                timeout(
+                    BACKOFF.delay_after(failures),
+                    self.wait_until_removed(desired),
+                )
+                .await,
+            );
             failures = failures.saturating_add(1);
         }
     }
 
     /// Returns once no other daemon of this Node peers with the router, or the peer is unwanted.
-    async fn wait_for_other_daemon(&self, peering: &Peering, desired: &mut watch::Receiver<Desired>) {
+    async fn wait_for_other_daemon(
+        &self,
+        peering: &Peering,
+        desired: &mut watch::Receiver<Desired>,
+    ) {
         let (router, mut last_seen) = (peering.address, None::<Instant>);
         loop {
             let is_contested = desired.borrow().contested.contains(&router.ip());
-            if is_contested || spawn_blocking(move || other_daemon::has_session(router)).await.unwrap_or(true) {
+            if is_contested
+                || spawn_blocking(move || other_daemon::has_session(router))
+                    .await
+                    .unwrap_or(true)
+            {
                 last_seen = Some(Instant::now());
             } else if last_seen.is_none_or(|at| at.elapsed() > OTHER_DAEMON_TIMEOUT) {
                 return;
             }
             let idle = self.build_status(State::Idle, &Error::OtherDaemon.to_string());
-            self.set_status(&BgpPeerStatus { has_other_daemon: true, ..idle });
-            if timeout(OTHER_DAEMON_INTERVAL, self.wait_until_removed(desired)).await.is_ok() {
+            self.set_status(&BgpPeerStatus {
+                has_other_daemon: true,
+                ..idle
+            });
+            if timeout(OTHER_DAEMON_INTERVAL, self.wait_until_removed(desired))
+                .await
+                .is_ok()
+            {
                 return;
             }
         }
@@ -186,7 +238,10 @@ impl Task {
                 if desired.contested.contains(&peering.address.ip()) {
                     return Some(Error::OtherDaemon);
                 }
-                (desired.routes.clone().unwrap_or_default(), desired.has_peer(&self.config, &self.peer))
+                (
+                    desired.routes.clone().unwrap_or_default(),
+                    desired.has_peer(&self.config, &self.peer),
+                )
             };
             session.announce_routes(&routes);
             if !is_wanted {
@@ -200,7 +255,11 @@ impl Task {
     }
 
     async fn wait_until_removed(&self, desired: &mut watch::Receiver<Desired>) {
-        drop(desired.wait_for(|it| !it.has_peer(&self.config, &self.peer)).await);
+        drop(
+            desired
+                .wait_for(|it| !it.has_peer(&self.config, &self.peer))
+                .await,
+        );
     }
 
     fn report_state(&self, state: State, error: &str) {
@@ -212,7 +271,11 @@ impl Task {
     }
 
     fn build_status(&self, state: State, error: &str) -> BgpPeerStatus {
-        let is_ipv6 = self.peer.address.parse::<IpAddr>().is_ok_and(|it| it.to_canonical().is_ipv6());
+        let is_ipv6 = self
+            .peer
+            .address
+            .parse::<IpAddr>()
+            .is_ok_and(|it| it.to_canonical().is_ipv6());
         BgpPeerStatus {
             address: self.peer.address.clone(),
             port: self.peer.port,
@@ -227,14 +290,22 @@ impl Task {
 }
 
 /// Ends the session of a peer that is no longer wanted.
-async fn end_session(peering: &Peering, session: BgpSession<'_>, desired: &watch::Receiver<Desired>) {
+async fn end_session(
+    peering: &Peering,
+    session: BgpSession<'_>,
+    desired: &watch::Receiver<Desired>,
+) {
     let (stop, routes) = {
         let desired = desired.borrow();
         (desired.stop, desired.routes.clone().unwrap_or_default())
     };
     let cease = match stop {
-        None => CeaseError::OtherConfigurationChange { value: Box::default() },
-        Some(Stop::Withdraw) => CeaseError::AdministrativeShutdown { value: Box::default() },
+        None => CeaseError::OtherConfigurationChange {
+            value: Box::default(),
+        },
+        Some(Stop::Withdraw) => CeaseError::AdministrativeShutdown {
+            value: Box::default(),
+        },
         Some(Stop::Restart(time)) => {
             let needs_longer = time > RESTART_TIME && session.has_routes_to_keep();
             session.close(None).await;
@@ -244,7 +315,9 @@ async fn end_session(peering: &Peering, session: BgpSession<'_>, desired: &watch
             return;
         }
     };
-    session.close(Some(BgpNotificationMessage::CeaseError(cease))).await;
+    session
+        .close(Some(BgpNotificationMessage::CeaseError(cease)))
+        .await;
 }
 
 /// Opens and closes one more session, because only an OPEN can change the restart time. The router keeps the routes
@@ -259,7 +332,9 @@ async fn extend_restart(peering: &Peering, routes: &Routes, time: Duration) -> b
             sleep(BACKOFF.min).await;
         }
     };
-    let Ok(mut session) = timeout(RESTART_TIME, connecting).await else { return false };
+    let Ok(mut session) = timeout(RESTART_TIME, connecting).await else {
+        return false;
+    };
     session.announce_routes(routes);
     let has_lasted = timeout(SETTLE_TIME, session.serve()).await.is_err();
     session.close(None).await;

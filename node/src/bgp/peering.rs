@@ -29,17 +29,32 @@ pub struct Peering {
 
 impl Peering {
     pub fn new(config: &BgpConfig, peer: &Peer) -> Result<Peering, Error> {
-        let invalid = |field, value, allowed| Error::Invalid { field, value, allowed };
-        let router_id: Ipv4Addr = config
-            .router_id
+        let invalid = |field, value, allowed| Error::Invalid {
+            field,
+            value,
+            allowed,
+        };
+        let router_id: Ipv4Addr = config.router_id.parse().map_err(|_| {
+            invalid(
+                "the router ID",
+                format!("{:?}", config.router_id),
+                "an IPv4 address",
+            )
+        })?;
+        let address: IpAddr = peer
+            .address
             .parse()
-            .map_err(|_| invalid("the router ID", format!("{:?}", config.router_id), "an IPv4 address"))?;
-        let address: IpAddr =
-            peer.address.parse().map_err(|_| invalid("address", format!("{:?}", peer.address), "an IP address"))?;
-        let port = u16::try_from(peer.port).map_err(|_| invalid("port", peer.port.to_string(), "at most 65535"))?;
-        let ttl = u8::try_from(peer.ttl).map_err(|_| invalid("multihopTTL", peer.ttl.to_string(), "at most 255"))?;
+            .map_err(|_| invalid("address", format!("{:?}", peer.address), "an IP address"))?;
+        let port = u16::try_from(peer.port)
+            .map_err(|_| invalid("port", peer.port.to_string(), "at most 65535"))?;
+        let ttl = u8::try_from(peer.ttl)
+            .map_err(|_| invalid("multihopTTL", peer.ttl.to_string(), "at most 255"))?;
         if peer.password.len() > TCP_MD5SIG_MAXKEYLEN {
-            return Err(invalid("the password", format!("{} bytes long", peer.password.len()), "at most 80"));
+            return Err(invalid(
+                "the password",
+                format!("{} bytes long", peer.password.len()),
+                "at most 80",
+            ));
         }
         Ok(Peering {
             local_asn: config.local_asn,
@@ -48,7 +63,9 @@ impl Peering {
             asn: peer.asn,
             password: peer.password.clone(),
             ttl: (ttl > 0).then_some(ttl),
-            hold_seconds: u16::try_from(peer.hold_seconds).unwrap_or(u16::MAX).max(HOLD_SECONDS_MIN),
+            hold_seconds: u16::try_from(peer.hold_seconds)
+                .unwrap_or(u16::MAX)
+                .max(HOLD_SECONDS_MIN),
         })
     }
 

@@ -72,12 +72,18 @@ impl<'a> BgpSession<'a> {
     async fn handshake(&mut self, open: &BgpMessage, report: impl Fn(State)) -> Result<(), Error> {
         messages::write_message(&mut self.outbox, open);
         report(State::OpenSent);
-        let Received::Open(answer) = self.receive().await? else { return Err(Error::OutOfOrder) };
+        let Received::Open(answer) = self.receive().await? else {
+            return Err(Error::OutOfOrder);
+        };
         self.capabilities = messages::validate_open(self.peering, &answer)?;
-        self.hold_time = self.hold_time.min(Duration::from_secs(answer.hold_time().into()));
+        self.hold_time = self
+            .hold_time
+            .min(Duration::from_secs(answer.hold_time().into()));
         self.send_keepalive();
         report(State::OpenConfirm);
-        let Received::KeepAlive = self.receive().await? else { return Err(Error::OutOfOrder) };
+        let Received::KeepAlive = self.receive().await? else {
+            return Err(Error::OutOfOrder);
+        };
         Ok(())
     }
 
@@ -87,8 +93,10 @@ impl<'a> BgpSession<'a> {
         routes.retain(|address, _| self.peering.has_family_of(*address));
         let is_first = self.announced.is_none();
         let before = self.announced.take().unwrap_or_default();
-        for message in
-            before.keys().filter(|it| !routes.contains_key(*it)).filter_map(|it| messages::build_withdrawal(*it))
+        for message in before
+            .keys()
+            .filter(|it| !routes.contains_key(*it))
+            .filter_map(|it| messages::build_withdrawal(*it))
         {
             messages::write_message(&mut self.outbox, &message);
         }
@@ -105,7 +113,11 @@ impl<'a> BgpSession<'a> {
 
     /// Whether the router has routes that it would keep through a graceful restart.
     pub fn has_routes_to_keep(&self) -> bool {
-        self.capabilities.graceful_restart && self.announced.as_ref().is_some_and(|routes| !routes.is_empty())
+        self.capabilities.graceful_restart
+            && self
+                .announced
+                .as_ref()
+                .is_some_and(|routes| !routes.is_empty())
     }
 
     /// Keeps the session up, and returns why it has failed.
@@ -139,9 +151,13 @@ impl<'a> BgpSession<'a> {
     }
 
     fn send_route(&mut self, address: IpAddr, epoch: u64) {
-        if let Some(message) =
-            messages::build_announcement(self.peering, self.capabilities, self.next_hop, address, epoch)
-        {
+        if let Some(message) = messages::build_announcement(
+            self.peering,
+            self.capabilities,
+            self.next_hop,
+            address,
+            epoch,
+        ) {
             messages::write_message(&mut self.outbox, &message);
         }
     }

@@ -40,17 +40,30 @@ nix::setsockopt_impl!(
 pub async fn connect(peering: &Peering) -> Result<TcpStream, Error> {
     let socket = open_socket(peering)?;
     if !peering.password.is_empty() {
-        setsockopt(&socket, TcpMd5Sig, &tcp_md5sig(peering.address.ip(), &peering.password)).map_err(Error::Md5)?;
+        setsockopt(
+            &socket,
+            TcpMd5Sig,
+            &tcp_md5sig(peering.address.ip(), &peering.password),
+        )
+        .map_err(Error::Md5)?;
     }
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(peering.address)).await;
-    connected.map_err(|_| Error::NoAnswer)?.map_err(|error| match peering.ttl {
-        Some(ttl) if ttl < u8::MAX && error.kind() == io::ErrorKind::HostUnreachable => Error::Unreachable { ttl },
-        _ => error.into(),
-    })
+    connected
+        .map_err(|_| Error::NoAnswer)?
+        .map_err(|error| match peering.ttl {
+            Some(ttl) if ttl < u8::MAX && error.kind() == io::ErrorKind::HostUnreachable => {
+                Error::Unreachable { ttl }
+            }
+            _ => error.into(),
+        })
 }
 
 fn open_socket(peering: &Peering) -> io::Result<TcpSocket> {
-    let socket = if peering.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    let socket = if peering.address.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }?;
     match peering.ttl {
         Some(ttl) if peering.address.is_ipv4() => sockopt::set_ip_ttl(&socket, ttl.into())?,
         Some(ttl) => sockopt::set_ipv6_unicast_hops(&socket, Some(ttl))?,
@@ -64,7 +77,8 @@ fn open_socket(peering: &Peering) -> io::Result<TcpSocket> {
 
 fn tcp_md5sig(peer: IpAddr, key: &[u8]) -> [u8; TCP_MD5SIG_SIZE] {
     let mut option = [0; TCP_MD5SIG_SIZE];
-    let mut put = |offset: usize, bytes: &[u8]| option[offset..][..bytes.len()].copy_from_slice(bytes);
+    let mut put =
+        |offset: usize, bytes: &[u8]| option[offset..][..bytes.len()].copy_from_slice(bytes);
     // The offsets of `sin_addr` and `sin6_addr`.
     let (family, offset, address) = match peer {
         IpAddr::V4(four) => (AddressFamily::INET, 4, four.octets().to_vec()),
@@ -72,7 +86,12 @@ fn tcp_md5sig(peer: IpAddr, key: &[u8]) -> [u8; TCP_MD5SIG_SIZE] {
     };
     put(0, &family.as_raw().to_ne_bytes());
     put(offset, &address);
-    put(TCPM_KEYLEN, &u16::try_from(key.len()).expect("a peering's password is short").to_ne_bytes());
+    put(
+        TCPM_KEYLEN,
+        &u16::try_from(key.len())
+            .expect("a peering's password is short")
+            .to_ne_bytes(),
+    );
     put(TCPM_KEY, key);
     option
 }

@@ -25,11 +25,22 @@ pub struct Speaker {
 impl Speaker {
     /// Starts a speaker without peers.
     pub fn start() -> io::Result<Speaker> {
-        let ((desired, watched), statuses) = (watch::channel(Desired::default()), Arc::<Statuses>::default());
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let ((desired, watched), statuses) = (
+            watch::channel(Desired::default()),
+            Arc::<Statuses>::default(),
+        );
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
         let running = run(watched, statuses.clone());
-        let thread = thread::Builder::new().name("bgp".to_owned()).spawn(move || runtime.block_on(running))?;
-        Ok(Speaker { desired, statuses, thread: Arc::new(Mutex::new(Some(thread))) })
+        let thread = thread::Builder::new()
+            .name("bgp".to_owned())
+            .spawn(move || runtime.block_on(running))?;
+        Ok(Speaker {
+            desired,
+            statuses,
+            thread: Arc::new(Mutex::new(Some(thread))),
+        })
     }
 
     /// Replaces the configuration. Only the sessions whose settings change are reset.
@@ -53,8 +64,9 @@ impl Speaker {
 
     /// Leaves these routers to another daemon of the Node, which tries to connect to them.
     pub fn yield_routers(&self, routers: BTreeSet<IpAddr>) {
-        self.desired
-            .send_if_modified(|desired| std::mem::replace(&mut desired.contested, routers) != desired.contested);
+        self.desired.send_if_modified(|desired| {
+            std::mem::replace(&mut desired.contested, routers) != desired.contested
+        });
     }
 
     /// The state of each configured peer, in the order of their addresses as text.
@@ -72,7 +84,9 @@ impl Speaker {
     /// A restart takes about half a second, and under 5 s if a router does not answer.
     pub fn stop(&self, restart: Option<Duration>) {
         self.desired.send_modify(|desired| {
-            desired.stop.get_or_insert(restart.map_or(Stop::Withdraw, Stop::Restart));
+            desired
+                .stop
+                .get_or_insert(restart.map_or(Stop::Withdraw, Stop::Restart));
         });
         if let Some(thread) = self.thread.lock().take() {
             drop(thread.join());
@@ -93,7 +107,12 @@ async fn run(mut desired: watch::Receiver<Desired>, statuses: Arc<Statuses>) {
             for peer in desired.peers() {
                 let key = peer::peer_key(peer);
                 if running.insert(key.clone()) {
-                    let task = peer::run(desired.config.clone(), peer.clone(), watched.clone(), statuses.clone());
+                    let task = peer::run(
+                        desired.config.clone(),
+                        peer.clone(),
+                        watched.clone(),
+                        statuses.clone(),
+                    );
                     tasks.spawn(async move {
                         task.await;
                         key

@@ -42,11 +42,16 @@ struct Permit {
 
 impl Permit {
     fn from_fence(fence: &Fence) -> Permit {
-        Permit { carried: fence.allowed_ips().clone(), end: Permit::end(fence) }
+        Permit {
+            carried: fence.allowed_ips().clone(),
+            end: Permit::end(fence),
+        }
     }
 
     fn end(fence: &Fence) -> Option<Instant> {
-        fence.lease_end().filter(|_| !fence.allowed_ips().is_empty())
+        fence
+            .lease_end()
+            .filter(|_| !fence.allowed_ips().is_empty())
     }
 }
 
@@ -59,7 +64,10 @@ pub struct Permits {
 impl Permits {
     /// A handle that discards its updates, for an agent that has no advertiser.
     pub fn disconnected(fence: &Fence) -> Permits {
-        Permits { thread: channel().0, last: Permit::from_fence(fence) }
+        Permits {
+            thread: channel().0,
+            last: Permit::from_fence(fence),
+        }
     }
 
     pub fn update_from_fence(&mut self, fence: &Fence) {
@@ -103,26 +111,54 @@ impl Advertiser {
         fence: &Fence,
         changed: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Advertiser, Permits, JoinHandle<()>)> {
-        let (speaker, permit, file) = (Speaker::start()?, Permit::from_fence(fence), config_path(run_dir));
+        let (speaker, permit, file) = (
+            Speaker::start()?,
+            Permit::from_fence(fence),
+            config_path(run_dir),
+        );
         speaker.on_change(changed);
         if permit.carried.is_empty() {
             files::remove_if_exists(&file)?;
         }
-        let config = fs::read(&file).ok().and_then(|bytes| BgpConfig::decode(&*bytes).ok()).unwrap_or_default();
+        let config = fs::read(&file)
+            .ok()
+            .and_then(|bytes| BgpConfig::decode(&*bytes).ok())
+            .unwrap_or_default();
         speaker.configure(config.clone());
         let routes = Arc::new(Mutex::new(Routes {
             speaker: speaker.clone(),
             lifetimes: Lifetimes::open()?,
-            linger: if options.route_link.is_some() { Duration::ZERO } else { LINGER },
+            linger: if options.route_link.is_some() {
+                Duration::ZERO
+            } else {
+                LINGER
+            },
             permit: permit.clone(),
             hosted: None,
             announced: None,
         }));
         let (shared, (thread, permits)) = (routes.clone(), channel());
-        let handle = thread::Builder::new().name("advertiser".to_owned()).spawn(move || run(&shared, &permits))?;
-        let permits = Permits { thread: thread.clone(), last: permit };
+        let handle = thread::Builder::new()
+            .name("advertiser".to_owned())
+            .spawn(move || run(&shared, &permits))?;
+        let permits = Permits {
+            thread: thread.clone(),
+            last: permit,
+        };
         let (route_link, peering) = (options.route_link.clone(), BgpHealth::new(Instant::now()));
-        Ok((Advertiser { routes, thread, speaker, route_link, config, file, peering }, permits, handle))
+        Ok((
+            Advertiser {
+                routes,
+                thread,
+                speaker,
+                route_link,
+                config,
+                file,
+                peering,
+            },
+            permits,
+            handle,
+        ))
     }
 
     /// Removes the saved configuration, which has the peers' passwords.
@@ -132,7 +168,9 @@ impl Advertiser {
 
     /// The name of the link for routed IPs, if the Node advertises any.
     pub fn link_name(&self) -> Option<&str> {
-        self.route_link.as_deref().or((!self.config.policy.is_empty()).then_some(OWN_LINK))
+        self.route_link
+            .as_deref()
+            .or((!self.config.policy.is_empty()).then_some(OWN_LINK))
     }
 
     pub fn configure(&mut self, config: BgpConfig) {
@@ -149,7 +187,11 @@ impl Advertiser {
 
     /// Sets the routed IPs whose SNAT rules are programmed. Returns the IPs that the kernel rejects, which are not
     /// advertised.
-    pub fn set_hosted_ips(&self, hosted: LinkAddresses, is_any_missing: bool) -> Vec<(IpAddr, io::Error)> {
+    pub fn set_hosted_ips(
+        &self,
+        hosted: LinkAddresses,
+        is_any_missing: bool,
+    ) -> Vec<(IpAddr, io::Error)> {
         let mut routes = self.routes.lock();
         routes.hosted = Some(hosted);
         let refused = routes.update(is_any_missing);
@@ -166,13 +208,27 @@ impl Advertiser {
         // The Node's own daemon may have the only session that the router takes.
         let needs_session = self.route_link.is_none() && !self.config.policy.is_empty();
         let faults = Family::BOTH.map(|family| {
-            let hosts = hosted.iter().any(|(address, _)| Family::from_address(*address) == family);
-            needs_session.then(|| self.peering.check_family(family, &peers, hosts, now)).flatten()
+            let hosts = hosted
+                .iter()
+                .any(|(address, _)| Family::from_address(*address) == family);
+            needs_session
+                .then(|| self.peering.check_family(family, &peers, hosts, now))
+                .flatten()
         });
-        let has_routes =
-            |peer: &BgpPeerStatus| hosted.iter().any(|(it, _)| Family::from_address(*it).pick(peer.ipv4, peer.ipv6));
-        let has_no_restart_helper = peers.iter().any(|peer| peer.has_no_restart_helper && has_routes(peer));
-        AdvertisingStatus { link: self.link_name().map(str::to_owned), faults, peers, has_no_restart_helper }
+        let has_routes = |peer: &BgpPeerStatus| {
+            hosted
+                .iter()
+                .any(|(it, _)| Family::from_address(*it).pick(peer.ipv4, peer.ipv6))
+        };
+        let has_no_restart_helper = peers
+            .iter()
+            .any(|peer| peer.has_no_restart_helper && has_routes(peer));
+        AdvertisingStatus {
+            link: self.link_name().map(str::to_owned),
+            faults,
+            peers,
+            has_no_restart_helper,
+        }
     }
 
     pub fn yield_routers(&self, routers: BTreeSet<IpAddr>) {
@@ -203,20 +259,32 @@ struct Routes {
 
 impl Routes {
     fn update(&mut self, is_forced: bool) -> Vec<(IpAddr, io::Error)> {
-        let Some(hosted) = &self.hosted else { return Vec::new() };
+        let Some(hosted) = &self.hosted else {
+            return Vec::new();
+        };
         let (now, carried) = (Instant::now(), &self.permit.carried);
         let end = self.permit.end.unwrap_or(now);
-        let wanted: LinkAddresses =
-            hosted.iter().copied().filter(|(it, _)| now < end && carried.contains_key(it)).collect();
-        let epochs: Epochs = wanted.iter().map(|(address, _)| (*address, carried[address])).collect();
+        let wanted: LinkAddresses = hosted
+            .iter()
+            .copied()
+            .filter(|(it, _)| now < end && carried.contains_key(it))
+            .collect();
+        let epochs: Epochs = wanted
+            .iter()
+            .map(|(address, _)| (*address, carried[address]))
+            .collect();
         if self.announced.as_ref() != Some(&epochs) {
-            self.speaker.announce_routes(self.announced.insert(epochs).clone());
+            self.speaker
+                .announce_routes(self.announced.insert(epochs).clone());
         }
-        self.lifetimes.reconcile_addresses(wanted, end + self.linger, is_forced)
+        self.lifetimes
+            .reconcile_addresses(wanted, end + self.linger, is_forced)
     }
 
     fn lease_end(&self) -> Option<Instant> {
-        self.permit.end.filter(|_| self.announced.as_ref().is_some_and(|all| !all.is_empty()))
+        self.permit
+            .end
+            .filter(|_| self.announced.as_ref().is_some_and(|all| !all.is_empty()))
     }
 }
 
@@ -243,5 +311,9 @@ fn run(shared: &Mutex<Routes>, permits: &Receiver<Option<Permit>>) {
     // The kernel keeps forwarding for the rest of the last lease, which may be the restart lease.
     let mut routes = shared.lock();
     routes.update(true);
-    routes.speaker.stop(routes.lease_end().map(|end| end.saturating_duration_since(Instant::now())));
+    routes.speaker.stop(
+        routes
+            .lease_end()
+            .map(|end| end.saturating_duration_since(Instant::now())),
+    );
 }

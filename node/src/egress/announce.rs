@@ -87,10 +87,16 @@ impl Claim {
         self.next_deadline().filter(|due| *due <= now)?;
         let (phase, pause, frame): (_, _, Option<Frame>) = match self.phase {
             Phase::Probing(0) | Phase::Clear => (Phase::Clear, Duration::ZERO, None),
-            Phase::Probing(left) => (Phase::Probing(left - 1), self.probe_timeout, Some(frame::probe)),
-            Phase::Hosted(sent) => {
-                (Phase::Hosted(sent.saturating_add(1)), pause_after(sent), Some(frame::announcement))
-            }
+            Phase::Probing(left) => (
+                Phase::Probing(left - 1),
+                self.probe_timeout,
+                Some(frame::probe),
+            ),
+            Phase::Hosted(sent) => (
+                Phase::Hosted(sent.saturating_add(1)),
+                pause_after(sent),
+                Some(frame::announcement),
+            ),
         };
         self.phase = phase;
         self.last_frame_at = Some(now);
@@ -102,12 +108,19 @@ impl Claim {
     pub fn handle_conflict(&mut self, mac: Mac, now: Instant) -> bool {
         if !self.is_hosted() {
             let mac = format_mac(mac);
-            self.block(format!("address conflict: the host with MAC address {mac} already answers for this IP"), now);
+            self.block(
+                format!(
+                    "address conflict: the host with MAC address {mac} already answers for this IP"
+                ),
+                now,
+            );
             return false;
         }
 
         // Two hosts that defend one IP must not flood the LAN.
-        self.next_frame_at = self.next_frame_at.min(self.last_frame_at.map_or(now, |at| at + CONFLICT_BACKOFF));
+        self.next_frame_at = self
+            .next_frame_at
+            .min(self.last_frame_at.map_or(now, |at| at + CONFLICT_BACKOFF));
 
         // A static or routed IP may be on other hosts by design.
         let is_new = self.interface.is_some() && self.find_duplicate(now).is_none();
@@ -117,22 +130,28 @@ impl Claim {
 
     /// The MAC address of another host that has lately claimed the hosted IP.
     pub fn find_duplicate(&self, now: Instant) -> Option<String> {
-        self.duplicate.filter(|(_, at)| now < *at + DUPLICATE_MEMORY).map(|(mac, _)| format_mac(mac))
+        self.duplicate
+            .filter(|(_, at)| now < *at + DUPLICATE_MEMORY)
+            .map(|(mac, _)| format_mac(mac))
     }
 
     /// Call after the IP was added to its interface, and when its replies go astray.
     pub fn start_announcing(&mut self) {
-        (self.phase, self.blocker, self.next_frame_at) = (Claim::HOSTED, None, self.next_frame_at.min(Instant::now()));
+        (self.phase, self.blocker, self.next_frame_at) =
+            (Claim::HOSTED, None, self.next_frame_at.min(Instant::now()));
     }
 
     pub fn block(&mut self, why: String, now: Instant) {
-        (self.phase, self.blocker, self.next_frame_at) = (Claim::PROBING, Some(why), now + CONFLICT_BACKOFF);
+        (self.phase, self.blocker, self.next_frame_at) =
+            (Claim::PROBING, Some(why), now + CONFLICT_BACKOFF);
     }
 }
 
 /// The pause after the announcement that follows `sent` others.
 fn pause_after(sent: u8) -> Duration {
-    let Some(repeats) = sent.checked_sub(FRAME_COUNT - 1) else { return ANNOUNCE_INTERVAL };
+    let Some(repeats) = sent.checked_sub(FRAME_COUNT - 1) else {
+        return ANNOUNCE_INTERVAL;
+    };
     REPEAT_INTERVAL_MAX.min(REPEAT_INTERVAL_MIN * (1 << repeats.min(8)))
 }
 
@@ -143,25 +162,41 @@ fn format_mac(mac: Mac) -> String {
 #[test]
 fn an_address_is_announced_with_growing_pauses_and_when_another_host_claims_it() {
     let start = Instant::now();
-    let mut claim = Claim { interface: Some("eth0".to_owned()), ..Claim::new(1, Claim::HOSTED, start) };
+    let mut claim = Claim {
+        interface: Some("eth0".to_owned()),
+        ..Claim::new(1, Claim::HOSTED, start)
+    };
     let mut sent = Vec::new();
     for millis in (0..=260_000).step_by(100) {
         let now = start + Duration::from_millis(millis);
         if [200_000, 200_100].contains(&millis) {
-            assert_eq!(claim.handle_conflict([2, 0, 0, 0, 0, 0xab], now), millis == 200_000);
+            assert_eq!(
+                claim.handle_conflict([2, 0, 0, 0, 0, 0xab], now),
+                millis == 200_000
+            );
         }
         sent.extend(claim.next_frame(now).map(|_| millis));
     }
 
-    assert_eq!(sent, [0, 200, 400, 1_400, 3_400, 7_400, 15_400, 31_400, 63_400, 123_400, 183_400, 200_000, 201_000]);
-    let duplicates = [300, 400].map(|second| claim.find_duplicate(start + Duration::from_secs(second)));
+    assert_eq!(
+        sent,
+        [
+            0, 200, 400, 1_400, 3_400, 7_400, 15_400, 31_400, 63_400, 123_400, 183_400, 200_000,
+            201_000
+        ]
+    );
+    let duplicates =
+        [300, 400].map(|second| claim.find_duplicate(start + Duration::from_secs(second)));
     assert_eq!(duplicates, [Some("02:00:00:00:00:ab".to_owned()), None]);
 }
 
 #[test]
 fn an_address_is_clear_after_three_probes_that_nobody_answers() {
     let start = Instant::now();
-    let mut claim = Claim { interface: Some("eth0".to_owned()), ..Claim::new(1, Claim::PROBING, start) };
+    let mut claim = Claim {
+        interface: Some("eth0".to_owned()),
+        ..Claim::new(1, Claim::PROBING, start)
+    };
     let mut sent = Vec::new();
     for millis in 0..=1_260 {
         let now = start + Duration::from_millis(millis);
@@ -171,6 +206,13 @@ fn an_address_is_clear_after_three_probes_that_nobody_answers() {
         }
         sent.extend(claim.next_frame(now).map(|_| millis));
     }
-    assert_eq!((sent, claim.phase), (vec![0, 50, 100, 1_110, 1_160, 1_210], Phase::Clear));
-    assert!(claim.blocker.is_some_and(|why| why.contains("02:00:00:00:00:ab")));
+    assert_eq!(
+        (sent, claim.phase),
+        (vec![0, 50, 100, 1_110, 1_160, 1_210], Phase::Clear)
+    );
+    assert!(
+        claim
+            .blocker
+            .is_some_and(|why| why.contains("02:00:00:00:00:ab"))
+    );
 }

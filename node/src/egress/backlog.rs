@@ -12,7 +12,11 @@ use super::desired_state::{DesiredState, key_by_address};
 /// Transactions may follow each other closely for this long. Then comes a gap.
 const BURST_MAX: Duration = Duration::from_secs(5);
 /// While the churn lasts, every third gap is long enough for a very large dump or a very busy Node.
-const GAPS: [Duration; 3] = [Duration::from_secs(3), Duration::from_secs(3), Duration::from_secs(9)];
+const GAPS: [Duration; 3] = [
+    Duration::from_secs(3),
+    Duration::from_secs(3),
+    Duration::from_secs(9),
+];
 /// How long unknown sources stay on hold after the last awaited Pod, so that the next Pod needs no transaction.
 const LINGER: Duration = Duration::from_secs(10);
 
@@ -37,11 +41,29 @@ impl Backlog {
         }
         // Port blocks change with the churn.
         let path = |it: &v1::PodRoute| {
-            let others: Vec<_> =
-                it.by_destination.iter().map(|it| v1::DestinationRoute { port_block: 0, ..it.clone() }).collect();
-            (it.selected, it.source.clone(), it.egress_node.clone(), it.realised, it.shared_block, others)
+            let others: Vec<_> = it
+                .by_destination
+                .iter()
+                .map(|it| v1::DestinationRoute {
+                    port_block: 0,
+                    ..it.clone()
+                })
+                .collect();
+            (
+                it.selected,
+                it.source.clone(),
+                it.egress_node.clone(),
+                it.realised,
+                it.shared_block,
+                others,
+            )
         };
-        let has_changed = |(pod, route)| desired.routes.get(&pod).is_some_and(|it| path(it) != path(route));
+        let has_changed = |(pod, route)| {
+            desired
+                .routes
+                .get(&pod)
+                .is_some_and(|it| path(it) != path(route))
+        };
         self.is_urgent |= key_by_address(&order.routes, |it| &it.address).any(has_changed)
             || order.assignments.is_some()
             || order.topology.is_some()
@@ -53,8 +75,14 @@ impl Backlog {
 
     /// The time of the next call to [`Backlog::apply`].
     pub fn next_deadline(&self, desired: &DesiredState, now: Instant) -> Option<Instant> {
-        let hold_ends = self.lingers_until.filter(|_| desired.awaits_pods && !self.awaits_pods);
-        let wanted = if self.orders.is_empty() { hold_ends?.max(now) } else { now };
+        let hold_ends = self
+            .lingers_until
+            .filter(|_| desired.awaits_pods && !self.awaits_pods);
+        let wanted = if self.orders.is_empty() {
+            hold_ends?.max(now)
+        } else {
+            now
+        };
         match self.burst {
             Some((first, last)) if !self.is_urgent && wanted >= first + BURST_MAX => {
                 Some(wanted.max(last + GAPS[self.gap]))
@@ -64,17 +92,27 @@ impl Backlog {
     }
 
     pub fn apply(&mut self, desired: &mut DesiredState, now: Instant) {
-        self.orders.drain(..).for_each(|order| desired.apply_order(order));
-        desired.awaits_pods = self.awaits_pods || self.lingers_until.is_some_and(|until| now < until);
+        self.orders
+            .drain(..)
+            .for_each(|order| desired.apply_order(order));
+        desired.awaits_pods =
+            self.awaits_pods || self.lingers_until.is_some_and(|until| now < until);
         self.is_urgent = false;
     }
 
     pub fn record_transaction(&mut self, now: Instant) {
         let quiet = self.burst.map_or(Duration::MAX, |(_, last)| now - last);
-        let first = self.burst.filter(|_| quiet < GAPS[self.gap]).map_or(now, |(first, _)| first);
+        let first = self
+            .burst
+            .filter(|_| quiet < GAPS[self.gap])
+            .map_or(now, |(first, _)| first);
         if first == now {
             let has_waited = quiet < GAPS[self.gap] + Duration::from_secs(1);
-            self.gap = if has_waited { (self.gap + 1) % GAPS.len() } else { 0 };
+            self.gap = if has_waited {
+                (self.gap + 1) % GAPS.len()
+            } else {
+                0
+            };
         }
         self.burst = Some((first, now));
     }
@@ -86,14 +124,18 @@ mod tests {
 
     /// Pushes an order at every tenth of a second. Returns the tenths at which orders were applied.
     fn applied(tenths: u32, order: impl Fn(u32) -> Option<v1::NodeOrder>) -> Vec<(u32, bool)> {
-        let (start, mut backlog, mut desired) = (Instant::now(), Backlog::default(), DesiredState::default());
+        let (start, mut backlog, mut desired) =
+            (Instant::now(), Backlog::default(), DesiredState::default());
         let mut times = Vec::new();
         for tenth in 0..tenths {
             let now = start + Duration::from_millis(100) * tenth;
             if let Some(order) = order(tenth) {
                 backlog.push(order, &desired, now);
             }
-            if backlog.next_deadline(&desired, now).is_some_and(|due| due <= now) {
+            if backlog
+                .next_deadline(&desired, now)
+                .is_some_and(|due| due <= now)
+            {
                 backlog.apply(&mut desired, now);
                 backlog.record_transaction(now);
                 times.push((tenth, desired.awaits_pods));
@@ -103,21 +145,48 @@ mod tests {
     }
 
     fn route(pod: u32, selected: bool) -> v1::NodeOrder {
-        let route = v1::PodRoute { address: format!("10.0.0.{pod}"), selected, ..Default::default() };
-        v1::NodeOrder { routes: vec![route], ..Default::default() }
+        let route = v1::PodRoute {
+            address: format!("10.0.0.{pod}"),
+            selected,
+            ..Default::default()
+        };
+        v1::NodeOrder {
+            routes: vec![route],
+            ..Default::default()
+        }
     }
 
     #[test]
     fn churn_leaves_gaps_and_a_change_of_selection_waits_for_none() {
         let times = |order: &dyn Fn(u32) -> v1::NodeOrder| {
-            applied(300, |tenth| Some(order(tenth))).into_iter().map(|(tenth, _)| tenth).collect::<Vec<_>>()
+            applied(300, |tenth| Some(order(tenth)))
+                .into_iter()
+                .map(|(tenth, _)| tenth)
+                .collect::<Vec<_>>()
         };
         assert_eq!(
             times(&|tenth| route(tenth, false)),
-            (0..50).chain(79..129).chain(158..208).chain(297..300).collect::<Vec<_>>()
+            (0..50)
+                .chain(79..129)
+                .chain(158..208)
+                .chain(297..300)
+                .collect::<Vec<_>>()
         );
-        let with_change = times(&|tenth| if tenth == 60 { route(0, true) } else { route(tenth, false) });
-        assert_eq!(with_change, (0..50).chain([60]).chain(90..140).chain(169..219).collect::<Vec<_>>());
+        let with_change = times(&|tenth| {
+            if tenth == 60 {
+                route(0, true)
+            } else {
+                route(tenth, false)
+            }
+        });
+        assert_eq!(
+            with_change,
+            (0..50)
+                .chain([60])
+                .chain(90..140)
+                .chain(169..219)
+                .collect::<Vec<_>>()
+        );
     }
 
     #[test]
@@ -135,7 +204,10 @@ mod tests {
         };
         let mut desired = DesiredState::default();
         desired.apply_order(order("192.0.2.0/24", 8));
-        for (order, is_urgent) in [(order("192.0.2.0/24", 16), false), (order("192.0.2.0/25", 8), true)] {
+        for (order, is_urgent) in [
+            (order("192.0.2.0/24", 16), false),
+            (order("192.0.2.0/25", 8), true),
+        ] {
             let mut backlog = Backlog::default();
             backlog.push(order, &desired, Instant::now());
             assert_eq!(backlog.is_urgent, is_urgent);
@@ -144,7 +216,12 @@ mod tests {
 
     #[test]
     fn a_hold_begins_at_once_and_lingers() {
-        let order = |tenth| (tenth < 2).then(|| v1::NodeOrder { awaits_pods: Some(tenth == 0), ..Default::default() });
+        let order = |tenth| {
+            (tenth < 2).then(|| v1::NodeOrder {
+                awaits_pods: Some(tenth == 0),
+                ..Default::default()
+            })
+        };
         assert_eq!(applied(200, order), [(0, true), (1, true), (101, false)]);
     }
 }

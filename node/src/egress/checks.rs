@@ -16,8 +16,7 @@ use super::routing::{ExitError, check_vlan, choose_link, is_on_no_lan, leaves_cl
 use crate::netlink::ip::Family;
 use crate::netlink::tunnel;
 
-const KEEP_WARNING: &str =
-    "with --lease-without-quorum=keep, two Nodes may use the same routed IP: no ARP probe detects that";
+const KEEP_WARNING: &str = "with --lease-without-quorum=keep, two Nodes may use the same routed IP: no ARP probe detects that";
 
 /// The inputs of the checks other than the plan.
 pub struct Settings<'a> {
@@ -54,7 +53,11 @@ enum NodeFault<'a> {
     #[error("no interface with carrier has an {version} route out of the cluster")]
     NoRoute { version: &'static str },
     #[error("the gateway {gateway} does not answer on {link}: {} in --egress-interface", suggest_gateway_fix(*vlan))]
-    GatewayUnreachable { gateway: IpAddr, link: &'a str, vlan: Option<u16> },
+    GatewayUnreachable {
+        gateway: IpAddr,
+        link: &'a str,
+        vlan: Option<u16>,
+    },
     #[error(
         "{link} would not answer ARP for the pool: set net.ipv4.conf.all.arp_ignore and {} to 0 or 1",
         sysctl_key(link, "arp_ignore")
@@ -64,7 +67,10 @@ enum NodeFault<'a> {
     Ipv6Disabled { link: &'a str },
     #[error("forwarding is off: set net.{key}=1")]
     ForwardingOff { key: String },
-    #[error("forwarding is off on {link}: set {}=1", sysctl_key(link, "forwarding"))]
+    #[error(
+        "forwarding is off on {link}: set {}=1",
+        sysctl_key(link, "forwarding")
+    )]
     LinkForwardingOff { link: &'a str },
     #[error(
         "{link} has no default route, so its strict rp_filter drops replies: set {}=2",
@@ -80,32 +86,46 @@ enum NodeFault<'a> {
          /etc/firewalld/firewalld.conf (or IPv6_rpfilter=loose from firewalld 2.2), and restart it"
     )]
     StrictFirewalld,
-    #[error("the agent runs with --egress-cilium, so it applies no Egress: use a CiliumEgressGatewayPolicy instead")]
+    #[error(
+        "the agent runs with --egress-cilium, so it applies no Egress: use a CiliumEgressGatewayPolicy instead"
+    )]
     CiliumMode,
 }
 
 fn suggest_gateway_fix(vlan: Option<u16>) -> String {
     match vlan {
         Some(id) => format!("allow VLAN {id} on the Node's switch port, or name the trunk"),
-        None => "set the pool's subnetInfo.vlan, give the right interface an address there, or name it".to_owned(),
+        None => {
+            "set the pool's subnetInfo.vlan, give the right interface an address there, or name it"
+                .to_owned()
+        }
     }
 }
 
 pub fn read_sysctl(name: &str) -> Option<u32> {
-    std::fs::read_to_string(format!("/proc/sys/net/{name}")).ok()?.trim().parse().ok()
+    std::fs::read_to_string(format!("/proc/sys/net/{name}"))
+        .ok()?
+        .trim()
+        .parse()
+        .ok()
 }
 
 impl Plan<'_> {
     pub fn check_health(&self, node: &str, settings: &Settings) -> v1::NodeHealth {
         let unserved = self.checked_pools(node).filter_map(|pool| {
-            let why = pool.addresses.iter().find_map(|address| self.check_address(*address, pool, settings).err())?;
+            let why = pool
+                .addresses
+                .iter()
+                .find_map(|address| self.check_address(*address, pool, settings).err())?;
             Some((pool.name.clone(), why.to_string()))
         });
         let [ipv4_fault, ipv6_fault] = Family::BOTH.map(|family| {
-            let pods = self
-                .local_pods()
-                .filter(|(address, pod)| pod.is_selected() && Family::from_address(*address) == family);
-            let uses_tunnel = pods.map(|(_, pod)| pod.egress_nodes().next().is_some()).max();
+            let pods = self.local_pods().filter(|(address, pod)| {
+                pod.is_selected() && Family::from_address(*address) == family
+            });
+            let uses_tunnel = pods
+                .map(|(_, pod)| pod.egress_nodes().next().is_some())
+                .max();
             uses_tunnel
                 .and_then(|it| match settings.forwarding {
                     Some(_) => check_family(family, it, settings).err(),
@@ -115,20 +135,50 @@ impl Plan<'_> {
                 .unwrap_or_default()
         });
         let mut listed = self.orders.nodes.get(node).into_iter().flatten();
-        let taken = listed.find(|address| self.network.agent_addresses().any(|it| it.network.addr() == **address));
-        let warning =
-            taken.map(|it| format!("the kubelet reports egress IP {it} as a Node address: start it with --node-ip"));
-        let bridged = self.local_pods().filter(|(address, pod)| pod.is_selected() && self.is_bridged(*address));
-        let is_routed = |pool: &&Pool| pool.addresses.iter().any(|it| self.route_link(*it, pool, settings).is_some());
-        let routed_pools: Vec<_> = self.orders.named_pools.iter().filter(is_routed).map(|it| it.name.clone()).collect();
-        let is_on_uplink =
-            |it: &IpAddr| self.network.find_lan_address(*it).is_some_and(|own| self.uplinks.contains_key(&own.link));
+        let taken = listed.find(|address| {
+            self.network
+                .agent_addresses()
+                .any(|it| it.network.addr() == **address)
+        });
+        let warning = taken.map(|it| {
+            format!("the kubelet reports egress IP {it} as a Node address: start it with --node-ip")
+        });
+        let bridged = self
+            .local_pods()
+            .filter(|(address, pod)| pod.is_selected() && self.is_bridged(*address));
+        let is_routed = |pool: &&Pool| {
+            pool.addresses
+                .iter()
+                .any(|it| self.route_link(*it, pool, settings).is_some())
+        };
+        let routed_pools: Vec<_> = self
+            .orders
+            .named_pools
+            .iter()
+            .filter(is_routed)
+            .map(|it| it.name.clone())
+            .collect();
+        let is_on_uplink = |it: &IpAddr| {
+            self.network
+                .find_lan_address(*it)
+                .is_some_and(|own| self.uplinks.contains_key(&own.link))
+        };
         let is_on_lan = |pool: &&Pool| pool.addresses.iter().all(is_on_uplink);
-        let lan_pools = self.orders.named_pools.iter().filter(is_on_lan).map(|it| it.name.clone()).collect();
-        let unfenced = (self.options.keeps_without_quorum && !routed_pools.is_empty()).then(|| KEEP_WARNING.to_owned());
+        let lan_pools = self
+            .orders
+            .named_pools
+            .iter()
+            .filter(is_on_lan)
+            .map(|it| it.name.clone())
+            .collect();
+        let unfenced = (self.options.keeps_without_quorum && !routed_pools.is_empty())
+            .then(|| KEEP_WARNING.to_owned());
         let of_mode = match settings.forwarding {
             Some(_) => [self.check_pod_cidrs(), check_tcp_pickup(settings)],
-            None => [self.check_cilium_masquerading(), self.check_cilium_node_port()],
+            None => [
+                self.check_cilium_masquerading(),
+                self.check_cilium_node_port(),
+            ],
         };
 
         v1::NodeHealth {
@@ -138,7 +188,11 @@ impl Plan<'_> {
             unserved_pools: unserved.collect(),
             ipv4_fault,
             ipv6_fault,
-            warnings: warning.into_iter().chain(unfenced).chain(of_mode.into_iter().flatten()).collect(),
+            warnings: warning
+                .into_iter()
+                .chain(unfenced)
+                .chain(of_mode.into_iter().flatten())
+                .collect(),
             tunnel_port: self.options.tunnel_port.into(),
             except: self.options.except.iter().map(IpNet::to_string).collect(),
             bridged_pods: bridged.map(|(address, _)| address.to_string()).collect(),
@@ -151,15 +205,17 @@ impl Plan<'_> {
     /// All pools, except those in a VLAN for which this Node needs no link.
     fn checked_pools(&self, node: &str) -> impl Iterator<Item = &Pool> {
         let vlans = self.orders.vlans.get(node);
-        self.orders
-            .named_pools
-            .iter()
-            .filter(move |it| it.vlan.is_none_or(|id| vlans.is_some_and(|all| all.contains(&id))))
+        self.orders.named_pools.iter().filter(move |it| {
+            it.vlan
+                .is_none_or(|id| vlans.is_some_and(|all| all.contains(&id)))
+        })
     }
 
     /// Warns of a Pod whose IP is from a pool of the CNI that the agent does not know.
     fn check_pod_cidrs(&self) -> Option<String> {
-        let is_exempt = |pod: IpAddr| self.internal.contains(pod) || self.lans.iter().any(|lan| lan.contains(&pod));
+        let is_exempt = |pod: IpAddr| {
+            self.internal.contains(pod) || self.lans.iter().any(|lan| lan.contains(&pod))
+        };
         let (pod, _) = self.local_pods().find(|(pod, _)| !is_exempt(*pod))?;
         Some(format!(
             "Pod IP {pod} is not exempt, so selected Pods reach it from their egress IP: add the CNI's Pod CIDR to the \
@@ -171,11 +227,14 @@ impl Plan<'_> {
     /// private one, and on a link without the Node's IP the lowest (`getAddressesFromDevice`).
     fn check_cilium_masquerading(&self) -> Option<String> {
         let is_beside_node_ip = |address: IpAddr| {
-            self.network
-                .node_addresses()
-                .any(|it| it.network.contains(&address) && self.own_ips.contains(&it.network.addr()))
+            self.network.node_addresses().any(|it| {
+                it.network.contains(&address) && self.own_ips.contains(&it.network.addr())
+            })
         };
-        let (address, exit) = self.exits.iter().find(|(it, exit)| !exit.is_routed && !is_beside_node_ip(**it))?;
+        let (address, exit) = self
+            .exits
+            .iter()
+            .find(|(it, exit)| !exit.is_routed && !is_beside_node_ip(**it))?;
         Some(format!(
             "egress IP {address} is not in the subnet of the Node's IP, so check that the Node routes its traffic \
              through {}, and that Cilium does not masquerade other Pods to it (`cilium-dbg shell -- db/show node-addresses`)",
@@ -187,14 +246,24 @@ impl Plan<'_> {
     /// and the first of IPv6, which is the newest.
     fn check_cilium_node_port(&self) -> Option<String> {
         let is_preferred = |address: &IpAddr, link: u32| {
-            let mut own = self.network.node_addresses().filter(|it| it.link == link).map(|it| it.network.addr());
+            let mut own = self
+                .network
+                .node_addresses()
+                .filter(|it| it.link == link)
+                .map(|it| it.network.addr());
             address.is_ipv6() || own.all(|it| it.is_ipv6() || *address < it)
         };
 
         let leased = |address: &IpAddr| self.orders.assignments[address].epoch != 0;
-        let (address, _) =
-            self.exits.iter().find(|(it, exit)| leased(it) && !exit.is_routed && is_preferred(it, exit.link))?;
-        let remedy = if address.is_ipv4() { "use a pool above the Nodes' IPs" } else { "use a routed pool" };
+        let (address, _) = self
+            .exits
+            .iter()
+            .find(|(it, exit)| leased(it) && !exit.is_routed && is_preferred(it, exit.link))?;
+        let remedy = if address.is_ipv4() {
+            "use a pool above the Nodes' IPs"
+        } else {
+            "use a routed pool"
+        };
         Some(format!(
             "Cilium may take egress IP {address} as the source of NodePort and LoadBalancer connections, which break when \
              it moves: {remedy}"
@@ -202,8 +271,17 @@ impl Plan<'_> {
     }
 
     /// The name of the route link, if the address would be routed.
-    fn route_link<'s>(&self, address: IpAddr, pool: &Pool, settings: &'s Settings) -> Option<&'s str> {
-        settings.advertising.link.as_deref().filter(|_| is_on_no_lan(self.network, address, pool.gateway))
+    fn route_link<'s>(
+        &self,
+        address: IpAddr,
+        pool: &Pool,
+        settings: &'s Settings,
+    ) -> Option<&'s str> {
+        settings
+            .advertising
+            .link
+            .as_deref()
+            .filter(|_| is_on_no_lan(self.network, address, pool.gateway))
     }
 
     fn check_routed<'a>(
@@ -213,27 +291,45 @@ impl Plan<'_> {
         settings: &'a Settings,
     ) -> Result<(), NodeFault<'a>> {
         let (network, version) = (self.network, family.pick("IPv4", "IPv6"));
-        let of_link =
-            |link: &str, setting| (settings.sysctl)(&format!("{}/conf/{link}/{setting}", sysctl_directory(family)));
-        if !network.link_named(route_link).is_some_and(|link| network.has_carrier(link)) {
+        let of_link = |link: &str, setting| {
+            (settings.sysctl)(&format!(
+                "{}/conf/{link}/{setting}",
+                sysctl_directory(family)
+            ))
+        };
+        if !network
+            .link_named(route_link)
+            .is_some_and(|link| network.has_carrier(link))
+        {
             return Err(NodeFault::RouteLinkDown { link: route_link });
         }
         if family == Family::V6 && of_link(route_link, "disable_ipv6") == Some(1) {
             return Err(NodeFault::Ipv6Disabled { link: route_link });
         }
         check_family(family, true, settings)?;
-        let routes = network.main_routes.iter().filter(|it| Family::from_address(it.destination.addr()) == family);
+        let routes = network
+            .main_routes
+            .iter()
+            .filter(|it| Family::from_address(it.destination.addr()) == family);
         let routes = routes.filter(|it| it.gateway.is_some() || it.destination.prefix_len() == 0);
-        let links: BTreeSet<_> = routes.filter(|it| leaves_cluster(it, &self.internal)).map(|it| it.link).collect();
-        let working =
-            links.iter().filter(|link| network.has_carrier(**link)).map(|link| network.links[link].name.as_str());
+        let links: BTreeSet<_> = routes
+            .filter(|it| leaves_cluster(it, &self.internal))
+            .map(|it| it.link)
+            .collect();
+        let working = links
+            .iter()
+            .filter(|link| network.has_carrier(**link))
+            .map(|link| network.links[link].name.as_str());
         let working: Vec<_> = working.collect();
         if working.is_empty() {
             return Err(NodeFault::NoRoute { version });
         }
         // A reply may come in by any of them.
         let forwards_ipv4 = family == Family::V4 && settings.forwarding.is_some();
-        if let Some(name) = working.into_iter().find(|it| forwards_ipv4 && of_link(it, "forwarding") == Some(0)) {
+        if let Some(name) = working
+            .into_iter()
+            .find(|it| forwards_ipv4 && of_link(it, "forwarding") == Some(0))
+        {
             return Err(NodeFault::LinkForwardingOff { link: name });
         }
         settings.advertising.faults[family.pick(0, 1)]
@@ -241,47 +337,81 @@ impl Plan<'_> {
             .map_or(Ok(()), |fault| Err(NodeFault::AdvertisingStatus(fault)))
     }
 
-    fn check_address<'a>(&'a self, address: IpAddr, pool: &Pool, settings: &'a Settings) -> Result<(), NodeFault<'a>> {
+    fn check_address<'a>(
+        &'a self,
+        address: IpAddr,
+        pool: &Pool,
+        settings: &'a Settings,
+    ) -> Result<(), NodeFault<'a>> {
         if let Some(route_link) = self.route_link(address, pool, settings) {
             return self.check_routed(Family::from_address(address), route_link, settings);
         }
         check_vlan(settings.vlan_errors, pool.vlan)?;
         let link = choose_link(self.network, self.options, address, pool.gateway, pool.vlan)?;
-        let Some(name) = self.network.links.get(&link).map(|it| &it.name) else { return Ok(()) };
+        let Some(name) = self.network.links.get(&link).map(|it| &it.name) else {
+            return Ok(());
+        };
         let family = Family::from_address(address);
-        let of_link =
-            |link: &str, setting| (settings.sysctl)(&format!("{}/conf/{link}/{setting}", sysctl_directory(family)));
+        let of_link = |link: &str, setting| {
+            (settings.sysctl)(&format!(
+                "{}/conf/{link}/{setting}",
+                sysctl_directory(family)
+            ))
+        };
         if !self.network.has_carrier(link) {
             return Err(NodeFault::NoCarrier { link: name });
         }
-        if let Some(gateway) = pool.gateway.filter(|it| settings.silent_gateways.contains(&it.addr().to_string())) {
-            return Err(NodeFault::GatewayUnreachable { gateway: gateway.addr(), link: name, vlan: pool.vlan });
+        if let Some(gateway) = pool
+            .gateway
+            .filter(|it| settings.silent_gateways.contains(&it.addr().to_string()))
+        {
+            return Err(NodeFault::GatewayUnreachable {
+                gateway: gateway.addr(),
+                link: name,
+                vlan: pool.vlan,
+            });
         }
         check_family(family, true, settings)?;
-        let defaults = self.network.main_routes.iter().filter(|it| it.destination == family.default_route());
+        let defaults = self
+            .network
+            .main_routes
+            .iter()
+            .filter(|it| it.destination == family.default_route());
         let is_second = defaults.map(|route| route.link != link).min() == Some(true);
         // The IP is added as a /32, so with 2 only a Node IP can put the asker into its subnet.
         let ignores_arp = match of_link(name, "arp_ignore").max(of_link("all", "arp_ignore")) {
-            Some(2) => self.network.find_lan_address(address).is_none_or(|own| own.link != link),
+            Some(2) => self
+                .network
+                .find_lan_address(address)
+                .is_none_or(|own| own.link != link),
             setting => setting == Some(8),
         };
 
         match family {
             Family::V4 if ignores_arp => Err(NodeFault::ArpIgnored { link: name }),
             Family::V4 if settings.forwarding.is_none() => Ok(()),
-            Family::V4 if of_link(name, "forwarding") == Some(0) => Err(NodeFault::LinkForwardingOff { link: name }),
-            Family::V4 if is_second && of_link(name, "rp_filter").max(of_link("all", "rp_filter")) == Some(1) => {
+            Family::V4 if of_link(name, "forwarding") == Some(0) => {
+                Err(NodeFault::LinkForwardingOff { link: name })
+            }
+            Family::V4
+                if is_second
+                    && of_link(name, "rp_filter").max(of_link("all", "rp_filter")) == Some(1) =>
+            {
                 Err(NodeFault::StrictRpFilter { link: name })
             }
             // The routing rules have no exception for a bridge.
             Family::V4
                 if pool.gateway.is_some()
                     && self.bridge_at(link).is_some()
-                    && ["src_valid_mark", "rp_filter"].iter().all(|it| of_link("all", it) == Some(1)) =>
+                    && ["src_valid_mark", "rp_filter"]
+                        .iter()
+                        .all(|it| of_link("all", it) == Some(1)) =>
             {
                 Err(NodeFault::SrcValidMark { link: name })
             }
-            Family::V6 if of_link(name, "disable_ipv6") == Some(1) => Err(NodeFault::Ipv6Disabled { link: name }),
+            Family::V6 if of_link(name, "disable_ipv6") == Some(1) => {
+                Err(NodeFault::Ipv6Disabled { link: name })
+            }
             _ => Ok(()),
         }
     }
@@ -296,17 +426,34 @@ fn check_tcp_pickup(settings: &Settings) -> Option<String> {
 }
 
 /// Checks what the agent's own forwarding needs.
-fn check_family<'a>(family: Family, uses_tunnel: bool, settings: &Settings<'a>) -> Result<(), NodeFault<'a>> {
-    let Some(forwarding) = &settings.forwarding else { return Ok(()) };
+fn check_family<'a>(
+    family: Family,
+    uses_tunnel: bool,
+    settings: &Settings<'a>,
+) -> Result<(), NodeFault<'a>> {
+    let Some(forwarding) = &settings.forwarding else {
+        return Ok(());
+    };
     if let Some(error) = forwarding.tunnel_error.filter(|_| uses_tunnel) {
         return Err(NodeFault::Tunnel(error));
     }
     // IPv4 forwards by the setting of the incoming link, and IPv6 by the global one.
-    let link = if uses_tunnel && family == Family::V4 { Some(tunnel::NAME) } else { None };
-    let names =
-        ["all"].into_iter().chain(link).map(|link| format!("{}/conf/{link}/forwarding", sysctl_directory(family)));
-    match names.into_iter().find(|name| (settings.sysctl)(name) == Some(0)) {
-        Some(name) => Err(NodeFault::ForwardingOff { key: name.replace('/', ".") }),
+    let link = if uses_tunnel && family == Family::V4 {
+        Some(tunnel::NAME)
+    } else {
+        None
+    };
+    let names = ["all"]
+        .into_iter()
+        .chain(link)
+        .map(|link| format!("{}/conf/{link}/forwarding", sysctl_directory(family)));
+    match names
+        .into_iter()
+        .find(|name| (settings.sysctl)(name) == Some(0))
+    {
+        Some(name) => Err(NodeFault::ForwardingOff {
+            key: name.replace('/', "."),
+        }),
         None if uses_tunnel && family == Family::V6 && forwarding.has_strict_firewalld => {
             Err(NodeFault::StrictFirewalld)
         }

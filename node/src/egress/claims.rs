@@ -37,19 +37,38 @@ pub struct Claims {
 
 impl Claims {
     /// Adopts the previous agent's addresses, and keeps advertising the routed ones.
-    pub fn inherit(carried: &Epochs, network: &Network, options: &GatewayOptions, advertiser: Advertiser) -> Claims {
-        let installed = carried.iter().filter(|(it, _)| network.addresses.iter().any(|own| own.network.addr() == **it));
+    pub fn inherit(
+        carried: &Epochs,
+        network: &Network,
+        options: &GatewayOptions,
+        advertiser: Advertiser,
+    ) -> Claims {
+        let installed = carried.iter().filter(|(it, _)| {
+            network
+                .addresses
+                .iter()
+                .any(|own| own.network.addr() == **it)
+        });
         let mut claims = Claims {
-            all: installed.map(|(it, epoch)| (*it, Claim::new(*epoch, Claim::HOSTED, Instant::now()))).collect(),
-            inherited: network.agent_addresses().map(|it| (it.network.addr(), it.link)).collect(),
+            all: installed
+                .map(|(it, epoch)| (*it, Claim::new(*epoch, Claim::HOSTED, Instant::now())))
+                .collect(),
+            inherited: network
+                .agent_addresses()
+                .map(|it| (it.network.addr(), it.link))
+                .collect(),
             lifetime: u32::try_from(options.restart_lease.as_secs()).unwrap_or(0) + LINGER,
             probe_timeout: PROBE_TIMEOUT,
             is_suspended: false,
             advertiser,
         };
-        let route_link = claims.advertiser.link_name().and_then(|name| network.link_named(name));
+        let route_link = claims
+            .advertiser
+            .link_name()
+            .and_then(|name| network.link_named(name));
         for (address, claim) in &mut claims.all {
-            let is_there = route_link.is_some_and(|link| claims.inherited.contains(&(*address, link)));
+            let is_there =
+                route_link.is_some_and(|link| claims.inherited.contains(&(*address, link)));
             claim.is_routed = is_there && is_on_no_lan(network, *address, None);
         }
         claims.advertise_routed(network, &claims.inherited());
@@ -63,17 +82,30 @@ impl Claims {
 
     /// The previous agent's addresses that are still claimed, each with its link.
     pub fn inherited(&self) -> BTreeSet<(IpAddr, u32)> {
-        self.inherited.iter().copied().filter(|(address, _)| self.all.contains_key(address)).collect()
+        self.inherited
+            .iter()
+            .copied()
+            .filter(|(address, _)| self.all.contains_key(address))
+            .collect()
     }
 
     /// Learns from the previous agent's routes which shared ports the inherited IPs use.
     pub fn inherit_shared_ports(&mut self, routes: &[v1::PodRoute]) {
         for route in routes {
-            let others = route.by_destination.iter().map(|it| (&it.source, it.realised, it.shared_block));
+            let others = route
+                .by_destination
+                .iter()
+                .map(|it| (&it.source, it.realised, it.shared_block));
             let paths = others.chain([(&route.source, route.realised, route.shared_block)]);
 
-            for (source, _, block) in paths.filter(|(_, is_realised, block)| *is_realised && *block != 0) {
-                if let Some(claim) = source.parse().ok().and_then(|address| self.all.get_mut(&address)) {
+            for (source, _, block) in
+                paths.filter(|(_, is_realised, block)| *is_realised && *block != 0)
+            {
+                if let Some(claim) = source
+                    .parse()
+                    .ok()
+                    .and_then(|address| self.all.get_mut(&address))
+                {
                     claim.continuity.record_used_block(block);
                 }
             }
@@ -83,13 +115,18 @@ impl Claims {
     /// Moves the claims that a new epoch continues into that epoch.
     pub fn follow_epochs(&mut self, orders: &DesiredState) {
         for (address, assignment) in orders.assignments.iter().filter(|(_, it)| it.is_continued) {
-            self.all.entry(*address).and_modify(|claim| claim.epoch = assignment.epoch);
+            self.all
+                .entry(*address)
+                .and_modify(|claim| claim.epoch = assignment.epoch);
         }
     }
 
     /// The IPs of pools that this Node hosts. A static IP never leaves its Node.
     pub fn list_leased(&self) -> impl Iterator<Item = (IpAddr, &Claim)> {
-        self.all.iter().filter(|(_, it)| it.is_hosted() && it.epoch != 0).map(|(address, it)| (*address, it))
+        self.all
+            .iter()
+            .filter(|(_, it)| it.is_hosted() && it.epoch != 0)
+            .map(|(address, it)| (*address, it))
     }
 
     /// A warning for each hosted IP that another host has claimed lately.
@@ -115,7 +152,11 @@ impl Claims {
             let epoch = orders.assignments[&address].epoch;
             let claim = self.all.entry(address).or_insert_with(|| {
                 // The previous Node answered for a handed-over IP until a moment ago, so no other host has taken it.
-                let phase = if orders.hand_overs.contains_key(&address) { Phase::Clear } else { Claim::PROBING };
+                let phase = if orders.hand_overs.contains_key(&address) {
+                    Phase::Clear
+                } else {
+                    Claim::PROBING
+                };
                 Claim::new(epoch, phase, now)
             });
             if let Some(received) = orders.hand_overs.remove(&address) {
@@ -123,13 +164,21 @@ impl Claims {
                 claim.continuity.receive(received, is_hosted);
             }
 
-            let link = exit.as_ref().ok().and_then(|exit| network.links.get(&exit.link));
-            let was_routed = std::mem::replace(&mut claim.is_routed, exit.as_ref().is_ok_and(|exit| exit.is_routed));
+            let link = exit
+                .as_ref()
+                .ok()
+                .and_then(|exit| network.links.get(&exit.link));
+            let was_routed = std::mem::replace(
+                &mut claim.is_routed,
+                exit.as_ref().is_ok_and(|exit| exit.is_routed),
+            );
             if was_routed && !claim.is_routed {
                 claim.phase = Claim::PROBING;
             }
             let is_on_lan = epoch != 0 && !claim.is_routed;
-            claim.interface = link.filter(|_| is_on_lan && is_leased).map(|link| link.name.clone());
+            claim.interface = link
+                .filter(|_| is_on_lan && is_leased)
+                .map(|link| link.name.clone());
             claim.probe_timeout = self.probe_timeout;
             let mac = link.and_then(|link| link.mac);
             if std::mem::replace(&mut claim.mac, mac) != mac && claim.is_hosted() {
@@ -159,23 +208,31 @@ impl Claims {
         wanted: &BTreeSet<(IpAddr, u32)>,
     ) -> io::Result<bool> {
         let routed = self.advertise_routed(network, wanted);
-        let mut present: BTreeMap<_, _> =
-            network.agent_addresses().map(|it| ((it.network.addr(), it.link), it.seconds_left)).collect();
+        let mut present: BTreeMap<_, _> = network
+            .agent_addresses()
+            .map(|it| ((it.network.addr(), it.link), it.seconds_left))
+            .collect();
         for (address, link) in present.keys().filter(|it| !wanted.contains(it)) {
             routing::remove_address(netlink, *link, *address)?;
         }
         let has_changed = !present.keys().eq(wanted);
-        for key @ &(address, link) in routing::find_misplaced(network).intersection(&(wanted - &routed)) {
+        for key @ &(address, link) in
+            routing::find_misplaced(network).intersection(&(wanted - &routed))
+        {
             routing::remove_address(netlink, link, address)?;
             present.remove(key);
         }
-        for key @ &(address, link) in
-            wanted.difference(&routed).filter(|it| present.get(it).is_none_or(|left| *left < self.lifetime))
+        for key @ &(address, link) in wanted
+            .difference(&routed)
+            .filter(|it| present.get(it).is_none_or(|left| *left < self.lifetime))
         {
-            let result = routing::put_address(netlink, network, link, address, self.lifetime + LINGER);
+            let result =
+                routing::put_address(netlink, network, link, address, self.lifetime + LINGER);
             match (result, self.all.get_mut(&address)) {
                 (Err(error), Some(claim)) => claim.block(error.to_string(), Instant::now()),
-                (Ok(()), Some(claim)) if claim.is_hosted() && !present.contains_key(key) => claim.start_announcing(),
+                (Ok(()), Some(claim)) if claim.is_hosted() && !present.contains_key(key) => {
+                    claim.start_announcing()
+                }
                 _ => {}
             }
         }
@@ -184,11 +241,24 @@ impl Claims {
 
     /// Passes the routed IPs in `wanted` to the advertiser, and returns them.
     fn advertise_routed(&mut self, network: &Network, wanted: &LinkAddresses) -> LinkAddresses {
-        let is_routed = |address: &IpAddr| self.all.get(address).is_some_and(|claim| claim.is_routed);
-        let routed: LinkAddresses = wanted.iter().copied().filter(|(address, _)| is_routed(address)).collect();
-        let present: LinkAddresses = network.agent_addresses().map(|it| (it.network.addr(), it.link)).collect();
-        for (address, error) in self.advertiser.set_hosted_ips(routed.clone(), !routed.is_subset(&present)) {
-            self.all.entry(address).and_modify(|claim| claim.block(error.to_string(), Instant::now()));
+        let is_routed =
+            |address: &IpAddr| self.all.get(address).is_some_and(|claim| claim.is_routed);
+        let routed: LinkAddresses = wanted
+            .iter()
+            .copied()
+            .filter(|(address, _)| is_routed(address))
+            .collect();
+        let present: LinkAddresses = network
+            .agent_addresses()
+            .map(|it| (it.network.addr(), it.link))
+            .collect();
+        for (address, error) in self
+            .advertiser
+            .set_hosted_ips(routed.clone(), !routed.is_subset(&present))
+        {
+            self.all
+                .entry(address)
+                .and_modify(|claim| claim.block(error.to_string(), Instant::now()));
         }
         routed
     }
@@ -196,10 +266,20 @@ impl Claims {
     /// Sends the probes and announcements that are due. Returns whether a claim has become clear.
     pub fn send_frames(&mut self, lan: &Lan, now: Instant, which: fn(&Claim) -> bool) -> bool {
         let (mut frames, mut has_cleared) = (Vec::new(), false);
-        for (address, claim) in self.all.iter_mut().filter(|(_, claim)| claim.phase != Phase::Clear && which(claim)) {
+        for (address, claim) in self
+            .all
+            .iter_mut()
+            .filter(|(_, claim)| claim.phase != Phase::Clear && which(claim))
+        {
             let frame = claim.next_frame(now);
             has_cleared |= claim.phase == Phase::Clear;
-            frames.extend(claim.interface.as_deref().zip(frame).map(|(interface, frame)| (interface, frame, *address)));
+            frames.extend(
+                claim
+                    .interface
+                    .as_deref()
+                    .zip(frame)
+                    .map(|(interface, frame)| (interface, frame, *address)),
+            );
         }
         if !frames.is_empty()
             && let Err(error) = lan.send(frames)

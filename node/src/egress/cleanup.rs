@@ -23,16 +23,26 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
         transaction.remove_table(id);
         ignore_not_found(transaction.commit(&netfilter))
     };
-    network.agent_addresses().try_for_each(|it| routing::remove_address(&route, it.link, it.network.addr()))?;
+    network
+        .agent_addresses()
+        .try_for_each(|it| routing::remove_address(&route, it.link, it.network.addr()))?;
     [BRIDGE, INET, TUNNEL].into_iter().try_for_each(remove)?;
     let pods: BTreeSet<_> = inet.set_elements(SELECTED).map(|(pod, _)| pod).collect();
     // A connection to a Service needs its entry, and has none of ours unless its source is translated.
     let is_ours = |it: &Connection| it.original_destination == it.server || it.source != it.client;
-    Entry::remove_all(&netfilter, &Entry::list(&netfilter, |it| pods.contains(&it.client.ip()) && is_ours(it))?)?;
+    Entry::remove_all(
+        &netfilter,
+        &Entry::list(&netfilter, |it| {
+            pods.contains(&it.client.ip()) && is_ours(it)
+        })?,
+    )?;
     routing::set_rules(&route, &[])?;
     // A link loses its routes with its last IPv4 address.
     let mut network = Network::read(&route)?;
-    network.our_routes.iter().try_for_each(|it| routing::remove_route(&route, it))?;
+    network
+        .our_routes
+        .iter()
+        .try_for_each(|it| routing::remove_route(&route, it))?;
     tunnel::remove(&route, &network)?;
     route_link::remove(&route, &mut network)?;
     vlan::reconcile_links(&route, &mut network, None, &BTreeSet::new())?;

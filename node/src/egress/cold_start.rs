@@ -53,10 +53,20 @@ fn checkpoint_path(directory: &Directory) -> PathBuf {
 impl ColdStart {
     pub fn open(node: String, directory: Directory) -> io::Result<ColdStart> {
         let (file, (writer, queue)) = (checkpoint_path(&directory), channel());
-        let checkpoint = fs::read(&file).ok().and_then(|bytes| v1::NodeOrder::decode(&*bytes).ok());
+        let checkpoint = fs::read(&file)
+            .ok()
+            .and_then(|bytes| v1::NodeOrder::decode(&*bytes).ok());
         let checkpoint = checkpoint.filter(|it| it.topology.is_some());
-        thread::Builder::new().name("checkpoint".to_owned()).spawn(move || run_checkpoint_writer(&file, &queue))?;
-        Ok(ColdStart { node, directory, grace_end: Instant::now() + LEADER_GRACE, checkpoint, writer })
+        thread::Builder::new()
+            .name("checkpoint".to_owned())
+            .spawn(move || run_checkpoint_writer(&file, &queue))?;
+        Ok(ColdStart {
+            node,
+            directory,
+            grace_end: Instant::now() + LEADER_GRACE,
+            checkpoint,
+            writer,
+        })
     }
 
     /// Removes the checkpoint. An agent without the gateway would let it go stale.
@@ -66,17 +76,19 @@ impl ColdStart {
 
     /// Brings the checkpoint up to date with a leader's orders. A Node whose journal is empty needs none.
     pub(super) fn save_checkpoint(&mut self, orders: &DesiredState) {
-        let has_records = fs::read_dir(self.directory.journal()).is_ok_and(|mut records| records.next().is_some());
+        let has_records = fs::read_dir(self.directory.journal())
+            .is_ok_and(|mut records| records.next().is_some());
         let checkpoint = has_records.then(|| build_checkpoint(&self.node, orders));
         if checkpoint == self.checkpoint {
             return;
         }
-        let listed = std::mem::replace(&mut self.checkpoint, checkpoint.clone()).unwrap_or_default().routes;
+        let listed = std::mem::replace(&mut self.checkpoint, checkpoint.clone())
+            .unwrap_or_default()
+            .routes;
         let is_revoked = key_by_address(listed, |it| &it.address).any(|(address, old)| {
-            orders
-                .routes
-                .get(&address)
-                .is_some_and(|it| it.pod_uid == old.pod_uid && strip_egress_ips(it) != strip_egress_ips(&old))
+            orders.routes.get(&address).is_some_and(|it| {
+                it.pod_uid == old.pod_uid && strip_egress_ips(it) != strip_egress_ips(&old)
+            })
         });
         let (done, written) = channel();
         if self.writer.send((checkpoint, done)).is_ok() && is_revoked {
@@ -95,10 +107,16 @@ impl ColdStart {
         if Instant::now() < self.grace_end || state.readings().has_inherited {
             return Ok(());
         }
-        let Some(orders) = self.build_desired_state(&self.directory.records()?, options) else { return Ok(()) };
+        let Some(orders) = self.build_desired_state(&self.directory.records()?, options) else {
+            return Ok(());
+        };
         let plan = Plan::new(&self.node, options, &orders, network, [].into());
         tables::write_tables(netfilter, &plan, None, &[].into())?;
-        let pods: HashMap<_, _> = orders.routes.into_iter().map(|(address, it)| (address, it.pod_uid)).collect();
+        let pods: HashMap<_, _> = orders
+            .routes
+            .into_iter()
+            .map(|(address, it)| (address, it.pod_uid))
+            .collect();
         if std::mem::replace(&mut state.readings().restored, pods).is_empty() {
             warn!(
                 "no leader is reachable; starting known Pods from the checkpoint, and dropping the external traffic of \
@@ -110,19 +128,29 @@ impl ColdStart {
     }
 
     /// Builds a desired state from the checkpoint and the journal. It has no egress IP.
-    pub(super) fn build_desired_state(&self, journal: &[Record], options: &GatewayOptions) -> Option<DesiredState> {
+    pub(super) fn build_desired_state(
+        &self,
+        journal: &[Record],
+        options: &GatewayOptions,
+    ) -> Option<DesiredState> {
         let checkpoint = self.checkpoint.as_ref().filter(|_| !journal.is_empty())?;
-        let listed: HashMap<IpAddr, _> = key_by_address(&checkpoint.routes, |it| &it.address).collect();
+        let listed: HashMap<IpAddr, _> =
+            key_by_address(&checkpoint.routes, |it| &it.address).collect();
         let mut routes = Vec::new();
         for Record { add, addresses, .. } in journal {
             for address in addresses.iter().map(|it| it.address.addr()) {
-                let known = listed.get(&address).filter(|it| it.pod_uid == add.pod.uid && !options.drops_unknown_pods);
+                let known = listed
+                    .get(&address)
+                    .filter(|it| it.pod_uid == add.pod.uid && !options.drops_unknown_pods);
                 let route = v1::PodRoute {
                     address: address.to_string(),
                     pod_uid: add.pod.uid.clone(),
                     node: self.node.clone(),
                     ..known.map_or_else(
-                        || v1::PodRoute { selected: true, ..v1::PodRoute::default() },
+                        || v1::PodRoute {
+                            selected: true,
+                            ..v1::PodRoute::default()
+                        },
                         |it| strip_egress_ips(it),
                     )
                 };
@@ -133,7 +161,11 @@ impl ColdStart {
         routes.sort_by_key(|(is_unknown, _)| *is_unknown);
         let routes = routes.into_iter().map(|(_, route)| route).collect();
         let mut orders = DesiredState::default();
-        orders.apply_order(v1::NodeOrder { topology: checkpoint.topology.clone(), routes, ..v1::NodeOrder::default() });
+        orders.apply_order(v1::NodeOrder {
+            topology: checkpoint.topology.clone(),
+            routes,
+            ..v1::NodeOrder::default()
+        });
         Some(orders)
     }
 }
@@ -147,11 +179,30 @@ fn build_checkpoint(node: &str, orders: &DesiredState) -> v1::NodeOrder {
         addresses: texts(all),
         vlans: Vec::new(),
     });
-    let (nodes, networks, pools) = (nodes.collect(), texts(&orders.networks), texts(&orders.pools));
-    let topology = Some(v1::Topology { nodes, networks, pools, ..v1::Topology::default() });
-    let has_bypass = |it: &v1::PodRoute| !it.selected || it.by_destination.iter().any(|it| it.egress.is_empty());
-    let routes = orders.routes.values().filter(|it| it.node == node && has_bypass(it)).map(strip_egress_ips).collect();
-    v1::NodeOrder { topology, routes, ..v1::NodeOrder::default() }
+    let (nodes, networks, pools) = (
+        nodes.collect(),
+        texts(&orders.networks),
+        texts(&orders.pools),
+    );
+    let topology = Some(v1::Topology {
+        nodes,
+        networks,
+        pools,
+        ..v1::Topology::default()
+    });
+    let has_bypass =
+        |it: &v1::PodRoute| !it.selected || it.by_destination.iter().any(|it| it.egress.is_empty());
+    let routes = orders
+        .routes
+        .values()
+        .filter(|it| it.node == node && has_bypass(it))
+        .map(strip_egress_ips)
+        .collect();
+    v1::NodeOrder {
+        topology,
+        routes,
+        ..v1::NodeOrder::default()
+    }
 }
 
 /// The result drops the traffic that would use an egress IP, and does not change in a failover.
@@ -179,11 +230,17 @@ fn run_checkpoint_writer(file: &Path, writes: &Receiver<Write>) {
             Err(RecvTimeoutError::Disconnected) => return,
             first => first.ok(),
         };
-        let (mut checkpoints, _done): (Vec<_>, Vec<_>) = first.into_iter().chain(writes.try_iter()).unzip();
+        let (mut checkpoints, _done): (Vec<_>, Vec<_>) =
+            first.into_iter().chain(writes.try_iter()).unzip();
         let is_retry = checkpoints.is_empty();
-        let Some(checkpoint) = checkpoints.pop().or(unwritten.take()) else { continue };
+        let Some(checkpoint) = checkpoints.pop().or(unwritten.take()) else {
+            continue;
+        };
         let put = |it: &v1::NodeOrder| files::write_atomically(file, &it.encode_to_vec(), 0o600);
-        if let Err(error) = checkpoint.as_ref().map_or_else(|| files::remove_if_exists(file), put) {
+        if let Err(error) = checkpoint
+            .as_ref()
+            .map_or_else(|| files::remove_if_exists(file), put)
+        {
             let removed = files::remove_if_exists(file);
             if !is_retry {
                 warn!(%error, ?removed, "cannot write the checkpoint; after a reboot, Pods will wait for the leader");

@@ -55,7 +55,12 @@ enum ConntrackAction {
 
 impl Mapping {
     /// `None` for traffic that bypasses the gateway, or that is from another Node and has no SNAT here.
-    fn from_path(address: IpAddr, pod: &Pod, path: &Path, before: Option<&Mapping>) -> Option<Mapping> {
+    fn from_path(
+        address: IpAddr,
+        pod: &Pod,
+        path: &Path,
+        before: Option<&Mapping>,
+    ) -> Option<Mapping> {
         let source = match path.verdict {
             Verdict::Snat(source) => source,
             Verdict::Tunnel | Verdict::Drop if pod.is_local => address,
@@ -64,14 +69,28 @@ impl Mapping {
         let is_open = path.is_realised || source != address;
         let host_node = (pod.is_local && is_open).then(|| path.egress_node.to_owned());
         let (uid, egress) = (Some(pod.route.pod_uid.clone()), path.egress.to_owned());
-        let mut mapping = Mapping { uid, is_local: pod.is_local, egress, source, host_node, egress_ip: None };
-        let previous = before.filter(|it| mapping.has_same_egress(it)).and_then(|it| it.egress_ip);
-        mapping.egress_ip = if mapping.host_node.is_some() { path.source } else { previous };
+        let mut mapping = Mapping {
+            uid,
+            is_local: pod.is_local,
+            egress,
+            source,
+            host_node,
+            egress_ip: None,
+        };
+        let previous = before
+            .filter(|it| mapping.has_same_egress(it))
+            .and_then(|it| it.egress_ip);
+        mapping.egress_ip = if mapping.host_node.is_some() {
+            path.source
+        } else {
+            previous
+        };
         Some(mapping)
     }
 
     fn has_same_egress(&self, before: &Mapping) -> bool {
-        let is_same_egress = self.egress == before.egress || self.egress.is_empty() || before.egress.is_empty();
+        let is_same_egress =
+            self.egress == before.egress || self.egress.is_empty() || before.egress.is_empty();
         before.uid.is_none() || (self.uid == before.uid && is_same_egress)
     }
 
@@ -82,18 +101,27 @@ impl Mapping {
 
     /// Whether the earlier mapping's connections need no update. Listing them adds milliseconds to a move.
     fn is_unchanged_from(&self, before: &Mapping) -> bool {
-        let has_same_host =
-            self.source == before.source && (self.host_node.is_none() || self.host_node == before.host_node);
+        let has_same_host = self.source == before.source
+            && (self.host_node.is_none() || self.host_node == before.host_node);
         before.uid.is_some() && self.has_same_external_source(before) && has_same_host
     }
 
     /// `source` is the connection's source IP after NAT on this Node.
-    fn choose_action(&self, before: Option<&Mapping>, pod: IpAddr, source: IpAddr) -> ConntrackAction {
-        let was_right = |it: &Mapping| source == it.source || (it.uid.is_none() && Some(source) == self.egress_ip);
+    fn choose_action(
+        &self,
+        before: Option<&Mapping>,
+        pod: IpAddr,
+        source: IpAddr,
+    ) -> ConntrackAction {
+        let was_right = |it: &Mapping| {
+            source == it.source || (it.uid.is_none() && Some(source) == self.egress_ip)
+        };
         let has_moved = self.is_local && (source == pod || self.source == pod);
         if source == self.source {
             ConntrackAction::Keep
-        } else if has_moved && before.is_some_and(|it| self.has_same_external_source(it) && was_right(it)) {
+        } else if has_moved
+            && before.is_some_and(|it| self.has_same_external_source(it) && was_right(it))
+        {
             ConntrackAction::Rewrite(self.source)
         } else {
             ConntrackAction::Delete
@@ -111,8 +139,14 @@ impl ConntrackSweeper {
             host_node: None,
             egress_ip: None,
         };
-        let mappings = claimed.iter().map(|(pod, claimed)| (*pod, claimed.map(|it| it.then(|| mapping(*pod)))));
-        ConntrackSweeper { mappings: mappings.collect(), needs_full_sweep: false, outdated: HashSet::new() }
+        let mappings = claimed
+            .iter()
+            .map(|(pod, claimed)| (*pod, claimed.map(|it| it.then(|| mapping(*pod)))));
+        ConntrackSweeper {
+            mappings: mappings.collect(),
+            needs_full_sweep: false,
+            outdated: HashSet::new(),
+        }
     }
 
     pub fn request_full_sweep(&mut self) {
@@ -123,7 +157,9 @@ impl ConntrackSweeper {
     pub fn deselected_traffic(&self, plan: &Plan) -> SelectedTraffic {
         let deselected = plan.local_pods().filter_map(|(address, pod)| {
             let before = self.mappings.get(&address)?;
-            let lost = pod.paths.zip(before, |path, then| path.verdict == Verdict::Bypass && then.is_some());
+            let lost = pod.paths.zip(before, |path, then| {
+                path.verdict == Verdict::Bypass && then.is_some()
+            });
             (lost.uniform_value() != Some(&false)).then_some((address, lost))
         });
         deselected.collect()
@@ -133,8 +169,13 @@ impl ConntrackSweeper {
     pub fn record_outdated(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
         let reselected = self.reselected_traffic(&self.build_mappings(plan));
         if !reselected.is_empty() {
-            let entries = Entry::list(netlink, |it| look_up_connection(&reselected, it) == Some(&true))?;
-            self.outdated = entries.iter().map(|entry| connection_key(&entry.connection)).collect();
+            let entries = Entry::list(netlink, |it| {
+                look_up_connection(&reselected, it) == Some(&true)
+            })?;
+            self.outdated = entries
+                .iter()
+                .map(|entry| connection_key(&entry.connection))
+                .collect();
         }
         Ok(())
     }
@@ -142,14 +183,17 @@ impl ConntrackSweeper {
     fn build_mappings(&self, plan: &Plan) -> Mappings {
         let all = plan.pods.iter().map(|(&address, pod)| {
             let mappings = match self.mappings.get(&address) {
-                Some(before) => {
-                    pod.paths.zip(before, |path, then| Mapping::from_path(address, pod, path, then.as_ref()))
-                }
-                None => pod.paths.map(|path| Mapping::from_path(address, pod, path, None)),
+                Some(before) => pod.paths.zip(before, |path, then| {
+                    Mapping::from_path(address, pod, path, then.as_ref())
+                }),
+                None => pod
+                    .paths
+                    .map(|path| Mapping::from_path(address, pod, path, None)),
             };
             (address, mappings)
         });
-        all.filter(|(_, mappings)| mappings.values().any(Option::is_some)).collect()
+        all.filter(|(_, mappings)| mappings.values().any(Option::is_some))
+            .collect()
     }
 
     /// Returns the traffic that a sweep would inspect, and the traffic that it would end.
@@ -164,7 +208,11 @@ impl ConntrackSweeper {
     /// The traffic whose earlier connections must end, whatever their NAT is.
     fn reselected_traffic(&self, now: &Mappings) -> SelectedTraffic {
         self.compare_mappings(now, |pod, now, before| {
-            now.is_some_and(|now| before.map_or(now.source == pod, |before| !now.has_same_external_source(before)))
+            now.is_some_and(|now| {
+                before.map_or(now.source == pod, |before| {
+                    !now.has_same_external_source(before)
+                })
+            })
         })
     }
 
@@ -184,12 +232,22 @@ impl ConntrackSweeper {
         test: impl Fn(IpAddr, Option<&Mapping>, Option<&Mapping>) -> bool,
     ) -> SelectedTraffic {
         let present = now.iter().map(|(&pod, now)| match self.mappings.get(&pod) {
-            Some(before) => (pod, now.zip(before, |now, then| test(pod, now.as_ref(), then.as_ref()))),
+            Some(before) => (
+                pod,
+                now.zip(before, |now, then| test(pod, now.as_ref(), then.as_ref())),
+            ),
             None => (pod, now.map(|now| test(pod, now.as_ref(), None))),
         });
-        let gone = self.mappings.iter().filter(|(pod, _)| !now.contains_key(*pod));
-        let gone = gone.map(|(&pod, before)| (pod, before.map(|then| test(pod, None, then.as_ref()))));
-        present.chain(gone).filter(|(_, holds)| holds.uniform_value() != Some(&false)).collect()
+        let gone = self
+            .mappings
+            .iter()
+            .filter(|(pod, _)| !now.contains_key(*pod));
+        let gone =
+            gone.map(|(&pod, before)| (pod, before.map(|then| test(pod, None, then.as_ref()))));
+        present
+            .chain(gone)
+            .filter(|(_, holds)| holds.uniform_value() != Some(&false))
+            .collect()
     }
 
     /// Deletes the connections whose external source has changed, and rewrites the NAT of the others.
@@ -200,8 +258,14 @@ impl ConntrackSweeper {
     pub fn sweep(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
         let now = self.build_mappings(plan);
         let changed = self.changed_traffic(&now);
-        let is_affected = |it: &Connection| look_up_connection(&changed, it) == Some(&true) && !is_exempt(plan, it);
-        let entries = if changed.is_empty() { Vec::new() } else { Entry::list(netlink, is_affected)? };
+        let is_affected = |it: &Connection| {
+            look_up_connection(&changed, it) == Some(&true) && !is_exempt(plan, it)
+        };
+        let entries = if changed.is_empty() {
+            Vec::new()
+        } else {
+            Entry::list(netlink, is_affected)?
+        };
 
         let mut rewritten = Vec::new();
         let mut ended = Vec::new();
@@ -209,18 +273,26 @@ impl ConntrackSweeper {
         let mut resetting = BTreeSet::new();
         for entry in entries {
             let (connection, pod) = (entry.connection, entry.connection.client.ip());
-            let [mapping, before] =
-                [&now, &self.mappings].map(|all| look_up_connection(all, &connection).and_then(Option::as_ref));
+            let [mapping, before] = [&now, &self.mappings]
+                .map(|all| look_up_connection(all, &connection).and_then(Option::as_ref));
             let mapping = mapping.filter(|_| !self.outdated.contains(&connection_key(&connection)));
-            let action =
-                mapping.map_or(ConntrackAction::Delete, |it| it.choose_action(before, pod, connection.source.ip()));
+            let action = mapping.map_or(ConntrackAction::Delete, |it| {
+                it.choose_action(before, pod, connection.source.ip())
+            });
             match action {
                 ConntrackAction::Keep => {}
                 ConntrackAction::Rewrite(source)
-                    if connection.can_be_added() && (source == pod || !has_shared_port(plan, &connection)) =>
+                    if connection.can_be_added()
+                        && (source == pod || !has_shared_port(plan, &connection)) =>
                 {
                     let source = SocketAddr::new(source, connection.source.port());
-                    rewritten.push((entry, Connection { source, ..connection }));
+                    rewritten.push((
+                        entry,
+                        Connection {
+                            source,
+                            ..connection
+                        },
+                    ));
                 }
                 ConntrackAction::Rewrite(_) | ConntrackAction::Delete => {
                     if connection.is_open() && plan.pods.get(&pod).is_some_and(|it| it.is_local) {
@@ -245,20 +317,31 @@ impl ConntrackSweeper {
         if let Err(error) = tickle::send_to_clients(&tickled) {
             warn!(%error, "failed to send tickle ACKs; some connections stall until their Pod sends");
         }
-        *self = ConntrackSweeper { mappings: now, needs_full_sweep: false, outdated: HashSet::new() };
+        *self = ConntrackSweeper {
+            mappings: now,
+            needs_full_sweep: false,
+            outdated: HashSet::new(),
+        };
         Ok(())
     }
 }
 
 /// The value for a connection's Pod, and its destination after DNAT.
-fn look_up_connection<'a, T>(pods: &'a BTreeMap<IpAddr, Ranges<T>>, connection: &Connection) -> Option<&'a T> {
-    pods.get(&connection.client.ip()).map(|it| it.value_at(connection.server.ip()))
+fn look_up_connection<'a, T>(
+    pods: &'a BTreeMap<IpAddr, Ranges<T>>,
+    connection: &Connection,
+) -> Option<&'a T> {
+    pods.get(&connection.client.ip())
+        .map(|it| it.value_at(connection.server.ip()))
 }
 
 /// Whether the previous Egress Node chose the connection's port. The port that it has here may have been another Pod's.
 fn has_shared_port(plan: &Plan, it: &Connection) -> bool {
-    plan.pods.get(&it.client.ip()).is_some_and(|pod| pod.paths.value_at(it.server.ip()).ports.shared != 0)
-        && SourcePorts::of(SHARED_BLOCK).is_some_and(|shared| shared.range_with(it.source.port()).is_some())
+    plan.pods
+        .get(&it.client.ip())
+        .is_some_and(|pod| pod.paths.value_at(it.server.ip()).ports.shared != 0)
+        && SourcePorts::of(SHARED_BLOCK)
+            .is_some_and(|shared| shared.range_with(it.source.port()).is_some())
 }
 
 fn connection_key(it: &Connection) -> (u8, SocketAddr, SocketAddr) {
@@ -270,37 +353,116 @@ fn is_exempt(plan: &Plan, it: &Connection) -> bool {
     let server = it.server.ip();
     let is_plain = (it.source, it.server) == (it.client, it.original_destination);
     plan.internal.contains(server)
-        || plan.network.node_addresses().any(|own| own.network.addr() == server)
-        || (is_plain && plan.lans.iter().any(|lan| lan.contains(&server)) && plan.is_bridged(it.client.ip()))
+        || plan
+            .network
+            .node_addresses()
+            .any(|own| own.network.addr() == server)
+        || (is_plain
+            && plan.lans.iter().any(|lan| lan.contains(&server))
+            && plan.is_bridged(it.client.ip()))
 }
 
 #[test]
 fn a_connection_survives_only_if_its_server_sees_the_same_source() {
     let [pod, ours, other, node] = [1, 2, 3, 4].map(|last| IpAddr::from([10, 0, 0, last]));
     let (uid, egress, host_node) = (Some("u".to_owned()), "e".to_owned(), Some("n".to_owned()));
-    let tunnelled = Mapping { uid, is_local: true, egress, source: pod, host_node, egress_ip: Some(ours) };
-    let direct = Mapping { source: ours, ..tunnelled.clone() };
+    let tunnelled = Mapping {
+        uid,
+        is_local: true,
+        egress,
+        source: pod,
+        host_node,
+        egress_ip: Some(ours),
+    };
+    let direct = Mapping {
+        source: ours,
+        ..tunnelled.clone()
+    };
     for (what, before, now, source, action) in [
-        ("the IP moves between other Nodes", &tunnelled, tunnelled.clone(), pod, ConntrackAction::Keep),
-        ("the IP comes here", &tunnelled, direct.clone(), pod, ConntrackAction::Rewrite(ours)),
-        ("the IP goes away", &direct, tunnelled.clone(), ours, ConntrackAction::Rewrite(pod)),
-        ("it was masqueraded while the tables were gone", &direct, direct.clone(), node, ConntrackAction::Delete),
+        (
+            "the IP moves between other Nodes",
+            &tunnelled,
+            tunnelled.clone(),
+            pod,
+            ConntrackAction::Keep,
+        ),
+        (
+            "the IP comes here",
+            &tunnelled,
+            direct.clone(),
+            pod,
+            ConntrackAction::Rewrite(ours),
+        ),
+        (
+            "the IP goes away",
+            &direct,
+            tunnelled.clone(),
+            ours,
+            ConntrackAction::Rewrite(pod),
+        ),
+        (
+            "it was masqueraded while the tables were gone",
+            &direct,
+            direct.clone(),
+            node,
+            ConntrackAction::Delete,
+        ),
         (
             "another IP comes here",
             &tunnelled,
-            Mapping { source: other, egress_ip: Some(other), ..direct.clone() },
+            Mapping {
+                source: other,
+                egress_ip: Some(other),
+                ..direct.clone()
+            },
             pod,
             ConntrackAction::Delete,
         ),
     ] {
-        assert_eq!(now.choose_action(Some(before), pod, source), action, "{what}");
+        assert_eq!(
+            now.choose_action(Some(before), pod, source),
+            action,
+            "{what}"
+        );
     }
     for (what, now, keeps_source) in [
-        ("another IP", Mapping { egress_ip: Some(other), ..tunnelled.clone() }, false),
-        ("another Egress", Mapping { egress: "f".to_owned(), ..tunnelled.clone() }, false),
-        ("an older leader", Mapping { egress: String::new(), ..tunnelled.clone() }, true),
-        ("another Pod", Mapping { uid: Some("v".to_owned()), ..tunnelled.clone() }, false),
+        (
+            "another IP",
+            Mapping {
+                egress_ip: Some(other),
+                ..tunnelled.clone()
+            },
+            false,
+        ),
+        (
+            "another Egress",
+            Mapping {
+                egress: "f".to_owned(),
+                ..tunnelled.clone()
+            },
+            false,
+        ),
+        (
+            "an older leader",
+            Mapping {
+                egress: String::new(),
+                ..tunnelled.clone()
+            },
+            true,
+        ),
+        (
+            "another Pod",
+            Mapping {
+                uid: Some("v".to_owned()),
+                ..tunnelled.clone()
+            },
+            false,
+        ),
     ] {
-        assert_eq!(now.has_same_external_source(&tunnelled), keeps_source, "{what}");
+        assert_eq!(
+            now.has_same_external_source(&tunnelled),
+            keeps_source,
+            "{what}"
+        );
     }
 }

@@ -22,10 +22,18 @@ pub struct Received {
 
 impl Received {
     pub fn parse(address: IpAddr, epoch: u64, message: &v1::HandOver) -> Received {
-        let connections: Vec<_> = message.connections.iter().filter_map(|it| parse_connection(address, it)).collect();
+        let connections: Vec<_> = message
+            .connections
+            .iter()
+            .filter_map(|it| parse_connection(address, it))
+            .collect();
         let is_whole = connections.len() == message.connections.len();
 
-        Received { epoch, connections, shared_block: if is_whole { message.shared_block() } else { 0 } }
+        Received {
+            epoch,
+            connections,
+            shared_block: if is_whole { message.shared_block() } else { 0 },
+        }
     }
 }
 
@@ -60,7 +68,10 @@ impl Continuity {
     /// Whether to import a connection of a Pod whose route has this shared block.
     pub fn may_import(&self, connection: &Connection, routed_block: u32) -> bool {
         let port = connection.source.port();
-        let block = [self.offered_block, self.kept_block].into_iter().find(|it| *it != 0).unwrap_or(routed_block);
+        let block = [self.offered_block, self.kept_block]
+            .into_iter()
+            .find(|it| *it != 0)
+            .unwrap_or(routed_block);
 
         routed_block == 0 || !is_in_block(port, SHARED_BLOCK) || is_in_block(port, block)
     }
@@ -69,9 +80,12 @@ impl Continuity {
     ///
     /// Returns the shared block that the Node must give up, with the connections that it has imported on it.
     pub fn finish_import(&mut self, rejected: &[Connection]) -> Option<u32> {
-        let offered = Some(std::mem::take(&mut self.offered_block)).filter(|block| block / 2 == SHARED_BLOCK);
+        let offered =
+            Some(std::mem::take(&mut self.offered_block)).filter(|block| block / 2 == SHARED_BLOCK);
         let block = offered.unwrap_or(self.kept_block);
-        let is_complete = !rejected.iter().any(|it| is_in_block(it.source.port(), block));
+        let is_complete = !rejected
+            .iter()
+            .any(|it| is_in_block(it.source.port(), block));
 
         self.pending = Vec::new();
         self.kept_block = if is_complete { block } else { 0 };
@@ -99,12 +113,24 @@ impl Continuity {
 
     /// The hand-over of a released IP. A long one is cut at its end, so the connections that matter most come first.
     pub fn into_hand_over(self, address: IpAddr, exported: &[Connection]) -> v1::HandOver {
-        let mut connections: Vec<_> = exported.iter().chain(&self.pending).map(to_tracked_connection).collect();
-        let is_shared =
-            |it: &v1::TrackedConnection| it.source_port.try_into().is_ok_and(|port| is_in_block(port, SHARED_BLOCK));
+        let mut connections: Vec<_> = exported
+            .iter()
+            .chain(&self.pending)
+            .map(to_tracked_connection)
+            .collect();
+        let is_shared = |it: &v1::TrackedConnection| {
+            it.source_port
+                .try_into()
+                .is_ok_and(|port| is_in_block(port, SHARED_BLOCK))
+        };
         connections.sort_by_cached_key(|it| (!is_live(it), !is_shared(it)));
 
-        v1::HandOver { address: address.to_string(), connections, epoch: 0, shared_block: Some(self.kept_block) }
+        v1::HandOver {
+            address: address.to_string(),
+            connections,
+            epoch: 0,
+            shared_block: Some(self.kept_block),
+        }
     }
 }
 
@@ -148,22 +174,39 @@ fn shared_ports_are_kept_only_if_none_of_their_connections_is_lost() {
             tcp_state,
         }
     };
-    let [closed, own, shared] = [connection(2_000, 7), connection(2_001, 3), connection(40_000, 3)];
+    let [closed, own, shared] = [
+        connection(2_000, 7),
+        connection(2_001, 3),
+        connection(40_000, 3),
+    ];
 
     let mut holder = Continuity::default();
     holder.record_used_block(6);
     holder.suspend(vec![shared]);
     let message = holder.into_hand_over(address, &[closed, own]);
 
-    for (is_hosted, rejected, kept) in [(false, &[][..], 6), (false, &[own], 6), (false, &[shared], 0), (true, &[], 0)]
-    {
+    for (is_hosted, rejected, kept) in [
+        (false, &[][..], 6),
+        (false, &[own], 6),
+        (false, &[shared], 0),
+        (true, &[], 0),
+    ] {
         let mut next = Continuity::default();
         next.receive(Received::parse(address, 1, &message), is_hosted);
         assert_eq!(next.pending_import(), Some(&[shared, own, closed][..]));
-        assert_eq!([own, shared].map(|it| next.may_import(&it, 7)), [true, !is_hosted]);
-        assert!(next.may_import(&shared, 0), "a Pod that keeps its ports has no shared ones");
+        assert_eq!(
+            [own, shared].map(|it| next.may_import(&it, 7)),
+            [true, !is_hosted]
+        );
+        assert!(
+            next.may_import(&shared, 0),
+            "a Pod that keeps its ports has no shared ones"
+        );
 
-        assert_eq!(next.finish_import(rejected), (rejected == [shared]).then_some(6));
+        assert_eq!(
+            next.finish_import(rejected),
+            (rejected == [shared]).then_some(6)
+        );
         assert_eq!((next.kept_block(), next.pending_import()), (kept, None));
 
         next.forget_connections();

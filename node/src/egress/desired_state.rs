@@ -41,33 +41,57 @@ impl DesiredState {
     /// Whether an IP has passed to another Egress than a route names. A new leader sends assignments before it knows
     /// the Pods. Egresses may share a static IP, and the routes of 0.1.0 name none.
     pub fn is_reassigned(&self, source: IpAddr, egress: &str) -> bool {
-        !egress.is_empty() && self.assignments.get(&source).is_some_and(|it| it.epoch != 0 && it.egress != egress)
+        !egress.is_empty()
+            && self
+                .assignments
+                .get(&source)
+                .is_some_and(|it| it.epoch != 0 && it.egress != egress)
     }
 
     /// Whether the leader has withdrawn the assignment of this epoch.
     pub fn has_withdrawn(&self, address: IpAddr, epoch: u64) -> bool {
-        self.has_assignments && self.assignments.get(&address).is_none_or(|it| it.epoch != epoch)
+        self.has_assignments
+            && self
+                .assignments
+                .get(&address)
+                .is_none_or(|it| it.epoch != epoch)
     }
 
     pub fn apply_order(&mut self, order: v1::NodeOrder) {
         if let Some(assignments) = order.assignments {
             self.assignments = key_by_address(assignments.items, |it| &it.address).collect();
             self.has_assignments = true;
-            self.hand_overs
-                .retain(|address, it| self.assignments.get(address).is_some_and(|now| now.epoch == it.epoch));
+            self.hand_overs.retain(|address, it| {
+                self.assignments
+                    .get(address)
+                    .is_some_and(|now| now.epoch == it.epoch)
+            });
         }
         for (address, hand_over) in key_by_address(order.hand_overs, |it| &it.address) {
             if let Some(assignment) = self.assignments.get(&address) {
-                self.hand_overs.insert(address, Received::parse(address, assignment.epoch, &hand_over));
+                self.hand_overs.insert(
+                    address,
+                    Received::parse(address, assignment.epoch, &hand_over),
+                );
             }
         }
         if let Some(topology) = order.topology {
             let tagged = topology.nodes.iter().filter(|node| !node.vlans.is_empty());
             self.vlans = tagged
-                .map(|it| (it.name.clone(), it.vlans.iter().copied().filter_map(parse_vlan_id).collect()))
+                .map(|it| {
+                    (
+                        it.name.clone(),
+                        it.vlans.iter().copied().filter_map(parse_vlan_id).collect(),
+                    )
+                })
                 .collect();
-            self.nodes = topology.nodes.into_iter().map(|node| (node.name, parse_all(&node.addresses))).collect();
-            (self.networks, self.pools) = (parse_all(&topology.networks), parse_all(&topology.pools));
+            self.nodes = topology
+                .nodes
+                .into_iter()
+                .map(|node| (node.name, parse_all(&node.addresses)))
+                .collect();
+            (self.networks, self.pools) =
+                (parse_all(&topology.networks), parse_all(&topology.pools));
             let pool = |it: v1::topology::Pool| Pool {
                 addresses: parse_all(&it.addresses),
                 gateway: it.gateway.parse().ok(),
@@ -82,7 +106,8 @@ impl DesiredState {
         for address in parse_all::<IpAddr>(&order.ended_routes) {
             self.routes.remove(&address);
         }
-        self.routes.extend(key_by_address(order.routes, |it| &it.address));
+        self.routes
+            .extend(key_by_address(order.routes, |it| &it.address));
     }
 }
 
@@ -94,7 +119,9 @@ pub fn key_by_address<T>(
     items: impl IntoIterator<Item = T>,
     address: fn(&T) -> &str,
 ) -> impl Iterator<Item = (IpAddr, T)> {
-    items.into_iter().filter_map(move |item| Some((address(&item).parse().ok()?, item)))
+    items
+        .into_iter()
+        .filter_map(move |item| Some((address(&item).parse().ok()?, item)))
 }
 
 fn parse_all<T: FromStr>(texts: &[String]) -> Vec<T> {

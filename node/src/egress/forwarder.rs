@@ -63,18 +63,31 @@ impl Forwarder {
         addresses: &BTreeSet<IpAddr>,
     ) -> io::Result<BTreeMap<IpAddr, Vec<Connection>>> {
         let is_local = |pod| orders.routes.get(&pod).is_some_and(|it| it.node == node);
-        self.state.time_step("conntrack", || hand_over::export_connections(netfilter, addresses, is_local))
+        self.state.time_step("conntrack", || {
+            hand_over::export_connections(netfilter, addresses, is_local)
+        })
     }
 
     /// Imports the pending connections of the IPs that the plan uses. Returns whether there were any to import.
-    pub fn import_connections(&self, netfilter: &Netlink, plan: &Plan, claims: &mut Claims) -> io::Result<bool> {
+    pub fn import_connections(
+        &self,
+        netfilter: &Netlink,
+        plan: &Plan,
+        claims: &mut Claims,
+    ) -> io::Result<bool> {
         let mut has_imported = false;
-        for (address, claim) in claims.all.iter_mut().filter(|(address, _)| plan.exits.contains_key(address)) {
-            let Some(pending) = claim.continuity.pending_import().map(<[_]>::len) else { continue };
+        for (address, claim) in claims
+            .all
+            .iter_mut()
+            .filter(|(address, _)| plan.exits.contains_key(address))
+        {
+            let Some(pending) = claim.continuity.pending_import().map(<[_]>::len) else {
+                continue;
+            };
             let began = Instant::now();
-            let import = self
-                .state
-                .time_step("conntrack", || hand_over::import_connections(netfilter, plan, &claim.continuity))?;
+            let import = self.state.time_step("conntrack", || {
+                hand_over::import_connections(netfilter, plan, &claim.continuity)
+            })?;
             if let Some(block) = claim.continuity.finish_import(&import.rejected) {
                 hand_over::remove_connections(netfilter, *address, block)?;
             }
@@ -84,7 +97,8 @@ impl Forwarder {
             let took_ms = began.elapsed().as_millis();
             info!(%address, connections = pending - lost, keeps_shared_ports, took_ms, "imported connections");
             if lost > 0 {
-                self.state.record_discarded(&address.to_string(), lost, "import");
+                self.state
+                    .record_discarded(&address.to_string(), lost, "import");
             }
             has_imported = true;
         }
@@ -94,23 +108,40 @@ impl Forwarder {
     /// Adds what this Node knows about source ports to the plan. Call it after the import.
     pub fn choose_ports(&self, plan: &mut Plan, claims: &mut Claims) {
         plan.full_blocks.clone_from(&self.full_blocks);
-        for (_, claim) in claims.all.iter_mut().filter(|(address, _)| !plan.exits.contains_key(address)) {
+        for (_, claim) in claims
+            .all
+            .iter_mut()
+            .filter(|(address, _)| !plan.exits.contains_key(address))
+        {
             claim.continuity.forget_connections();
         }
 
-        let kept = claims.all.iter().map(|(address, claim)| (*address, claim.continuity.kept_block()));
+        let kept = claims
+            .all
+            .iter()
+            .map(|(address, claim)| (*address, claim.continuity.kept_block()));
         plan.replace_shared_blocks(&kept.filter(|(_, block)| *block != 0).collect());
         for (address, block) in plan.list_shared_blocks() {
-            claims.all.entry(address).and_modify(|claim| claim.continuity.record_used_block(block));
+            claims
+                .all
+                .entry(address)
+                .and_modify(|claim| claim.continuity.record_used_block(block));
         }
     }
 
     /// See [`tables::write_tables`].
-    pub fn write_tables(&mut self, netfilter: &Netlink, plan: &Plan, mtu: Option<u32>) -> io::Result<bool> {
+    pub fn write_tables(
+        &mut self,
+        netfilter: &Netlink,
+        plan: &Plan,
+        mtu: Option<u32>,
+    ) -> io::Result<bool> {
         self.sweeper.record_outdated(netfilter, plan)?;
         self.deselected = self.sweeper.deselected_traffic(plan);
 
-        self.state.time_step("tables", || tables::write_tables(netfilter, plan, mtu, &self.deselected))
+        self.state.time_step("tables", || {
+            tables::write_tables(netfilter, plan, mtu, &self.deselected)
+        })
     }
 
     /// Call after the tables were repaired, because any Pod may then have connections with a wrong source.
@@ -120,18 +151,32 @@ impl Forwarder {
 
     /// Has the traffic of the written tables measured.
     pub fn measure(&self, netfilter: &Netlink, plan: &Plan) {
-        let is_first = self.monitor.send_replace(Some(Arc::new(Targets::from_plan(plan)))).is_none();
+        let is_first = self
+            .monitor
+            .send_replace(Some(Arc::new(Targets::from_plan(plan))))
+            .is_none();
         if is_first && let Err(error) = tables::pin_nat_hooks(netfilter) {
             warn!(%error, "`nft flush ruleset` may reset egress connections");
         }
     }
 
     /// Brings conntrack into line with the written tables.
-    pub fn sweep_connections(&mut self, netfilter: &Netlink, plan: &Plan, mtu: Option<u32>) -> io::Result<()> {
-        self.state.time_step("conntrack", || self.sweeper.sweep(netfilter, plan))?;
+    pub fn sweep_connections(
+        &mut self,
+        netfilter: &Netlink,
+        plan: &Plan,
+        mtu: Option<u32>,
+    ) -> io::Result<()> {
+        self.state
+            .time_step("conntrack", || self.sweeper.sweep(netfilter, plan))?;
 
-        if std::mem::take(&mut self.deselected).keys().any(|pod| plan.is_bridged(*pod)) {
-            self.state.time_step("tables", || tables::write_tables(netfilter, plan, mtu, &self.deselected))?;
+        if std::mem::take(&mut self.deselected)
+            .keys()
+            .any(|pod| plan.is_bridged(*pod))
+        {
+            self.state.time_step("tables", || {
+                tables::write_tables(netfilter, plan, mtu, &self.deselected)
+            })?;
         }
         Ok(())
     }
@@ -140,11 +185,21 @@ impl Forwarder {
         if !plan.orders.awaits_pods {
             return Ok(());
         }
-        self.holds.renew(netfilter, |source| plan.pods.contains_key(&source), Instant::now())
+        self.holds.renew(
+            netfilter,
+            |source| plan.pods.contains_key(&source),
+            Instant::now(),
+        )
     }
 
     /// Reads the inputs of the health checks that concern forwarding.
-    pub fn read_settings<'a>(netfilter: &Netlink, tunnel_error: Option<&'a io::Error>) -> io::Result<Forwarding<'a>> {
-        Ok(Forwarding { has_strict_firewalld: nft::has_reverse_path_filter(netfilter, FIREWALLD)?, tunnel_error })
+    pub fn read_settings<'a>(
+        netfilter: &Netlink,
+        tunnel_error: Option<&'a io::Error>,
+    ) -> io::Result<Forwarding<'a>> {
+        Ok(Forwarding {
+            has_strict_firewalld: nft::has_reverse_path_filter(netfilter, FIREWALLD)?,
+            tunnel_error,
+        })
     }
 }

@@ -38,12 +38,22 @@ impl Gateways {
     pub fn choose_targets(&mut self, node: &str, plan: &Plan) {
         // A Node that has lost its gateway goes on, or it would look healthy as soon as its IPs have left.
         let probes_own_lan = plan.leased_ips().next().is_some()
-            || plan.orders.nodes.keys().take(OBSERVERS_MAX).any(|name| name == node)
+            || plan
+                .orders
+                .nodes
+                .keys()
+                .take(OBSERVERS_MAX)
+                .any(|name| name == node)
             || !self.unreachable().is_empty();
 
-        let targets =
-            plan.orders.named_pools.iter().filter_map(|pool| Some((pool.name.clone(), find_target(plan, pool)?)));
-        let targets = targets.filter(|(_, it)| probes_own_lan || it.source.is_none()).collect();
+        let targets = plan
+            .orders
+            .named_pools
+            .iter()
+            .filter_map(|pool| Some((pool.name.clone(), find_target(plan, pool)?)));
+        let targets = targets
+            .filter(|(_, it)| probes_own_lan || it.source.is_none())
+            .collect();
         if self.by_pool != targets {
             self.by_pool = targets;
             self.last_round = None;
@@ -51,8 +61,14 @@ impl Gateways {
     }
 
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
-        let pause = if self.probes.has_pending_probe() { PROBE_TIMEOUT } else { PROBE_INTERVAL };
-        self.last_round.map_or(Some(now), |last| Some(last + pause).filter(|_| !self.by_pool.is_empty()))
+        let pause = if self.probes.has_pending_probe() {
+            PROBE_TIMEOUT
+        } else {
+            PROBE_INTERVAL
+        };
+        self.last_round.map_or(Some(now), |last| {
+            Some(last + pause).filter(|_| !self.by_pool.is_empty())
+        })
     }
 
     pub fn send_probes(&mut self, lan: &Lan, now: Instant) {
@@ -62,11 +78,15 @@ impl Gateways {
 
         let targets: BTreeSet<&Target> = self.by_pool.values().collect();
         self.last_round = Some(now);
-        self.probes.record_round(&targets.iter().map(|it| it.gateway.to_string()).collect());
+        self.probes
+            .record_round(&targets.iter().map(|it| it.gateway.to_string()).collect());
 
         let frames = targets.into_iter().map(|it| {
             let build = |mac| {
-                it.source.map_or_else(|| frame::probe(mac, it.gateway), |own| frame::solicitation(mac, own, it.gateway))
+                it.source.map_or_else(
+                    || frame::probe(mac, it.gateway),
+                    |own| frame::solicitation(mac, own, it.gateway),
+                )
             };
             (it.interface.as_str(), build)
         });
@@ -88,7 +108,9 @@ impl Gateways {
     /// The unreachable gateways in whose subnet the Node has no address. It may never have been on their network.
     pub fn list_unconfirmed(&self) -> Vec<String> {
         let is_foreign = |gateway: &String| {
-            self.by_pool.values().any(|it| it.source.is_none() && it.gateway.to_string() == *gateway)
+            self.by_pool
+                .values()
+                .any(|it| it.source.is_none() && it.gateway.to_string() == *gateway)
         };
         self.unreachable().into_iter().filter(is_foreign).collect()
     }
@@ -98,15 +120,21 @@ impl Gateways {
         let reachable = self.probes.reachable();
         let unreachable = self.probes.unreachable();
 
-        let describe = |Target { gateway, interface, .. }: &Target| {
+        let describe = |Target {
+                            gateway, interface, ..
+                        }: &Target| {
             if unreachable.contains(&gateway.to_string()) {
-                Some(format!("the gateway {gateway} does not answer on {interface}, although it answers other Nodes"))
+                Some(format!(
+                    "the gateway {gateway} does not answer on {interface}, although it answers other Nodes"
+                ))
             } else {
                 reachable.contains(&gateway.to_string()).then(String::new)
             }
         };
         let on_own_lan = self.by_pool.iter().filter(|(_, it)| it.source.is_some());
-        on_own_lan.filter_map(|(pool, it)| Some((pool.clone(), describe(it)?))).collect()
+        on_own_lan
+            .filter_map(|(pool, it)| Some((pool.clone(), describe(it)?)))
+            .collect()
     }
 }
 
@@ -121,17 +149,28 @@ fn find_target(plan: &Plan, pool: &Pool) -> Option<Target> {
         (gateway.addr(), link)
     } else {
         let everywhere = Family::from_address(address).default_route();
-        let defaults: Vec<_> = network.main_routes.iter().filter(|it| it.destination == everywhere).collect();
+        let defaults: Vec<_> = network
+            .main_routes
+            .iter()
+            .filter(|it| it.destination == everywhere)
+            .collect();
         let [only] = defaults[..] else { return None };
         (only.gateway?, only.link)
     };
 
     // A default gateway may be link-local, or outside every subnet.
     let is_near = |own: &ipnet::IpNet| {
-        own.contains(&gateway) || (pool.gateway.is_none() && own.addr().is_ipv4() == gateway.is_ipv4())
+        own.contains(&gateway)
+            || (pool.gateway.is_none() && own.addr().is_ipv4() == gateway.is_ipv4())
     };
-    let source =
-        network.node_addresses().find(|it| it.link == link && is_near(&it.network)).map(|it| it.network.addr());
+    let source = network
+        .node_addresses()
+        .find(|it| it.link == link && is_near(&it.network))
+        .map(|it| it.network.addr());
     let interface = network.links.get(&link)?.name.clone();
-    (source.is_some() || pool.gateway.is_some()).then_some(Target { gateway, interface, source })
+    (source.is_some() || pool.gateway.is_some()).then_some(Target {
+        gateway,
+        interface,
+        source,
+    })
 }

@@ -18,13 +18,20 @@ pub fn export_connections(
     addresses: &BTreeSet<IpAddr>,
     is_local: impl Fn(IpAddr) -> bool,
 ) -> io::Result<BTreeMap<IpAddr, Vec<Connection>>> {
-    let mut all: BTreeMap<_, _> = addresses.iter().map(|address| (*address, Vec::new())).collect();
-    for mut connection in Connection::list(netlink, |it| addresses.contains(&it.source.ip()) && it.can_be_added())? {
+    let mut all: BTreeMap<_, _> = addresses
+        .iter()
+        .map(|address| (*address, Vec::new()))
+        .collect();
+    for mut connection in Connection::list(netlink, |it| {
+        addresses.contains(&it.source.ip()) && it.can_be_added()
+    })? {
         if is_local(connection.client.ip()) {
             // It keeps its translated port when it goes into the tunnel.
             connection.client.set_port(connection.source.port());
         }
-        all.entry(connection.source.ip()).or_default().push(connection);
+        all.entry(connection.source.ip())
+            .or_default()
+            .push(connection);
     }
     Ok(all)
 }
@@ -38,18 +45,25 @@ pub struct Import {
 }
 
 /// Imports an IP's pending connections.
-pub fn import_connections(netlink: &Netlink, plan: &Plan, continuity: &Continuity) -> io::Result<Import> {
+pub fn import_connections(
+    netlink: &Netlink,
+    plan: &Plan,
+    continuity: &Continuity,
+) -> io::Result<Import> {
     let mut import = Import::default();
     let mut added = Vec::new();
     let mut of_local_pods = HashMap::new();
     for it in continuity.pending_import().unwrap_or_default() {
         let pod = plan.pods.get(&it.client.ip()).filter(|pod| {
             let path = pod.paths.value_at(it.server.ip());
-            path.verdict == Verdict::Snat(it.source.ip()) && continuity.may_import(it, path.ports.shared)
+            path.verdict == Verdict::Snat(it.source.ip())
+                && continuity.may_import(it, path.ports.shared)
         });
         match pod {
             None => import.skipped += 1,
-            Some(pod) if pod.is_local => _ = of_local_pods.insert((it.protocol, it.client, it.server), *it),
+            Some(pod) if pod.is_local => {
+                _ = of_local_pods.insert((it.protocol, it.client, it.server), *it)
+            }
             Some(_) => added.push(*it),
         }
     }
@@ -57,11 +71,26 @@ pub fn import_connections(netlink: &Netlink, plan: &Plan, continuity: &Continuit
     // The connections of this Node's own Pods are tracked here already, on their way into the tunnel.
     let in_tunnel = |it: &Connection| (it.protocol, it.source, it.server);
     let is_handed = |it: &Connection| of_local_pods.contains_key(&in_tunnel(it));
-    let entries = if of_local_pods.is_empty() { Vec::new() } else { Entry::list(netlink, is_handed)? };
+    let entries = if of_local_pods.is_empty() {
+        Vec::new()
+    } else {
+        Entry::list(netlink, is_handed)?
+    };
     let replaced = entries.into_iter().filter_map(|entry| {
-        let Connection { client, original_destination, .. } = entry.connection;
+        let Connection {
+            client,
+            original_destination,
+            ..
+        } = entry.connection;
         let handed = of_local_pods.remove(&in_tunnel(&entry.connection))?;
-        Some((entry, Connection { client, original_destination, ..handed }))
+        Some((
+            entry,
+            Connection {
+                client,
+                original_destination,
+                ..handed
+            },
+        ))
     });
     let replaced: Vec<_> = replaced.collect();
     added.extend(of_local_pods.into_values());
@@ -69,18 +98,23 @@ pub fn import_connections(netlink: &Netlink, plan: &Plan, continuity: &Continuit
     // Another Node's message must not keep this one from hosting the IP.
     if let Err(error) = Entry::replace_all(netlink, &replaced) {
         warn!(%error, "failed to import the connections of this Node's own Pods");
-        import.rejected.extend(replaced.iter().map(|(_, connection)| *connection));
+        import
+            .rejected
+            .extend(replaced.iter().map(|(_, connection)| *connection));
     }
     let rejected = Connection::add_all(netlink, &added)?;
     if let Some((_, error)) = rejected.first() {
         warn!(%error, connections = rejected.len(), "the kernel rejects imported connections");
     }
-    import.rejected.extend(rejected.into_iter().map(|(connection, _)| connection));
+    import
+        .rejected
+        .extend(rejected.into_iter().map(|(connection, _)| connection));
     Ok(import)
 }
 
 /// Removes the connections of an IP on a block of ports.
 pub fn remove_connections(netlink: &Netlink, address: IpAddr, block: u32) -> io::Result<()> {
-    let is_affected = |it: &Connection| it.source.ip() == address && is_in_block(it.source.port(), block);
+    let is_affected =
+        |it: &Connection| it.source.ip() == address && is_in_block(it.source.port(), block);
     Entry::remove_all(netlink, &Entry::list(netlink, is_affected)?)
 }

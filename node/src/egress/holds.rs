@@ -19,8 +19,14 @@ pub struct Holds(HashMap<IpAddr, Instant>);
 
 impl Holds {
     /// Makes the next packet of each unknown source begin a new hold, if half of the present one has passed.
-    pub fn renew(&mut self, netlink: &Netlink, is_known: impl Fn(IpAddr) -> bool, now: Instant) -> io::Result<()> {
-        self.0.retain(|source, since| now < *since + SEEN_TIMEOUT && !is_known(*source));
+    pub fn renew(
+        &mut self,
+        netlink: &Netlink,
+        is_known: impl Fn(IpAddr) -> bool,
+        now: Instant,
+    ) -> io::Result<()> {
+        self.0
+            .retain(|source, since| now < *since + SEEN_TIMEOUT && !is_known(*source));
         let mut transaction = Transaction::begin();
         for table in [INET, BRIDGE] {
             let mut sources = nft::read_expiries(netlink, table, ON_HOLD)?;
@@ -29,7 +35,10 @@ impl Holds {
                     && !is_known(*source)
                     && now < *self.0.entry(*source).or_insert(now) + RENEWALS_MAX
             });
-            transaction.ensure_elements_absent(&ruleset::build_hold_sets(table, &sources.into_keys().collect()));
+            transaction.ensure_elements_absent(&ruleset::build_hold_sets(
+                table,
+                &sources.into_keys().collect(),
+            ));
         }
         transaction.commit(netlink)
     }

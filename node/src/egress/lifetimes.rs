@@ -35,9 +35,16 @@ impl Renewal {
     /// also delay a long timer by a seventh, and by 0.25 s more to align it.
     fn new(now: Instant, end: Instant) -> Renewal {
         let left = end.saturating_duration_since(now);
-        let seconds = (left + Duration::from_millis(800)).min((left + Duration::from_millis(1_600)) * 7 / 8).as_secs();
+        let seconds = (left + Duration::from_millis(800))
+            .min((left + Duration::from_millis(1_600)) * 7 / 8)
+            .as_secs();
         let length = Duration::from_secs(seconds);
-        Renewal { seconds: u32::try_from(seconds).unwrap_or(0), end, expiry: now + length, next: now + length / 3 }
+        Renewal {
+            seconds: u32::try_from(seconds).unwrap_or(0),
+            end,
+            expiry: now + length,
+            next: now + length / 3,
+        }
     }
 
     fn should_replace(&self, last: &Renewal, now: Instant) -> bool {
@@ -53,13 +60,21 @@ pub struct Lifetimes {
 
 impl Lifetimes {
     pub fn open() -> io::Result<Lifetimes> {
-        Ok(Lifetimes { netlink: Netlink::open_route()?, installed: LinkAddresses::new(), last: None })
+        Ok(Lifetimes {
+            netlink: Netlink::open_route()?,
+            installed: LinkAddresses::new(),
+            last: None,
+        })
     }
 
     /// The time of the next call to [`Lifetimes::reconcile_addresses`].
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let last = self.last.filter(|_| !self.installed.is_empty())?;
-        Some(if last.next > now { last.next } else { now + RETRY_INTERVAL })
+        Some(if last.next > now {
+            last.next
+        } else {
+            now + RETRY_INTERVAL
+        })
     }
 
     /// Reconciles the addresses with `wanted`, for a lease that lasts until `end`. Returns those that the kernel
@@ -77,14 +92,19 @@ impl Lifetimes {
         }
         let now = Instant::now();
         let renewal = Renewal::new(now, end);
-        let is_due =
-            is_forced || self.installed != wanted || self.last.is_none_or(|last| renewal.should_replace(&last, now));
+        let is_due = is_forced
+            || self.installed != wanted
+            || self
+                .last
+                .is_none_or(|last| renewal.should_replace(&last, now));
         if !is_due || renewal.seconds == 0 {
             return Vec::new();
         }
         (self.installed, self.last) = (wanted, Some(renewal));
         let put = |&(address, link): &(IpAddr, u32)| {
-            put_advertised_address(&self.netlink, link, address, renewal.seconds).err().map(|error| (address, error))
+            put_advertised_address(&self.netlink, link, address, renewal.seconds)
+                .err()
+                .map(|error| (address, error))
         };
         self.installed.iter().filter_map(put).collect()
     }
@@ -96,7 +116,10 @@ fn an_address_is_gone_two_seconds_after_any_lease() {
     for left in (0..=600_000).step_by(10).map(Duration::from_millis) {
         let length = Renewal::new(now, now + left).expiry - now;
         let late = Duration::from_millis(1_100).max(length / 7 + Duration::from_millis(250));
-        assert!(length + late < left + Duration::from_secs(2), "{length:?} for {left:?}");
+        assert!(
+            length + late < left + Duration::from_secs(2),
+            "{length:?} for {left:?}"
+        );
     }
 }
 
@@ -104,20 +127,27 @@ fn an_address_is_gone_two_seconds_after_any_lease() {
 fn an_address_outlasts_late_grants_with_few_renewals_and_follows_a_shorter_lease_at_once() {
     for lease in [1_000, 1_500, 3_000, 30_000].map(Duration::from_millis) {
         let start = Instant::now();
-        let (mut end, mut last, mut renewals) = (start + lease, Renewal::new(start, start + lease), 0);
+        let (mut end, mut last, mut renewals) =
+            (start + lease, Renewal::new(start, start + lease), 0);
         for hundredth in 1..=1_000 {
             let now = start + lease * hundredth / 100;
             // Every other lease has an election, after which the witnesses are as late as they can be.
             if hundredth % 17 == 0 && hundredth % 200 > 50 {
                 end = now + lease;
             }
-            assert!(now + lease / 4 < last.expiry, "{lease:?} after {hundredth} hundredths");
+            assert!(
+                now + lease / 4 < last.expiry,
+                "{lease:?} after {hundredth} hundredths"
+            );
             let renewal = Renewal::new(now, end);
             if renewal.should_replace(&last, now) {
                 (last, renewals) = (renewal, renewals + 1);
             }
         }
-        assert!(renewals <= 50, "{renewals} renewals in ten leases of {lease:?}");
+        assert!(
+            renewals <= 50,
+            "{renewals} renewals in ten leases of {lease:?}"
+        );
         let restart = Renewal::new(start, start + Duration::from_mins(1));
         assert!(Renewal::new(start, start + lease).should_replace(&restart, start));
     }

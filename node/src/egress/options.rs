@@ -87,6 +87,7 @@ impl GatewayOptions {
 
     /// The route classes available for the gateways of pools.
     pub(super) fn spare_classes(&self) -> impl Iterator<Item = RouteClass> {
-        (RouteClass::FIRST_SPARE.0..self.mark_mask >> self.mark_mask.trailing_zeros()).map(RouteClass)
+        (RouteClass::FIRST_SPARE.0..self.mark_mask >> self.mark_mask.trailing_zeros())
+            .map(RouteClass)
     }
 }

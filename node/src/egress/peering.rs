@@ -19,7 +19,10 @@ pub struct BgpHealth {
 
 impl BgpHealth {
     pub fn new(now: Instant) -> BgpHealth {
-        BgpHealth { started: now, down_since: [None; 2] }
+        BgpHealth {
+            started: now,
+            down_since: [None; 2],
+        }
     }
 
     /// Returns the reason why no router learns a family's routes. Only a Node that already `hosts` such IPs gets a
@@ -31,21 +34,41 @@ impl BgpHealth {
         hosts: bool,
         now: Instant,
     ) -> Option<String> {
-        let is_up = peers.iter().any(|peer| peer.state == "Established" && family.pick(peer.ipv4, peer.ipv6));
-        let has_family =
-            |peer: &&BgpPeerStatus| peer.address.parse().is_ok_and(|it| Family::from_address(it) == family);
+        let is_up = peers
+            .iter()
+            .any(|peer| peer.state == "Established" && family.pick(peer.ipv4, peer.ipv6));
+        let has_family = |peer: &&BgpPeerStatus| {
+            peer.address
+                .parse()
+                .is_ok_and(|it| Family::from_address(it) == family)
+        };
         // A router that restarts gracefully keeps the routes that it has.
-        let is_up = is_up || (hosts && peers.iter().filter(has_family).any(|peer| peer.is_router_restarting));
+        let is_up = is_up
+            || (hosts
+                && peers
+                    .iter()
+                    .filter(has_family)
+                    .any(|peer| peer.is_router_restarting));
         let down_since = &mut self.down_since[family.pick(0, 1)];
         *down_since = (!is_up).then_some(down_since.unwrap_or(now));
         let since = (*down_since)?;
         let is_fault = !hosts || now >= self.deadline(since);
-        is_fault.then(|| format!("no established BGP session carries {} routes", family.pick("IPv4", "IPv6")))
+        is_fault.then(|| {
+            format!(
+                "no established BGP session carries {} routes",
+                family.pick("IPv4", "IPv6")
+            )
+        })
     }
 
     /// The end of the next grace period.
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
-        self.down_since.iter().flatten().map(|since| self.deadline(*since)).filter(|it| *it > now).min()
+        self.down_since
+            .iter()
+            .flatten()
+            .map(|since| self.deadline(*since))
+            .filter(|it| *it > now)
+            .min()
     }
 
     fn deadline(&self, down_since: Instant) -> Instant {
@@ -68,11 +91,21 @@ fn a_node_without_a_bgp_session_gets_no_ips_and_keeps_its_own_for_a_grace_period
         (32, "Connect", true, true, None),
     ] {
         let at = |second| start + Duration::from_secs(second);
-        let peers = [BgpPeerStatus { state: state.to_owned(), ipv4: true, ..BgpPeerStatus::default() }];
+        let peers = [BgpPeerStatus {
+            state: state.to_owned(),
+            ipv4: true,
+            ..BgpPeerStatus::default()
+        }];
         let fault = peering.check_family(Family::V4, &peers, hosts, at(second));
-        assert_eq!((fault.is_some(), peering.next_deadline(at(second))), (is_fault, due.map(at)), "after {second} s");
+        assert_eq!(
+            (fault.is_some(), peering.next_deadline(at(second))),
+            (is_fault, due.map(at)),
+            "after {second} s"
+        );
         assert!(
-            BgpHealth::new(start).check_family(Family::V6, &peers, false, start).is_some(),
+            BgpHealth::new(start)
+                .check_family(Family::V6, &peers, false, start)
+                .is_some(),
             "the session has no IPv6"
         );
     }

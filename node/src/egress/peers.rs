@@ -18,19 +18,32 @@ pub type Deliver = Box<dyn Fn(&str, &PeerMessage) + Send>;
 
 pub enum Peers {
     Tunnel(AsyncFd<FrameSocket>),
-    Simulated { send: Deliver, received: UnboundedReceiver<PeerMessage> },
+    Simulated {
+        send: Deliver,
+        received: UnboundedReceiver<PeerMessage>,
+    },
 }
 
 impl Peers {
-    #[expect(deprecated, reason = "its successor is unsafe, and `FrameSocket` owns one descriptor for all its life")]
+    #[expect(
+        deprecated,
+        reason = "its successor is unsafe, and `FrameSocket` owns one descriptor for all its life"
+    )]
     pub fn open() -> io::Result<Peers> {
-        Ok(Peers::Tunnel(AsyncFd::with_interest(FrameSocket::open(tunnel::NAME)?, Interest::READABLE)?))
+        Ok(Peers::Tunnel(AsyncFd::with_interest(
+            FrameSocket::open(tunnel::NAME)?,
+            Interest::READABLE,
+        )?))
     }
 
     /// The time between two probes of each peer. Thousands of simulated agents share one machine, and would spend most
     /// of it on probes, which the controller never sees.
     pub fn probe_interval(&self) -> Duration {
-        Duration::from_secs(if matches!(self, Peers::Tunnel(_)) { 1 } else { 10 })
+        Duration::from_secs(if matches!(self, Peers::Tunnel(_)) {
+            1
+        } else {
+            10
+        })
     }
 
     /// Call periodically, because the data plane may have created the tunnel since the last call.
@@ -46,7 +59,10 @@ impl Peers {
             Peers::Tunnel(socket) => socket.get_mut(),
             Peers::Simulated { send, .. } => return send(node, message),
         };
-        if let Err(error) = socket.send(tunnel::mac_for_node(node), &message.encode_length_delimited_to_vec()) {
+        if let Err(error) = socket.send(
+            tunnel::mac_for_node(node),
+            &message.encode_length_delimited_to_vec(),
+        ) {
             debug!(%error, node, "failed to send a message to a peer agent");
         }
     }
@@ -55,7 +71,9 @@ impl Peers {
         loop {
             let message = match self {
                 Peers::Tunnel(socket) => {
-                    let payload = socket.async_io_mut(Interest::READABLE, FrameSocket::receive).await;
+                    let payload = socket
+                        .async_io_mut(Interest::READABLE, FrameSocket::receive)
+                        .await;
                     PeerMessage::decode_length_delimited(&*payload.unwrap_or_default()).ok()
                 }
                 Peers::Simulated { received, .. } => match received.recv().await {

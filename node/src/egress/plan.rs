@@ -45,7 +45,9 @@ pub struct Path<'a> {
 impl Path<'_> {
     /// The egress IP and its shared ports, if this Node translates to them.
     fn find_shared_block(&self) -> Option<(IpAddr, u32)> {
-        let Verdict::Snat(source) = self.verdict else { return None };
+        let Verdict::Snat(source) = self.verdict else {
+            return None;
+        };
         (self.ports.shared != 0).then_some((source, self.ports.shared))
     }
 }
@@ -80,17 +82,29 @@ impl<'a> Pod<'a> {
         options: &GatewayOptions,
         is_hosted_for: impl Fn(IpAddr, &str) -> bool,
     ) -> Pod<'a> {
-        let verdict = |is_selected: bool, egress: &str, source: &str, egress_node: &str| match source.parse::<IpAddr>()
-        {
-            _ if !is_selected => Verdict::Bypass,
-            Ok(_) if egress_node != node => Verdict::Tunnel,
-            Ok(source) if is_hosted_for(source, egress) => Verdict::Snat(source),
-            _ => Verdict::Drop,
+        let verdict =
+            |is_selected: bool, egress: &str, source: &str, egress_node: &str| match source
+                .parse::<IpAddr>()
+            {
+                _ if !is_selected => Verdict::Bypass,
+                Ok(_) if egress_node != node => Verdict::Tunnel,
+                Ok(source) if is_hosted_for(source, egress) => Verdict::Snat(source),
+                _ => Verdict::Drop,
+            };
+        let ports = |own, shared| {
+            if options.keeps_source_ports {
+                PortBlocks::default()
+            } else {
+                PortBlocks { own, shared }
+            }
         };
-        let ports =
-            |own, shared| if options.keeps_source_ports { PortBlocks::default() } else { PortBlocks { own, shared } };
         let rest = Path {
-            verdict: verdict(route.selected, &route.egress, &route.source, &route.egress_node),
+            verdict: verdict(
+                route.selected,
+                &route.egress,
+                &route.source,
+                &route.egress_node,
+            ),
             egress: &route.egress,
             source: route.source.parse().ok(),
             egress_node: &route.egress_node,
@@ -99,14 +113,21 @@ impl<'a> Pod<'a> {
         };
         let prefixes = route.by_destination.iter().flat_map(|it| {
             let path = Path {
-                verdict: verdict(!it.egress.is_empty(), &it.egress, &it.source, &it.egress_node),
+                verdict: verdict(
+                    !it.egress.is_empty(),
+                    &it.egress,
+                    &it.source,
+                    &it.egress_node,
+                ),
                 egress: &it.egress,
                 source: it.source.parse().ok(),
                 egress_node: &it.egress_node,
                 is_realised: it.realised,
                 ports: ports(it.port_block, it.shared_block),
             };
-            it.destinations.iter().filter_map(move |cidr| Some((cidr.parse::<IpNet>().ok()?, path)))
+            it.destinations
+                .iter()
+                .filter_map(move |cidr| Some((cidr.parse::<IpNet>().ok()?, path)))
         });
         Pod {
             route,
@@ -116,12 +137,17 @@ impl<'a> Pod<'a> {
     }
 
     pub fn is_selected(&self) -> bool {
-        self.paths.values().any(|path| path.verdict != Verdict::Bypass)
+        self.paths
+            .values()
+            .any(|path| path.verdict != Verdict::Bypass)
     }
 
     /// The Nodes to which some of its traffic is tunnelled. They may repeat.
     pub fn egress_nodes(&self) -> impl Iterator<Item = &str> {
-        self.paths.values().filter(|path| path.verdict == Verdict::Tunnel).map(|path| path.egress_node)
+        self.paths
+            .values()
+            .filter(|path| path.verdict == Verdict::Tunnel)
+            .map(|path| path.egress_node)
     }
 }
 
@@ -152,26 +178,60 @@ impl<'a> Plan<'a> {
         network: &'a Network,
         exits: BTreeMap<IpAddr, Exit>,
     ) -> Plan<'a> {
-        let is_hosted_for = |source, egress: &str| exits.contains_key(&source) && !orders.is_reassigned(source, egress);
+        let is_hosted_for = |source, egress: &str| {
+            exits.contains_key(&source) && !orders.is_reassigned(source, egress)
+        };
         let pods = orders
             .routes
             .iter()
-            .map(|(address, route)| (*address, Pod::new(node, *address, route, options, is_hosted_for)))
+            .map(|(address, route)| {
+                (
+                    *address,
+                    Pod::new(node, *address, route, options, is_hosted_for),
+                )
+            })
             .collect();
         let nodes = orders.nodes.values().flatten().copied().map(IpNet::from);
-        let internal = [&orders.networks, &orders.pools, &options.except].into_iter().flatten().copied().chain(nodes);
-        let internal: Networks = internal.chain(NEVER_ROUTED.map(|it| it.parse().expect("a CIDR"))).collect();
+        let internal = [&orders.networks, &orders.pools, &options.except]
+            .into_iter()
+            .flatten()
+            .copied()
+            .chain(nodes);
+        let internal: Networks = internal
+            .chain(NEVER_ROUTED.map(|it| it.parse().expect("a CIDR")))
+            .collect();
         let own = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
-        let shown = network.node_addresses().filter(|it| own.contains(&it.network.addr())).map(|it| it.link);
-        let uplinks = find_uplinks(network, &internal, shown.chain(exits.values().map(|exit| exit.link)));
+        let shown = network
+            .node_addresses()
+            .filter(|it| own.contains(&it.network.addr()))
+            .map(|it| it.link);
+        let uplinks = find_uplinks(
+            network,
+            &internal,
+            shown.chain(exits.values().map(|exit| exit.link)),
+        );
         let is_bridge = |link: &u32| uplinks.contains(link) && network.links[link].kind == "bridge";
-        let lans = network.main_routes.iter().filter(|it| it.gateway.is_none() && is_bridge(&it.link));
+        let lans = network
+            .main_routes
+            .iter()
+            .filter(|it| it.gateway.is_none() && is_bridge(&it.link));
         let lans: Vec<_> = lans.map(|route| route.destination).collect();
-        let ports = uplinks.iter().filter(|link| is_bridge(link)).flat_map(|link| network.outward_ports(*link));
-        let ports = ports.map(|(index, port)| (index, port.name.as_str())).collect();
-        let uplinks = uplinks.iter().map(|link| (*link, network.links[link].name.as_str())).collect();
-        let own_ips =
-            own.iter().copied().filter(|ip| network.node_addresses().any(|it| it.network.addr() == *ip)).collect();
+        let ports = uplinks
+            .iter()
+            .filter(|link| is_bridge(link))
+            .flat_map(|link| network.outward_ports(*link));
+        let ports = ports
+            .map(|(index, port)| (index, port.name.as_str()))
+            .collect();
+        let uplinks = uplinks
+            .iter()
+            .map(|link| (*link, network.links[link].name.as_str()))
+            .collect();
+        let own_ips = own
+            .iter()
+            .copied()
+            .filter(|ip| network.node_addresses().any(|it| it.network.addr() == *ip))
+            .collect();
         Plan {
             options,
             orders,
@@ -190,13 +250,24 @@ impl<'a> Plan<'a> {
     /// Makes the SNAT of these egress IPs use other shared ports than the routes name.
     pub fn replace_shared_blocks(&mut self, blocks: &BTreeMap<IpAddr, u32>) {
         let replacement = |path: &Path| {
-            path.find_shared_block().and_then(|(source, now)| blocks.get(&source).filter(|it| **it != now))
+            path.find_shared_block()
+                .and_then(|(source, now)| blocks.get(&source).filter(|it| **it != now))
         };
 
-        for pod in self.pods.values_mut().filter(|pod| pod.paths.values().any(|path| replacement(path).is_some())) {
+        for pod in self
+            .pods
+            .values_mut()
+            .filter(|pod| pod.paths.values().any(|path| replacement(path).is_some()))
+        {
             pod.paths = pod.paths.map(|path| {
                 let shared = replacement(path).copied().unwrap_or(path.ports.shared);
-                Path { ports: PortBlocks { shared, ..path.ports }, ..*path }
+                Path {
+                    ports: PortBlocks {
+                        shared,
+                        ..path.ports
+                    },
+                    ..*path
+                }
             });
         }
     }
@@ -204,20 +275,30 @@ impl<'a> Plan<'a> {
     /// The shared ports of each egress IP whose SNAT has any.
     pub fn list_shared_blocks(&self) -> BTreeMap<IpAddr, u32> {
         let mut blocks = BTreeMap::new();
-        blocks.extend(self.pods.values().flat_map(|pod| pod.paths.values().filter_map(Path::find_shared_block)));
+        blocks.extend(
+            self.pods
+                .values()
+                .flat_map(|pod| pod.paths.values().filter_map(Path::find_shared_block)),
+        );
         blocks
     }
 
     /// The link of this index, if it is an uplink and a bridge.
     pub fn bridge_at(&self, index: u32) -> Option<&'a Link> {
-        self.network.links.get(&index).filter(|it| it.kind == "bridge" && self.uplinks.contains_key(&index))
+        self.network
+            .links
+            .get(&index)
+            .filter(|it| it.kind == "bridge" && self.uplinks.contains_key(&index))
     }
 
     /// The Node's first IP of each family.
     pub fn node_ips(&self) -> impl Iterator<Item = IpAddr> {
-        Family::BOTH
-            .into_iter()
-            .filter_map(|family| self.own_ips.iter().copied().find(|it| Family::from_address(*it) == family))
+        Family::BOTH.into_iter().filter_map(|family| {
+            self.own_ips
+                .iter()
+                .copied()
+                .find(|it| Family::from_address(*it) == family)
+        })
     }
 
     pub fn bridges(&self) -> impl Iterator<Item = &'a Link> {
@@ -227,36 +308,71 @@ impl<'a> Plan<'a> {
     /// Whether this is a Pod of this Node that the Node only bridges to its LAN.
     pub fn is_bridged(&self, pod: IpAddr) -> bool {
         self.pods.get(&pod).is_some_and(|it| it.is_local)
-            && self.network.route_to(pod).is_some_and(|route| self.bridge_at(route.link).is_some())
+            && self
+                .network
+                .route_to(pod)
+                .is_some_and(|route| self.bridge_at(route.link).is_some())
     }
 
     /// The egress IPs in use that come from a pool.
     pub fn leased_ips(&self) -> impl Iterator<Item = IpAddr> {
-        self.exits.keys().copied().filter(|address| self.orders.assignments[address].epoch != 0)
+        self.exits
+            .keys()
+            .copied()
+            .filter(|address| self.orders.assignments[address].epoch != 0)
     }
 
     /// The leased IPs, and any that are still on an interface.
     pub fn held_ips(&self) -> impl Iterator<Item = IpAddr> {
-        self.leased_ips().chain(self.network.agent_addresses().map(|it| it.network.addr()))
+        self.leased_ips()
+            .chain(self.network.agent_addresses().map(|it| it.network.addr()))
     }
 
     /// The addresses that need a lease. A pool that has addresses of Pods or Nodes by mistake must not cut these off.
     pub fn fenced_networks(&self) -> Networks {
-        let DesiredState { pools, networks, nodes, .. } = self.orders;
-        let is_apart = |pool: &IpNet| !networks.iter().any(|it| it.contains(pool) || pool.contains(it));
-        let of_nodes =
-            self.network.node_addresses().map(|it| it.network.addr()).chain(nodes.values().flatten().copied());
-        let pools = of_nodes.fold(pools.iter().copied().filter(is_apart).collect(), Networks::without);
-        pools.cidrs().chain(self.held_ips().map(IpNet::from)).collect()
+        let DesiredState {
+            pools,
+            networks,
+            nodes,
+            ..
+        } = self.orders;
+        let is_apart = |pool: &IpNet| {
+            !networks
+                .iter()
+                .any(|it| it.contains(pool) || pool.contains(it))
+        };
+        let of_nodes = self
+            .network
+            .node_addresses()
+            .map(|it| it.network.addr())
+            .chain(nodes.values().flatten().copied());
+        let pools = of_nodes.fold(
+            pools.iter().copied().filter(is_apart).collect(),
+            Networks::without,
+        );
+        pools
+            .cidrs()
+            .chain(self.held_ips().map(IpNet::from))
+            .collect()
     }
 
     pub fn local_pods(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>)> {
-        self.pods.iter().filter(|(_, pod)| pod.is_local).map(|(address, pod)| (*address, pod))
+        self.pods
+            .iter()
+            .filter(|(_, pod)| pod.is_local)
+            .map(|(address, pod)| (*address, pod))
     }
 
     /// The Pods of other Nodes that use this Node as their Egress Node.
     pub fn remote_pods(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>)> {
-        let leaves_here = |pod: &Pod| pod.paths.values().any(|path| matches!(path.verdict, Verdict::Snat(_)));
-        self.pods.iter().filter(move |(_, pod)| !pod.is_local && leaves_here(pod)).map(|(address, pod)| (*address, pod))
+        let leaves_here = |pod: &Pod| {
+            pod.paths
+                .values()
+                .any(|path| matches!(path.verdict, Verdict::Snat(_)))
+        };
+        self.pods
+            .iter()
+            .filter(move |(_, pod)| !pod.is_local && leaves_here(pod))
+            .map(|(address, pod)| (*address, pod))
     }
 }

@@ -27,13 +27,18 @@ impl Probes {
 
     pub fn record_reply(&mut self, node: &str) {
         if let Some(peer) = self.0.get_mut(node) {
-            *peer = Peer { has_answered: true, unanswered: 0 };
+            *peer = Peer {
+                has_answered: true,
+                unanswered: 0,
+            };
         }
     }
 
     /// Whether a peer has an unanswered probe, but does not count as unreachable yet.
     pub fn has_pending_probe(&self) -> bool {
-        self.0.values().any(|peer| (1..=MISSES_MAX).contains(&peer.unanswered))
+        self.0
+            .values()
+            .any(|peer| (1..=MISSES_MAX).contains(&peer.unanswered))
     }
 
     pub fn reachable(&self) -> Vec<String> {
@@ -45,6 +50,10 @@ impl Probes {
     }
 
     fn filter_peers(&self, counts: fn(&Peer) -> bool) -> Vec<String> {
-        self.0.iter().filter(|(_, peer)| counts(peer)).map(|(node, _)| node.clone()).collect()
+        self.0
+            .iter()
+            .filter(|(_, peer)| counts(peer))
+            .map(|(node, _)| node.clone())
+            .collect()
     }
 }

@@ -79,15 +79,30 @@ impl Routing {
         orders: &DesiredState,
         forwards: bool,
     ) -> io::Result<Routing> {
-        let assigned = orders.assignments.values().filter_map(|it| parse_vlan_id(it.vlan));
-        let vlans = orders.vlans.get(node).into_iter().flatten().copied().chain(assigned).collect();
-        let trunk = find_main_uplink(network, node, options, orders).map(|it| vlan::find_trunk(network, it));
+        let assigned = orders
+            .assignments
+            .values()
+            .filter_map(|it| parse_vlan_id(it.vlan));
+        let vlans = orders
+            .vlans
+            .get(node)
+            .into_iter()
+            .flatten()
+            .copied()
+            .chain(assigned)
+            .collect();
+        let trunk = find_main_uplink(network, node, options, orders)
+            .map(|it| vlan::find_trunk(network, it));
         let vlan_errors = vlan::reconcile_links(netlink, network, trunk, &vlans)?;
-        let vlan_errors = vlan_errors.into_iter().map(|(id, error)| (id, Arc::new(error))).collect();
+        let vlan_errors = vlan_errors
+            .into_iter()
+            .map(|(id, error)| (id, Arc::new(error)))
+            .collect();
         if advertised_on.is_none() {
             route_link::remove(netlink, network)?;
         }
-        let route_link = advertised_on.map(|name| route_link::ensure_link(netlink, network, name).map_err(Arc::new));
+        let route_link = advertised_on
+            .map(|name| route_link::ensure_link(netlink, network, name).map_err(Arc::new));
         let tunnel = if forwards {
             Some(
                 desired_tunnel(network, node, options, orders)
@@ -110,12 +125,25 @@ impl Routing {
             routes: Vec::new(),
             rules: Vec::new(),
         };
-        let tunnel = tunnel.map(|tunnel| tunnel.and_then(|(link, mtu)| tables.add_tunnel_routes(link).map(|()| mtu)));
-        let exits = orders.assignments.iter().map(|(address, it)| (*address, tables.add_exit(*address, it))).collect();
+        let tunnel = tunnel.map(|tunnel| {
+            tunnel.and_then(|(link, mtu)| tables.add_tunnel_routes(link).map(|()| mtu))
+        });
+        let exits = orders
+            .assignments
+            .iter()
+            .map(|(address, it)| (*address, tables.add_exit(*address, it)))
+            .collect();
         set_rules(netlink, &tables.rules)?;
-        let mut unwanted = network.our_routes.iter().filter(|route| !tables.routes.contains(route));
+        let mut unwanted = network
+            .our_routes
+            .iter()
+            .filter(|route| !tables.routes.contains(route));
         unwanted.try_for_each(|route| remove_route(netlink, route))?;
-        Ok(Routing { tunnel, exits, vlan_errors: tables.vlan_errors })
+        Ok(Routing {
+            tunnel,
+            exits,
+            vlan_errors: tables.vlan_errors,
+        })
     }
 }
 
@@ -125,14 +153,29 @@ fn is_virtual(link: &Link) -> bool {
 }
 
 /// `--egress-interface`, or else the link with the Node's IP, or else that of its default route.
-fn find_main_uplink(network: &Network, node: &str, options: &GatewayOptions, orders: &DesiredState) -> Option<u32> {
+fn find_main_uplink(
+    network: &Network,
+    node: &str,
+    options: &GatewayOptions,
+    orders: &DesiredState,
+) -> Option<u32> {
     if let Some(name) = &options.interface {
         return network.link_named(name);
     }
-    let own =
-        orders.nodes.get(node)?.iter().find_map(|ip| network.node_addresses().find(|it| it.network.addr() == *ip))?;
-    let default = network.main_routes.iter().find(|it| it.destination.prefix_len() == 0);
-    if is_virtual(network.links.get(&own.link)?) { default.map(|it| it.link) } else { Some(own.link) }
+    let own = orders
+        .nodes
+        .get(node)?
+        .iter()
+        .find_map(|ip| network.node_addresses().find(|it| it.network.addr() == *ip))?;
+    let default = network
+        .main_routes
+        .iter()
+        .find(|it| it.destination.prefix_len() == 0);
+    if is_virtual(network.links.get(&own.link)?) {
+        default.map(|it| it.link)
+    } else {
+        Some(own.link)
+    }
 }
 
 fn desired_tunnel(
@@ -143,22 +186,59 @@ fn desired_tunnel(
 ) -> io::Result<Tunnel> {
     let listed = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
     let found = listed.iter().find_map(|local| {
-        let address = network.node_addresses().find(|it| it.network.addr() == *local)?;
+        let address = network
+            .node_addresses()
+            .find(|it| it.network.addr() == *local)?;
         let link = network.links.get(&address.link)?;
         let is_virtual = is_virtual(link);
-        let outward = network.main_routes.iter().filter(|it| is_virtual && it.destination.prefix_len() == 0);
-        let least = outward.filter_map(|it| Some(network.links.get(&it.link)?.mtu)).min();
-        Some((*local, least.unwrap_or(if is_virtual { link.mtu.min(ETH_DATA_LEN) } else { link.mtu })))
+        let outward = network
+            .main_routes
+            .iter()
+            .filter(|it| is_virtual && it.destination.prefix_len() == 0);
+        let least = outward
+            .filter_map(|it| Some(network.links.get(&it.link)?.mtu))
+            .min();
+        Some((
+            *local,
+            least.unwrap_or(if is_virtual {
+                link.mtu.min(ETH_DATA_LEN)
+            } else {
+                link.mtu
+            }),
+        ))
     });
-    let why =
-        || format!("the tunnel has no local endpoint: no interface has any of the Node's status.addresses {listed:?}");
+    let why = || {
+        format!(
+            "the tunnel has no local endpoint: no interface has any of the Node's status.addresses {listed:?}"
+        )
+    };
     let (local, mtu) = found.ok_or_else(|| io::Error::other(why()))?;
     let family = Family::from_address(local);
-    let peers = orders.nodes.iter().filter(|(name, _)| *name != node).filter_map(|(name, addresses)| {
-        Some((tunnel::mac_for_node(name), *addresses.iter().find(|it| Family::from_address(**it) == family)?))
-    });
-    let (vni, port, mtu) = (options.tunnel_vni, options.tunnel_port, mtu.saturating_sub(family.pick(50, 70)));
-    Ok(Tunnel { vni, port, local, mac: tunnel::mac_for_node(node), mtu, peers: peers.collect() })
+    let peers = orders
+        .nodes
+        .iter()
+        .filter(|(name, _)| *name != node)
+        .filter_map(|(name, addresses)| {
+            Some((
+                tunnel::mac_for_node(name),
+                *addresses
+                    .iter()
+                    .find(|it| Family::from_address(**it) == family)?,
+            ))
+        });
+    let (vni, port, mtu) = (
+        options.tunnel_vni,
+        options.tunnel_port,
+        mtu.saturating_sub(family.pick(50, 70)),
+    );
+    Ok(Tunnel {
+        vni,
+        port,
+        local,
+        mac: tunnel::mac_for_node(node),
+        mtu,
+        peers: peers.collect(),
+    })
 }
 
 /// Whether an address of a pool is routed, if the Node advertises addresses.
@@ -175,15 +255,19 @@ pub fn choose_link(
     vlan: Option<u16>,
 ) -> Result<u32, ExitError> {
     if let Some(id) = vlan {
-        let is_on_subnet = |link: u32| network.find_lan_address(address).is_some_and(|it| it.link == link);
+        let is_on_subnet = |link: u32| {
+            network
+                .find_lan_address(address)
+                .is_some_and(|it| it.link == link)
+        };
         let best = vlan::find_links(network, id).min_by_key(|link| !is_on_subnet(*link));
         return best.ok_or(ExitError::VlanMissing { id });
     }
     match (network.find_lan_address(address), &options.interface) {
         (Some(near), _) => Ok(near.link),
-        (None, Some(name)) => {
-            network.link_named(name).ok_or_else(|| ExitError::InterfaceMissing { name: name.clone() })
-        }
+        (None, Some(name)) => network
+            .link_named(name)
+            .ok_or_else(|| ExitError::InterfaceMissing { name: name.clone() }),
         (None, None) => gateway
             .and_then(|it| network.route_to(it.addr()))
             .map(|route| route.link)
@@ -191,9 +275,17 @@ pub fn choose_link(
     }
 }
 
-pub fn check_vlan(errors: &BTreeMap<u16, Arc<io::Error>>, vlan: Option<u16>) -> Result<(), ExitError> {
+pub fn check_vlan(
+    errors: &BTreeMap<u16, Arc<io::Error>>,
+    vlan: Option<u16>,
+) -> Result<(), ExitError> {
     let failed = vlan.and_then(|id| errors.get_key_value(&id));
-    failed.map_or(Ok(()), |(id, error)| Err(ExitError::VlanLink { id: *id, source: error.clone() }))
+    failed.map_or(Ok(()), |(id, error)| {
+        Err(ExitError::VlanLink {
+            id: *id,
+            source: error.clone(),
+        })
+    })
 }
 
 /// Whether a route has destinations outside the cluster.
@@ -203,20 +295,50 @@ pub fn leaves_cluster(route: &Route, internal: &Networks) -> bool {
 }
 
 /// The links that lead to other machines. A veth, or a bridge of them, leads to Pods unless something shows otherwise.
-pub fn find_uplinks(network: &Network, internal: &Networks, shown: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
-    let outward = network.links.iter().filter(|(_, link)| !matches!(&*link.kind, "bridge" | "veth" | "dummy"));
-    let outward: BTreeSet<_> = outward.flat_map(|(index, link)| link.master.into_iter().chain([*index])).collect();
-    let numbered = network.node_addresses().map(|it| it.link).filter(|link| outward.contains(link));
+pub fn find_uplinks(
+    network: &Network,
+    internal: &Networks,
+    shown: impl IntoIterator<Item = u32>,
+) -> BTreeSet<u32> {
+    let outward = network
+        .links
+        .iter()
+        .filter(|(_, link)| !matches!(&*link.kind, "bridge" | "veth" | "dummy"));
+    let outward: BTreeSet<_> = outward
+        .flat_map(|(index, link)| link.master.into_iter().chain([*index]))
+        .collect();
+    let numbered = network
+        .node_addresses()
+        .map(|it| it.link)
+        .filter(|link| outward.contains(link));
     // An unnumbered link has only its routes to show. A host route without a gateway may be that of an unknown Pod.
-    let shows_uplink = |Route { destination, gateway, link, .. }: &Route| match gateway {
+    let shows_uplink = |Route {
+                            destination,
+                            gateway,
+                            link,
+                            ..
+                        }: &Route| match gateway {
         _ if destination.prefix_len() == 0 => true,
-        Some(_) => outward.contains(link) || network.links.get(link).is_some_and(|it| it.kind == "veth"),
+        Some(_) => {
+            outward.contains(link) || network.links.get(link).is_some_and(|it| it.kind == "veth")
+        }
         None => outward.contains(link) && destination.prefix_len() < destination.max_prefix_len(),
     };
-    let routed = network.main_routes.iter().filter(|it| shows_uplink(it) && leaves_cluster(it, internal));
-    let all =
-        numbered.chain(routed.map(|route| route.link)).chain(network.agent_addresses().map(|it| it.link)).chain(shown);
-    all.filter(|index| network.links.get(index).is_some_and(|link| !link.flags.contains(LinkFlags::Loopback))).collect()
+    let routed = network
+        .main_routes
+        .iter()
+        .filter(|it| shows_uplink(it) && leaves_cluster(it, internal));
+    let all = numbered
+        .chain(routed.map(|route| route.link))
+        .chain(network.agent_addresses().map(|it| it.link))
+        .chain(shown);
+    all.filter(|index| {
+        network
+            .links
+            .get(index)
+            .is_some_and(|link| !link.flags.contains(LinkFlags::Loopback))
+    })
+    .collect()
 }
 
 /// The desired routes and rules, as they are accumulated.
@@ -234,7 +356,10 @@ struct Tables<'a> {
 
 impl Tables<'_> {
     fn add_tunnel_routes(&mut self, link: u32) -> io::Result<()> {
-        let families = self.network.node_addresses().map(|it| Family::from_address(it.network.addr()));
+        let families = self
+            .network
+            .node_addresses()
+            .map(|it| Family::from_address(it.network.addr()));
         for family in families.collect::<BTreeSet<_>>() {
             self.add_gateway_routes(RouteClass::TUNNEL, link, tunnel::next_hop(family).into())?;
             self.rules.push(MarkRule {
@@ -249,15 +374,34 @@ impl Tables<'_> {
         Ok(())
     }
 
-    fn add_exit(&mut self, address: IpAddr, assignment: &v1::Assignment) -> Result<Exit, ExitError> {
+    fn add_exit(
+        &mut self,
+        address: IpAddr,
+        assignment: &v1::Assignment,
+    ) -> Result<Exit, ExitError> {
         let (network, gateway) = (self.network, assignment.gateway.parse::<IpNet>().ok());
-        match (network.node_addresses().find(|it| it.network.addr() == address), assignment.epoch) {
-            (Some(own), 0) => return Ok(Exit { link: own.link, route_class: RouteClass::DIRECT, is_routed: false }),
+        match (
+            network
+                .node_addresses()
+                .find(|it| it.network.addr() == address),
+            assignment.epoch,
+        ) {
+            (Some(own), 0) => {
+                return Ok(Exit {
+                    link: own.link,
+                    route_class: RouteClass::DIRECT,
+                    is_routed: false,
+                });
+            }
             (None, 0) => return Err(ExitError::StaticIpRemoved),
             (Some(_), _) => return Err(ExitError::ForeignAddress),
             (None, _) => {}
         }
-        if let Some(link) = self.route_link.clone().filter(|_| is_on_no_lan(network, address, gateway)) {
+        if let Some(link) = self
+            .route_link
+            .clone()
+            .filter(|_| is_on_no_lan(network, address, gateway))
+        {
             return Ok(Exit {
                 link: link.map_err(ExitError::RouteLink)?,
                 route_class: RouteClass::DIRECT,
@@ -268,28 +412,51 @@ impl Tables<'_> {
         check_vlan(&self.vlan_errors, vlan)?;
         let link = choose_link(network, self.options, address, gateway, vlan)?;
         let Some(gateway) = gateway.filter(|_| self.forwards) else {
-            return Ok(Exit { link, route_class: RouteClass::DIRECT, is_routed: false });
+            return Ok(Exit {
+                link,
+                route_class: RouteClass::DIRECT,
+                is_routed: false,
+            });
         };
-        let route_class = self.choose_route_class(link, gateway).ok_or(ExitError::MarksExhausted)?;
+        let route_class = self
+            .choose_route_class(link, gateway)
+            .ok_or(ExitError::MarksExhausted)?;
         self.add_gateway_routes(route_class, link, gateway)
-            .map_err(|source| ExitError::Route { gateway: gateway.addr(), source })?;
-        Ok(Exit { link, route_class, is_routed: false })
+            .map_err(|source| ExitError::Route {
+                gateway: gateway.addr(),
+                source,
+            })?;
+        Ok(Exit {
+            link,
+            route_class,
+            is_routed: false,
+        })
     }
 
     /// The route class that already leads to this gateway, or else a free one.
     fn choose_route_class(&self, link: u32, gateway: IpNet) -> Option<RouteClass> {
         let known = || self.network.our_routes.iter().chain(&self.routes);
         let leads_there = |route_class: &RouteClass| {
-            self.gateway_routes(*route_class, link, gateway).iter().all(|it| known().any(|route| route == it))
+            self.gateway_routes(*route_class, link, gateway)
+                .iter()
+                .all(|it| known().any(|route| route == it))
         };
-        let is_free =
-            |route_class: &RouteClass| known().all(|route| route.table != self.options.table_for(*route_class));
-        self.options.spare_classes().find(leads_there).or_else(|| self.options.spare_classes().find(is_free))
+        let is_free = |route_class: &RouteClass| {
+            known().all(|route| route.table != self.options.table_for(*route_class))
+        };
+        self.options
+            .spare_classes()
+            .find(leads_there)
+            .or_else(|| self.options.spare_classes().find(is_free))
     }
 
     fn gateway_routes(&self, route_class: RouteClass, link: u32, gateway: IpNet) -> [Route; 2] {
-        let subnet =
-            Route { table: self.options.table_for(route_class), destination: gateway.trunc(), gateway: None, link };
+        let subnet = Route {
+            table: self.options.table_for(route_class),
+            destination: gateway.trunc(),
+            gateway: None,
+            link,
+        };
         [
             subnet,
             Route {
@@ -300,7 +467,12 @@ impl Tables<'_> {
         ]
     }
 
-    fn add_gateway_routes(&mut self, route_class: RouteClass, link: u32, gateway: IpNet) -> io::Result<()> {
+    fn add_gateway_routes(
+        &mut self,
+        route_class: RouteClass,
+        link: u32,
+        gateway: IpNet,
+    ) -> io::Result<()> {
         for route in self.gateway_routes(route_class, link, gateway) {
             if !self.routes.contains(&route) {
                 if !self.network.our_routes.contains(&route) {
@@ -320,11 +492,25 @@ impl Tables<'_> {
         };
         // The Node's own packets may have this mark from another program. And with src_valid_mark, rp_filter looks up
         // the reverse path as if the packet came in by its exit, with its mark. Pods may really come in by a bridge.
-        let exit = self.network.links.get(&link).filter(|it| it.kind != "bridge").map(|it| it.name.clone());
+        let exit = self
+            .network
+            .links
+            .get(&link)
+            .filter(|it| it.kind != "bridge")
+            .map(|it| it.name.clone());
         let exceptions = ["lo".to_owned()].into_iter().chain(exit);
-        let exceptions =
-            exceptions.map(|link| rule(options.rule_priority - 1, Some(link), RouteHeader::RT_TABLE_MAIN.into()));
-        for rule in exceptions.chain([rule(options.rule_priority, None, options.table_for(route_class))]) {
+        let exceptions = exceptions.map(|link| {
+            rule(
+                options.rule_priority - 1,
+                Some(link),
+                RouteHeader::RT_TABLE_MAIN.into(),
+            )
+        });
+        for rule in exceptions.chain([rule(
+            options.rule_priority,
+            None,
+            options.table_for(route_class),
+        )]) {
             if !self.rules.contains(&rule) {
                 self.rules.push(rule);
             }

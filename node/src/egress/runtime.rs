@@ -45,8 +45,13 @@ impl Runtime {
         let (mut leader, mut next_probe) = (None::<Leader>, Instant::now());
         let exited = |thread: &str| io::Error::other(format!("the {thread} thread has exited"));
         loop {
-            let order =
-                async { if let Some(leader) = &mut leader { leader.receive_order().await } else { pending().await } };
+            let order = async {
+                if let Some(leader) = &mut leader {
+                    leader.receive_order().await
+                } else {
+                    pending().await
+                }
+            };
             let input = tokio::select! {
                 biased;
                 result = self.from_writer.recv() => Input::Committed(result.ok_or_else(|| exited("fence writer"))?),
@@ -78,12 +83,20 @@ impl Runtime {
             };
             let outputs = session.handle_input(input, Instant::now());
             self.permits.update_from_fence(session.fence());
-            if outputs.into_iter().try_for_each(|it| self.execute_output(it, &mut leader)).is_break() {
+            if outputs
+                .into_iter()
+                .try_for_each(|it| self.execute_output(it, &mut leader))
+                .is_break()
+            {
                 return Ok(());
             }
             let mut readings = self.state.readings();
-            (readings.lease_end, readings.idle_until) = (session.fence().lease_end(), session.idle_until());
-            readings.latest_lease_end = readings.latest_lease_end.max(readings.lease_end).max(readings.idle_until);
+            (readings.lease_end, readings.idle_until) =
+                (session.fence().lease_end(), session.idle_until());
+            readings.latest_lease_end = readings
+                .latest_lease_end
+                .max(readings.lease_end)
+                .max(readings.idle_until);
         }
     }
 
@@ -91,15 +104,21 @@ impl Runtime {
     fn execute_output(&mut self, output: Output, leader: &mut Option<Leader>) -> ControlFlow<()> {
         match output {
             Output::Heartbeat(mut report) => {
-                report.lacks_rules |=
-                    self.state.readings().updating_since.is_some_and(|it| it.elapsed() > UPDATE_TIMEOUT);
-                self.state.readings().error = Some(report.trouble.clone()).filter(|why| !why.is_empty());
+                report.lacks_rules |= self
+                    .state
+                    .readings()
+                    .updating_since
+                    .is_some_and(|it| it.elapsed() > UPDATE_TIMEOUT);
+                self.state.readings().error =
+                    Some(report.trouble.clone()).filter(|why| !why.is_empty());
                 if let Some(leader) = leader {
                     leader.send_report(*report);
                 }
                 self.failpoints.stop_if_set("sent");
             }
-            Output::StreamTimedOut => self.drop_stream(leader, "the leader is not responding".to_owned()),
+            Output::StreamTimedOut => {
+                self.drop_stream(leader, "the leader is not responding".to_owned())
+            }
             Output::Peer(node, message) => self.peers.send(&node, &message),
             Output::Commit(transaction) => drop(self.to_writer.send(transaction)),
             Output::DataPlane(event) => drop(self.to_plane.send(event)),
@@ -110,7 +129,10 @@ impl Runtime {
                 }
                 self.state.renewals.inc();
             }
-            Output::Discarded(it) => self.state.record_discarded(&it.address, it.connections, it.reason),
+            Output::Discarded(it) => {
+                self.state
+                    .record_discarded(&it.address, it.connections, it.reason)
+            }
             Output::Extended => _ = self.state.extensions.inc(),
             Output::Lapsed => {
                 warn!(
@@ -120,7 +142,9 @@ impl Runtime {
             }
             Output::Exit { has_shutdown_ack } => {
                 if !has_shutdown_ack {
-                    warn!("no response from a leader; this Node's egress IPs will expire with the lease");
+                    warn!(
+                        "no response from a leader; this Node's egress IPs will expire with the lease"
+                    );
                 }
                 return ControlFlow::Break(());
             }

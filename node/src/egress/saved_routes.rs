@@ -20,16 +20,27 @@ pub struct SavedRoutes {
 impl SavedRoutes {
     /// The file has its own directory, because [`files::write_atomically`] allows one writer per directory.
     pub fn new(run_dir: &Path) -> SavedRoutes {
-        SavedRoutes { file: run_dir.join("routes/selected"), has_failed: false }
+        SavedRoutes {
+            file: run_dir.join("routes/selected"),
+            has_failed: false,
+        }
     }
 
     /// Returns no routes if the file is missing or damaged.
     pub fn load(&self) -> Vec<v1::PodRoute> {
-        fs::read(&self.file).ok().and_then(|bytes| v1::NodeOrder::decode(&*bytes).ok()).unwrap_or_default().routes
+        fs::read(&self.file)
+            .ok()
+            .and_then(|bytes| v1::NodeOrder::decode(&*bytes).ok())
+            .unwrap_or_default()
+            .routes
     }
 
     pub fn save(&mut self, routes: Vec<v1::PodRoute>) {
-        let bytes = v1::NodeOrder { routes, ..v1::NodeOrder::default() }.encode_to_vec();
+        let bytes = v1::NodeOrder {
+            routes,
+            ..v1::NodeOrder::default()
+        }
+        .encode_to_vec();
         let result = files::write_atomically(&self.file, &bytes, 0o600);
 
         if let Err(error) = &result {

@@ -64,12 +64,18 @@ pub(super) struct Readings {
 impl Default for State {
     fn default() -> State {
         let repairs = Family::default();
-        drop(["addresses", "fence", "routes", "tables"].map(|what| repairs.get_or_create_owned(&[("what", what)])));
+        drop(
+            ["addresses", "fence", "routes", "tables"]
+                .map(|what| repairs.get_or_create_owned(&[("what", what)])),
+        );
         let connections = Family::default();
         let steps = ["steered", "tunnelled", "arrived", "left", "answered"];
         drop(steps.map(|step| connections.get_or_create_owned(&[("step", step)])));
         let discarded = Family::default();
-        drop(["import", "limit", "unacknowledged"].map(|reason| discarded.get_or_create_owned(&[("reason", reason)])));
+        drop(
+            ["import", "limit", "unacknowledged"]
+                .map(|reason| discarded.get_or_create_owned(&[("reason", reason)])),
+        );
         State {
             repairs,
             discarded,
@@ -79,7 +85,9 @@ impl Default for State {
             pods: watch::Sender::new(None),
             renewals: Counter::default(),
             lapses: Counter::default(),
-            steps: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.000_5, 2.0, 14))),
+            steps: Family::new_with_constructor(|| {
+                Histogram::new(exponential_buckets(0.000_5, 2.0, 14))
+            }),
             readings: Mutex::default(),
         }
     }
@@ -92,22 +100,34 @@ impl State {
 
     pub(super) fn time_step<T>(&self, step: &'static str, work: impl FnOnce() -> T) -> T {
         let (began, result) = (Instant::now(), work());
-        self.steps.get_or_create(&[("step", step)]).observe(began.elapsed().as_secs_f64());
+        self.steps
+            .get_or_create(&[("step", step)])
+            .observe(began.elapsed().as_secs_f64());
         result
     }
 
     pub(super) fn record_repair(&self, what: &'static str) {
-        warn!(what, "restored kernel state that another program had changed");
+        warn!(
+            what,
+            "restored kernel state that another program had changed"
+        );
         self.repairs.get_or_create(&[("what", what)]).inc();
     }
 
     pub(super) fn record_discarded(&self, address: &str, connections: usize, reason: &'static str) {
-        warn!(address, connections, reason, "discarded connections of an egress IP that moves");
-        self.discarded.get_or_create(&[("reason", reason)]).inc_by(connections as u64);
+        warn!(
+            address,
+            connections, reason, "discarded connections of an egress IP that moves"
+        );
+        self.discarded
+            .get_or_create(&[("reason", reason)])
+            .inc_by(connections as u64);
     }
 
     pub(super) fn count_connections(&self, step: &'static str, count: u64) {
-        self.connections.get_or_create(&[("step", step)]).inc_by(count);
+        self.connections
+            .get_or_create(&[("step", step)])
+            .inc_by(count);
     }
 
     /// `last_contact` is the time of the last IPAM heartbeat that the controller accepted. A lease that has ended since
@@ -115,15 +135,22 @@ impl State {
     pub fn not_ready_reason(&self, last_contact: Option<Instant>) -> Option<String> {
         let has_pods = self.pods.borrow().is_some();
         let readings = self.readings();
-        let has_lease = readings.lease_end.max(readings.idle_until).is_some_and(|end| end > Instant::now());
+        let has_lease = readings
+            .lease_end
+            .max(readings.idle_until)
+            .is_some_and(|end| end > Instant::now());
         let is_outage = last_contact.is_some() && last_contact < readings.latest_lease_end;
         let unleased = (!has_lease && !is_outage).then(|| {
             format!(
                 "the Egress gateway has no lease: {}",
-                readings.refusal.as_deref().unwrap_or("no leader is reachable")
+                readings
+                    .refusal
+                    .as_deref()
+                    .unwrap_or("no leader is reachable")
             )
         });
-        let unnamed = (!has_pods).then(|| "the leader has not sent this Node's Pod IPs yet".to_owned());
+        let unnamed =
+            (!has_pods).then(|| "the leader has not sent this Node's Pod IPs yet".to_owned());
         readings.error.clone().or(unleased).or(unnamed)
     }
 
@@ -134,41 +161,84 @@ impl State {
             return;
         }
         let is_inherited = had_them && self.readings().has_inherited;
-        let knows =
-            |pods: &HashMap<_, String>| addresses.iter().all(|it| pods.get(it).is_some_and(|known| known == uid));
+        let knows = |pods: &HashMap<_, String>| {
+            addresses
+                .iter()
+                .all(|it| pods.get(it).is_some_and(|known| known == uid))
+        };
         let without_leader = || is_inherited || (had_them && knows(&self.readings().restored));
-        drop(self.pods.subscribe().wait_for(|pods| pods.as_ref().map_or_else(without_leader, knows)).await);
+        drop(
+            self.pods
+                .subscribe()
+                .wait_for(|pods| pods.as_ref().map_or_else(without_leader, knows))
+                .await,
+        );
     }
 
     pub fn register_metrics(&self, registry: &mut Registry) {
         let readings = self.readings();
-        let left = readings.lease_end.map_or(0.0, |end| end.saturating_duration_since(Instant::now()).as_secs_f64());
-        registry.register_with_unit("lease_left", "Time until the lease expires", Unit::Seconds, ConstGauge::new(left));
-        registry.register("lease_renewals", "Lease renewals by the leader", self.renewals.clone());
-        registry.register("lease_extensions", "Lease renewals by witnesses, without a leader", self.extensions.clone());
+        let left = readings.lease_end.map_or(0.0, |end| {
+            end.saturating_duration_since(Instant::now()).as_secs_f64()
+        });
+        registry.register_with_unit(
+            "lease_left",
+            "Time until the lease expires",
+            Unit::Seconds,
+            ConstGauge::new(left),
+        );
+        registry.register(
+            "lease_renewals",
+            "Lease renewals by the leader",
+            self.renewals.clone(),
+        );
+        registry.register(
+            "lease_extensions",
+            "Lease renewals by witnesses, without a leader",
+            self.extensions.clone(),
+        );
         registry.register(
             "egress_repairs",
             "Repairs of kernel state that another program had changed",
             self.repairs.clone(),
         );
-        registry.register("egress_connections", "New connections by the step of their path", self.connections.clone());
+        registry.register(
+            "egress_connections",
+            "New connections by the step of their path",
+            self.connections.clone(),
+        );
         let help = "Connections that a move of their egress IP did not hand over";
         registry.register("egress_discarded_connections", help, self.discarded.clone());
         let help = "ARP and NDP packets in which another host claimed an egress IP of this Node";
         registry.register("egress_duplicate_claims", help, self.duplicates.clone());
         let help = "Packets that left the cluster before the agent knew their Pod's IP";
-        registry.register("egress_unknown_pod_packets", help, ConstCounter::new(readings.unknown));
-        registry.register("lease_lapses", "Leases that expired while this Node hosted egress IPs", self.lapses.clone());
+        registry.register(
+            "egress_unknown_pod_packets",
+            help,
+            ConstCounter::new(readings.unknown),
+        );
+        registry.register(
+            "lease_lapses",
+            "Leases that expired while this Node hosted egress IPs",
+            self.lapses.clone(),
+        );
         let help = "Duration of each step of a data plane update";
-        registry.register_with_unit("egress_step_duration", help, Unit::Seconds, self.steps.clone());
-        let [packets, bytes, dropped]: [Family<Vec<(&str, String)>, Counter>; 3] = Default::default();
+        registry.register_with_unit(
+            "egress_step_duration",
+            help,
+            Unit::Seconds,
+            self.steps.clone(),
+        );
+        let [packets, bytes, dropped]: [Family<Vec<(&str, String)>, Counter>; 3] =
+            Default::default();
         for (address, (egress, count)) in &readings.sent {
             let labels = vec![("egress", egress.clone()), ("address", address.to_string())];
             packets.get_or_create(&labels).inc_by(count.packets);
             bytes.get_or_create(&labels).inc_by(count.bytes);
         }
         for (reason, count) in &readings.dropped {
-            dropped.get_or_create(&vec![("reason", (*reason).to_owned())]).inc_by(*count);
+            dropped
+                .get_or_create(&vec![("reason", (*reason).to_owned())])
+                .inc_by(*count);
         }
         registry.register("egress_packets", "Packets sent from an egress IP", packets);
         registry.register_with_unit("egress", "Bytes sent from an egress IP", Unit::Bytes, bytes);
@@ -178,14 +248,34 @@ impl State {
             dropped,
         );
         let help = "Connections on this Node for which NAT found no free port";
-        registry.register("snat_failures", help, ConstCounter::new(readings.snat_failures));
+        registry.register(
+            "snat_failures",
+            help,
+            ConstCounter::new(readings.snat_failures),
+        );
         let conntrack = |name| {
-            std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}")).ok()?.trim().parse().ok()
+            std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}"))
+                .ok()?
+                .trim()
+                .parse()
+                .ok()
         };
         for (name, help, value) in [
-            ("egress_addresses", "Egress IPs that this Node hosts", i64::try_from(readings.sent.len()).ok()),
-            ("conntrack_entries", "Entries in the conntrack table", conntrack("count")),
-            ("conntrack_entries_limit", "Maximum size of the conntrack table", conntrack("max")),
+            (
+                "egress_addresses",
+                "Egress IPs that this Node hosts",
+                i64::try_from(readings.sent.len()).ok(),
+            ),
+            (
+                "conntrack_entries",
+                "Entries in the conntrack table",
+                conntrack("count"),
+            ),
+            (
+                "conntrack_entries_limit",
+                "Maximum size of the conntrack table",
+                conntrack("max"),
+            ),
         ] {
             if let Some(value) = value {
                 registry.register(name, help, ConstGauge::new(value));

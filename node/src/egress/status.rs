@@ -46,16 +46,28 @@ pub struct Reporter {
 
 impl Reporter {
     pub fn new(session: UnboundedSender<DataPlaneStatus>, state: Arc<State>) -> Reporter {
-        Reporter { next: DataPlaneStatus::default(), sent: None, session, state }
+        Reporter {
+            next: DataPlaneStatus::default(),
+            sent: None,
+            session,
+            state,
+        }
     }
 
     /// Chooses the Nodes to probe through the tunnel.
     pub fn choose_peers(&mut self, node: &str, plan: &Plan) {
         let nodes = &plan.orders.nodes;
-        let later = nodes.range::<str, _>((Excluded(node), Unbounded)).map(|(name, _)| name);
-        let neighbours = later.chain(nodes.keys().take_while(|name| name.as_str() < node)).take(NEIGHBOURS);
+        let later = nodes
+            .range::<str, _>((Excluded(node), Unbounded))
+            .map(|(name, _)| name);
+        let neighbours = later
+            .chain(nodes.keys().take_while(|name| name.as_str() < node))
+            .take(NEIGHBOURS);
 
-        let egress_nodes = plan.local_pods().flat_map(|(_, pod)| pod.egress_nodes()).map(str::to_owned);
+        let egress_nodes = plan
+            .local_pods()
+            .flat_map(|(_, pod)| pod.egress_nodes())
+            .map(str::to_owned);
         self.next.peers = egress_nodes.chain(neighbours.cloned()).collect();
     }
 
@@ -63,25 +75,40 @@ impl Reporter {
     pub fn record_plan(&mut self, plan: &Plan, applied: OrderId) {
         self.next.applied = applied;
 
-        let selected = plan.pods.values().filter(|pod| pod.is_selected()).scan(0, |bytes, pod| {
-            let mut route = pod.route.clone();
-            // Of another Node's Pod, the leader reads only sources and ports. Its CIDRs would crowd out other Pods.
-            for by_destination in route.by_destination.iter_mut().filter(|_| !pod.is_local) {
-                by_destination.destinations = Vec::new();
-            }
-            *bytes += route.encoded_len();
-            (*bytes <= ROUTE_BYTES_MAX).then_some(route)
-        });
+        let selected = plan
+            .pods
+            .values()
+            .filter(|pod| pod.is_selected())
+            .scan(0, |bytes, pod| {
+                let mut route = pod.route.clone();
+                // Of another Node's Pod, the leader reads only sources and ports. Its CIDRs would crowd out other Pods.
+                for by_destination in route.by_destination.iter_mut().filter(|_| !pod.is_local) {
+                    by_destination.destinations = Vec::new();
+                }
+                *bytes += route.encoded_len();
+                (*bytes <= ROUTE_BYTES_MAX).then_some(route)
+            });
         self.state.readings().routes = selected.collect();
-        let pods = plan.local_pods().map(|(address, pod)| (address, pod.route.pod_uid.clone()));
+        let pods = plan
+            .local_pods()
+            .map(|(address, pod)| (address, pod.route.pod_uid.clone()));
         self.state.pods.send_replace(Some(pods.collect()));
     }
 
     /// Sends the status if it has changed, or if there are connections to hand over.
-    pub fn send_status(&mut self, claims: &Claims, network: &Network, hand_overs: Vec<v1::HandOver>) {
+    pub fn send_status(
+        &mut self,
+        claims: &Claims,
+        network: &Network,
+        hand_overs: Vec<v1::HandOver>,
+    ) {
         let readings = self.state.readings();
         let carried = claims.all.iter().map(|(address, claim)| {
-            let Count { packets, bytes } = readings.sent.get(address).map(|(_, count)| *count).unwrap_or_default();
+            let Count { packets, bytes } = readings
+                .sent
+                .get(address)
+                .map(|(_, count)| *count)
+                .unwrap_or_default();
 
             v1::CarriedAddress {
                 address: address.to_string(),
@@ -96,9 +123,16 @@ impl Reporter {
         });
         self.next.report.carried = carried.collect();
         // kube-proxy puts the addresses of all Services on a dummy link.
-        let own =
-            network.node_addresses().filter(|it| network.links.get(&it.link).is_some_and(|link| link.kind != "dummy"));
-        self.next.report.own_addresses = own.map(|it| it.network.addr().to_string()).take(OWN_ADDRESSES_MAX).collect();
+        let own = network.node_addresses().filter(|it| {
+            network
+                .links
+                .get(&it.link)
+                .is_some_and(|link| link.kind != "dummy")
+        });
+        self.next.report.own_addresses = own
+            .map(|it| it.network.addr().to_string())
+            .take(OWN_ADDRESSES_MAX)
+            .collect();
         if self.sent.as_ref() != Some(&self.next) || !hand_overs.is_empty() {
             let mut standing = self.sent.insert(self.next.clone()).clone();
             standing.report.hand_overs = hand_overs;

@@ -52,7 +52,9 @@ pub struct Leader {
 impl Leader {
     /// After a failure, nothing more is sent, and [`Leader::receive_order`] fails.
     pub fn send_report(&mut self, report: NodeReport) {
-        let request = SessionRequest { request: Some(Request::Report(report)) };
+        let request = SessionRequest {
+            request: Some(Request::Report(report)),
+        };
         self.is_broken = self.is_broken || self.requests.try_send(request).is_err();
     }
 
@@ -64,7 +66,10 @@ impl Leader {
             let response = self.responses.message().await?;
             if let Some(Response::Order(order)) = response.ok_or(StreamError::Closed)?.response {
                 if order.lease != 0 {
-                    self.controller.heartbeat_filter.lock().record_grant(Instant::now());
+                    self.controller
+                        .heartbeat_filter
+                        .lock()
+                        .record_grant(Instant::now());
                 }
                 return Ok(order);
             }
@@ -76,8 +81,16 @@ impl Leader {
 pub fn open_streams(controller: &Arc<Controller>, state: &Arc<State>) -> mpsc::Receiver<Leader> {
     let (welcomed, leaders) = mpsc::channel(1);
     for endpoint in &controller.replicas.endpoints {
-        let replica = Replicas { endpoints: vec![endpoint.clone()], ..controller.replicas.clone() };
-        tokio::spawn(maintain_stream(replica, controller.clone(), welcomed.clone(), state.clone()));
+        let replica = Replicas {
+            endpoints: vec![endpoint.clone()],
+            ..controller.replicas.clone()
+        };
+        tokio::spawn(maintain_stream(
+            replica,
+            controller.clone(),
+            welcomed.clone(),
+            state.clone(),
+        ));
     }
     leaders
 }
@@ -94,24 +107,42 @@ async fn maintain_stream(
         let (mut pause, began) = (Duration::ZERO, Instant::now());
         match open_stream(&replica, &controller, in_use).await {
             Ok(leader) => drop((leaders.send(leader).await.is_ok(), dropped.await)),
-            Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled) => {}
-            Err(status) => (state.readings().refusal, pause) = (Some(status.message().to_owned()), REFUSAL_BACKOFF),
+            Err(status)
+                if matches!(
+                    status.code(),
+                    Code::Unavailable | Code::Unknown | Code::Cancelled
+                ) => {}
+            Err(status) => {
+                (state.readings().refusal, pause) =
+                    (Some(status.message().to_owned()), REFUSAL_BACKOFF)
+            }
         }
         // A stream that has waited long for a follower to lead was no failure.
-        failing_since = failing_since.filter(|_| began.elapsed() < BACKOFF_MAX).or(Some(Instant::now()));
+        failing_since = failing_since
+            .filter(|_| began.elapsed() < BACKOFF_MAX)
+            .or(Some(Instant::now()));
         let (is_idle, is_new) = {
             let readings = state.readings();
-            (readings.idle_until.is_some(), readings.lease_end.is_none() && !readings.has_inherited)
+            (
+                readings.idle_until.is_some(),
+                readings.lease_end.is_none() && !readings.has_inherited,
+            )
         };
-        let backoff =
-            failing_since.filter(|_| is_new || is_idle).map_or(Duration::ZERO, |since| backoff(since.elapsed()));
+        let backoff = failing_since
+            .filter(|_| is_new || is_idle)
+            .map_or(Duration::ZERO, |since| backoff(since.elapsed()));
         tokio::time::sleep(pause.max(backoff).max(reconnect_pause(is_idle))).await;
     }
 }
 
 /// Each attempt costs a TLS handshake, and thousands of agents may be refused or time out at once.
 fn backoff(failing_for: Duration) -> Duration {
-    ExponentialBackoff { min: Duration::ZERO, max: BACKOFF_MAX, jitter: 0.5 }.clamp_and_jitter(failing_for / 2)
+    ExponentialBackoff {
+        min: Duration::ZERO,
+        max: BACKOFF_MAX,
+        jitter: 0.5,
+    }
+    .clamp_and_jitter(failing_for / 2)
 }
 
 async fn open_stream(
@@ -120,11 +151,14 @@ async fn open_stream(
     in_use: oneshot::Sender<()>,
 ) -> Result<Leader, Status> {
     let (requests, unsent) = mpsc::channel(UNSENT_MAX);
-    drop(requests.try_send(SessionRequest { request: Some(Request::Hello(controller.agent.clone())) }));
+    drop(requests.try_send(SessionRequest {
+        request: Some(Request::Hello(controller.agent.clone())),
+    }));
     let client = replica.build_client(replica.read_token()?, HANDSHAKE_TIMEOUT)?;
     let mut responses = client.session(ReceiverStream::new(unsent)).await?;
     let lent = controller.client().borrow_connection(&client);
-    let Some(Response::Welcome(welcome)) = responses.message().await?.and_then(|it| it.response) else {
+    let Some(Response::Welcome(welcome)) = responses.message().await?.and_then(|it| it.response)
+    else {
         return Err(Status::unavailable("the replica closed the stream"));
     };
 

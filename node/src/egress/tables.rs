@@ -13,11 +13,13 @@ use crate::netlink::nft::{self, KernelTable, Transaction};
 use crate::netlink::socket::Netlink;
 
 /// The kernel loads these on demand, unless they are built in.
-const MODULES: &str = "nf_tables nft_ct nft_nat nft_chain_nat nft_fib_inet nft_reject_inet nft_limit nft_meta_bridge";
+const MODULES: &str =
+    "nf_tables nft_ct nft_nat nft_chain_nat nft_fib_inet nft_reject_inet nft_limit nft_meta_bridge";
 
 /// The data plane's part of the fence.
 pub fn read_fence_checks(netlink: &Netlink) -> io::Result<KernelTable> {
-    Ok(KernelTable::read(netlink, fence::TABLE)?.filter_by_name(|name| !fence::is_in_grant_table(name)))
+    Ok(KernelTable::read(netlink, fence::TABLE)?
+        .filter_by_name(|name| !fence::is_in_grant_table(name)))
 }
 
 /// Commits the fence's checks, and removes the tables that forward. Returns whether the fence was missing.
@@ -46,12 +48,24 @@ pub fn write_tables(
     let inet = KernelTable::read(netlink, INET)?;
     let was_missing = inet.is_empty();
     let known: BTreeSet<_> = inet.set_elements("pods").map(|(pod, _)| pod).collect();
-    let new_pods = || plan.local_pods().map(|(pod, _)| pod).filter(|pod| !known.contains(pod));
+    let new_pods = || {
+        plan.local_pods()
+            .map(|(pod, _)| pod)
+            .filter(|pod| !known.contains(pod))
+    };
 
     for (id, table, present) in [
         (INET, Some(plan.build_inet_table(mtu)), inet),
-        (TUNNEL, mtu.map(|_| plan.build_tunnel_table()), KernelTable::read(netlink, TUNNEL)?),
-        (BRIDGE, plan.build_bridge_table(deselected), KernelTable::read(netlink, BRIDGE)?),
+        (
+            TUNNEL,
+            mtu.map(|_| plan.build_tunnel_table()),
+            KernelTable::read(netlink, TUNNEL)?,
+        ),
+        (
+            BRIDGE,
+            plan.build_bridge_table(deselected),
+            KernelTable::read(netlink, BRIDGE)?,
+        ),
     ] {
         match table {
             Some(table) => {
@@ -82,7 +96,9 @@ fn update_fence(transaction: &mut Transaction, netlink: &Netlink, plan: &Plan) -
 fn commit(transaction: Transaction, netlink: &Netlink) -> io::Result<()> {
     match transaction.commit(netlink) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Unsupported) => {
-            Err(io::Error::other(format!("{error}: a kernel module may be missing: run `modprobe -a {MODULES}`")))
+            Err(io::Error::other(format!(
+                "{error}: a kernel module may be missing: run `modprobe -a {MODULES}`"
+            )))
         }
         result => result,
     }
@@ -96,18 +112,42 @@ pub fn pin_nat_hooks(netlink: &Netlink) -> io::Result<()> {
 }
 
 pub fn read_counters(netlink: &Netlink, plan: &Plan, state: &State) -> io::Result<()> {
-    let (inet, bridge) = (nft::read_counters(netlink, INET)?, nft::read_counters(netlink, BRIDGE)?);
+    let (inet, bridge) = (
+        nft::read_counters(netlink, INET)?,
+        nft::read_counters(netlink, BRIDGE)?,
+    );
     let snat_failures = conntrack::read_insert_failures(netlink)?;
-    let sent = plan.orders.assignments.iter().filter_map(|(address, assignment)| {
-        Some((*address, (assignment.egress.clone(), *inet.get(&ruleset::exit_chain_name(*address))?.first()?)))
-    });
+    let sent = plan
+        .orders
+        .assignments
+        .iter()
+        .filter_map(|(address, assignment)| {
+            Some((
+                *address,
+                (
+                    assignment.egress.clone(),
+                    *inet.get(&ruleset::exit_chain_name(*address))?.first()?,
+                ),
+            ))
+        });
     let sum = |chain, tables| {
-        [&inet, &bridge].iter().take(tables).filter_map(|it| it.get(chain)?.first()).map(|it| it.packets).sum()
+        [&inet, &bridge]
+            .iter()
+            .take(tables)
+            .filter_map(|it| it.get(chain)?.first())
+            .map(|it| it.packets)
+            .sum()
     };
     // With br_netfilter, a packet that passes the bridge table also passes the inet table.
-    let passing_tables = if read_sysctl("bridge/bridge-nf-call-iptables") == Some(1) { 1 } else { 2 };
+    let passing_tables = if read_sysctl("bridge/bridge-nf-call-iptables") == Some(1) {
+        1
+    } else {
+        2
+    };
     let mut readings = state.readings();
-    readings.dropped = ruleset::DROP_CHAINS.map(|reason| (reason, sum(reason, 2))).into();
+    readings.dropped = ruleset::DROP_CHAINS
+        .map(|reason| (reason, sum(reason, 2)))
+        .into();
     readings.unknown = sum(ruleset::PASSED, passing_tables);
     (readings.sent, readings.snat_failures) = (sent.collect(), snat_failures);
     Ok(())

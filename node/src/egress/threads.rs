@@ -36,40 +36,105 @@ pub async fn run(
     stop: impl Future<Output = Duration>,
 ) -> io::Result<()> {
     let fence = Fence::open()?;
-    let ((to_writer, transactions), (results, from_writer)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
-    let writer = Writer { netlink: Netlink::open_netfilter()?, state: state.clone(), results };
-    thread::Builder::new().name("fence".to_owned()).spawn(move || writer.run(&transactions))?;
-    let witness = Witness::open(controller.agent.node.clone(), run_dir.join("witnesses"), fence.is_inherited())?;
-    let ((to_plane, events), (to_session, from_plane)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+    let ((to_writer, transactions), (results, from_writer)) =
+        (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+    let writer = Writer {
+        netlink: Netlink::open_netfilter()?,
+        state: state.clone(),
+        results,
+    };
+    thread::Builder::new()
+        .name("fence".to_owned())
+        .spawn(move || writer.run(&transactions))?;
+    let witness = Witness::open(
+        controller.agent.node.clone(),
+        run_dir.join("witnesses"),
+        fence.is_inherited(),
+    )?;
+    let ((to_plane, events), (to_session, from_plane)) =
+        (std::sync::mpsc::channel(), mpsc::unbounded_channel());
     let (on_claim, changed, check_fence) = (to_plane.clone(), to_plane.clone(), to_writer.clone());
-    neighbours::listen(&move |address, mac| on_claim.send(Event::AddressClaimed(address, mac)).is_ok())?;
+    neighbours::listen(&move |address, mac| {
+        on_claim.send(Event::AddressClaimed(address, mac)).is_ok()
+    })?;
     monitor::listen(&move || {
         drop(check_fence.send(None));
         changed.send(Event::KernelChanged).is_ok()
     })?;
     let peers_changed = to_plane.clone();
     let (advertiser, permits, advertising) =
-        Advertiser::start(&options, &run_dir, &fence, move || drop(peers_changed.send(Event::KernelChanged)))?;
-    let claims = Claims::inherit(fence.allowed_ips(), &Network::read(&Netlink::open_route()?)?, &options, advertiser);
-    let channels = Channels { statuses: to_session, events: to_plane.clone() };
+        Advertiser::start(&options, &run_dir, &fence, move || {
+            drop(peers_changed.send(Event::KernelChanged))
+        })?;
+    let claims = Claims::inherit(
+        fence.allowed_ips(),
+        &Network::read(&Netlink::open_route()?)?,
+        &options,
+        advertiser,
+    );
+    let channels = Channels {
+        statuses: to_session,
+        events: to_plane.clone(),
+    };
     let node = controller.agent.node.clone();
-    let plane = DataPlane::open(node, options.clone(), state.clone(), &run_dir, cold_start, claims, channels)?;
-    let plane = thread::Builder::new().name("data-plane".to_owned()).spawn(move || plane.run(&events))?;
+    let plane = DataPlane::open(
+        node,
+        options.clone(),
+        state.clone(),
+        &run_dir,
+        cold_start,
+        claims,
+        channels,
+    )?;
+    let plane = thread::Builder::new()
+        .name("data-plane".to_owned())
+        .spawn(move || plane.run(&events))?;
     let failpoints = Failpoints(Some(run_dir));
-    let ((stop_sender, stop_receiver), (end_sender, mut ended)) = (oneshot::channel(), oneshot::channel());
+    let ((stop_sender, stop_receiver), (end_sender, mut ended)) =
+        (oneshot::channel(), oneshot::channel());
     let stop_plane = to_plane.clone();
     let session = async move {
-        let (leaders, peers, stop) = (open_streams(&controller, &state), Peers::open()?, stop_receiver);
-        let session = Session::new(options, fence, witness, failpoints.clone(), rand::random(), Instant::now());
-        let runtime =
-            Runtime { leaders, peers, to_writer, from_writer, to_plane, from_plane, stop, permits, state, failpoints };
+        let (leaders, peers, stop) = (
+            open_streams(&controller, &state),
+            Peers::open()?,
+            stop_receiver,
+        );
+        let session = Session::new(
+            options,
+            fence,
+            witness,
+            failpoints.clone(),
+            rand::random(),
+            Instant::now(),
+        );
+        let runtime = Runtime {
+            leaders,
+            peers,
+            to_writer,
+            from_writer,
+            to_plane,
+            from_plane,
+            stop,
+            permits,
+            state,
+            failpoints,
+        };
         runtime.run(session).await
     };
-    thread::Builder::new().name("session".to_owned()).spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let result = runtime.and_then(|runtime| runtime.block_on(session));
-        drop((stop_plane.send(Event::Stop), plane.join(), advertising.join(), end_sender.send(result)));
-    })?;
+    thread::Builder::new()
+        .name("session".to_owned())
+        .spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build();
+            let result = runtime.and_then(|runtime| runtime.block_on(session));
+            drop((
+                stop_plane.send(Event::Stop),
+                plane.join(),
+                advertising.join(),
+                end_sender.send(result),
+            ));
+        })?;
     let ended = tokio::select! {
         ended = &mut ended => ended,
         last_lease = stop => {

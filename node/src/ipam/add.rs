@@ -52,7 +52,12 @@ impl AddServer {
     async fn handle_connection(&self, mut plugin: Socket<UnixStream>) -> io::Result<()> {
         let (began, mut line) = (Instant::now(), String::new());
         // A client that sends nothing is not worth a warning.
-        if BufReader::new((&mut plugin).take(MESSAGE_MAX)).read_line(&mut line).await.unwrap_or(0) == 0 {
+        if BufReader::new((&mut plugin).take(MESSAGE_MAX))
+            .read_line(&mut line)
+            .await
+            .unwrap_or(0)
+            == 0
+        {
             return Ok(());
         }
         let add: Add = serde_json::from_str(&line)?;
@@ -69,23 +74,38 @@ impl AddServer {
             }
             answer = self.handle_add(&add) => answer,
         };
-        self.health.record_add(answer.as_ref().map_or("failed", |(by, _)| by), began.elapsed());
+        self.health.record_add(
+            answer.as_ref().map_or("failed", |(by, _)| by),
+            began.elapsed(),
+        );
         match &answer {
             Ok((by, Attached { addresses, .. })) => {
                 info!(pod = %add.pod, attachment = %add.id, ?addresses, by, "attached");
             }
             Err(why) => warn!(pod = %add.pod, attachment = %add.id, %why, "CNI ADD failed"),
         }
-        plugin.write_all(&serde_json::to_vec(&answer.map(|(_, attached)| attached.addresses))?).await
+        plugin
+            .write_all(&serde_json::to_vec(
+                &answer.map(|(_, attached)| attached.addresses),
+            )?)
+            .await
     }
 
     async fn handle_add(&self, add: &Add) -> Result<Answer, Error> {
         self.wait_for_conflict_report(add).await;
-        let mut last = ControllerError::Unreachable(format!("the earlier CNI DEL of {} is not reported yet", add.id));
+        let mut last = ControllerError::Unreachable(format!(
+            "the earlier CNI DEL of {} is not reported yet",
+            add.id
+        ));
         let asking = async {
             // Hot-plug: the spool cannot distinguish two attachments of one interface, so the earlier one must end
             // first.
-            while self.journal.directory.has_ended(&add.id).map_err(to_cni_error)? {
+            while self
+                .journal
+                .directory
+                .has_ended(&add.id)
+                .map_err(to_cni_error)?
+            {
                 sleep(SPOOL_POLL_INTERVAL).await;
             }
             let adding = self.journal.begin_add(add);
@@ -102,12 +122,20 @@ impl AddServer {
                             last = ControllerError::Pending(format!(
                                 "the Pod's Egress rules are not programmed yet: {why}"
                             ));
-                            let addresses: Vec<_> = attached.addresses.iter().map(|it| it.address.addr()).collect();
-                            gateway.wait_for_pod(&attached.pod_uid, &addresses, by == "journal").await;
+                            let addresses: Vec<_> = attached
+                                .addresses
+                                .iter()
+                                .map(|it| it.address.addr())
+                                .collect();
+                            gateway
+                                .wait_for_pod(&attached.pod_uid, &addresses, by == "journal")
+                                .await;
                         }
                         return self.reject_if_deleted(add).map(|()| (by, attached));
                     }
-                    Err(ControllerError::Refused(why)) => return Err(Code::TryAgainLater.because(why)),
+                    Err(ControllerError::Refused(why)) => {
+                        return Err(Code::TryAgainLater.because(why));
+                    }
                     Err(error) => last = error,
                 }
                 sleep(RETRY_DELAY).await;
@@ -115,7 +143,10 @@ impl AddServer {
         };
         let answer = timeout(self.wait, asking).await;
         answer.unwrap_or_else(|_| {
-            let refusal = self.read_refusal().map(|why| format!(" (last error: {why})")).unwrap_or_default();
+            let refusal = self
+                .read_refusal()
+                .map(|why| format!(" (last error: {why})"))
+                .unwrap_or_default();
             Err(Code::TryAgainLater.because(format!("{last}{refusal}")))
         })
     }
@@ -124,28 +155,40 @@ impl AddServer {
     /// would return the same address.
     async fn wait_for_conflict_report(&self, add: &Add) {
         let directory = &self.journal.directory;
-        let is_due = |it: &Conflict| it.add.is_like(add) && directory.has_ended(&it.add.id).unwrap_or(false);
+        let is_due =
+            |it: &Conflict| it.add.is_like(add) && directory.has_ended(&it.add.id).unwrap_or(false);
         let reported = async {
             while directory.read_conflicts().iter().any(is_due) {
                 sleep(RETRY_DELAY).await;
             }
         };
         // Without the controller the Pod tries its address again, which the other host may have released.
-        timeout(RESPONSE_TIMEOUT.min(self.wait / 2), reported).await.ok();
+        timeout(RESPONSE_TIMEOUT.min(self.wait / 2), reported)
+            .await
+            .ok();
     }
 
     /// Calls the controller once. If it is unreachable or slow, falls back to the journal where that is safe.
-    async fn try_attach(&self, adding: &PendingAdd<'_>) -> io::Result<Result<Answer, ControllerError>> {
+    async fn try_attach(
+        &self,
+        adding: &PendingAdd<'_>,
+    ) -> io::Result<Result<Answer, ControllerError>> {
         let request = adding.build_request();
         let mut asking = pin!(self.controller.attach(&request, false));
-        let in_time = timeout(RESPONSE_TIMEOUT.min(self.wait / 2), &mut asking).await.ok();
+        let in_time = timeout(RESPONSE_TIMEOUT.min(self.wait / 2), &mut asking)
+            .await
+            .ok();
         if matches!(in_time, None | Some(Err(ControllerError::Unreachable(_))))
             && self.read_refusal().is_none()
             && let Some(attached) = adding.reuse_addresses()?
         {
             return Ok(Ok(("journal", attached)));
         }
-        let answer = if let Some(answer) = in_time { answer } else { asking.await };
+        let answer = if let Some(answer) = in_time {
+            answer
+        } else {
+            asking.await
+        };
         if let Ok(attached) = &answer {
             adding.record_response(attached)?;
         }
@@ -158,8 +201,16 @@ impl AddServer {
     }
 
     fn reject_if_deleted(&self, add: &Add) -> Result<(), Error> {
-        if self.journal.directory.has_ended(&add.id).map_err(to_cni_error)? {
-            return Err(Code::TryAgainLater.because(format!("{} was deleted by a CNI DEL during this ADD", add.id)));
+        if self
+            .journal
+            .directory
+            .has_ended(&add.id)
+            .map_err(to_cni_error)?
+        {
+            return Err(Code::TryAgainLater.because(format!(
+                "{} was deleted by a CNI DEL during this ADD",
+                add.id
+            )));
         }
         Ok(())
     }

@@ -22,13 +22,17 @@ impl DirectoryLock {
             lock.set_permissions(Permissions::from_mode(0o700))?;
             match lock.try_lock() {
                 Ok(()) => Ok(lock),
-                Err(TryLockError::WouldBlock) => Err(io::Error::other("another agent runs on this Node")),
+                Err(TryLockError::WouldBlock) => {
+                    Err(io::Error::other("another agent runs on this Node"))
+                }
                 Err(TryLockError::Error(error)) => Err(error),
             }
         };
         let (lock, file) = (lock().map_err(with_path(directory))?, directory.join(name));
         let id = match fs::read_to_string(&file) {
-            Err(error) if error.kind() == ErrorKind::NotFound => format!("{:032x}", rand::random::<u128>()),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                format!("{:032x}", rand::random::<u128>())
+            }
             id => id.map_err(with_path(&file))?,
         };
         files::write_atomically(&file, id.as_bytes(), 0o600)?;
@@ -38,5 +42,8 @@ impl DirectoryLock {
 
 /// The firmware UUID, which distinguishes this machine from a clone of its disk. Empty if there is none.
 pub fn read_product_uuid() -> String {
-    fs::read_to_string("/sys/class/dmi/id/product_uuid").unwrap_or_default().trim().to_lowercase()
+    fs::read_to_string("/sys/class/dmi/id/product_uuid")
+        .unwrap_or_default()
+        .trim()
+        .to_lowercase()
 }

@@ -61,13 +61,19 @@ impl Installation {
     pub(crate) fn install_plugins(&self) -> io::Result<()> {
         PLUGINS.iter().try_for_each(|name| {
             let from = self.plugins.join(name);
-            files::write_atomically(&self.bin_dir.join(name), &fs::read(&from).map_err(with_path(&from))?, 0o755)
-                .map_err(add_permission_advice)
+            files::write_atomically(
+                &self.bin_dir.join(name),
+                &fs::read(&from).map_err(with_path(&from))?,
+                0o755,
+            )
+            .map_err(add_permission_advice)
         })
     }
 
     pub(crate) fn remove_plugins(&self) -> io::Result<()> {
-        PLUGINS.iter().try_for_each(|name| files::remove_if_exists(&self.bin_dir.join(name)))
+        PLUGINS
+            .iter()
+            .try_for_each(|name| files::remove_if_exists(&self.bin_dir.join(name)))
     }
 
     pub(super) fn is_check_enabled(&self, check: Check) -> bool {
@@ -81,10 +87,16 @@ impl Installation {
 
     /// The networks by their names without `.conflist`. It is an error if a runtime could not load one of them.
     pub(super) fn read_desired_networks(&self) -> io::Result<BTreeMap<String, Conflist>> {
-        let Some(folder) = &self.networks else { return Ok(BTreeMap::new()) };
+        let Some(folder) = &self.networks else {
+            return Ok(BTreeMap::new());
+        };
         let read = |file: &Path| Conflist::parse(fs::read(file)?).map_err(io::Error::other);
-        let named = |(name, file): (String, PathBuf)| Ok((name, read(&file).map_err(with_path(&file))?));
-        list_files_with_suffix(folder, ".conflist")?.into_iter().map(named).collect()
+        let named =
+            |(name, file): (String, PathBuf)| Ok((name, read(&file).map_err(with_path(&file))?));
+        list_files_with_suffix(folder, ".conflist")?
+            .into_iter()
+            .map(named)
+            .collect()
     }
 
     /// The copy of a network as the agent last installed it, which distinguishes its plugins from chained ones.
@@ -94,14 +106,23 @@ impl Installation {
 
     /// An installed network without the plugins that other programs have chained into it, and those plugins.
     fn read_installed(&self, name: &str) -> (Value, Vec<Value>) {
-        let (mut installed, source) = (read_json(&self.network_path(name)), read_json(&self.source_copy_path(name)));
-        let Some((plugins, own)) =
-            installed.get_mut("plugins").and_then(Value::as_array_mut).zip(source["plugins"].as_array())
+        let (mut installed, source) = (
+            read_json(&self.network_path(name)),
+            read_json(&self.source_copy_path(name)),
+        );
+        let Some((plugins, own)) = installed
+            .get_mut("plugins")
+            .and_then(Value::as_array_mut)
+            .zip(source["plugins"].as_array())
         else {
             return (installed, Vec::new());
         };
         let mut own = own.iter().peekable();
-        let chained = plugins.extract_if(.., |it| own.next_if(|own| own["type"] == it["type"]).is_none()).collect();
+        let chained = plugins
+            .extract_if(.., |it| {
+                own.next_if(|own| own["type"] == it["type"]).is_none()
+            })
+            .collect();
         (installed, chained)
     }
 
@@ -123,7 +144,11 @@ impl Installation {
         for (name, network) in wanted {
             let (installed, chained) = self.read_installed(name);
             if installed != network.json {
-                files::write_atomically(&self.network_path(name), &network.append_plugins(chained), 0o644)?;
+                files::write_atomically(
+                    &self.network_path(name),
+                    &network.append_plugins(chained),
+                    0o644,
+                )?;
             }
             files::write_atomically(&self.source_copy_path(name), &network.content, 0o644)?;
         }
@@ -139,8 +164,11 @@ impl Installation {
 
     /// Another program's network that names one of these plugins or files.
     pub(super) fn find_dependent_network(&self, names: &[&str]) -> Option<PathBuf> {
-        let names_ours = |text: String| names.iter().any(|name| text.contains(&format!("{name}\"")));
-        let mut foreign = list_foreign_networks(&self.conf_dir).into_iter().map(|(_, path)| path);
+        let names_ours =
+            |text: String| names.iter().any(|name| text.contains(&format!("{name}\"")));
+        let mut foreign = list_foreign_networks(&self.conf_dir)
+            .into_iter()
+            .map(|(_, path)| path);
         foreign.find(|path| fs::read_to_string(path).is_ok_and(names_ours))
     }
 }
@@ -156,20 +184,41 @@ fn add_permission_advice(error: io::Error) -> io::Error {
 
 /// Null for a file that is missing or malformed.
 pub(super) fn read_json(path: &Path) -> Value {
-    fs::read(path).ok().and_then(|content| serde_json::from_slice(&content).ok()).unwrap_or_default()
+    fs::read(path)
+        .ok()
+        .and_then(|content| serde_json::from_slice(&content).ok())
+        .unwrap_or_default()
 }
 
 /// The files that a runtime loads and that the agent has not installed, in the runtime's order.
 pub(super) fn list_foreign_networks(conf_dir: &Path) -> Vec<(String, PathBuf)> {
     let mut files = list_files_with_suffix(conf_dir, "").unwrap_or_default();
-    let is_network = |name: &str| matches!(name.rsplit_once('.'), Some((_, "conf" | "conflist" | "json")));
-    files.retain(|(name, path)| is_network(name) && !name.ends_with(CONFLIST_SUFFIX) && !path.is_dir());
+    let is_network = |name: &str| {
+        matches!(
+            name.rsplit_once('.'),
+            Some((_, "conf" | "conflist" | "json"))
+        )
+    };
+    files.retain(|(name, path)| {
+        is_network(name) && !name.ends_with(CONFLIST_SUFFIX) && !path.is_dir()
+    });
     files.sort();
     files
 }
 
 /// Returns each file with its name without the suffix.
-pub(super) fn list_files_with_suffix(folder: &Path, end: &str) -> io::Result<Vec<(String, PathBuf)>> {
-    let named = |entry: fs::DirEntry| Some((entry.file_name().to_str()?.strip_suffix(end)?.to_owned(), entry.path()));
-    fs::read_dir(folder).map_err(with_path(folder))?.filter_map(|entry| entry.map(named).transpose()).collect()
+pub(super) fn list_files_with_suffix(
+    folder: &Path,
+    end: &str,
+) -> io::Result<Vec<(String, PathBuf)>> {
+    let named = |entry: fs::DirEntry| {
+        Some((
+            entry.file_name().to_str()?.strip_suffix(end)?.to_owned(),
+            entry.path(),
+        ))
+    };
+    fs::read_dir(folder)
+        .map_err(with_path(folder))?
+        .filter_map(|entry| entry.map(named).transpose())
+        .collect()
 }

@@ -43,7 +43,9 @@ impl Plugins {
     pub async fn query_versions(&mut self, path: &Path) -> Support {
         let file = match fs::metadata(path) {
             Ok(file) if file.is_file() => file,
-            Err(error) if path.is_symlink() => return Support::Unknown(format!("cannot resolve the symlink: {error}")),
+            Err(error) if path.is_symlink() => {
+                return Support::Unknown(format!("cannot resolve the symlink: {error}"));
+            }
             _ => return Support::Missing,
         };
         let stamp = (file.ino(), file.ctime(), file.ctime_nsec());
@@ -61,7 +63,10 @@ impl Plugins {
 
 async fn probe_plugin(path: &Path, file: &Metadata) -> Support {
     if file.mode() & 0o111 == 0 {
-        return Support::Broken(format!("its mode {:o} is not executable", file.mode() & 0o777));
+        return Support::Broken(format!(
+            "its mode {:o} is not executable",
+            file.mode() & 0o777
+        ));
     }
     match timeout(TIMEOUT, run_version_command(path)).await {
         Err(_) => Support::TimedOut,
@@ -69,7 +74,9 @@ async fn probe_plugin(path: &Path, file: &Metadata) -> Support {
             || Support::Broken("its VERSION output has no supportedVersions".to_owned()),
             Support::Versions,
         ),
-        Ok(Err(error)) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) => Support::Broken(error.to_string()),
+        Ok(Err(error)) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) => {
+            Support::Broken(error.to_string())
+        }
         Ok(Err(error)) if error.kind() == ErrorKind::NotFound => {
             Support::Unknown("it needs a dynamic loader or an interpreter".to_owned())
         }
@@ -80,17 +87,46 @@ async fn probe_plugin(path: &Path, file: &Metadata) -> Support {
 async fn run_version_command(path: &Path) -> io::Result<Vec<u8>> {
     let mut command = Command::new(path);
     // Old plugins demand these variables for every command, so libcni sets them too.
-    command.env_clear().envs(["CNI_NETNS", "CNI_IFNAME", "CNI_PATH"].map(|name| (name, "dummy")));
-    command.env("CNI_COMMAND", "VERSION").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+    command
+        .env_clear()
+        .envs(["CNI_NETNS", "CNI_IFNAME", "CNI_PATH"].map(|name| (name, "dummy")));
+    command
+        .env("CNI_COMMAND", "VERSION")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null());
     let mut plugin = command.kill_on_drop(true).spawn()?;
     // A plugin may exit without reading its input.
-    drop(plugin.stdin.take().expect("it is piped").write_all(br#"{"cniVersion":"1.1.0"}"#).await);
+    drop(
+        plugin
+            .stdin
+            .take()
+            .expect("it is piped")
+            .write_all(br#"{"cniVersion":"1.1.0"}"#)
+            .await,
+    );
     let mut output = Vec::new();
-    plugin.stdout.take().expect("it is piped").take(OUTPUT_MAX).read_to_end(&mut output).await?;
+    plugin
+        .stdout
+        .take()
+        .expect("it is piped")
+        .take(OUTPUT_MAX)
+        .read_to_end(&mut output)
+        .await?;
     let status = plugin.wait().await?;
-    if status.success() { Ok(output) } else { Err(io::Error::other(format!("VERSION failed with {status}"))) }
+    if status.success() {
+        Ok(output)
+    } else {
+        Err(io::Error::other(format!("VERSION failed with {status}")))
+    }
 }
 
 fn parse_supported_versions(output: &[u8]) -> Option<Vec<String>> {
-    serde_json::from_value(serde_json::from_slice::<Value>(output).ok()?.get_mut("supportedVersions")?.take()).ok()
+    serde_json::from_value(
+        serde_json::from_slice::<Value>(output)
+            .ok()?
+            .get_mut("supportedVersions")?
+            .take(),
+    )
+    .ok()
 }

@@ -49,7 +49,11 @@ pub struct JournalSync {
 impl JournalSync {
     /// Syncs with each heartbeat and after each DEL. Returns once the agent is uninstalled.
     pub async fn run(self, bell: UnixDatagram) {
-        let mut memory = SyncMemory { list_due: Instant::now(), inspector: Inspector::default(), install_error: None };
+        let mut memory = SyncMemory {
+            list_due: Instant::now(),
+            inspector: Inspector::default(),
+            install_error: None,
+        };
         let mut last_trouble = self.health.not_ready_reason.borrow().clone();
         let mut was_ready = false;
 
@@ -61,15 +65,23 @@ impl JournalSync {
             }
 
             // A DaemonSet replaces all of its unready Pods at once. Without a leader, none of the new ones could start.
-            let is_outage = was_ready && matches!(result, Err(SyncError::Controller(ControllerError::Unreachable(_))));
+            let is_outage = was_ready
+                && matches!(
+                    result,
+                    Err(SyncError::Controller(ControllerError::Unreachable(_)))
+                );
             let trouble = result.err().map(|error| error.to_string());
             was_ready |= trouble.is_none();
-            self.health.not_ready_reason.send_replace(trouble.clone().filter(|_| !is_outage));
+            self.health
+                .not_ready_reason
+                .send_replace(trouble.clone().filter(|_| !is_outage));
 
             if trouble != last_trouble {
                 match &trouble {
                     None => info!("ready"),
-                    Some(why) if is_outage => warn!(why, "lost contact with the controller; staying ready"),
+                    Some(why) if is_outage => {
+                        warn!(why, "lost contact with the controller; staying ready")
+                    }
                     Some(why) => warn!(why, "not ready"),
                 }
                 last_trouble = trouble;
@@ -82,14 +94,26 @@ impl JournalSync {
 
     /// A failed step blocks only the steps that depend on it.
     async fn sync_once(&self, memory: &mut SyncMemory) -> Result<(), SyncError> {
-        let files = self.controller.reload_credentials().and(self.journal.sync());
+        let files = self
+            .controller
+            .reload_credentials()
+            .and(self.journal.sync());
         let task = self.installation.task;
         let Inspection { networks, problems } = self.inspect_node(&mut memory.inspector).await;
 
-        let to_report: Vec<String> = memory.install_error.iter().chain(&problems).cloned().collect();
-        let reported = self.sync_attachments(&mut memory.list_due, &to_report).await;
+        let to_report: Vec<String> = memory
+            .install_error
+            .iter()
+            .chain(&problems)
+            .cloned()
+            .collect();
+        let reported = self
+            .sync_attachments(&mut memory.list_due, &to_report)
+            .await;
 
-        if let Some(networks) = networks.filter(|_| task == Task::Uninstall || self.is_node_managed(&reported)) {
+        if let Some(networks) =
+            networks.filter(|_| task == Task::Uninstall || self.is_node_managed(&reported))
+        {
             let installed = self.installation.install_networks(&networks);
             memory.install_error = installed.as_ref().err().map(ToString::to_string);
             installed?;
@@ -101,7 +125,10 @@ impl JournalSync {
         } else {
             Err(SyncError::Node(problems))
         });
-        if matches!(reported, Err(SyncError::Controller(ControllerError::Unreachable(_)))) {
+        if matches!(
+            reported,
+            Err(SyncError::Controller(ControllerError::Unreachable(_)))
+        ) {
             return checked.and(reported);
         }
         reported?;
@@ -120,8 +147,14 @@ impl JournalSync {
             Task::Leave => Inspection::default(),
             Task::Install => inspector.inspect(&self.installation).await,
             Task::Uninstall => {
-                let is_needed = self.installation.find_dependent_network(&[CONFLIST_SUFFIX]).is_some();
-                Inspection { networks: (!is_needed).then(BTreeMap::new), problems: Vec::new() }
+                let is_needed = self
+                    .installation
+                    .find_dependent_network(&[CONFLIST_SUFFIX])
+                    .is_some();
+                Inspection {
+                    networks: (!is_needed).then(BTreeMap::new),
+                    problems: Vec::new(),
+                }
             }
         }
     }
@@ -135,12 +168,16 @@ impl JournalSync {
 
     /// Whether the controller has recently confirmed the journal, and there is nothing to report.
     fn is_in_sync(&self) -> io::Result<bool> {
-        if !self.controller.is_heartbeat_redundant(self.journal.recorded_ids().len()) {
+        if !self
+            .controller
+            .is_heartbeat_redundant(self.journal.recorded_ids().len())
+        {
             return Ok(false);
         }
 
         self.end_vanished_sandboxes()?;
-        Ok(self.journal.directory.ended()?.is_empty() && self.journal.unreported_records()?.is_empty())
+        Ok(self.journal.directory.ended()?.is_empty()
+            && self.journal.unreported_records()?.is_empty())
     }
 
     fn end_vanished_sandboxes(&self) -> io::Result<()> {
@@ -151,14 +188,20 @@ impl JournalSync {
     }
 
     /// Ended attachments are reported only right after a heartbeat, so that an outage leaves the journal as it was.
-    async fn sync_attachments(&self, list_due: &mut Instant, problems: &[String]) -> Result<(), SyncError> {
+    async fn sync_attachments(
+        &self,
+        list_due: &mut Instant,
+        problems: &[String],
+    ) -> Result<(), SyncError> {
         let is_list_due = Instant::now() >= *list_due;
         if !is_list_due && problems.is_empty() && self.is_in_sync()? {
             return Ok(());
         }
 
         let expected = self.journal.recorded_ids();
-        let mut listed = self.send_heartbeat((!is_list_due).then_some(expected.len()), problems).await?;
+        let mut listed = self
+            .send_heartbeat((!is_list_due).then_some(expected.len()), problems)
+            .await?;
         if let Some(listed) = &mut listed {
             *list_due = Instant::now();
             for outdated in self.journal.find_outdated(listed).chunks(DETACH_MAX) {
@@ -178,8 +221,15 @@ impl JournalSync {
             if ended.is_empty() {
                 return attached.and(compared.map_err(SyncError::from));
             }
-            let conflicts = self.journal.directory.read_conflicts().into_iter().filter(|it| ended.contains(&it.add.id));
-            self.controller.detach(&ended, conflicts.flat_map(|it| it.hosts).collect()).await?;
+            let conflicts = self
+                .journal
+                .directory
+                .read_conflicts()
+                .into_iter()
+                .filter(|it| ended.contains(&it.add.id));
+            self.controller
+                .detach(&ended, conflicts.flat_map(|it| it.hosts).collect())
+                .await?;
             self.journal.remove_from_spool(&ended)?;
         }
     }
@@ -197,7 +247,9 @@ impl JournalSync {
                 .and(files::remove_if_exists(&directory.refusal()))?,
             // An agent stays accepted, or refused, while the controller is unreachable.
             Err(ControllerError::Unreachable(_)) if directory.accepted().exists() => {}
-            Err(why) => files::write_atomically(&directory.refusal(), why.to_string().as_bytes(), 0o600)?,
+            Err(why) => {
+                files::write_atomically(&directory.refusal(), why.to_string().as_bytes(), 0o600)?
+            }
         }
         Ok(answer?)
     }
@@ -205,14 +257,28 @@ impl JournalSync {
     async fn report_attachments(&self) -> Result<(), SyncError> {
         let mut waits = Ok(());
         for Record { add, addresses, .. } in self.journal.unreported_records()? {
-            let add = Add { requested: addresses.iter().map(|it| it.address.addr()).collect(), ..add };
-            let reported = self.controller.attach(&add, true).await.and_then(|recorded| {
-                let lacks = |used: &&IpAddr| recorded.addresses.iter().all(|it| it.address.addr() != **used);
-                let missing = add.requested.iter().find(lacks);
-                missing.map_or(Ok(()), |used| {
-                    Err(ControllerError::Refused(format!("the controller recorded the attachment without {used}")))
-                })
-            });
+            let add = Add {
+                requested: addresses.iter().map(|it| it.address.addr()).collect(),
+                ..add
+            };
+            let reported = self
+                .controller
+                .attach(&add, true)
+                .await
+                .and_then(|recorded| {
+                    let lacks = |used: &&IpAddr| {
+                        recorded
+                            .addresses
+                            .iter()
+                            .all(|it| it.address.addr() != **used)
+                    };
+                    let missing = add.requested.iter().find(lacks);
+                    missing.map_or(Ok(()), |used| {
+                        Err(ControllerError::Refused(format!(
+                            "the controller recorded the attachment without {used}"
+                        )))
+                    })
+                });
             match reported {
                 Ok(()) => self.journal.mark_recorded(&add.id)?,
                 Err(ControllerError::Refused(why)) => {
@@ -233,7 +299,10 @@ impl JournalSync {
 
     /// The plugins stay while the runtime may call them.
     async fn finish_uninstall(&self) -> Result<(), SyncError> {
-        if let Some(path) = self.installation.find_dependent_network(&[&PLUGINS[..], &[CONFLIST_SUFFIX]].concat()) {
+        if let Some(path) = self
+            .installation
+            .find_dependent_network(&[&PLUGINS[..], &[CONFLIST_SUFFIX]].concat())
+        {
             return Err(SyncError::Node(vec![format!(
                 "the CNI plugins stay installed while {} needs Holdfast: change that file, or restart this Node's \
                  Multus Pod if it has generated it",

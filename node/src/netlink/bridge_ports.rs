@@ -17,16 +17,35 @@ const NDA_LLADDR: u16 = 2;
 
 /// The veth ports behind which a bridge has learnt a next hop or one of these Nodes. On a Node that is itself a
 /// container, nothing else distinguishes its uplink from the ports of Pods.
-pub fn find_outward_veths(netlink: &Netlink, network: &Network, nodes: &BTreeSet<IpAddr>) -> io::Result<BTreeSet<u32>> {
-    let bridge_of = |port: u32| network.links.get(&port).filter(|it| it.kind == "veth")?.master;
-    let bridges: BTreeSet<u32> = network.links.keys().filter_map(|port| bridge_of(*port)).collect();
+pub fn find_outward_veths(
+    netlink: &Netlink,
+    network: &Network,
+    nodes: &BTreeSet<IpAddr>,
+) -> io::Result<BTreeSet<u32>> {
+    let bridge_of = |port: u32| {
+        network
+            .links
+            .get(&port)
+            .filter(|it| it.kind == "veth")?
+            .master
+    };
+    let bridges: BTreeSet<u32> = network
+        .links
+        .keys()
+        .filter_map(|port| bridge_of(*port))
+        .collect();
     if bridges.is_empty() {
         return Ok(BTreeSet::new());
     }
-    let next_hops: BTreeSet<IpAddr> = network.main_routes.iter().filter_map(|route| route.gateway).collect();
+    let next_hops: BTreeSet<IpAddr> = network
+        .main_routes
+        .iter()
+        .filter_map(|route| route.gateway)
+        .collect();
     let machines = dump_neighbours(netlink, AddressFamily::Unspec, |link, mac, attributes| {
         let address = from_octets(attributes.get(NDA_DST)?.0)?;
-        (bridges.contains(&link) && (next_hops.contains(&address) || nodes.contains(&address))).then_some((link, mac))
+        (bridges.contains(&link) && (next_hops.contains(&address) || nodes.contains(&address)))
+            .then_some((link, mac))
     })?;
     if machines.is_empty() {
         return Ok(BTreeSet::new());
@@ -45,8 +64,15 @@ fn dump_neighbours<T: Ord>(
     let mut all = NeighbourMessage::default();
     all.header.family = family;
     let entries = netlink.dump("listing neighbours", GetNeighbour(all), |payload| {
-        let (header, attributes) = (NeighbourHeader::parse(payload).ok()?, Attributes(payload.get(12..)?));
-        read(header.ifindex, attributes.get_array(NDA_LLADDR)?, attributes)
+        let (header, attributes) = (
+            NeighbourHeader::parse(payload).ok()?,
+            Attributes(payload.get(12..)?),
+        );
+        read(
+            header.ifindex,
+            attributes.get_array(NDA_LLADDR)?,
+            attributes,
+        )
     });
     entries.map(BTreeSet::from_iter)
 }

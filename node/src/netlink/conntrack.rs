@@ -5,12 +5,15 @@ use std::net::SocketAddr;
 
 use netlink_packet_core::{DefaultNla, NLA_F_NESTED, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_netfilter::conntrack::{
-    ConntrackAttribute, ConntrackMessage, IPTuple, ProtoInfo, ProtoInfoTCP, ProtoTuple, Status, Tuple,
+    ConntrackAttribute, ConntrackMessage, IPTuple, ProtoInfo, ProtoInfoTCP, ProtoTuple, Status,
+    Tuple,
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
 use super::ip::{Family, from_octets, octets};
-use super::socket::{Attributes, BATCH_MAX, Netlink, Requests, attribute, ignore_not_found, nested_attribute};
+use super::socket::{
+    Attributes, BATCH_MAX, Netlink, Requests, attribute, ignore_not_found, nested_attribute,
+};
 
 pub const TCP: u8 = 6;
 pub const UDP: u8 = 17;
@@ -59,11 +62,21 @@ pub struct Entry {
 
 impl Entry {
     /// Lists the matching entries of the default zone.
-    pub fn list(netlink: &Netlink, is_wanted: impl Fn(&Connection) -> bool) -> io::Result<Vec<Entry>> {
-        netlink.dump("listing connections", build_message(None, ConntrackMessage::Get(Vec::new())), |payload| {
-            let (connection, tuple) = parse_entry(Attributes::from_netfilter(payload))?;
-            is_wanted(&connection).then(|| Entry { connection, tuple: tuple.0.to_vec() })
-        })
+    pub fn list(
+        netlink: &Netlink,
+        is_wanted: impl Fn(&Connection) -> bool,
+    ) -> io::Result<Vec<Entry>> {
+        netlink.dump(
+            "listing connections",
+            build_message(None, ConntrackMessage::Get(Vec::new())),
+            |payload| {
+                let (connection, tuple) = parse_entry(Attributes::from_netfilter(payload))?;
+                is_wanted(&connection).then(|| Entry {
+                    connection,
+                    tuple: tuple.0.to_vec(),
+                })
+            },
+        )
     }
 
     pub fn remove_all(netlink: &Netlink, entries: &[Entry]) -> io::Result<()> {
@@ -73,7 +86,10 @@ impl Entry {
                 requests.push("removing a connection", 0, entry.delete_message());
             }
 
-            netlink.send_batch(&requests)?.into_iter().try_for_each(|(_, error)| ignore_not_found(Err(error)))?;
+            netlink
+                .send_batch(&requests)?
+                .into_iter()
+                .try_for_each(|(_, error)| ignore_not_found(Err(error)))?;
         }
         Ok(())
     }
@@ -98,7 +114,11 @@ impl Entry {
         let mut requests = Requests::default();
         for (entry, connection) in changes {
             requests.push("removing a connection", 0, entry.delete_message());
-            requests.push("adding a connection", NLM_F_CREATE | NLM_F_EXCL, connection.create_message());
+            requests.push(
+                "adding a connection",
+                NLM_F_CREATE | NLM_F_EXCL,
+                connection.create_message(),
+            );
         }
 
         let mut overtaken = Vec::new();
@@ -106,15 +126,24 @@ impl Entry {
             match error.kind() {
                 ErrorKind::NotFound => {}
                 ErrorKind::AlreadyExists => overtaken.extend(changes.get(index / 2).copied()),
-                _ => return Err(io::Error::new(error.kind(), format!("replacing a connection: {error}"))),
+                _ => {
+                    return Err(io::Error::new(
+                        error.kind(),
+                        format!("replacing a connection: {error}"),
+                    ));
+                }
             }
         }
         Ok(overtaken)
     }
 
     fn delete_message(&self) -> NetfilterMessage {
-        let tuple = ConntrackAttribute::Other(attribute(CTA_TUPLE_ORIG | NLA_F_NESTED, self.tuple.clone()));
-        build_message(Some(&self.connection), ConntrackMessage::Delete(vec![tuple]))
+        let tuple =
+            ConntrackAttribute::Other(attribute(CTA_TUPLE_ORIG | NLA_F_NESTED, self.tuple.clone()));
+        build_message(
+            Some(&self.connection),
+            ConntrackMessage::Delete(vec![tuple]),
+        )
     }
 }
 
@@ -126,7 +155,8 @@ impl Connection {
 
     /// Whether this is a TCP connection on which an end may still wait for data.
     pub fn is_open(&self) -> bool {
-        self.protocol == TCP && (TCP_CONNTRACK_ESTABLISHED..=TCP_CONNTRACK_CLOSE_WAIT).contains(&self.tcp_state)
+        self.protocol == TCP
+            && (TCP_CONNTRACK_ESTABLISHED..=TCP_CONNTRACK_CLOSE_WAIT).contains(&self.tcp_state)
     }
 
     /// Whether [`Connection::add_all`] supports the protocol.
@@ -135,23 +165,41 @@ impl Connection {
     }
 
     /// Lists the matching connections of the default zone.
-    pub fn list(netlink: &Netlink, is_wanted: impl Fn(&Connection) -> bool) -> io::Result<Vec<Connection>> {
-        netlink.dump("listing connections", build_message(None, ConntrackMessage::Get(Vec::new())), |payload| {
-            parse_entry(Attributes::from_netfilter(payload)).map(|(connection, _)| connection).filter(&is_wanted)
-        })
+    pub fn list(
+        netlink: &Netlink,
+        is_wanted: impl Fn(&Connection) -> bool,
+    ) -> io::Result<Vec<Connection>> {
+        netlink.dump(
+            "listing connections",
+            build_message(None, ConntrackMessage::Get(Vec::new())),
+            |payload| {
+                parse_entry(Attributes::from_netfilter(payload))
+                    .map(|(connection, _)| connection)
+                    .filter(&is_wanted)
+            },
+        )
     }
 
     /// Creates the conntrack entries, unless packets have already created them. Returns those that the kernel rejects.
-    pub fn add_all(netlink: &Netlink, connections: &[Connection]) -> io::Result<Vec<(Connection, io::Error)>> {
+    pub fn add_all(
+        netlink: &Netlink,
+        connections: &[Connection],
+    ) -> io::Result<Vec<(Connection, io::Error)>> {
         let mut rejected = Vec::new();
         for batch in connections.chunks(BATCH_MAX) {
             let mut requests = Requests::default();
             for connection in batch {
-                requests.push("adding a connection", NLM_F_CREATE | NLM_F_EXCL, connection.create_message());
+                requests.push(
+                    "adding a connection",
+                    NLM_F_CREATE | NLM_F_EXCL,
+                    connection.create_message(),
+                );
             }
 
-            let errors =
-                netlink.send_batch(&requests)?.into_iter().filter(|(_, it)| it.kind() != ErrorKind::AlreadyExists);
+            let errors = netlink
+                .send_batch(&requests)?
+                .into_iter()
+                .filter(|(_, it)| it.kind() != ErrorKind::AlreadyExists);
             rejected.extend(errors.filter_map(|(index, error)| Some((*batch.get(index)?, error))));
         }
         Ok(rejected)
@@ -159,8 +207,12 @@ impl Connection {
 
     fn create_message(&self) -> NetfilterMessage {
         let mut attributes = vec![
-            ConntrackAttribute::CtaTupleOrig(self.build_tuple(self.client, self.original_destination)),
-            ConntrackAttribute::CtaTupleReply(self.build_tuple(self.original_destination, self.client)),
+            ConntrackAttribute::CtaTupleOrig(
+                self.build_tuple(self.client, self.original_destination),
+            ),
+            ConntrackAttribute::CtaTupleReply(
+                self.build_tuple(self.original_destination, self.client),
+            ),
             ConntrackAttribute::Other(nat_attribute(CTA_NAT_SRC, self.source)),
             ConntrackAttribute::Other(nat_attribute(CTA_NAT_DST, self.server)),
             ConntrackAttribute::CtaTimeout(self.timeout_seconds),
@@ -168,9 +220,15 @@ impl Connection {
         ];
         if self.protocol == TCP {
             // The windows cannot be copied, so the kernel must not check them.
-            let liberal = CTA_PROTOINFO_TCP_FLAGS.map(|it| attribute(it, [IP_CT_TCP_FLAG_BE_LIBERAL; 2]));
-            let tcp = liberal.into_iter().map(ProtoInfoTCP::Other).chain([ProtoInfoTCP::State(self.tcp_state)]);
-            attributes.push(ConntrackAttribute::CtaProtoInfo(vec![ProtoInfo::TCP(tcp.collect())]));
+            let liberal =
+                CTA_PROTOINFO_TCP_FLAGS.map(|it| attribute(it, [IP_CT_TCP_FLAG_BE_LIBERAL; 2]));
+            let tcp = liberal
+                .into_iter()
+                .map(ProtoInfoTCP::Other)
+                .chain([ProtoInfoTCP::State(self.tcp_state)]);
+            attributes.push(ConntrackAttribute::CtaProtoInfo(vec![ProtoInfo::TCP(
+                tcp.collect(),
+            )]));
         }
         build_message(Some(self), ConntrackMessage::New(attributes))
     }
@@ -178,48 +236,102 @@ impl Connection {
     fn build_tuple(&self, from: SocketAddr, to: SocketAddr) -> Vec<Tuple> {
         let protocol = ProtoTuple::Protocol(self.protocol.into());
         vec![
-            Tuple::Ip(vec![IPTuple::SourceAddress(from.ip()), IPTuple::DestinationAddress(to.ip())]),
-            Tuple::Proto(vec![protocol, ProtoTuple::SourcePort(from.port()), ProtoTuple::DestinationPort(to.port())]),
+            Tuple::Ip(vec![
+                IPTuple::SourceAddress(from.ip()),
+                IPTuple::DestinationAddress(to.ip()),
+            ]),
+            Tuple::Proto(vec![
+                protocol,
+                ProtoTuple::SourcePort(from.port()),
+                ProtoTuple::DestinationPort(to.port()),
+            ]),
         ]
     }
 }
 
 /// How many connections of this Node could not be tracked because NAT found no free port for them.
 pub fn read_insert_failures(netlink: &Netlink) -> io::Result<u64> {
-    let request = ConntrackMessage::Other { message_type: IPCTNL_MSG_CT_GET_STATS_CPU, attributes: Vec::new() };
-    let of_cpu = |payload: &[u8]| Attributes::from_netfilter(payload).get_array(CTA_STATS_INSERT_FAILED);
-    let counts = netlink.dump("reading the statistics of conntrack", build_message(None, request), of_cpu)?;
-    Ok(counts.into_iter().map(|count| u64::from(u32::from_be_bytes(count))).sum())
+    let request = ConntrackMessage::Other {
+        message_type: IPCTNL_MSG_CT_GET_STATS_CPU,
+        attributes: Vec::new(),
+    };
+    let of_cpu =
+        |payload: &[u8]| Attributes::from_netfilter(payload).get_array(CTA_STATS_INSERT_FAILED);
+    let counts = netlink.dump(
+        "reading the statistics of conntrack",
+        build_message(None, request),
+        of_cpu,
+    )?;
+    Ok(counts
+        .into_iter()
+        .map(|count| u64::from(u32::from_be_bytes(count)))
+        .sum())
 }
 
 fn build_message(about: Option<&Connection>, message: ConntrackMessage) -> NetfilterMessage {
     use NetfilterProtoFamily::{IPv4, IPv6, Unspec};
-    let family = about.map_or(Unspec, |it| Family::from_address(it.client.ip()).pick(IPv4, IPv6));
+    let family = about.map_or(Unspec, |it| {
+        Family::from_address(it.client.ip()).pick(IPv4, IPv6)
+    });
     NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), message)
 }
 
 /// The connection of an entry of the default zone, and its original tuple.
 pub(super) fn parse_entry(entry: Attributes<'_>) -> Option<(Connection, Attributes<'_>)> {
-    let tuple = entry.get(CTA_TUPLE_ORIG).filter(|_| entry.get(CTA_ZONE).is_none())?;
-    let ((protocol, client, original_destination), (_, server, source)) =
-        (parse_tuple(tuple)?, parse_tuple(entry.get(CTA_TUPLE_REPLY)?)?);
+    let tuple = entry
+        .get(CTA_TUPLE_ORIG)
+        .filter(|_| entry.get(CTA_ZONE).is_none())?;
+    let ((protocol, client, original_destination), (_, server, source)) = (
+        parse_tuple(tuple)?,
+        parse_tuple(entry.get(CTA_TUPLE_REPLY)?)?,
+    );
     let timeout_seconds = entry.get_array(CTA_TIMEOUT).map_or(0, u32::from_be_bytes);
-    let tcp = entry.get(CTA_PROTOINFO).and_then(|it| it.get(CTA_PROTOINFO_TCP)?.get_array(CTA_PROTOINFO_TCP_STATE));
+    let tcp = entry.get(CTA_PROTOINFO).and_then(|it| {
+        it.get(CTA_PROTOINFO_TCP)?
+            .get_array(CTA_PROTOINFO_TCP_STATE)
+    });
     let [tcp_state] = tcp.unwrap_or([0]);
-    Some((Connection { protocol, client, original_destination, source, server, timeout_seconds, tcp_state }, tuple))
+    Some((
+        Connection {
+            protocol,
+            client,
+            original_destination,
+            source,
+            server,
+            timeout_seconds,
+            tcp_state,
+        },
+        tuple,
+    ))
 }
 
 /// The protocol, the source and the destination.
 fn parse_tuple(tuple: Attributes) -> Option<(u8, SocketAddr, SocketAddr)> {
-    let (mut addresses, ports) = (tuple.get(CTA_TUPLE_IP)?.entries(), tuple.get(CTA_TUPLE_PROTO)?);
+    let (mut addresses, ports) = (
+        tuple.get(CTA_TUPLE_IP)?.entries(),
+        tuple.get(CTA_TUPLE_PROTO)?,
+    );
     let mut end = |port| {
-        Some(SocketAddr::new(from_octets(addresses.next()?.1.0)?, ports.get_array(port).map_or(0, u16::from_be_bytes)))
+        Some(SocketAddr::new(
+            from_octets(addresses.next()?.1.0)?,
+            ports.get_array(port).map_or(0, u16::from_be_bytes),
+        ))
     };
-    Some((u8::from_be_bytes(ports.get_array(CTA_PROTO_NUM)?), end(CTA_PROTO_SRC_PORT)?, end(CTA_PROTO_DST_PORT)?))
+    Some((
+        u8::from_be_bytes(ports.get_array(CTA_PROTO_NUM)?),
+        end(CTA_PROTO_SRC_PORT)?,
+        end(CTA_PROTO_DST_PORT)?,
+    ))
 }
 
 /// Sets only the minimum address and port of the range. The kernel defaults the maximum to them.
 fn nat_attribute(kind: u16, to: SocketAddr) -> DefaultNla {
     let address = attribute(Family::from_address(to.ip()).pick(1, 4), octets(to.ip()));
-    nested_attribute(kind, &[address, nested_attribute(3, &[attribute(1, to.port().to_be_bytes())])])
+    nested_attribute(
+        kind,
+        &[
+            address,
+            nested_attribute(3, &[attribute(1, to.port().to_be_bytes())]),
+        ],
+    )
 }

@@ -17,11 +17,17 @@ impl Family {
     pub const BOTH: [Family; 2] = [Family::V4, Family::V6];
 
     pub fn from_address(address: IpAddr) -> Family {
-        if address.is_ipv4() { Family::V4 } else { Family::V6 }
+        if address.is_ipv4() {
+            Family::V4
+        } else {
+            Family::V6
+        }
     }
 
     pub fn from_netlink(family: AddressFamily) -> Option<Family> {
-        Family::BOTH.into_iter().find(|it| it.to_netlink() == family)
+        Family::BOTH
+            .into_iter()
+            .find(|it| it.to_netlink() == family)
     }
 
     pub fn to_netlink(self) -> AddressFamily {
@@ -38,7 +44,10 @@ impl Family {
 
     /// The destination of a default route.
     pub fn default_route(self) -> IpNet {
-        IpNet::new_assert(self.pick(Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()), 0)
+        IpNet::new_assert(
+            self.pick(Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()),
+            0,
+        )
     }
 }
 
@@ -51,14 +60,23 @@ pub fn octets(address: IpAddr) -> Vec<u8> {
 
 pub fn from_octets(octets: &[u8]) -> Option<IpAddr> {
     let v6 = |_| <[u8; 16]>::try_from(octets).map(IpAddr::from);
-    <[u8; 4]>::try_from(octets).map(IpAddr::from).or_else(v6).ok()
+    <[u8; 4]>::try_from(octets)
+        .map(IpAddr::from)
+        .or_else(v6)
+        .ok()
 }
 
 /// `None` if the network extends to the last address.
 pub fn first_address_after(network: IpNet) -> Option<IpAddr> {
     match network.broadcast() {
-        IpAddr::V4(last) => last.to_bits().checked_add(1).map(|it| IpAddr::V4(it.into())),
-        IpAddr::V6(last) => last.to_bits().checked_add(1).map(|it| IpAddr::V6(it.into())),
+        IpAddr::V4(last) => last
+            .to_bits()
+            .checked_add(1)
+            .map(|it| IpAddr::V4(it.into())),
+        IpAddr::V6(last) => last
+            .to_bits()
+            .checked_add(1)
+            .map(|it| IpAddr::V6(it.into())),
     }
 }
 
@@ -68,7 +86,9 @@ pub struct Networks(Vec<IpNet>);
 
 impl Networks {
     pub fn contains(&self, address: IpAddr) -> bool {
-        let behind = self.0.partition_point(|network| network.network() <= address);
+        let behind = self
+            .0
+            .partition_point(|network| network.network() <= address);
         behind > 0 && self.0[behind - 1].contains(&address)
     }
 
@@ -79,7 +99,10 @@ impl Networks {
     pub fn without(mut self, address: IpAddr) -> Networks {
         while let Some(at) = self.0.iter().position(|network| network.contains(&address)) {
             // A single address has no halves.
-            let halves = self.0[at].subnets(self.0[at].prefix_len() + 1).into_iter().flatten();
+            let halves = self.0[at]
+                .subnets(self.0[at].prefix_len() + 1)
+                .into_iter()
+                .flatten();
             self.0.splice(at..=at, halves);
         }
         self
@@ -88,7 +111,10 @@ impl Networks {
 
 impl FromIterator<IpNet> for Networks {
     fn from_iter<T: IntoIterator<Item = IpNet>>(networks: T) -> Networks {
-        let mut networks: Vec<IpNet> = networks.into_iter().map(|network| network.trunc()).collect();
+        let mut networks: Vec<IpNet> = networks
+            .into_iter()
+            .map(|network| network.trunc())
+            .collect();
         networks.sort_unstable();
         networks.dedup_by(|later, earlier| earlier.contains(&*later));
         Networks(networks)
@@ -98,10 +124,17 @@ impl FromIterator<IpNet> for Networks {
 #[test]
 fn networks_contain_all_addresses_except_removed_ones() {
     let networks = ["10.0.0.8/30", "fd00::/64", "10.0.0.9/28", "10.0.0.20/32"];
-    let networks: Networks = networks.into_iter().map(|it| it.parse().expect("a CIDR")).collect();
+    let networks: Networks = networks
+        .into_iter()
+        .map(|it| it.parse().expect("a CIDR"))
+        .collect();
     let networks = networks.without([10, 0, 0, 5].into());
     for last in 0..32 {
-        assert_eq!(networks.contains([10, 0, 0, last].into()), (last < 16 && last != 5) || last == 20, "{last}");
+        assert_eq!(
+            networks.contains([10, 0, 0, last].into()),
+            (last < 16 && last != 5) || last == 20,
+            "{last}"
+        );
     }
     assert!(networks.contains("fd00::7".parse().expect("an address")));
 }

@@ -42,7 +42,8 @@ pub fn parse_reply(datagram: &[u8]) -> std::io::Result<usize> {
     let mut count = 0;
     socket::Requests::default().parse_replies(datagram, |payload| {
         let object = socket::Attributes::from_netfilter(payload);
-        count += usize::from(conntrack::parse_entry(object).is_some()) + usize::from(nft::is_parsable(object));
+        count += usize::from(conntrack::parse_entry(object).is_some())
+            + usize::from(nft::is_parsable(object));
     })?;
     Ok(count)
 }

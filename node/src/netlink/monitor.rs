@@ -31,27 +31,41 @@ const NFTA_TABLE_NAME: u16 = 1;
 /// Calls `changed` after each change that may concern the agent, until it returns `false`.
 pub fn listen(changed: &(impl Fn() -> bool + Clone + Send + 'static)) -> io::Result<()> {
     for (protocol, groups, matters) in [
-        (protocols::NETLINK_ROUTE, &ROUTE_GROUPS[..], is_relevant_route_event as fn(u16, &[u8]) -> bool),
-        (protocols::NETLINK_NETFILTER, &[NFNLGRP_NFTABLES], is_relevant_nft_event),
+        (
+            protocols::NETLINK_ROUTE,
+            &ROUTE_GROUPS[..],
+            is_relevant_route_event as fn(u16, &[u8]) -> bool,
+        ),
+        (
+            protocols::NETLINK_NETFILTER,
+            &[NFNLGRP_NFTABLES],
+            is_relevant_nft_event,
+        ),
     ] {
         let (mut socket, changed) = (Socket::new(protocol)?, changed.clone());
         socket.bind_auto()?;
         set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER)?;
-        groups.iter().try_for_each(|group| socket.add_membership(*group))?;
-        thread::Builder::new().name("monitor".to_owned()).spawn(move || {
-            let mut datagram = Vec::with_capacity(64 << 10);
-            loop {
-                datagram.clear();
-                let has_changed = match socket.recv(&mut datagram, 0) {
-                    Ok(_) => split_messages(&datagram).any(|(kind, payload)| matters(kind, payload)),
-                    // After an overrun, anything may have been missed.
-                    Err(error) => error.kind() != ErrorKind::Interrupted,
-                };
-                if has_changed && !changed() {
-                    return;
+        groups
+            .iter()
+            .try_for_each(|group| socket.add_membership(*group))?;
+        thread::Builder::new()
+            .name("monitor".to_owned())
+            .spawn(move || {
+                let mut datagram = Vec::with_capacity(64 << 10);
+                loop {
+                    datagram.clear();
+                    let has_changed = match socket.recv(&mut datagram, 0) {
+                        Ok(_) => {
+                            split_messages(&datagram).any(|(kind, payload)| matters(kind, payload))
+                        }
+                        // After an overrun, anything may have been missed.
+                        Err(error) => error.kind() != ErrorKind::Interrupted,
+                    };
+                    if has_changed && !changed() {
+                        return;
+                    }
                 }
-            }
-        })?;
+            })?;
     }
     Ok(())
 }
@@ -59,7 +73,9 @@ pub fn listen(changed: &(impl Fn() -> bool + Clone + Send + 'static)) -> io::Res
 fn split_messages(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let message = NetlinkBuffer::new_checked(rest).ok()?;
-        rest = rest.get((message.length() as usize).next_multiple_of(4)..).unwrap_or_default();
+        rest = rest
+            .get((message.length() as usize).next_multiple_of(4)..)
+            .unwrap_or_default();
         Some((message.message_type(), message.payload()))
     })
 }
@@ -68,10 +84,13 @@ fn split_messages(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
 fn is_relevant_route_event(kind: u16, payload: &[u8]) -> bool {
     match kind {
         RTM_NEWADDR => !is_advertised(Attributes(payload.get(8..).unwrap_or_default())),
-        RTM_NEWROUTE | RTM_DELROUTE => RouteHeader::parse(payload)
-            .is_ok_and(|route| u8::from(route.protocol) == PROTOCOL || route.destination_prefix_length == 0),
+        RTM_NEWROUTE | RTM_DELROUTE => RouteHeader::parse(payload).is_ok_and(|route| {
+            u8::from(route.protocol) == PROTOCOL || route.destination_prefix_length == 0
+        }),
         // The tunnel's peers are permanent.
-        RTM_DELNEIGH => payload.get(8..10).is_some_and(|it| u16::from_ne_bytes([it[0], it[1]]) & NUD_PERMANENT != 0),
+        RTM_DELNEIGH => payload
+            .get(8..10)
+            .is_some_and(|it| u16::from_ne_bytes([it[0], it[1]]) & NUD_PERMANENT != 0),
         RTM_NEWNEIGH | RTM_GETNEIGH => false,
         _ => true,
     }
@@ -84,5 +103,7 @@ fn is_advertised(address: Attributes) -> bool {
 }
 
 fn is_relevant_nft_event(_: u16, payload: &[u8]) -> bool {
-    Attributes::from_netfilter(payload).get(NFTA_TABLE_NAME).is_some_and(|name| name.0.starts_with(b"holdfast"))
+    Attributes::from_netfilter(payload)
+        .get(NFTA_TABLE_NAME)
+        .is_some_and(|name| name.0.starts_with(b"holdfast"))
 }

@@ -90,33 +90,61 @@ pub struct Network {
 impl Network {
     pub fn read(netlink: &Netlink) -> io::Result<Network> {
         let links = Network::links(netlink)?;
-        let addresses = netlink.dump("listing addresses", GetAddress(AddressMessage::default()), parse_address)?;
+        let addresses = netlink.dump(
+            "listing addresses",
+            GetAddress(AddressMessage::default()),
+            parse_address,
+        )?;
         let hops = NextHops::read(netlink);
-        let routes = netlink.dump("listing routes", GetRoute(RouteMessage::default()), |it| parse_route(it, &hops))?;
-        let (main_routes, our_routes) =
-            routes.into_iter().flatten().partition(|it| it.table == u32::from(RouteHeader::RT_TABLE_MAIN));
-        Ok(Network { links, addresses, main_routes, our_routes, outward_veths: BTreeSet::new() })
+        let routes = netlink.dump("listing routes", GetRoute(RouteMessage::default()), |it| {
+            parse_route(it, &hops)
+        })?;
+        let (main_routes, our_routes) = routes
+            .into_iter()
+            .flatten()
+            .partition(|it| it.table == u32::from(RouteHeader::RT_TABLE_MAIN));
+        Ok(Network {
+            links,
+            addresses,
+            main_routes,
+            our_routes,
+            outward_veths: BTreeSet::new(),
+        })
     }
 
     /// The links alone, by their index.
     pub fn links(netlink: &Netlink) -> io::Result<BTreeMap<u32, Link>> {
-        Ok(netlink.dump("listing links", GetLink(LinkMessage::default()), parse_link)?.into_iter().collect())
+        Ok(netlink
+            .dump("listing links", GetLink(LinkMessage::default()), parse_link)?
+            .into_iter()
+            .collect())
     }
 
     pub fn link_named(&self, name: &str) -> Option<u32> {
-        self.links.iter().find(|(_, link)| link.name == name).map(|(index, _)| *index)
+        self.links
+            .iter()
+            .find(|(_, link)| link.name == name)
+            .map(|(index, _)| *index)
     }
 
     /// Whether a link can send. A bridge keeps its carrier for its Pods' sake, so its other ports count.
     pub fn has_carrier(&self, index: u32) -> bool {
         let is_up = |link: &Link| link.flags.contains(LinkFlags::LowerUp);
-        let ports = self.links.values().filter(|it| it.master == Some(index) && !matches!(&*it.kind, "veth" | "tun"));
-        self.links.get(&index).is_some_and(is_up) && (ports.clone().next().is_none() || ports.clone().any(is_up))
+        let ports = self
+            .links
+            .values()
+            .filter(|it| it.master == Some(index) && !matches!(&*it.kind, "veth" | "tun"));
+        self.links.get(&index).is_some_and(is_up)
+            && (ports.clone().next().is_none() || ports.clone().any(is_up))
     }
 
     /// The ports of a bridge that do not lead to Pods.
     pub fn outward_ports(&self, bridge: u32) -> impl Iterator<Item = (u32, &Link)> {
-        let ports = self.links.iter().filter(move |(_, it)| it.master == Some(bridge)).map(|(index, it)| (*index, it));
+        let ports = self
+            .links
+            .iter()
+            .filter(move |(_, it)| it.master == Some(bridge))
+            .map(|(index, it)| (*index, it));
         ports.filter(|(index, it)| it.kind != "veth" || self.outward_veths.contains(index))
     }
 
@@ -126,34 +154,53 @@ impl Network {
         let is_local_bridge = |link: u32| {
             self.links.get(&link).is_some_and(|it| it.kind == "bridge")
                 && self.outward_ports(link).all(|(_, port)| port.kind == "tun")
-                && self.main_routes.iter().all(|route| route.link != link || route.gateway.is_none())
+                && self
+                    .main_routes
+                    .iter()
+                    .all(|route| route.link != link || route.gateway.is_none())
         };
-        self.node_addresses().find(|it| it.network.contains(&address) && !is_local_bridge(it.link))
+        self.node_addresses()
+            .find(|it| it.network.contains(&address) && !is_local_bridge(it.link))
     }
 
     /// The egress IPs that the agent has put on links.
     pub fn agent_addresses(&self) -> impl Iterator<Item = &Address> {
-        let is_of_tunnel = |it: &Address| matches!(it.network.addr(), IpAddr::V4(four) if four.is_link_local());
-        self.addresses.iter().filter(move |it| it.is_ours && !is_of_tunnel(it))
+        let is_of_tunnel =
+            |it: &Address| matches!(it.network.addr(), IpAddr::V4(four) if four.is_link_local());
+        self.addresses
+            .iter()
+            .filter(move |it| it.is_ours && !is_of_tunnel(it))
     }
 
     /// The global addresses that the agent did not add.
     pub fn node_addresses(&self) -> impl Iterator<Item = &Address> {
-        self.addresses.iter().filter(|it| it.is_global && !it.is_ours)
+        self.addresses
+            .iter()
+            .filter(|it| it.is_global && !it.is_ours)
     }
 
     /// The most specific route of the main table.
     pub fn route_to(&self, address: IpAddr) -> Option<&Route> {
-        let routes = self.main_routes.iter().rev().filter(|route| route.destination.contains(&address));
+        let routes = self
+            .main_routes
+            .iter()
+            .rev()
+            .filter(|route| route.destination.contains(&address));
         routes.max_by_key(|route| route.destination.prefix_len())
     }
 }
 
 fn parse_link(payload: &[u8]) -> Option<(u32, Link)> {
-    let (header, attributes) = (LinkHeader::parse(payload).ok()?, Attributes(payload.get(16..)?));
+    let (header, attributes) = (
+        LinkHeader::parse(payload).ok()?,
+        Attributes(payload.get(16..)?),
+    );
     let link = Link {
         name: attributes.get_string(IFLA_IFNAME)?,
-        kind: attributes.get(IFLA_LINKINFO).and_then(|it| it.get_string(IFLA_INFO_KIND)).unwrap_or_default(),
+        kind: attributes
+            .get(IFLA_LINKINFO)
+            .and_then(|it| it.get_string(IFLA_INFO_KIND))
+            .unwrap_or_default(),
         alias: attributes.get_string(IFLA_IFALIAS).unwrap_or_default(),
         mac: attributes.get_array(IFLA_ADDRESS),
         mtu: u32::from_ne_bytes(attributes.get_array(IFLA_MTU)?),
@@ -165,20 +212,31 @@ fn parse_link(payload: &[u8]) -> Option<(u32, Link)> {
 }
 
 fn parse_vlan(link: Attributes) -> Option<Vlan> {
-    let info = link.get(IFLA_LINKINFO).filter(|it| it.get_string(IFLA_INFO_KIND).is_some_and(|kind| kind == "vlan"))?;
+    let info = link.get(IFLA_LINKINFO).filter(|it| {
+        it.get_string(IFLA_INFO_KIND)
+            .is_some_and(|kind| kind == "vlan")
+    })?;
     let id = u16::from_ne_bytes(info.get(IFLA_INFO_DATA)?.get_array(IFLA_VLAN_ID)?);
-    Some(Vlan { id, trunk: u32::from_ne_bytes(link.get_array(IFLA_LINK)?) })
+    Some(Vlan {
+        id,
+        trunk: u32::from_ne_bytes(link.get_array(IFLA_LINK)?),
+    })
 }
 
 fn parse_address(payload: &[u8]) -> Option<Address> {
-    let (header, attributes) = (AddressHeader::parse(payload).ok()?, Attributes(payload.get(8..)?));
+    let (header, attributes) = (
+        AddressHeader::parse(payload).ok()?,
+        Attributes(payload.get(8..)?),
+    );
     let address = from_octets(attributes.get(IFA_LOCAL).or(attributes.get(IFA_ADDRESS))?.0)?;
     Some(Address {
         link: header.index,
         network: IpNet::new(address, header.prefix_len).ok()?,
         is_global: header.scope == AddressScope::Universe,
         is_ours: has_our_mark(attributes),
-        seconds_left: u32::from_ne_bytes(*attributes.get(IFA_CACHEINFO)?.0.get(4..)?.first_chunk()?),
+        seconds_left: u32::from_ne_bytes(
+            *attributes.get(IFA_CACHEINFO)?.0.get(4..)?.first_chunk()?,
+        ),
     })
 }
 
@@ -189,20 +247,33 @@ pub(super) fn has_our_mark(address: Attributes) -> bool {
 }
 
 fn parse_route(payload: &[u8], hops: &NextHops) -> Option<Vec<Route>> {
-    let (header, attributes) = (RouteHeader::parse(payload).ok()?, Attributes(payload.get(12..)?));
-    let counts = header.table == RouteHeader::RT_TABLE_MAIN || u8::from(header.protocol) == PROTOCOL;
-    let family = Family::from_netlink(header.address_family).filter(|_| counts && header.kind == RouteType::Unicast)?;
+    let (header, attributes) = (
+        RouteHeader::parse(payload).ok()?,
+        Attributes(payload.get(12..)?),
+    );
+    let counts =
+        header.table == RouteHeader::RT_TABLE_MAIN || u8::from(header.protocol) == PROTOCOL;
+    let family = Family::from_netlink(header.address_family)
+        .filter(|_| counts && header.kind == RouteType::Unicast)?;
     // Cached path MTUs are listed like routes.
     if header.flags.contains(RouteFlags::Cloned) {
         return None;
     }
-    let first = attributes.get(RTA_DST).and_then(|it| from_octets(it.0)).unwrap_or(family.default_route().addr());
+    let first = attributes
+        .get(RTA_DST)
+        .and_then(|it| from_octets(it.0))
+        .unwrap_or(family.default_route().addr());
     let destination = IpNet::new(first, header.destination_prefix_length).ok()?;
     let table = u32::from_ne_bytes(attributes.get_array(RTA_TABLE)?);
     Some(
         hops.resolve_route(attributes)
             .into_iter()
-            .map(|(link, gateway)| Route { table, destination, gateway, link })
+            .map(|(link, gateway)| Route {
+                table,
+                destination,
+                gateway,
+                link,
+            })
             .collect(),
     )
 }

@@ -40,8 +40,13 @@ impl NextHops {
         let objects = netlink.dump("listing nexthops", GetNextHop, |payload| {
             let attributes = Attributes(payload.get(HEADER_LEN..)?);
             let gateway = attributes.get(NHA_GATEWAY).and_then(|it| from_octets(it.0));
-            let group = attributes.get(NHA_GROUP).into_iter().flat_map(|it| it.0.chunks(HEADER_LEN));
-            let members = group.filter_map(|it| it.first_chunk().copied().map(u32::from_ne_bytes)).collect();
+            let group = attributes
+                .get(NHA_GROUP)
+                .into_iter()
+                .flat_map(|it| it.0.chunks(HEADER_LEN));
+            let members = group
+                .filter_map(|it| it.first_chunk().copied().map(u32::from_ne_bytes))
+                .collect();
             let hop = read_u32(attributes, NHA_OIF).map(|link| (link, gateway));
             Some((read_u32(attributes, NHA_ID)?, Object { hop, members }))
         });
@@ -63,8 +68,15 @@ impl NextHops {
             });
             return hops.collect();
         }
-        let Some(object) = read_u32(route, RTA_NH_ID).and_then(|id| self.0.get(&id)) else { return Vec::new() };
-        object.members.iter().filter_map(|id| self.0.get(id)?.hop).chain(object.hop).collect()
+        let Some(object) = read_u32(route, RTA_NH_ID).and_then(|id| self.0.get(&id)) else {
+            return Vec::new();
+        };
+        object
+            .members
+            .iter()
+            .filter_map(|id| self.0.get(id)?.hop)
+            .chain(object.hop)
+            .collect()
     }
 }
 
@@ -74,7 +86,12 @@ fn read_u32(attributes: Attributes, kind: u16) -> Option<u32> {
 
 /// On an unnumbered link, an IPv4 route has an IPv6 gateway. That follows its address family.
 fn parse_gateway(attributes: Attributes) -> Option<IpAddr> {
-    from_octets(attributes.get(RTA_GATEWAY).map(|it| it.0).or_else(|| attributes.get(RTA_VIA)?.0.get(2..))?)
+    from_octets(
+        attributes
+            .get(RTA_GATEWAY)
+            .map(|it| it.0)
+            .or_else(|| attributes.get(RTA_VIA)?.0.get(2..))?,
+    )
 }
 
 /// The netlink crate has no type for this request.
@@ -97,27 +114,69 @@ impl NetlinkSerializable for GetNextHop {
 #[test]
 fn a_route_has_all_its_next_hops() {
     use super::socket::{attribute, encode_attributes};
-    let (four, six) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([0xfe80_u16, 0, 0, 0, 0, 0, 0, 1]));
+    let (four, six) = (
+        IpAddr::from([10, 0, 0, 1]),
+        IpAddr::from([0xfe80_u16, 0, 0, 0, 0, 0, 0, 1]),
+    );
     let by_four = attribute(RTA_GATEWAY, super::ip::octets(four));
-    let by_six = attribute(RTA_VIA, [10_u16.to_ne_bytes().to_vec(), super::ip::octets(six)].concat());
+    let by_six = attribute(
+        RTA_VIA,
+        [10_u16.to_ne_bytes().to_vec(), super::ip::octets(six)].concat(),
+    );
     let hop = |link: u32, attributes: Vec<u8>| {
         let length = u16::try_from(HEADER_LEN + attributes.len()).expect("it is short");
-        [length.to_ne_bytes().to_vec(), vec![0, 0], link.to_ne_bytes().to_vec(), attributes].concat()
+        [
+            length.to_ne_bytes().to_vec(),
+            vec![0, 0],
+            link.to_ne_bytes().to_vec(),
+            attributes,
+        ]
+        .concat()
     };
     let multipath = [
         hop(2, encode_attributes(&[by_four])),
         hop(3, encode_attributes(std::slice::from_ref(&by_six))),
         hop(4, vec![]),
     ];
-    let single = Object { hop: Some((5, Some(six))), members: Vec::new() };
-    let objects = NextHops([(7, single), (8, Object { hop: None, members: vec![7] })].into());
+    let single = Object {
+        hop: Some((5, Some(six))),
+        members: Vec::new(),
+    };
+    let objects = NextHops(
+        [
+            (7, single),
+            (
+                8,
+                Object {
+                    hop: None,
+                    members: vec![7],
+                },
+            ),
+        ]
+        .into(),
+    );
     for (route, expected) in [
-        (vec![attribute(RTA_OIF, 3_u32.to_ne_bytes()), by_six], vec![(3, Some(six))]),
-        (vec![attribute(RTA_MULTIPATH, multipath.concat())], vec![(2, Some(four)), (3, Some(six)), (4, None)]),
-        (vec![attribute(RTA_NH_ID, 7_u32.to_ne_bytes())], vec![(5, Some(six))]),
-        (vec![attribute(RTA_NH_ID, 8_u32.to_ne_bytes())], vec![(5, Some(six))]),
+        (
+            vec![attribute(RTA_OIF, 3_u32.to_ne_bytes()), by_six],
+            vec![(3, Some(six))],
+        ),
+        (
+            vec![attribute(RTA_MULTIPATH, multipath.concat())],
+            vec![(2, Some(four)), (3, Some(six)), (4, None)],
+        ),
+        (
+            vec![attribute(RTA_NH_ID, 7_u32.to_ne_bytes())],
+            vec![(5, Some(six))],
+        ),
+        (
+            vec![attribute(RTA_NH_ID, 8_u32.to_ne_bytes())],
+            vec![(5, Some(six))],
+        ),
         (vec![attribute(RTA_MULTIPATH, [0_u8; HEADER_LEN])], vec![]),
     ] {
-        assert_eq!(objects.resolve_route(Attributes(&encode_attributes(&route))), expected);
+        assert_eq!(
+            objects.resolve_route(Attributes(&encode_attributes(&route))),
+            expected
+        );
     }
 }

@@ -30,20 +30,40 @@ const FRA_PROTOCOL: u16 = 21;
 /// For IPv6 it is enough that the address is deprecated. IPv4 falls back to a link's first global address, so ours must
 /// come after the Node's, or else have link scope. A smaller scope would not do everywhere: such addresses are listed
 /// first, where the kubelet and Calico would take them for the Node's.
-pub fn put_address(netlink: &Netlink, network: &Network, link: u32, address: IpAddr, seconds: u32) -> io::Result<()> {
+pub fn put_address(
+    netlink: &Netlink,
+    network: &Network,
+    link: u32,
+    address: IpAddr,
+    seconds: u32,
+) -> io::Result<()> {
     let mut message = address_message(link, address);
     message.header.scope = match address {
         IpAddr::V4(four) if four.is_link_local() => AddressScope::Host,
         IpAddr::V4(_) if !links_with_node_ipv4(network).contains(&link) => AddressScope::Link,
         _ => AddressScope::Universe,
     };
-    send_new_address(netlink, message, address, seconds, AddressFlags::Nodad | AddressFlags::Noprefixroute)
+    send_new_address(
+        netlink,
+        message,
+        address,
+        seconds,
+        AddressFlags::Nodad | AddressFlags::Noprefixroute,
+    )
 }
 
 /// The addresses, with their links, whose position or scope is no longer what [`put_address`] would give them.
 pub fn find_misplaced(network: &Network) -> BTreeSet<(IpAddr, u32)> {
-    let (numbered, mut passed, mut misplaced) = (links_with_node_ipv4(network), BTreeSet::new(), BTreeSet::new());
-    for it in network.addresses.iter().filter(|it| it.network.addr().is_ipv4()) {
+    let (numbered, mut passed, mut misplaced) = (
+        links_with_node_ipv4(network),
+        BTreeSet::new(),
+        BTreeSet::new(),
+    );
+    for it in network
+        .addresses
+        .iter()
+        .filter(|it| it.network.addr().is_ipv4())
+    {
         if !it.is_ours {
             passed.extend(it.is_global.then_some(it.link));
         } else if !passed.contains(&it.link) && (it.is_global || numbered.contains(&it.link)) {
@@ -54,12 +74,27 @@ pub fn find_misplaced(network: &Network) -> BTreeSet<(IpAddr, u32)> {
 }
 
 fn links_with_node_ipv4(network: &Network) -> BTreeSet<u32> {
-    network.node_addresses().filter(|it| it.network.addr().is_ipv4()).map(|it| it.link).collect()
+    network
+        .node_addresses()
+        .filter(|it| it.network.addr().is_ipv4())
+        .map(|it| it.link)
+        .collect()
 }
 
 /// Adds or renews an address for a routing daemon, which may ignore one that asks for no prefix route.
-pub fn put_advertised_address(netlink: &Netlink, link: u32, address: IpAddr, seconds: u32) -> io::Result<()> {
-    send_new_address(netlink, address_message(link, address), address, seconds, AddressFlags::Nodad)
+pub fn put_advertised_address(
+    netlink: &Netlink,
+    link: u32,
+    address: IpAddr,
+    seconds: u32,
+) -> io::Result<()> {
+    send_new_address(
+        netlink,
+        address_message(link, address),
+        address,
+        seconds,
+        AddressFlags::Nodad,
+    )
 }
 
 fn send_new_address(
@@ -77,12 +112,20 @@ fn send_new_address(
         AddressAttribute::Protocol(AddressProtocol::Other(PROTOCOL)),
         AddressAttribute::RoutePriority(ADDRESS_METRIC),
     ]);
-    netlink.request(format!("adding {address}"), NLM_F_CREATE | NLM_F_REPLACE, NewAddress(message))
+    netlink.request(
+        format!("adding {address}"),
+        NLM_F_CREATE | NLM_F_REPLACE,
+        NewAddress(message),
+    )
 }
 
 /// The address may have expired already.
 pub fn remove_address(netlink: &Netlink, link: u32, address: IpAddr) -> io::Result<()> {
-    match netlink.request(format!("removing {address}"), 0, DelAddress(address_message(link, address))) {
+    match netlink.request(
+        format!("removing {address}"),
+        0,
+        DelAddress(address_message(link, address)),
+    ) {
         Err(error) if error.kind() == ErrorKind::AddrNotAvailable => Ok(()),
         result => result,
     }
@@ -90,19 +133,26 @@ pub fn remove_address(netlink: &Netlink, link: u32, address: IpAddr) -> io::Resu
 
 fn address_message(link: u32, address: IpAddr) -> AddressMessage {
     let (mut message, family) = (AddressMessage::default(), Family::from_address(address));
-    (message.header.family, message.header.prefix_len) = (family.to_netlink(), family.pick(32, 128));
+    (message.header.family, message.header.prefix_len) =
+        (family.to_netlink(), family.pick(32, 128));
     message.header.index = link;
     message.attributes.push(AddressAttribute::Local(address));
     message
 }
 
 pub fn add_route(netlink: &Netlink, route: &Route) -> io::Result<()> {
-    let purpose = format!("adding a route to {} in table {}", route.destination, route.table);
+    let purpose = format!(
+        "adding a route to {} in table {}",
+        route.destination, route.table
+    );
     netlink.request(purpose, NLM_F_CREATE, NewRoute(route_message(route)))
 }
 
 pub fn remove_route(netlink: &Netlink, route: &Route) -> io::Result<()> {
-    let purpose = format!("removing the route to {} in table {}", route.destination, route.table);
+    let purpose = format!(
+        "removing the route to {} in table {}",
+        route.destination, route.table
+    );
     netlink.request(purpose, 0, DelRoute(route_message(route)))
 }
 
@@ -111,10 +161,23 @@ fn route_message(route: &Route) -> RouteMessage {
     message.header.address_family = Family::from_address(destination).to_netlink();
     message.header.destination_prefix_length = route.destination.prefix_len();
     (message.header.protocol, message.header.kind) = (PROTOCOL.into(), RouteType::Unicast);
-    message.header.scope = if route.gateway.is_some() { RouteScope::Universe } else { RouteScope::Link };
-    message.attributes = vec![RouteAttribute::Table(route.table), RouteAttribute::Oif(route.link)];
-    message.attributes.push(RouteAttribute::Destination(destination.into()));
-    message.attributes.extend(route.gateway.map(|gateway| RouteAttribute::Gateway(gateway.into())));
+    message.header.scope = if route.gateway.is_some() {
+        RouteScope::Universe
+    } else {
+        RouteScope::Link
+    };
+    message.attributes = vec![
+        RouteAttribute::Table(route.table),
+        RouteAttribute::Oif(route.link),
+    ];
+    message
+        .attributes
+        .push(RouteAttribute::Destination(destination.into()));
+    message.attributes.extend(
+        route
+            .gateway
+            .map(|gateway| RouteAttribute::Gateway(gateway.into())),
+    );
     message
 }
 
@@ -131,17 +194,30 @@ pub struct MarkRule {
 
 /// Reconciles the agent's routing rules with `wanted`.
 pub fn set_rules(netlink: &Netlink, wanted: &[MarkRule]) -> io::Result<()> {
-    let present = netlink.dump("listing routing rules", GetRule(RuleMessage::default()), MarkRule::parse)?;
+    let present = netlink.dump(
+        "listing routing rules",
+        GetRule(RuleMessage::default()),
+        MarkRule::parse,
+    )?;
     for rule in wanted.iter().filter(|rule| !present.contains(rule)) {
-        netlink.request("adding a routing rule", NLM_F_CREATE, NewRule(rule.to_message()))?;
+        netlink.request(
+            "adding a routing rule",
+            NLM_F_CREATE,
+            NewRule(rule.to_message()),
+        )?;
     }
     let mut unwanted = present.iter().filter(|rule| !wanted.contains(rule));
-    unwanted.try_for_each(|rule| netlink.request("removing a routing rule", 0, DelRule(rule.to_message())))
+    unwanted.try_for_each(|rule| {
+        netlink.request("removing a routing rule", 0, DelRule(rule.to_message()))
+    })
 }
 
 impl MarkRule {
     fn parse(payload: &[u8]) -> Option<MarkRule> {
-        let (header, attributes) = (RuleHeader::parse(payload).ok()?, Attributes(payload.get(12..)?));
+        let (header, attributes) = (
+            RuleHeader::parse(payload).ok()?,
+            Attributes(payload.get(12..)?),
+        );
         let number = |kind| attributes.get_array(kind).map(u32::from_ne_bytes);
         Some(MarkRule {
             family: Family::from_netlink(header.family)
@@ -156,7 +232,8 @@ impl MarkRule {
 
     fn to_message(&self) -> RuleMessage {
         let mut message = RuleMessage::default();
-        (message.header.family, message.header.action) = (self.family.to_netlink(), RuleAction::ToTable);
+        (message.header.family, message.header.action) =
+            (self.family.to_netlink(), RuleAction::ToTable);
         message.attributes = vec![
             RuleAttribute::Priority(self.priority),
             RuleAttribute::FwMark(self.mark),
@@ -164,7 +241,9 @@ impl MarkRule {
             RuleAttribute::Table(self.table),
             RuleAttribute::Protocol(PROTOCOL.into()),
         ];
-        message.attributes.extend(self.from_link.clone().map(RuleAttribute::Iifname));
+        message
+            .attributes
+            .extend(self.from_link.clone().map(RuleAttribute::Iifname));
         message
     }
 }

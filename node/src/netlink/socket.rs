@@ -5,8 +5,9 @@ use std::cell::Cell;
 use std::io::{self, ErrorKind};
 
 use netlink_packet_core::{
-    DefaultNla, Emitable, NLA_F_NESTED, NLA_TYPE_MASK, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR,
-    NetlinkBuffer, NetlinkHeader, NetlinkMessage, NetlinkPayload, NetlinkSerializable, Nla,
+    DefaultNla, Emitable, NLA_F_NESTED, NLA_TYPE_MASK, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE,
+    NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NetlinkMessage, NetlinkPayload, NetlinkSerializable,
+    Nla,
 };
 use netlink_sys::{Socket, protocols};
 use rustix::net::sockopt::set_socket_send_buffer_size_force;
@@ -28,8 +29,16 @@ pub struct Requests {
 }
 
 impl Requests {
-    pub fn push(&mut self, purpose: impl Into<Cow<'static, str>>, flags: u16, message: impl NetlinkSerializable) {
-        let mut message = NetlinkMessage::new(NetlinkHeader::default(), NetlinkPayload::InnerMessage(message));
+    pub fn push(
+        &mut self,
+        purpose: impl Into<Cow<'static, str>>,
+        flags: u16,
+        message: impl NetlinkSerializable,
+    ) {
+        let mut message = NetlinkMessage::new(
+            NetlinkHeader::default(),
+            NetlinkPayload::InnerMessage(message),
+        );
         message.header.flags = NLM_F_REQUEST | flags;
         message.header.sequence_number = u32::try_from(self.count()).unwrap_or(u32::MAX);
         message.finalize();
@@ -44,7 +53,11 @@ impl Requests {
     }
 
     /// Calls `answer` with each payload in a datagram, and returns the first error.
-    pub(super) fn parse_replies(&self, datagram: &[u8], answer: impl FnMut(&[u8])) -> io::Result<()> {
+    pub(super) fn parse_replies(
+        &self,
+        datagram: &[u8],
+        answer: impl FnMut(&[u8]),
+    ) -> io::Result<()> {
         let mut result = Ok(());
         Requests::split_replies(datagram, answer, |sequence, error| {
             if result.is_ok() {
@@ -55,19 +68,36 @@ impl Requests {
     }
 
     /// Calls `answer` with each payload in a datagram, and `fail` with each error and the number of its request.
-    fn split_replies(mut datagram: &[u8], mut answer: impl FnMut(&[u8]), mut fail: impl FnMut(u32, io::Error)) {
+    fn split_replies(
+        mut datagram: &[u8],
+        mut answer: impl FnMut(&[u8]),
+        mut fail: impl FnMut(u32, io::Error),
+    ) {
         while let Ok(message) = NetlinkBuffer::new_checked(datagram) {
             if !matches!(message.message_type(), NLMSG_ERROR | NLMSG_DONE) {
                 answer(message.payload());
-            } else if let Some(code @ ..0) = message.payload().first_chunk().copied().map(i32::from_ne_bytes) {
-                fail(message.sequence_number(), io::Error::from_raw_os_error(code.saturating_neg()));
+            } else if let Some(code @ ..0) = message
+                .payload()
+                .first_chunk()
+                .copied()
+                .map(i32::from_ne_bytes)
+            {
+                fail(
+                    message.sequence_number(),
+                    io::Error::from_raw_os_error(code.saturating_neg()),
+                );
             }
-            datagram = datagram.get((message.length() as usize).next_multiple_of(4)..).unwrap_or_default();
+            datagram = datagram
+                .get((message.length() as usize).next_multiple_of(4)..)
+                .unwrap_or_default();
         }
     }
 
     fn annotate_error(&self, sequence: u32, error: &io::Error) -> io::Error {
-        let purpose = self.purposes.get(sequence as usize).map_or("netlink", Cow::as_ref);
+        let purpose = self
+            .purposes
+            .get(sequence as usize)
+            .map_or("netlink", Cow::as_ref);
         io::Error::new(error.kind(), format!("{purpose}: {error}"))
     }
 }
@@ -95,12 +125,18 @@ impl Netlink {
         let socket = Socket::new(protocol)?;
         socket.set_non_blocking(true)?;
         socket.set_cap_ack(true)?;
-        Ok(Netlink { socket, changes: Cell::new(0) })
+        Ok(Netlink {
+            socket,
+            changes: Cell::new(0),
+        })
     }
 
     fn enlarge_send_buffer(self) -> io::Result<Netlink> {
-        set_socket_send_buffer_size_force(&self.socket, SEND_BUFFER)
-            .map_err(|error| io::Error::other(format!("netlink: {error}: the agent needs the capability NET_ADMIN")))?;
+        set_socket_send_buffer_size_force(&self.socket, SEND_BUFFER).map_err(|error| {
+            io::Error::other(format!(
+                "netlink: {error}: the agent needs the capability NET_ADMIN"
+            ))
+        })?;
         Ok(self)
     }
 
@@ -116,7 +152,8 @@ impl Netlink {
     }
 
     pub fn send_changes(&self, requests: &Requests) -> io::Result<()> {
-        self.send(requests, |_| {}).inspect(|()| self.changes.update(|count| count + 1))
+        self.send(requests, |_| {})
+            .inspect(|()| self.changes.update(|count| count + 1))
     }
 
     pub fn changes(&self) -> u64 {
@@ -139,7 +176,9 @@ impl Netlink {
     /// Sends changes that succeed or fail independently. Returns the errors, each with the index of its request. The
     /// socket has room for the errors of [`BATCH_MAX`] requests.
     pub fn send_batch(&self, requests: &Requests) -> io::Result<Vec<(usize, io::Error)>> {
-        self.socket.send(&requests.bytes, 0).map_err(|error| requests.annotate_error(0, &error))?;
+        self.socket
+            .send(&requests.bytes, 0)
+            .map_err(|error| requests.annotate_error(0, &error))?;
         self.changes.update(|count| count + 1);
 
         let mut errors = Vec::new();
@@ -149,9 +188,15 @@ impl Netlink {
             datagram.clear();
             match self.socket.recv(&mut datagram, 0) {
                 Ok(_) => {
-                    Requests::split_replies(&datagram, |_| {}, |index, error| errors.push((index as usize, error)));
+                    Requests::split_replies(
+                        &datagram,
+                        |_| {},
+                        |index, error| errors.push((index as usize, error)),
+                    );
                 }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return overflow.map_or(Ok(errors), Err),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    return overflow.map_or(Ok(errors), Err);
+                }
                 Err(error) => overflow = Some(requests.annotate_error(0, &error)),
             }
         }
@@ -159,7 +204,9 @@ impl Netlink {
 
     /// Returns the first error. All replies are still read, so that none is mistaken for that of a later request.
     pub fn send(&self, requests: &Requests, mut answer: impl FnMut(&[u8])) -> io::Result<()> {
-        self.socket.send(&requests.bytes, 0).map_err(|error| requests.annotate_error(0, &error))?;
+        self.socket
+            .send(&requests.bytes, 0)
+            .map_err(|error| requests.annotate_error(0, &error))?;
         let (mut result, mut datagram) = (Ok(()), Vec::with_capacity(DATAGRAM_MAX));
         loop {
             datagram.clear();
@@ -176,7 +223,13 @@ impl Netlink {
 
 /// Maps `NotFound` to the default value.
 pub fn ignore_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
-    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
+    result.or_else(|error| {
+        if error.kind() == ErrorKind::NotFound {
+            Ok(T::default())
+        } else {
+            Err(error)
+        }
+    })
 }
 
 /// Netlink attributes, parsed lazily, so that unknown ones from a newer kernel are harmless and unread ones are free.
@@ -206,7 +259,9 @@ impl<'a> Attributes<'a> {
     /// A dump of conntrack has millions of attributes, and a move waits for it. So this reads the four bytes of the header
     /// itself.
     fn take_first(&mut self) -> Option<(u16, Attributes<'a>)> {
-        let &[length_0, length_1, kind_0, kind_1, ..] = self.0 else { return None };
+        let &[length_0, length_1, kind_0, kind_1, ..] = self.0 else {
+            return None;
+        };
         let length = u16::from_ne_bytes([length_0, length_1]) as usize;
         if length < 4 || length > self.0.len() {
             return None;
@@ -214,7 +269,11 @@ impl<'a> Attributes<'a> {
 
         let value = Attributes(&self.0[4..length]);
         let next = (length + 3) & !3;
-        self.0 = if next < self.0.len() { &self.0[next..] } else { &[] };
+        self.0 = if next < self.0.len() {
+            &self.0[next..]
+        } else {
+            &[]
+        };
         Some((u16::from_ne_bytes([kind_0, kind_1]) & NLA_TYPE_MASK, value))
     }
 
@@ -223,7 +282,11 @@ impl<'a> Attributes<'a> {
     }
 
     pub fn get_string(self, kind: u16) -> Option<String> {
-        Some(String::from_utf8_lossy(self.get(kind)?.0).trim_end_matches('\0').to_owned())
+        Some(
+            String::from_utf8_lossy(self.get(kind)?.0)
+                .trim_end_matches('\0')
+                .to_owned(),
+        )
     }
 }
 

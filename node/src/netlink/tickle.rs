@@ -7,7 +7,9 @@ use std::io;
 use std::net::SocketAddr;
 
 use etherparse::PacketBuilder;
-use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, ipproto, sendto, socket_with};
+use rustix::net::{
+    AddressFamily, SendFlags, SocketFlags, SocketType, ipproto, sendto, socket_with,
+};
 
 use super::conntrack::Connection;
 use super::ip::Family;
@@ -18,12 +20,20 @@ const HOP_LIMIT: u8 = 64;
 pub fn send_to_clients(connections: &[Connection]) -> io::Result<()> {
     let mut result = Ok(());
     for family in Family::BOTH {
-        let mut of_family = connections.iter().filter(|it| Family::from_address(it.client.ip()) == family).peekable();
+        let mut of_family = connections
+            .iter()
+            .filter(|it| Family::from_address(it.client.ip()) == family)
+            .peekable();
         if of_family.peek().is_none() {
             continue;
         }
         let domain = family.pick(AddressFamily::INET, AddressFamily::INET6);
-        let socket = socket_with(domain, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::RAW))?;
+        let socket = socket_with(
+            domain,
+            SocketType::RAW,
+            SocketFlags::CLOEXEC,
+            Some(ipproto::RAW),
+        )?;
         for connection in of_family {
             let (packet, to) = (
                 build_tickle_ack(connection.original_destination, connection.client)?,
@@ -43,9 +53,16 @@ fn build_tickle_ack(from: SocketAddr, to: SocketAddr) -> io::Result<Vec<u8>> {
         (SocketAddr::V6(from), SocketAddr::V6(to)) => {
             PacketBuilder::ipv6(from.ip().octets(), to.ip().octets(), HOP_LIMIT)
         }
-        _ => return Err(io::Error::other(format!("{from} and {to} are in different IP families"))),
+        _ => {
+            return Err(io::Error::other(format!(
+                "{from} and {to} are in different IP families"
+            )));
+        }
     };
     let mut packet = Vec::new();
-    ip.tcp(from.port(), to.port(), 0, 0).ack(0).write(&mut packet, &[]).map_err(io::Error::other)?;
+    ip.tcp(from.port(), to.port(), 0, 0)
+        .ack(0)
+        .write(&mut packet, &[])
+        .map_err(io::Error::other)?;
     Ok(packet)
 }

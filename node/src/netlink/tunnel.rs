@@ -6,8 +6,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::RouteNetlinkMessage::{DelLink, DelNeighbour, GetNeighbour, NewLink, NewNeighbour, SetLink};
-use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo};
+use netlink_packet_route::RouteNetlinkMessage::{
+    DelLink, DelNeighbour, GetNeighbour, NewLink, NewNeighbour, SetLink,
+};
+use netlink_packet_route::link::{
+    InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo,
+};
 use netlink_packet_route::neighbour::{
     NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage, NeighbourState,
 };
@@ -26,7 +30,10 @@ const NDA_LLADDR: u16 = 2;
 
 /// The gateway of routes into the tunnel. No host has this IP: it only saves a neighbour entry for each destination.
 pub fn next_hop(family: Family) -> IpAddr {
-    family.pick(Ipv4Addr::new(169, 254, 76, 2).into(), Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0x76, 2).into())
+    family.pick(
+        Ipv4Addr::new(169, 254, 76, 2).into(),
+        Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0x76, 2).into(),
+    )
 }
 
 /// The MAC address of a Node's end. All releases must agree on it.
@@ -51,7 +58,11 @@ impl Tunnel {
     pub fn reconcile(&self, netlink: &Netlink, network: &mut Network) -> io::Result<u32> {
         // The kernel cannot change these settings, so the alias records them.
         let alias = format!("VNI {} on port {} of {}", self.vni, self.port, self.local);
-        if !network.links.values().any(|it| it.name == NAME && it.alias == alias && it.mac == Some(self.mac)) {
+        if !network
+            .links
+            .values()
+            .any(|it| it.name == NAME && it.alias == alias && it.mac == Some(self.mac))
+        {
             remove(netlink, network)?;
             self.create(netlink)?;
             netlink.request(
@@ -61,15 +72,26 @@ impl Tunnel {
             )?;
             *network = Network::read(netlink)?;
         }
-        let index = network.link_named(NAME).ok_or_else(|| io::Error::other(format!("{NAME} was removed")))?;
+        let index = network
+            .link_named(NAME)
+            .ok_or_else(|| io::Error::other(format!("{NAME} was removed")))?;
         let link = &network.links[&index];
-        if link.mtu != self.mtu || !link.flags.contains(LinkFlags::Up) || !has_loose_rp_filter(NAME) {
+        if link.mtu != self.mtu || !link.flags.contains(LinkFlags::Up) || !has_loose_rp_filter(NAME)
+        {
             let mut message = link_message(NAME, [LinkAttribute::Mtu(self.mtu), loose_rp_filter()]);
             let flags = LinkFlags::Up | LinkFlags::Noarp;
             (message.header.flags, message.header.change_mask) = (flags, flags);
-            netlink.request(format!("opening {NAME} on UDP port {}", self.port), 0, SetLink(message))?;
+            netlink.request(
+                format!("opening {NAME} on UDP port {}", self.port),
+                0,
+                SetLink(message),
+            )?;
         }
-        if !network.addresses.iter().any(|it| it.link == index && it.network.addr() == ADDRESS) {
+        if !network
+            .addresses
+            .iter()
+            .any(|it| it.link == index && it.network.addr() == ADDRESS)
+        {
             put_address(netlink, network, index, ADDRESS, u32::MAX)?;
         }
         self.set_peers(netlink, index).map(|()| index)
@@ -80,31 +102,67 @@ impl Tunnel {
             IpAddr::V4(local) => InfoVxlan::Local(local),
             IpAddr::V6(local) => InfoVxlan::Local6(local),
         };
-        let vxlan = vec![InfoVxlan::Id(self.vni), InfoVxlan::Port(self.port), InfoVxlan::Learning(false), local];
-        let info = vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(vxlan))];
-        let message = link_message(NAME, [LinkAttribute::Address(self.mac.into()), LinkAttribute::LinkInfo(info)]);
-        netlink.request(format!("creating the VXLAN link {NAME}"), NLM_F_CREATE | NLM_F_EXCL, NewLink(message))
+        let vxlan = vec![
+            InfoVxlan::Id(self.vni),
+            InfoVxlan::Port(self.port),
+            InfoVxlan::Learning(false),
+            local,
+        ];
+        let info = vec![
+            LinkInfo::Kind(InfoKind::Vxlan),
+            LinkInfo::Data(InfoData::Vxlan(vxlan)),
+        ];
+        let message = link_message(
+            NAME,
+            [
+                LinkAttribute::Address(self.mac.into()),
+                LinkAttribute::LinkInfo(info),
+            ],
+        );
+        netlink.request(
+            format!("creating the VXLAN link {NAME}"),
+            NLM_F_CREATE | NLM_F_EXCL,
+            NewLink(message),
+        )
     }
 
     fn set_peers(&self, netlink: &Netlink, link: u32) -> io::Result<()> {
         let mut all = NeighbourMessage::default();
         all.header.family = AddressFamily::Bridge;
-        let present = netlink.dump("listing the tunnel's peers", GetNeighbour(all.clone()), |payload| {
-            NeighbourHeader::parse(payload).ok().filter(|header| header.ifindex == link)?;
-            let attributes = Attributes(payload.get(12..)?);
-            Some((attributes.get_array(NDA_LLADDR)?, from_octets(attributes.get(NDA_DST)?.0)?))
-        })?;
+        let present = netlink.dump(
+            "listing the tunnel's peers",
+            GetNeighbour(all.clone()),
+            |payload| {
+                NeighbourHeader::parse(payload)
+                    .ok()
+                    .filter(|header| header.ifindex == link)?;
+                let attributes = Attributes(payload.get(12..)?);
+                Some((
+                    attributes.get_array(NDA_LLADDR)?,
+                    from_octets(attributes.get(NDA_DST)?.0)?,
+                ))
+            },
+        )?;
         let present = BTreeSet::from_iter(present);
         let message = |(mac, address): &(Mac, IpAddr)| {
             let mut message = all.clone();
-            (message.header.state, message.header.flags) = (NeighbourState::Permanent, NeighbourFlags::Own);
+            (message.header.state, message.header.flags) =
+                (NeighbourState::Permanent, NeighbourFlags::Own);
             message.header.ifindex = link;
-            message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
-            message.attributes.push(NeighbourAttribute::Destination((*address).into()));
+            message
+                .attributes
+                .push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
+            message
+                .attributes
+                .push(NeighbourAttribute::Destination((*address).into()));
             message
         };
         for peer in present.difference(&self.peers) {
-            netlink.request("removing a peer of the tunnel", 0, DelNeighbour(message(peer)))?;
+            netlink.request(
+                "removing a peer of the tunnel",
+                0,
+                DelNeighbour(message(peer)),
+            )?;
         }
         for peer in self.peers.difference(&present) {
             netlink.request(
@@ -118,7 +176,11 @@ impl Tunnel {
 }
 
 pub fn remove(netlink: &Netlink, network: &Network) -> io::Result<()> {
-    network
-        .link_named(NAME)
-        .map_or(Ok(()), |_| netlink.request(format!("removing {NAME}"), 0, DelLink(link_message(NAME, []))))
+    network.link_named(NAME).map_or(Ok(()), |_| {
+        netlink.request(
+            format!("removing {NAME}"),
+            0,
+            DelLink(link_message(NAME, [])),
+        )
+    })
 }

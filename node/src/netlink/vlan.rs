@@ -5,7 +5,9 @@ use std::io::{self, ErrorKind};
 
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage::{DelLink, NewLink, SetLink};
-use netlink_packet_route::link::{InfoData, InfoKind, InfoVlan, LinkAttribute, LinkFlags, LinkInfo};
+use netlink_packet_route::link::{
+    InfoData, InfoKind, InfoVlan, LinkAttribute, LinkFlags, LinkInfo,
+};
 
 use super::links::{has_loose_rp_filter, link_message, loose_rp_filter};
 use super::network::{Link, Network, Vlan};
@@ -17,23 +19,43 @@ fn agent_link_name(id: u16) -> String {
 }
 
 pub fn is_agent_link(link: &Link) -> bool {
-    link.vlan.is_some_and(|vlan| link.name == agent_link_name(vlan.id))
+    link.vlan
+        .is_some_and(|vlan| link.name == agent_link_name(vlan.id))
 }
 
 /// The links in a VLAN. For a port of a bridge, that is the bridge.
 pub fn find_links(network: &Network, id: u16) -> impl Iterator<Item = u32> {
-    let tagged = network.links.iter().filter(move |(_, link)| link.vlan.is_some_and(|it| it.id == id));
+    let tagged = network
+        .links
+        .iter()
+        .filter(move |(_, link)| link.vlan.is_some_and(|it| it.id == id));
     tagged.map(|(index, link)| {
-        link.master.filter(|it| network.links.get(it).is_some_and(|it| it.kind == "bridge")).unwrap_or(*index)
+        link.master
+            .filter(|it| network.links.get(it).is_some_and(|it| it.kind == "bridge"))
+            .unwrap_or(*index)
     })
 }
 
 /// The card or bond below an uplink. Tagging above a VLAN would tag twice, and above a bridge would reach its Pods.
 pub fn find_trunk(network: &Network, uplink: u32) -> u32 {
-    let is_bridge = network.links.get(&uplink).is_some_and(|it| it.kind == "bridge");
-    let ports: Vec<_> = network.outward_ports(uplink).filter(|(_, port)| is_bridge && port.kind != "tun").collect();
-    let link = if let [(only, _)] = ports[..] { only } else { uplink };
-    network.links.get(&link).and_then(|it| it.vlan).map_or(link, |vlan| vlan.trunk)
+    let is_bridge = network
+        .links
+        .get(&uplink)
+        .is_some_and(|it| it.kind == "bridge");
+    let ports: Vec<_> = network
+        .outward_ports(uplink)
+        .filter(|(_, port)| is_bridge && port.kind != "tun")
+        .collect();
+    let link = if let [(only, _)] = ports[..] {
+        only
+    } else {
+        uplink
+    };
+    network
+        .links
+        .get(&link)
+        .and_then(|it| it.vlan)
+        .map_or(link, |vlan| vlan.trunk)
 }
 
 /// Creates a link for each of these VLANs that has none of the administrator's, and removes the agent's others.
@@ -44,18 +66,32 @@ pub fn reconcile_links(
     trunk: Option<u32>,
     wanted: &BTreeSet<u16>,
 ) -> io::Result<BTreeMap<u16, io::Error>> {
-    let theirs = network.links.values().filter(|link| !is_agent_link(link)).filter_map(|link| Some(link.vlan?.id));
+    let theirs = network
+        .links
+        .values()
+        .filter(|link| !is_agent_link(link))
+        .filter_map(|link| Some(link.vlan?.id));
     let (needed, changes) = (wanted - &theirs.collect(), netlink.changes());
-    let is_needed = |vlan: Vlan| needed.contains(&vlan.id) && trunk.is_none_or(|it| it == vlan.trunk);
-    let (kept, unwanted): (Vec<_>, Vec<_>) =
-        network.links.values().filter(|link| is_agent_link(link)).partition(|link| link.vlan.is_some_and(is_needed));
+    let is_needed =
+        |vlan: Vlan| needed.contains(&vlan.id) && trunk.is_none_or(|it| it == vlan.trunk);
+    let (kept, unwanted): (Vec<_>, Vec<_>) = network
+        .links
+        .values()
+        .filter(|link| is_agent_link(link))
+        .partition(|link| link.vlan.is_some_and(is_needed));
     for Link { name, .. } in unwanted {
-        netlink.request(format!("removing {name}"), 0, DelLink(link_message(name, [])))?;
+        netlink.request(
+            format!("removing {name}"),
+            0,
+            DelLink(link_message(name, [])),
+        )?;
     }
     let put = |id: u16| {
         let name = agent_link_name(id);
         match kept.iter().find(|link| link.name == name) {
-            Some(link) if link.flags.contains(LinkFlags::Up) && has_loose_rp_filter(&name) => return Ok(()),
+            Some(link) if link.flags.contains(LinkFlags::Up) && has_loose_rp_filter(&name) => {
+                return Ok(());
+            }
             Some(_) => {}
             None => create_link(netlink, id, trunk)?,
         }
@@ -64,18 +100,35 @@ pub fn reconcile_links(
         (message.header.flags, message.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
         netlink.request(format!("opening {name}"), 0, SetLink(message))
     };
-    let errors = needed.iter().filter_map(|id| Some((*id, put(*id).err()?))).collect();
+    let errors = needed
+        .iter()
+        .filter_map(|id| Some((*id, put(*id).err()?)))
+        .collect();
     if netlink.changes() != changes {
-        *network = Network { outward_veths: network.outward_veths.clone(), ..Network::read(netlink)? };
+        *network = Network {
+            outward_veths: network.outward_veths.clone(),
+            ..Network::read(netlink)?
+        };
     }
     Ok(errors)
 }
 
 fn create_link(netlink: &Netlink, id: u16, trunk: Option<u32>) -> io::Result<()> {
-    let trunk = trunk.ok_or_else(|| io::Error::other("no interface to tag: name one in --egress-interface"))?;
-    let info = vec![LinkInfo::Kind(InfoKind::Vlan), LinkInfo::Data(InfoData::Vlan(vec![InfoVlan::Id(id)]))];
-    let message = link_message(&agent_link_name(id), [LinkAttribute::Link(trunk), LinkAttribute::LinkInfo(info)]);
-    match netlink.request(format!("creating {}", agent_link_name(id)), NLM_F_CREATE | NLM_F_EXCL, NewLink(message)) {
+    let trunk = trunk
+        .ok_or_else(|| io::Error::other("no interface to tag: name one in --egress-interface"))?;
+    let info = vec![
+        LinkInfo::Kind(InfoKind::Vlan),
+        LinkInfo::Data(InfoData::Vlan(vec![InfoVlan::Id(id)])),
+    ];
+    let message = link_message(
+        &agent_link_name(id),
+        [LinkAttribute::Link(trunk), LinkAttribute::LinkInfo(info)],
+    );
+    match netlink.request(
+        format!("creating {}", agent_link_name(id)),
+        NLM_F_CREATE | NLM_F_EXCL,
+        NewLink(message),
+    ) {
         Err(error) if error.kind() == ErrorKind::Unsupported => {
             Err(io::Error::other(format!("{error}: run `modprobe 8021q`")))
         }

@@ -33,7 +33,11 @@ struct Checkpoint {
 impl Checkpoints {
     /// Records the ledger's digest and its per-kind parts after an entry was applied.
     pub(crate) fn record(&self, index: u64, digest: u128, kinds: KindDigests) {
-        let checkpoint = Checkpoint { index, digest, kinds };
+        let checkpoint = Checkpoint {
+            index,
+            digest,
+            kinds,
+        };
         let mut kept = self.0.lock();
         if index.is_multiple_of(CHECKPOINT_INTERVAL) {
             if kept.regular.len() == CHECKPOINTS_MAX {
@@ -45,7 +49,11 @@ impl Checkpoints {
     }
 
     pub(crate) fn digests_by_index(&self) -> BTreeMap<u64, u128> {
-        self.0.lock().iter().map(|checkpoint| (checkpoint.index, checkpoint.digest)).collect()
+        self.0
+            .lock()
+            .iter()
+            .map(|checkpoint| (checkpoint.index, checkpoint.digest))
+            .collect()
     }
 
     pub(super) fn digest_at(&self, index: u64) -> Option<(u128, KindDigests)> {
@@ -74,8 +82,14 @@ mod tests {
         }
         let mut all: Vec<u64> = checkpoints.digests_by_index().into_keys().collect();
         assert_eq!(all.pop(), Some(last));
-        assert_eq!((all.len(), all.pop()), (CHECKPOINTS_MAX, Some(CHECKPOINT_INTERVAL * 99)));
-        assert_eq!(checkpoints.digest_at(last).map(|(digest, _)| digest), Some(u128::from(last)));
+        assert_eq!(
+            (all.len(), all.pop()),
+            (CHECKPOINTS_MAX, Some(CHECKPOINT_INTERVAL * 99))
+        );
+        assert_eq!(
+            checkpoints.digest_at(last).map(|(digest, _)| digest),
+            Some(u128::from(last))
+        );
         assert_eq!(checkpoints.digest_at(last - 1), None);
     }
 }

@@ -61,11 +61,19 @@ impl DivergenceDetector {
             return self.stop_as_diverged(what);
         }
 
-        let Some((index, digest, differing)) = find_diverged_voters(voters) else { return };
+        let Some((index, digest, differing)) = find_diverged_voters(voters) else {
+            return;
+        };
         // The newest digest is kept only until the next entry. Later rounds compare others.
-        let Some((own, kinds)) = self.checkpoints.digest_at(index) else { return };
+        let Some((own, kinds)) = self.checkpoints.digest_at(index) else {
+            return;
+        };
         // This replica knows the parts of the majority's digest only if it belongs to the majority.
-        let kinds = if own == digest { kinds } else { KindDigests::default() };
+        let kinds = if own == digest {
+            kinds
+        } else {
+            KindDigests::default()
+        };
 
         // A replica stops once it is notified, so the differing rows must be identified first.
         if differing.iter().any(|node| !self.has_diverged(*node)) {
@@ -99,7 +107,10 @@ impl DivergenceDetector {
 
     /// Compares the rows of all members as leader, and notifies each one that differs from the majority. A member that
     /// was stopped for that before is reported as it was then.
-    pub(crate) async fn compare_rows_as_leader(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
+    pub(crate) async fn compare_rows_as_leader(
+        &self,
+        deadline: Instant,
+    ) -> Result<pb::CompareResponse, CompareError> {
         let mut compared = self.rows.compare_members(deadline).await?;
 
         let metrics = &self.telemetry.metrics;
@@ -114,7 +125,11 @@ impl DivergenceDetector {
             if member.unknown.is_some() {
                 member.difference = self.known_row_difference(member.node);
             } else if let Some(rows) = member.difference.clone() {
-                tracing::error!(member = member.name, how = rows, "a replica's ledger rows have diverged");
+                tracing::error!(
+                    member = member.name,
+                    how = rows,
+                    "a replica's ledger rows have diverged"
+                );
 
                 // Without a majority, nothing shows which replica is wrong, so none is stopped.
                 if !compared.has_majority {
@@ -126,7 +141,11 @@ impl DivergenceDetector {
                 self.diverged.lock().insert(member.node, Some(rows.clone()));
                 // A diverged leader stops in the next `compare_digests`, after this response.
                 if member.node != self.node {
-                    let request = pb::DiffersRequest { index: compared.index, rows, ..pb::DiffersRequest::default() };
+                    let request = pb::DiffersRequest {
+                        index: compared.index,
+                        rows,
+                        ..pb::DiffersRequest::default()
+                    };
                     self.notify_diverged_member(member.node, request).await;
                 }
             }
@@ -135,12 +154,18 @@ impl DivergenceDetector {
     }
 
     /// Runs the row comparison locally on the leader, or forwards it there.
-    pub(crate) async fn compare_rows_or_forward(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
+    pub(crate) async fn compare_rows_or_forward(
+        &self,
+        deadline: Instant,
+    ) -> Result<pb::CompareResponse, CompareError> {
         let Some((node, leader)) = self.members.remote_leader() else {
             return self.compare_rows_as_leader(deadline).await;
         };
         let mut client = self.peers.message_client(&leader.address)?;
-        let request = pb::CompareRequest { route: Some(self.peers.route_to(node)), timeout_ms: millis_until(deadline) };
+        let request = pb::CompareRequest {
+            route: Some(self.peers.route_to(node)),
+            timeout_ms: millis_until(deadline),
+        };
         let answer = async { client.compare(request).await.map_err(CompareError::Call) };
         Ok(with_deadline(deadline, answer).await?.into_inner())
     }
@@ -154,7 +179,10 @@ impl DivergenceDetector {
             }
             let store = store.clone();
             let checked = tokio::task::spawn_blocking(move || store.check()).await;
-            self.telemetry.metrics.ledger_broken.set(i64::from(!matches!(checked, Ok(Ok(_)))));
+            self.telemetry
+                .metrics
+                .ledger_broken
+                .set(i64::from(!matches!(checked, Ok(Ok(_)))));
             // This stops no replica, because a bug in the state machine would stop them all.
             if let Ok(Err(error)) = checked {
                 tracing::error!(%error, "the ledger failed its consistency check: run `holdfast check`");
@@ -181,8 +209,12 @@ impl DivergenceDetector {
             {
                 let route = Some(self.peers.route_to(node));
                 let rows = rows.to_owned();
-                let request =
-                    pb::DiffersRequest { route, rows, other: Some(differing), ..pb::DiffersRequest::default() };
+                let request = pb::DiffersRequest {
+                    route,
+                    rows,
+                    other: Some(differing),
+                    ..pb::DiffersRequest::default()
+                };
                 notifications.push(async move { client.differs(request).await });
             }
         }
@@ -192,13 +224,18 @@ impl DivergenceDetector {
 
     /// Records that the leader has found another member to have diverged. `rows` describes the difference, or is empty.
     pub(crate) fn record_divergence(&self, node: NodeId, rows: String) {
-        self.diverged.lock().entry(node).or_insert((!rows.is_empty()).then_some(rows));
+        self.diverged
+            .lock()
+            .entry(node)
+            .or_insert((!rows.is_empty()).then_some(rows));
     }
 
     /// Compares this replica's ledger with the majority's digest at an entry, and stops if they differ. `kinds` are
     /// the parts of the majority's digest, or empty if they are not known.
     pub(crate) fn verify_own_digest(&self, index: u64, majority: u128, kinds: &KindDigests) {
-        let Some((own, own_kinds)) = self.checkpoints.digest_at(index) else { return };
+        let Some((own, own_kinds)) = self.checkpoints.digest_at(index) else {
+            return;
+        };
         if own == majority {
             return;
         }
@@ -209,8 +246,9 @@ impl DivergenceDetector {
         } else {
             format!("; tables that differ: {}", differing.join(", "))
         };
-        let what =
-            format!("at entry {index} the ledger has digest {own:032x}, but the majority has {majority:032x}{rows}");
+        let what = format!(
+            "at entry {index} the ledger has digest {own:032x}, but the majority has {majority:032x}{rows}"
+        );
         self.stop_as_diverged(what);
     }
 
@@ -219,25 +257,41 @@ impl DivergenceDetector {
         if let Err(error) = Marker::Diverged.write(&self.data_dir, &what) {
             tracing::error!(%error, "cannot write the `diverged` marker; nothing prevents a restart");
         }
-        self.lifecycle.report_fatal(&Error::Diverged { path: self.data_dir.clone(), what, name: self.name.clone() });
+        self.lifecycle.report_fatal(&Error::Diverged {
+            path: self.data_dir.clone(),
+            what,
+            name: self.name.clone(),
+        });
     }
 
     async fn compare_rows_within(&self, time: Duration) {
         let compared = self.compare_rows_as_leader(Instant::now() + time).await;
-        if let Some(why) =
-            compared.map_or_else(|error| Some(error.to_string()), |compared| describe_skipped_voter(&compared))
-        {
+        if let Some(why) = compared.map_or_else(
+            |error| Some(error.to_string()),
+            |compared| describe_skipped_voter(&compared),
+        ) {
             self.telemetry.metrics.comparisons_failed.inc();
             tracing::warn!(why, "failed to compare the members' ledger rows");
         }
     }
 
     async fn notify_diverged_member(&self, node: NodeId, request: pb::DiffersRequest) {
-        let Some(member) = self.members.get(node) else { return };
+        let Some(member) = self.members.get(node) else {
+            return;
+        };
         let index = request.index;
-        tracing::error!(member = member.name, index, "a replica's ledger has diverged from the majority");
-        let Ok(mut client) = self.peers.message_client(&member.address) else { return };
-        let request = pb::DiffersRequest { route: Some(self.peers.route_to(node)), ..request };
+        tracing::error!(
+            member = member.name,
+            index,
+            "a replica's ledger has diverged from the majority"
+        );
+        let Ok(mut client) = self.peers.message_client(&member.address) else {
+            return;
+        };
+        let request = pb::DiffersRequest {
+            route: Some(self.peers.route_to(node)),
+            ..request
+        };
         // A replica that does not answer is notified again by the next comparison.
         drop(tokio::time::timeout(self.timeout, client.differs(request)).await);
     }
@@ -255,26 +309,40 @@ fn describe_skipped_voter(compared: &pb::CompareResponse) -> Option<String> {
 
 /// The newest entry at which more than half of the voters have the same digest, that digest, and the voters that have
 /// another one there.
-fn find_diverged_voters(voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) -> Option<(u64, u128, Vec<NodeId>)> {
+fn find_diverged_voters(
+    voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>,
+) -> Option<(u64, u128, Vec<NodeId>)> {
     let mut counts: BTreeMap<u64, BTreeMap<u128, usize>> = BTreeMap::new();
     for (index, digest) in voters.values().flatten() {
-        *counts.entry(*index).or_default().entry(*digest).or_default() += 1;
+        *counts
+            .entry(*index)
+            .or_default()
+            .entry(*digest)
+            .or_default() += 1;
     }
 
     // The majority is of all voters, including those that did not answer, so two digests cannot both have one.
     let (index, digest) = counts.iter().rev().find_map(|(index, digests)| {
-        let (digest, _) = digests.iter().find(|(_, count)| **count > voters.len() / 2)?;
+        let (digest, _) = digests
+            .iter()
+            .find(|(_, count)| **count > voters.len() / 2)?;
         Some((*index, *digest))
     })?;
 
     // A voter without a digest at that entry is not known to differ.
-    let differing = voters.iter().filter(|(_, own)| own.get(&index).is_some_and(|own| *own != digest));
+    let differing = voters
+        .iter()
+        .filter(|(_, own)| own.get(&index).is_some_and(|own| *own != digest));
     Some((index, digest, differing.map(|(node, _)| *node).collect()))
 }
 
 pub(crate) fn ensure_not_diverged(data_dir: &Path, name: &str) -> Result<(), Error> {
     match Marker::Diverged.read(data_dir)? {
-        Some(what) => Err(Error::Diverged { path: data_dir.to_owned(), what, name: name.to_owned() }),
+        Some(what) => Err(Error::Diverged {
+            path: data_dir.to_owned(),
+            what,
+            name: name.to_owned(),
+        }),
         None => Ok(()),
     }
 }
@@ -286,16 +354,39 @@ mod tests {
     #[test]
     fn only_a_replica_that_differs_from_a_majority_of_all_voters_is_named() {
         let differing = |voters: &[(NodeId, &[(u64, u128)])]| {
-            find_diverged_voters(&voters.iter().map(|(node, own)| (*node, own.iter().copied().collect())).collect())
+            find_diverged_voters(
+                &voters
+                    .iter()
+                    .map(|(node, own)| (*node, own.iter().copied().collect()))
+                    .collect(),
+            )
         };
-        assert_eq!(differing(&[(1, &[(64, 7)]), (2, &[(64, 7)]), (3, &[(64, 7)])]), Some((64, 7, vec![])));
-        assert_eq!(differing(&[(1, &[(64, 7)]), (2, &[(64, 8)]), (3, &[(64, 7)])]), Some((64, 7, vec![2])));
-        assert_eq!(differing(&[(1, &[(64, 7)]), (2, &[(64, 8)]), (3, &[])]), None, "no majority, so nobody is right");
         assert_eq!(
-            differing(&[(1, &[(64, 7), (128, 9)]), (2, &[(64, 7)]), (3, &[(64, 8), (128, 5)])]),
+            differing(&[(1, &[(64, 7)]), (2, &[(64, 7)]), (3, &[(64, 7)])]),
+            Some((64, 7, vec![]))
+        );
+        assert_eq!(
+            differing(&[(1, &[(64, 7)]), (2, &[(64, 8)]), (3, &[(64, 7)])]),
+            Some((64, 7, vec![2]))
+        );
+        assert_eq!(
+            differing(&[(1, &[(64, 7)]), (2, &[(64, 8)]), (3, &[])]),
+            None,
+            "no majority, so nobody is right"
+        );
+        assert_eq!(
+            differing(&[
+                (1, &[(64, 7), (128, 9)]),
+                (2, &[(64, 7)]),
+                (3, &[(64, 8), (128, 5)])
+            ]),
             Some((64, 7, vec![3]))
         );
-        assert_eq!(differing(&[(1, &[(128, 9)]), (2, &[(64, 7)])]), None, "they never have a digest at one entry");
+        assert_eq!(
+            differing(&[(1, &[(128, 9)]), (2, &[(64, 7)])]),
+            None,
+            "they never have a digest at one entry"
+        );
         assert_eq!(differing(&[]), None);
     }
 }

@@ -44,7 +44,10 @@ impl FileCheck {
                 Ok(Ok(())) => tracing::debug!("the ledger file check passed"),
                 Ok(Err(rotten @ StoreError::Rotten { .. })) => {
                     let dir = self.store.dir().to_owned();
-                    return self.lifecycle.report_fatal(&Error::Rotten { dir, why: rotten.to_string() });
+                    return self.lifecycle.report_fatal(&Error::Rotten {
+                        dir,
+                        why: rotten.to_string(),
+                    });
                 }
                 Ok(Err(error)) => tracing::warn!(%error, "failed to check the ledger files"),
                 Err(panicked) => tracing::warn!(%panicked, "failed to check the ledger files"),
@@ -53,7 +56,10 @@ impl FileCheck {
     }
 
     fn has_room_for_copy(&self) -> bool {
-        let wanted = self.store.disk_bytes().map_or(u64::MAX, |bytes| bytes.saturating_add(self.disk_watermark));
+        let wanted = self
+            .store
+            .disk_bytes()
+            .map_or(u64::MAX, |bytes| bytes.saturating_add(self.disk_watermark));
         self.disk.free_bytes().is_some_and(|free| free >= wanted)
     }
 }

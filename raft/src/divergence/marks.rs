@@ -33,14 +33,22 @@ impl Marks {
     /// Records an applied mark, with a scan of the ledger as of that entry.
     pub(crate) fn record(&self, index: u64, scan: SnapshotScan) {
         let read = move || RowDigests::read(scan).map(Arc::new).map_err(Arc::new);
-        *self.latest.lock() =
-            Some(Mark { index, applied: Instant::now(), rows: Arc::new(LazyRows::new(Box::new(read))) });
+        *self.latest.lock() = Some(Mark {
+            index,
+            applied: Instant::now(),
+            rows: Arc::new(LazyRows::new(Box::new(read))),
+        });
     }
 
     /// The rows at an applied mark.
     pub(super) async fn rows_at(&self, index: u64) -> Result<Arc<RowDigests>, CompareError> {
         let turn = self.reading.clone().lock_owned().await;
-        let rows = self.latest.lock().as_ref().filter(|mark| mark.index == index).map(|mark| mark.rows.clone());
+        let rows = self
+            .latest
+            .lock()
+            .as_ref()
+            .filter(|mark| mark.index == index)
+            .map(|mark| mark.rows.clone());
         let rows = rows.ok_or(CompareError::MarkExpired { index })?;
         let read = tokio::task::spawn_blocking(move || {
             // The scan continues if its caller is cancelled.
@@ -51,6 +59,8 @@ impl Marks {
     }
 
     pub(super) fn drop_expired(&self) {
-        self.latest.lock().take_if(|mark| mark.applied.elapsed() > MARK_TTL);
+        self.latest
+            .lock()
+            .take_if(|mark| mark.applied.elapsed() > MARK_TTL);
     }
 }

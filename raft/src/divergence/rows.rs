@@ -41,42 +41,72 @@ pub(crate) struct RowComparer {
 
 impl RowComparer {
     /// Compares each member with the majority, or with the first one that answers if there is no majority.
-    pub(super) async fn compare_members(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
+    pub(super) async fn compare_members(
+        &self,
+        deadline: Instant,
+    ) -> Result<pb::CompareResponse, CompareError> {
         let turn = tokio::time::timeout_at(deadline.into(), self.comparing.lock()).await;
         let _turn = turn.map_err(|_| CompareError::InProgress)?;
         let index = with_deadline(deadline, self.propose_mark()).await?;
         let members = self.members.all();
         // An unreachable member must leave time to fetch the rows of diverged ones.
         let halfway = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
-        let requests: Vec<_> =
-            members.iter().map(|(node, ..)| self.request_rows(*node, index, None, halfway)).collect();
+        let requests: Vec<_> = members
+            .iter()
+            .map(|(node, ..)| self.request_rows(*node, index, None, halfway))
+            .collect();
         let answers = join_all(requests).await;
-        let digests: Vec<Option<&Bytes>> =
-            answers.iter().map(|answer| answer.as_ref().ok().map(|it| &it.digest)).collect();
+        let digests: Vec<Option<&Bytes>> = answers
+            .iter()
+            .map(|answer| answer.as_ref().ok().map(|it| &it.digest))
+            .collect();
         let voters: Vec<usize> = (0..members.len()).filter(|at| members[*at].2).collect();
         let majority = voters.iter().copied().find(|at| {
-            let alike = voters.iter().filter(|other| digests[**other] == digests[*at]);
+            let alike = voters
+                .iter()
+                .filter(|other| digests[**other] == digests[*at]);
             digests[*at].is_some() && alike.count() > voters.len() / 2
         });
-        let reference = majority.or_else(|| digests.iter().position(Option::is_some)).unwrap_or(0);
+        let reference = majority
+            .or_else(|| digests.iter().position(Option::is_some))
+            .unwrap_or(0);
         let mut compared = Vec::new();
         for ((node, member, voter), answer) in members.iter().zip(&answers) {
             let mut difference = None;
-            if answer.as_ref().is_ok_and(|answer| Some(&answer.digest) != digests[reference]) {
+            if answer
+                .as_ref()
+                .is_ok_and(|answer| Some(&answer.digest) != digests[reference])
+            {
                 let (other, known, _) = &members[reference];
-                let reference_name = if majority.is_some() { "the majority" } else { known.name.as_str() };
+                let reference_name = if majority.is_some() {
+                    "the majority"
+                } else {
+                    known.name.as_str()
+                };
                 let rows = self.diff_members(*node, *other, index, deadline).await;
                 let rows = rows.map_or_else(
                     |why| format!("cannot compare its rows: {why}"),
                     |keys| describe_differing_keys(&keys),
                 );
-                difference = Some(format!("at entry {index} its ledger differs from that of {reference_name}; {rows}"));
+                difference = Some(format!(
+                    "at entry {index} its ledger differs from that of {reference_name}; {rows}"
+                ));
             }
             let name = member.name.clone();
             let unknown = answer.as_ref().err().map(ToString::to_string);
-            compared.push(pb::ComparedMember { node: *node, name, difference, unknown, voter: *voter });
+            compared.push(pb::ComparedMember {
+                node: *node,
+                name,
+                difference,
+                unknown,
+                voter: *voter,
+            });
         }
-        Ok(pb::CompareResponse { index, members: compared, has_majority: majority.is_some() })
+        Ok(pb::CompareResponse {
+            index,
+            members: compared,
+            has_majority: majority.is_some(),
+        })
     }
 
     /// Waits until the mark is applied, and returns the local digest with the page of rows that follows `after`.
@@ -89,17 +119,27 @@ impl RowComparer {
         let mut applied = self.applied.clone();
         let read = async {
             // An error means that the replica stops, and then it has no such mark.
-            drop(applied.wait_for(|applied| applied.index() >= Some(index)).await);
+            drop(
+                applied
+                    .wait_for(|applied| applied.index() >= Some(index))
+                    .await,
+            );
             self.marks.rows_at(index).await
         };
         let all = with_deadline(deadline, read).await?;
-        let mut answer = pb::RowsResponse { digest: wire::encode_digest(all.sum()), rows: Vec::new() };
+        let mut answer = pb::RowsResponse {
+            digest: wire::encode_digest(all.sum()),
+            rows: Vec::new(),
+        };
         if let Some(after) = after {
-            let behind = all.0.range::<Vec<u8>, _>((Bound::Excluded(after.to_vec()), Bound::Unbounded));
+            let behind = all
+                .0
+                .range::<Vec<u8>, _>((Bound::Excluded(after.to_vec()), Bound::Unbounded));
             for (key, digest) in behind.take(PAGE_ROWS) {
-                answer
-                    .rows
-                    .push(pb::rows_response::Row { key: key.clone().into(), digest: wire::encode_digest(*digest) });
+                answer.rows.push(pb::rows_response::Row {
+                    key: key.clone().into(),
+                    digest: wire::encode_digest(*digest),
+                });
             }
         }
         Ok(answer)
@@ -109,9 +149,13 @@ impl RowComparer {
         if self.leadership.term().is_none() || self.leadership.is_transferring() {
             return Err(CompareError::NotLeader);
         }
-        self.watermark.check_space_for(&[]).map_err(CompareError::Watermark)?;
+        self.watermark
+            .check_space_for(&[])
+            .map_err(CompareError::Watermark)?;
         let written = self.raft.client_write(Proposal::comparison_mark()).await;
-        written.map(|written| written.log_id.index).map_err(|error| CompareError::MarkNotWritten(Box::new(error)))
+        written
+            .map(|written| written.log_id.index)
+            .map_err(|error| CompareError::MarkNotWritten(Box::new(error)))
     }
 
     async fn diff_members(
@@ -123,17 +167,32 @@ impl RowComparer {
     ) -> Result<BTreeSet<Key>, CompareError> {
         let ours = self.fetch_all_rows(a, index, deadline).await?;
         let theirs = self.fetch_all_rows(b, index, deadline).await?;
-        tokio::task::spawn_blocking(move || ours.differing(&theirs)).await.map_err(CompareError::Task)
+        tokio::task::spawn_blocking(move || ours.differing(&theirs))
+            .await
+            .map_err(CompareError::Task)
     }
 
-    async fn fetch_all_rows(&self, node: NodeId, index: u64, deadline: Instant) -> Result<RowDigests, CompareError> {
+    async fn fetch_all_rows(
+        &self,
+        node: NodeId,
+        index: u64,
+        deadline: Instant,
+    ) -> Result<RowDigests, CompareError> {
         let mut all = RowDigests::default();
         let mut after = Bytes::new();
         loop {
-            let page = self.request_rows(node, index, Some(after), deadline).await?.rows;
-            let Some(last) = page.last() else { return Ok(all) };
+            let page = self
+                .request_rows(node, index, Some(after), deadline)
+                .await?
+                .rows;
+            let Some(last) = page.last() else {
+                return Ok(all);
+            };
             after = last.key.clone();
-            all.0.extend(page.iter().filter_map(|row| Some((row.key.to_vec(), wire::decode_digest(&row.digest)?))));
+            all.0.extend(
+                page.iter()
+                    .filter_map(|row| Some((row.key.to_vec(), wire::decode_digest(&row.digest)?))),
+            );
         }
     }
 
@@ -150,14 +209,21 @@ impl RowComparer {
         let member = self.members.get(node).ok_or(CompareError::NotMember)?;
         let mut client = self.peers.bulk_client(&member.address)?;
         let route = Some(self.peers.route_to(node));
-        let request = pb::RowsRequest { route, index, timeout_ms: millis_until(deadline), after };
+        let request = pb::RowsRequest {
+            route,
+            index,
+            timeout_ms: millis_until(deadline),
+            after,
+        };
         let answer = async {
             let answer = match client.rows(request.clone()).await {
                 // A restart of the member may have broken the connection. The next call reconnects.
                 Err(_) => client.rows(request).await,
                 answer => answer,
             };
-            answer.map(tonic::Response::into_inner).map_err(CompareError::Call)
+            answer
+                .map(tonic::Response::into_inner)
+                .map_err(CompareError::Call)
         };
         with_deadline(deadline, answer).await
     }
@@ -174,10 +240,18 @@ pub(super) fn with_deadline<T>(
 
 /// Names the first differing row. The clock row is skipped if possible: it counts changes, so it nearly always differs.
 fn describe_differing_keys(keys: &BTreeSet<Key>) -> String {
-    let Some(first) = keys.iter().find(|key| **key != Key::Clock(())).or(keys.first()) else {
+    let Some(first) = keys
+        .iter()
+        .find(|key| **key != Key::Clock(()))
+        .or(keys.first())
+    else {
         return "a stored key is not a valid row key".to_owned();
     };
     let mut kinds: Vec<&str> = keys.iter().map(Key::kind).collect();
     kinds.dedup();
-    format!("tables that differ: {}; {} in all, first {first:?}", kinds.join(", "), keys.len())
+    format!(
+        "tables that differ: {}; {} in all, first {first:?}",
+        kinds.join(", "),
+        keys.len()
+    )
 }

@@ -16,7 +16,10 @@ pub(crate) struct LeaderContact {
 
 impl Default for LeaderContact {
     fn default() -> LeaderContact {
-        LeaderContact { clock: (rand::random::<u64>() >> 1, Instant::now()), known: Mutex::default() }
+        LeaderContact {
+            clock: (rand::random::<u64>() >> 1, Instant::now()),
+            known: Mutex::default(),
+        }
     }
 }
 
@@ -51,13 +54,14 @@ const CLOCK_SAMPLE_TTL: Duration = Duration::from_secs(2);
 impl LeaderTime {
     /// A lower bound for the leader's clock at `deadline`.
     pub(crate) fn leader_millis_at(&self, deadline: Instant) -> u64 {
-        self.millis.saturating_add(millis(deadline.saturating_duration_since(self.received)))
+        self.millis
+            .saturating_add(millis(deadline.saturating_duration_since(self.received)))
     }
 
     /// A sample is better if its term is later, its latency is lower, or the known one has expired.
     fn is_better_than(&self, known: &LeaderTime) -> bool {
-        let is_better =
-            self.millis >= known.leader_millis_at(self.received) || self.received >= known.received + CLOCK_SAMPLE_TTL;
+        let is_better = self.millis >= known.leader_millis_at(self.received)
+            || self.received >= known.received + CLOCK_SAMPLE_TTL;
         self.term > known.term || (self.term == known.term && is_better)
     }
 }
@@ -74,7 +78,10 @@ impl LeaderContact {
     /// Records a sample of the leader's clock, unless a better one is known.
     pub(crate) fn set_leader_time(&self, leader_time: LeaderTime) {
         let mut known = self.known.lock();
-        if known.leader_time.is_none_or(|known| leader_time.is_better_than(&known)) {
+        if known
+            .leader_time
+            .is_none_or(|known| leader_time.is_better_than(&known))
+        {
             known.leader_time = Some(leader_time);
         }
     }
@@ -110,7 +117,9 @@ impl LeaderContact {
     pub(crate) fn staleness(&self, applied: Option<u64>, now: Instant) -> Option<Duration> {
         let mut known = self.known.lock();
         known.set_applied(applied);
-        known.fresh_as_of.map(|since| now.saturating_duration_since(since))
+        known
+            .fresh_as_of
+            .map(|since| now.saturating_duration_since(since))
     }
 }
 
@@ -144,13 +153,28 @@ mod tests {
         let (contact, start) = (LeaderContact::default(), Instant::now());
         let at = |millis| start + Duration::from_millis(millis);
         let received = |term, millis, received| {
-            contact.set_leader_time(LeaderTime { term, millis, received: at(received) });
-            contact.leader_time().expect("a time was received").leader_millis_at(at(10_000))
+            contact.set_leader_time(LeaderTime {
+                term,
+                millis,
+                received: at(received),
+            });
+            contact
+                .leader_time()
+                .expect("a time was received")
+                .leader_millis_at(at(10_000))
         };
         assert_eq!(received(2, 500, 1_000), 9_500);
-        assert_eq!(received(2, 600, 2_000), 9_500, "the second was longer on its way");
+        assert_eq!(
+            received(2, 600, 2_000),
+            9_500,
+            "the second was longer on its way"
+        );
         assert_eq!(received(2, 1_700, 2_100), 9_600);
-        assert_eq!(received(1, 9_000, 2_200), 9_600, "a former leader does not count");
+        assert_eq!(
+            received(1, 9_000, 2_200),
+            9_600,
+            "a former leader does not count"
+        );
         assert_eq!(received(2, 1_800, 4_100), 7_700, "the preferred one is old");
         assert_eq!(received(3, 10, 4_200), 5_810);
     }
@@ -168,7 +192,11 @@ mod tests {
         known.set_applied(Some(8));
         assert_eq!(known.fresh_as_of, Some(at(4)), "8 was the last one at 4");
         known.set_leader_applied(8, at(2), Some(8));
-        assert_eq!(known.fresh_as_of, Some(at(4)), "an append of 2 arrives late");
+        assert_eq!(
+            known.fresh_as_of,
+            Some(at(4)),
+            "an append of 2 arrives late"
+        );
     }
 
     #[test]
@@ -178,7 +206,10 @@ mod tests {
         let (clock, answered) = (contact.clock(Instant::now()), Instant::now());
         contact.set_leader_applied(5, clock, Some(5));
         let later = answered + Duration::from_secs(7);
-        assert!(contact.staleness(Some(5), later) >= Some(Duration::from_secs(7)), "the append was 7 s on its way");
+        assert!(
+            contact.staleness(Some(5), later) >= Some(Duration::from_secs(7)),
+            "the append was 7 s on its way"
+        );
         let of_former_process = clock.wrapping_add(1 << 40);
         contact.set_leader_applied(5, of_former_process, Some(5));
         contact.set_leader_applied(5, 1, Some(5));

@@ -36,14 +36,23 @@ impl Leadership {
         (lease_time, step_down_timeout): (Duration, Duration),
         term: watch::Sender<Option<u64>>,
     ) -> Leadership {
-        Leadership { raft, lease, lease_time, step_down_timeout, term, transferring: AtomicBool::new(false) }
+        Leadership {
+            raft,
+            lease,
+            lease_time,
+            step_down_timeout,
+            term,
+            transferring: AtomicBool::new(false),
+        }
     }
 
     /// The term in which this replica leads. Unlike [`Leadership::subscribe`], this ends with the lease even before
     /// [`Leadership::track_term`] has noticed.
     pub(crate) fn term(&self) -> Option<u64> {
         let term = (*self.term.borrow())?;
-        self.lease_end(term).is_some_and(|end| Instant::now() < end).then_some(term)
+        self.lease_end(term)
+            .is_some_and(|end| Instant::now() < end)
+            .then_some(term)
     }
 
     /// Watches the term in which this replica leads.
@@ -61,7 +70,8 @@ impl Leadership {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
-        self.lease.renewed_at(metrics.id, term, membership, Instant::now())
+        self.lease
+            .renewed_at(metrics.id, term, membership, Instant::now())
     }
 
     /// Ends the lease for this term and all earlier ones; see [`LeaderLease::give_up`].
@@ -96,12 +106,18 @@ impl Leadership {
             // openraft's leader id is the term and the replica.
             let elected = {
                 let server = server.borrow_and_update();
-                (server.state == ServerState::Leader).then_some((server.vote.leader_id.term, server.id))
+                (server.state == ServerState::Leader)
+                    .then_some((server.vote.leader_id.term, server.id))
             };
 
             // Only after an entry of its own term does the ledger have everything that was committed before.
-            let applied_of = applied.borrow_and_update().log_id.map(|id| (id.leader_id.term, id.leader_id.node_id));
-            let term = elected.filter(|elected| applied_of == Some(*elected)).map(|(term, _)| term);
+            let applied_of = applied
+                .borrow_and_update()
+                .log_id
+                .map(|id| (id.leader_id.term, id.leader_id.node_id));
+            let term = elected
+                .filter(|elected| applied_of == Some(*elected))
+                .map(|(term, _)| term);
 
             // openraft never deposes an isolated leader, so the lease decides.
             let lease_end = term.and_then(|term| self.lease_end(term));
@@ -109,15 +125,19 @@ impl Leadership {
             let leads = if has_lease { term } else { None };
 
             let now = Instant::now();
-            let is_blocking_election = elected.is_some_and(|(term, _)| self.is_blocking_election(term, now));
+            let is_blocking_election =
+                elected.is_some_and(|(term, _)| self.is_blocking_election(term, now));
             let since = *blocking_since.get_or_insert(now);
             if !is_blocking_election {
                 blocking_since = None;
             } else if let Some((term, _)) = elected
                 && now >= since + self.step_down_timeout
             {
-                tracing::warn!("the leader has no quorum; pausing heartbeats so that another replica can be elected");
-                self.lease.pause_appends(term, now + self.step_down_timeout * 2);
+                tracing::warn!(
+                    "the leader has no quorum; pausing heartbeats so that another replica can be elected"
+                );
+                self.lease
+                    .pause_appends(term, now + self.step_down_timeout * 2);
                 blocking_since = None;
             }
 
@@ -141,22 +161,33 @@ impl Leadership {
 
         if !lifecycle.is_stopping() {
             let state = self.raft.metrics().borrow().running_state.clone();
-            lifecycle.report_fatal(&state.err().map_or_else(|| "Raft exited".to_owned(), |fatal| fatal.to_string()));
+            lifecycle.report_fatal(
+                &state
+                    .err()
+                    .map_or_else(|| "Raft exited".to_owned(), |fatal| fatal.to_string()),
+            );
         }
     }
 
     /// Whether this replica has no lease for its term, but still reaches a follower, which then votes for no other.
     fn is_blocking_election(&self, term: u64, now: Instant) -> bool {
         let has_lease = self.lease_end(term).is_some_and(|end| now < end);
-        !has_lease && now.checked_sub(self.lease_time).is_some_and(|since| self.lease.has_ack_since(term, since))
+        !has_lease
+            && now
+                .checked_sub(self.lease_time)
+                .is_some_and(|since| self.lease.has_ack_since(term, since))
     }
 
     fn set_term(&self, leads: Option<u64>, is_elected: bool) {
-        let changed = self.term.send_if_modified(|term| std::mem::replace(term, leads) != leads);
+        let changed = self
+            .term
+            .send_if_modified(|term| std::mem::replace(term, leads) != leads);
         match leads {
             Some(term) if changed => tracing::info!(term, "became the leader"),
             None if changed && is_elected => {
-                tracing::warn!("lost leadership: no response from a quorum within the minimum election timeout");
+                tracing::warn!(
+                    "lost leadership: no response from a quorum within the minimum election timeout"
+                );
             }
             None if changed => tracing::info!("lost leadership"),
             _ => {}
@@ -180,7 +211,9 @@ impl LeadershipTransferGuard<'_> {
     /// The lease is not restored if the transfer fails, because the successor may still receive the `Elect` request.
     pub(crate) fn resign(&self, term: u64) {
         self.0.give_up_lease(term);
-        self.0.lease.pause_appends(term, Instant::now() + self.0.step_down_timeout * 2);
+        self.0
+            .lease
+            .pause_appends(term, Instant::now() + self.0.step_down_timeout * 2);
         self.0.set_term(None, false);
     }
 }

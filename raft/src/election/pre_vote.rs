@@ -59,7 +59,11 @@ impl PreVote {
             // a change that was marked as seen would wake nobody.
             let (state, leader, voter_sets) = {
                 let server = server.borrow_and_update();
-                let voter_sets = server.membership_config.membership().get_joint_config().clone();
+                let voter_sets = server
+                    .membership_config
+                    .membership()
+                    .get_joint_config()
+                    .clone();
                 (server.state, server.vote.leader_id.node_id, voter_sets)
             };
 
@@ -76,13 +80,20 @@ impl PreVote {
             }
 
             let is_only_voter = voter_sets.iter().all(|voters| voters.len() == 1);
-            if let Some(last_contact) = self.contact.last_contact().filter(|last_contact| *last_contact > silent_since)
+            if let Some(last_contact) = self
+                .contact
+                .last_contact()
+                .filter(|last_contact| *last_contact > silent_since)
             {
                 silent_since = last_contact;
                 timeout = self.choose_election_timeout(&voter_sets, leader);
             }
 
-            let due = if is_only_voter { silent_since } else { (silent_since + timeout).max(not_before) };
+            let due = if is_only_voter {
+                silent_since
+            } else {
+                (silent_since + timeout).max(not_before)
+            };
             if Instant::now() >= due {
                 let campaigns = if is_only_voter {
                     self.start_election().await;
@@ -92,7 +103,11 @@ impl PreVote {
                 };
                 // A lost election has collided with another replica's, so the next attempt waits longer. Repeating a
                 // pre-vote disrupts nothing.
-                let pause = if campaigns { self.timings.election_min / 2 } else { self.timings.heartbeat / 2 };
+                let pause = if campaigns {
+                    self.timings.election_min / 2
+                } else {
+                    self.timings.heartbeat / 2
+                };
                 not_before = Instant::now() + random_between(pause, pause * 2);
             }
 
@@ -110,8 +125,14 @@ impl PreVote {
         // heartbeat lets it go first.
         let earliest = self.timings.election_min + self.timings.heartbeat;
 
-        let followers = voter_sets.iter().flatten().copied().filter(|voter| *voter != leader).collect();
-        let (least, most) = election_window(self.node, &followers, earliest, self.timings.election_max);
+        let followers = voter_sets
+            .iter()
+            .flatten()
+            .copied()
+            .filter(|voter| *voter != leader)
+            .collect();
+        let (least, most) =
+            election_window(self.node, &followers, earliest, self.timings.election_max);
         random_between(least, most)
     }
 
@@ -156,14 +177,18 @@ impl PreVote {
     async fn collect_pre_votes(&self, voter_sets: &[BTreeSet<NodeId>]) -> bool {
         let last_log = self.raft.data_metrics().borrow().last_log;
         let mut others = self.members.all();
-        others.retain(|(node, ..)| *node != self.node && voter_sets.iter().any(|voters| voters.contains(node)));
-        let requests = others
-            .iter()
-            .map(|(node, member, _)| async move { (*node, self.request_pre_vote(*node, member, last_log).await) });
+        others.retain(|(node, ..)| {
+            *node != self.node && voter_sets.iter().any(|voters| voters.contains(node))
+        });
+        let requests = others.iter().map(|(node, member, _)| async move {
+            (*node, self.request_pre_vote(*node, member, last_log).await)
+        });
         let mut answers: FuturesUnordered<_> = requests.collect();
         let mut granted = BTreeSet::from([self.node]);
         let is_quorum = |granted: &BTreeSet<NodeId>| {
-            voter_sets.iter().all(|voters| voters.intersection(granted).count() > voters.len() / 2)
+            voter_sets
+                .iter()
+                .all(|voters| voters.intersection(granted).count() > voters.len() / 2)
         };
         while !is_quorum(&granted) {
             match answers.next().await {
@@ -175,13 +200,21 @@ impl PreVote {
         true
     }
 
-    async fn request_pre_vote(&self, node: NodeId, member: &Member, last_log: Option<LogId>) -> bool {
-        let Ok(mut client) = self.peers.message_client(&member.address) else { return false };
+    async fn request_pre_vote(
+        &self,
+        node: NodeId,
+        member: &Member,
+        last_log: Option<LogId>,
+    ) -> bool {
+        let Ok(mut client) = self.peers.message_client(&member.address) else {
+            return false;
+        };
         let request = pb::WouldVoteRequest {
             route: Some(self.peers.route_to(node)),
             last_log: last_log.as_ref().map(wire::encode_log_id),
         };
-        match tokio::time::timeout(self.timings.election_min / 2, client.would_vote(request)).await {
+        match tokio::time::timeout(self.timings.election_min / 2, client.would_vote(request)).await
+        {
             Ok(Ok(answer)) => {
                 let why_not = answer.into_inner().why_not;
                 if !why_not.is_empty() {
@@ -201,7 +234,9 @@ impl PreVote {
 
         // The leader's lease relies on this replica to reject all candidates for the minimum election timeout.
         let last_contact = self.contact.last_contact();
-        if last_contact.is_some_and(|last_contact| Instant::now() < last_contact + self.timings.election_min) {
+        if last_contact
+            .is_some_and(|last_contact| Instant::now() < last_contact + self.timings.election_min)
+        {
             return Some("it is in contact with a leader");
         }
         if self.has_just_started() {
@@ -209,7 +244,8 @@ impl PreVote {
         }
 
         // A candidate with an older log may lack committed entries.
-        (last_log < self.raft.data_metrics().borrow().last_log).then_some("its log is more up to date")
+        (last_log < self.raft.data_metrics().borrow().last_log)
+            .then_some("its log is more up to date")
     }
 
     /// Whether a leader lease that this replica acknowledged before it restarted may still be valid.
@@ -219,7 +255,9 @@ impl PreVote {
     /// vote until the lease must have expired. A replica that transfers leadership has been elected since, so the
     /// earlier lease is over.
     pub(crate) fn has_just_started(&self) -> bool {
-        self.has_prior_state && self.started.elapsed() < self.timings.election_max && !self.leadership.is_transferring()
+        self.has_prior_state
+            && self.started.elapsed() < self.timings.election_max
+            && !self.leadership.is_transferring()
     }
 }
 
@@ -251,6 +289,9 @@ mod tests {
     fn election_windows_of_followers_do_not_overlap() {
         let ms = Duration::from_millis;
         let window = |node| election_window(node, &BTreeSet::from([3, 8]), ms(1_200), ms(1_400));
-        assert_eq!([3, 8].map(window), [(ms(1_200), ms(1_225)), (ms(1_300), ms(1_325))]);
+        assert_eq!(
+            [3, 8].map(window),
+            [(ms(1_200), ms(1_225)), (ms(1_300), ms(1_325))]
+        );
     }
 }

@@ -32,20 +32,30 @@ pub(super) fn check_log(dir: &Path) -> Result<(), Error> {
     while last > 0 && has_no_record(&files[last])? {
         last -= 1;
     }
-    files.into_iter().enumerate().try_for_each(|(i, path)| check_file(path, i >= last))?;
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(Error::io("sync", dir))
+    files
+        .into_iter()
+        .enumerate()
+        .try_for_each(|(i, path)| check_file(path, i >= last))?;
+    File::open(dir)
+        .and_then(|dir| dir.sync_all())
+        .map_err(Error::io("sync", dir))
 }
 
 /// Whether a file lacks even a complete first record.
 fn has_no_record(path: &Path) -> Result<bool, Error> {
     let bytes = std::fs::read(path).map_err(Error::io("read", path))?;
     let mut rest = bytes.as_slice();
-    Ok(bytes.is_empty() || skip_record(&mut rest).is_err_and(|error| is_torn_write(&bytes, &error)))
+    Ok(
+        bytes.is_empty()
+            || skip_record(&mut rest).is_err_and(|error| is_torn_write(&bytes, &error)),
+    )
 }
 
 fn check_file(path: PathBuf, may_be_torn: bool) -> Result<(), Error> {
     let bytes = std::fs::read(&path).map_err(Error::io("read", &path))?;
-    File::open(&path).and_then(|file| file.sync_all()).map_err(Error::io("sync", &path))?;
+    File::open(&path)
+        .and_then(|file| file.sync_all())
+        .map_err(Error::io("sync", &path))?;
     let mut rest = bytes.as_slice();
     while !rest.is_empty() {
         let record = rest;
@@ -55,11 +65,20 @@ fn check_file(path: PathBuf, may_be_torn: bool) -> Result<(), Error> {
                 tracing::warn!(file = %path.display(), offset, "dropping a torn record left by a crash");
                 return truncate_file(&path, offset).map_err(Error::io("cut", &path));
             }
-            let source = error.get_ref().and_then(|source| source.downcast_ref::<CodecError>());
+            let source = error
+                .get_ref()
+                .and_then(|source| source.downcast_ref::<CodecError>());
             if let Some(source) = source.filter(|source| source.is_newer()).cloned() {
-                return Err(Error::NewerFormat { place: format!("{}, byte {offset}", path.display()), source });
+                return Err(Error::NewerFormat {
+                    place: format!("{}, byte {offset}", path.display()),
+                    source,
+                });
             }
-            return Err(Error::Damaged { path, offset, why: error.to_string() });
+            return Err(Error::Damaged {
+                path,
+                offset,
+                why: error.to_string(),
+            });
         }
     }
     Ok(())
@@ -84,13 +103,16 @@ fn truncate_file(path: &Path, offset: u64) -> io::Result<()> {
 fn is_torn_write(tail: &[u8], error: &io::Error) -> bool {
     let zeros = tail.iter().rev().take_while(|byte| **byte == 0).count();
     let is_cut = error.kind() == io::ErrorKind::UnexpectedEof || ends_in_zeros(tail, zeros);
-    zeros == tail.len() || (is_cut && !(1..tail.len()).any(|start| starts_with_record(&tail[start..])))
+    zeros == tail.len()
+        || (is_cut && !(1..tail.len()).any(|start| starts_with_record(&tail[start..])))
 }
 
 /// Whether the trailing zeros replace all or the end of a record's checksum. A record ends with its CRC-32, as a
 /// big-endian number of 8 bytes.
 fn ends_in_zeros(tail: &[u8], zeros: usize) -> bool {
-    let Some((record, checksum)) = tail.split_last_chunk::<8>() else { return false };
+    let Some((record, checksum)) = tail.split_last_chunk::<8>() else {
+        return false;
+    };
     let written = 8_usize.saturating_sub(zeros);
     let wanted = u64::from(crc32fast::hash(record)).to_be_bytes();
     written <= 4 || (zeros > 0 && wanted[..written] == checksum[..written])

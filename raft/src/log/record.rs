@@ -40,7 +40,11 @@ pub(crate) struct RecordId(pub(crate) LogId);
 
 impl Encode for RecordId {
     fn encode<W: io::Write>(&self, mut w: W) -> io::Result<usize> {
-        for word in [self.0.leader_id.term, self.0.leader_id.node_id, self.0.index] {
+        for word in [
+            self.0.leader_id.term,
+            self.0.leader_id.node_id,
+            self.0.index,
+        ] {
             w.write_all(&word.to_be_bytes())?;
         }
         Ok(24)
@@ -58,7 +62,10 @@ impl Decode for RecordId {
         let term = word()?;
         let node = word()?;
         let index = word()?;
-        Ok(RecordId(LogId::new(CommittedLeaderId::new(term, node), index)))
+        Ok(RecordId(LogId::new(
+            CommittedLeaderId::new(term, node),
+            index,
+        )))
     }
 }
 
@@ -74,13 +81,18 @@ impl PartialOrd for RecordVote {
 
 impl Encode for RecordVote {
     fn encode<W: io::Write>(&self, w: W) -> io::Result<usize> {
-        write_block(w, &codec::encode(Kind::LogVote, &self.0).map_err(invalid_data_error)?)
+        write_block(
+            w,
+            &codec::encode(Kind::LogVote, &self.0).map_err(invalid_data_error)?,
+        )
     }
 }
 
 impl Decode for RecordVote {
     fn decode<R: io::Read>(r: R) -> io::Result<Self> {
-        codec::decode(Kind::LogVote, &read_block(r)?).map(RecordVote).map_err(invalid_data_error)
+        codec::decode(Kind::LogVote, &read_block(r)?)
+            .map(RecordVote)
+            .map_err(invalid_data_error)
     }
 }
 
@@ -130,7 +142,10 @@ impl Decode for RecordPayload {
         let mut kind = [0];
         r.read_exact(&mut kind)?;
         let kind = RecordKind::try_from(kind[0])?;
-        Ok(RecordPayload { kind, bytes: read_block(r)?.into() })
+        Ok(RecordPayload {
+            kind,
+            bytes: read_block(r)?.into(),
+        })
     }
 }
 
@@ -143,11 +158,21 @@ impl RecordPayload {
     /// Encodes an entry. The log and the peers get the same bytes.
     pub(crate) fn encode_entry(payload: EntryPayload<TypeConfig>) -> io::Result<RecordPayload> {
         Ok(match payload {
-            EntryPayload::Blank => RecordPayload { kind: RecordKind::Blank, bytes: Bytes::new() },
-            EntryPayload::Normal(proposal) => RecordPayload { kind: RecordKind::Proposal, bytes: proposal.bytes },
+            EntryPayload::Blank => RecordPayload {
+                kind: RecordKind::Blank,
+                bytes: Bytes::new(),
+            },
+            EntryPayload::Normal(proposal) => RecordPayload {
+                kind: RecordKind::Proposal,
+                bytes: proposal.bytes,
+            },
             EntryPayload::Membership(membership) => {
-                let bytes = codec::encode(Kind::LogEntry, &membership).map_err(invalid_data_error)?;
-                RecordPayload { kind: RecordKind::Membership, bytes: bytes.into() }
+                let bytes =
+                    codec::encode(Kind::LogEntry, &membership).map_err(invalid_data_error)?;
+                RecordPayload {
+                    kind: RecordKind::Membership,
+                    bytes: bytes.into(),
+                }
             }
         })
     }
@@ -157,7 +182,8 @@ impl RecordPayload {
             RecordKind::Blank => EntryPayload::Blank,
             RecordKind::Proposal => EntryPayload::Normal(Proposal::from(self.bytes)),
             RecordKind::Membership => {
-                let membership: Membership = codec::decode(Kind::LogEntry, &self.bytes).map_err(invalid_data_error)?;
+                let membership: Membership =
+                    codec::decode(Kind::LogEntry, &self.bytes).map_err(invalid_data_error)?;
                 EntryPayload::Membership(membership)
             }
         };
@@ -171,7 +197,9 @@ fn invalid_data_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>
 }
 
 fn write_block<W: io::Write>(mut w: W, bytes: &[u8]) -> io::Result<usize> {
-    let length = u32::try_from(bytes.len()).map_err(invalid_data_error)?.to_be_bytes();
+    let length = u32::try_from(bytes.len())
+        .map_err(invalid_data_error)?
+        .to_be_bytes();
     w.write_all(&length)?;
     w.write_all(&crc32fast::hash(&length).to_be_bytes())?;
     w.write_all(bytes)?;
@@ -184,12 +212,16 @@ fn read_block<R: io::Read>(mut r: R) -> io::Result<Vec<u8>> {
     r.read_exact(&mut length)?;
     r.read_exact(&mut sum)?;
     if crc32fast::hash(&length).to_be_bytes() != sum {
-        return Err(invalid_data_error("the payload length does not match its checksum"));
+        return Err(invalid_data_error(
+            "the payload length does not match its checksum",
+        ));
     }
 
     let length = u32::from_be_bytes(length) as usize;
     if length > codec::PAYLOAD_BYTES_MAX + codec::HEADER_BYTES {
-        return Err(invalid_data_error(format!("a payload of {length} bytes is too long")));
+        return Err(invalid_data_error(format!(
+            "a payload of {length} bytes is too long"
+        )));
     }
 
     let mut bytes = vec![0; length];

@@ -21,15 +21,23 @@ impl Segment {
     /// Reads a batch of applied entries, starting at `first`. `None` if the log does not have that entry.
     pub(crate) fn read(log: &LogStore, first: u64, applied: u64) -> Result<Option<Segment>, Error> {
         let entries = log.read_batch(first, applied + 1)?;
-        if entries.first().is_none_or(|entry| entry.log_id.index != first) {
+        if entries
+            .first()
+            .is_none_or(|entry| entry.log_id.index != first)
+        {
             return Ok(None);
         }
-        let bytes =
-            codec::encode(Kind::LogSegment, &entries).map_err(|error| Error::undecodable_entry(first, error))?;
-        Ok(Some(Segment { first, last: first + entries.len() as u64 - 1, bytes }))
+        let bytes = codec::encode(Kind::LogSegment, &entries)
+            .map_err(|error| Error::undecodable_entry(first, error))?;
+        Ok(Some(Segment {
+            first,
+            last: first + entries.len() as u64 - 1,
+            bytes,
+        }))
     }
 
     pub(crate) fn entries(&self) -> Result<Vec<Entry>, Error> {
-        codec::decode(Kind::LogSegment, &self.bytes).map_err(|error| Error::undecodable_entry(self.first, error))
+        codec::decode(Kind::LogSegment, &self.bytes)
+            .map_err(|error| Error::undecodable_entry(self.first, error))
     }
 }

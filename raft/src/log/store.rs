@@ -1,7 +1,10 @@
 //! openraft's log storage. Nothing is acknowledged before it is synced, except a leader's own proposals: see
 //! [`Unsynced`].
 
-#![allow(clippy::result_large_err, reason = "openraft's errors are returned as it wants them")]
+#![allow(
+    clippy::result_large_err,
+    reason = "openraft's errors are returned as it wants them"
+)]
 
 use std::fmt::Debug;
 use std::io;
@@ -54,9 +57,11 @@ pub struct LogStore {
 fn classify_open_error(dir: &Path, error: io::Error) -> Error {
     use io::ErrorKind::{InvalidData, InvalidInput, Other, UnexpectedEof};
     match error.kind() {
-        InvalidData | InvalidInput | Other | UnexpectedEof => {
-            Error::Damaged { path: dir.to_owned(), offset: 0, why: error.to_string() }
-        }
+        InvalidData | InvalidInput | Other | UnexpectedEof => Error::Damaged {
+            path: dir.to_owned(),
+            offset: 0,
+            why: error.to_string(),
+        },
         _ => Error::io("open", dir)(error),
     }
 }
@@ -69,8 +74,13 @@ impl LogStore {
     /// votes of this replica are lost. That is [`Error::LogLost`], in which `name` is the replica's.
     pub fn open(dir: &Path, used: &Path, name: &str) -> Result<LogStore, Error> {
         // If the volume is merely unmounted, its mount point must stay untouched.
-        if used.exists() && (!dir.exists() || dir.read_dir().is_ok_and(|mut files| files.next().is_none())) {
-            return Err(Error::LogLost { path: dir.to_owned(), name: name.to_owned() });
+        if used.exists()
+            && (!dir.exists() || dir.read_dir().is_ok_and(|mut files| files.next().is_none()))
+        {
+            return Err(Error::LogLost {
+                path: dir.to_owned(),
+                name: name.to_owned(),
+            });
         }
         std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
 
@@ -82,7 +92,8 @@ impl LogStore {
         config.wal.flush_batch_wait = Some(Duration::ZERO);
 
         check_log(dir)?;
-        let log = RaftLog::open(Arc::new(config)).map_err(|error| classify_open_error(dir, error))?;
+        let log =
+            RaftLog::open(Arc::new(config)).map_err(|error| classify_open_error(dir, error))?;
         let appended = Arc::new(AtomicU64::new(log.on_disk_size()));
         let store = LogStore {
             log: Arc::new(RwLock::new(log)),
@@ -96,7 +107,10 @@ impl LogStore {
 
         // A replica that has forgotten its vote could vote twice in one term.
         if store.is_unused() && store.used.exists() {
-            return Err(Error::LogLost { path: store.dir, name: name.to_owned() });
+            return Err(Error::LogLost {
+                path: store.dir,
+                name: name.to_owned(),
+            });
         }
         Ok(store)
     }
@@ -111,7 +125,12 @@ impl LogStore {
 
     /// Hands all records so far to raft-log's thread, which writes them, syncs them if `sync` is set, and notifies
     /// `flushed`.
-    fn flush(&self, log: &mut RaftLog<LogTypes>, sync: bool, flushed: Option<FlushCallback>) -> io::Result<()> {
+    fn flush(
+        &self,
+        log: &mut RaftLog<LogTypes>,
+        sync: bool,
+        flushed: Option<FlushCallback>,
+    ) -> io::Result<()> {
         if self.writes == LogWrites::Queued {
             return log.flush(sync, flushed);
         }
@@ -126,9 +145,17 @@ impl LogStore {
     }
 
     /// Begins to sync the leader's proposals from this index on, and does not wait for that.
-    fn flush_proposals(&self, log: &mut RaftLog<LogTypes>, first: u64, began: Instant) -> io::Result<()> {
-        let flushed =
-            FlushCallback::Proposals(self.unsynced.begin_sync(first), began, self.telemetry.metrics.log_sync.clone());
+    fn flush_proposals(
+        &self,
+        log: &mut RaftLog<LogTypes>,
+        first: u64,
+        began: Instant,
+    ) -> io::Result<()> {
+        let flushed = FlushCallback::Proposals(
+            self.unsynced.begin_sync(first),
+            began,
+            self.telemetry.metrics.log_sync.clone(),
+        );
         match self.writes {
             LogWrites::Awaited { leader_delay } if !leader_delay.is_zero() => {
                 let store = self.clone();
@@ -190,13 +217,18 @@ impl LogStore {
             let mut log = self.write();
             let purged = log.log_state().purged().cloned();
             let end = log.log_state().last().cloned();
-            if purged.is_some_and(|id| id.0 >= last) || end.is_none_or(|id| id.0.index < last.index) {
+            if purged.is_some_and(|id| id.0 >= last) || end.is_none_or(|id| id.0.index < last.index)
+            {
                 // Nothing is left to purge, or the whole log is older than the snapshot and openraft purges it at its
                 // start.
                 return Ok(());
             }
 
-            let id_in_log = log.read(last.index, last.index + 1).next().transpose()?.map(|(id, _)| id.0);
+            let id_in_log = log
+                .read(last.index, last.index + 1)
+                .next()
+                .transpose()?
+                .map(|(id, _)| id.0);
             if id_in_log != Some(last) {
                 log.truncate(committed + 1)?;
             }
@@ -208,11 +240,15 @@ impl LogStore {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, RaftLog<LogTypes>> {
-        self.log.read().expect("no thread panics while it holds the log")
+        self.log
+            .read()
+            .expect("no thread panics while it holds the log")
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, RaftLog<LogTypes>> {
-        self.log.write().expect("no thread panics while it holds the log")
+        self.log
+            .write()
+            .expect("no thread panics while it holds the log")
     }
 
     /// Fails if an unapplied entry activates an unsupported cluster version or has a newer format. A replica that was
@@ -229,11 +265,15 @@ impl LogStore {
         let end = after(last);
         while next < end {
             let entries = self.read_batch(next, end)?;
-            let Some(read) = entries.last() else { return Ok(()) };
+            let Some(read) = entries.last() else {
+                return Ok(());
+            };
             next = read.log_id.index + 1;
 
             for entry in entries {
-                let EntryPayload::Normal(proposal) = entry.payload else { continue };
+                let EntryPayload::Normal(proposal) = entry.payload else {
+                    continue;
+                };
                 let term = entry.log_id.leader_id.term;
                 let index = entry.log_id.index;
 
@@ -243,7 +283,9 @@ impl LogStore {
                             return Err(Error::unsupported_entry_version(index, found));
                         }
                     }
-                    Err(newer) if newer.is_newer() => return Err(Error::undecodable_entry(index, newer)),
+                    Err(newer) if newer.is_newer() => {
+                        return Err(Error::undecodable_entry(index, newer));
+                    }
                     // The state machine reports any other error when it applies the entry.
                     Err(_) => {}
                 }
@@ -255,7 +297,8 @@ impl LogStore {
 
     /// The first entries from `start` up to but not including `end`, as many as one append may have.
     pub(crate) fn read_batch(&self, start: u64, end: u64) -> Result<Vec<Entry>, Error> {
-        self.read_entries(start, end, APPEND_BYTES_MAX).map_err(|error| Error::Store(error.to_string()))
+        self.read_entries(start, end, APPEND_BYTES_MAX)
+            .map_err(|error| Error::Store(error.to_string()))
     }
 
     /// The entries from `start` up to but not including `end`, as many as fit into `bytes`, and at least one.
@@ -269,7 +312,9 @@ impl LogStore {
                 break;
             }
             let entry = payload.into_entry(id.0);
-            entries.push(entry.map_err(|error| StorageIOError::read_log_at_index(id.0.index, &error))?);
+            entries.push(
+                entry.map_err(|error| StorageIOError::read_log_at_index(id.0.index, &error))?,
+            );
         }
         Ok(entries)
     }
@@ -293,7 +338,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read_entries(start, end, usize::MAX)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, StorageError> {
         self.read_entries(start, end, APPEND_BYTES_MAX)
     }
 }
@@ -305,7 +354,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let log = self.read();
         let state = log.log_state();
         let id = |id: Option<&RecordId>| id.map(|id| id.0);
-        Ok(LogState { last_purged_log_id: id(state.purged()), last_log_id: id(state.last()) })
+        Ok(LogState {
+            last_purged_log_id: id(state.purged()),
+            last_log_id: id(state.last()),
+        })
     }
 
     async fn get_log_reader(&mut self) -> LogStore {
@@ -316,7 +368,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (waiter, flushed) = oneshot::channel();
         {
             let mut log = self.write();
-            log.save_vote(RecordVote(*vote)).map_err(|error| StorageIOError::write_vote(&error))?;
+            log.save_vote(RecordVote(*vote))
+                .map_err(|error| StorageIOError::write_vote(&error))?;
             self.flush(&mut log, true, Some(FlushCallback::Task(waiter)))
                 .map_err(|error| StorageIOError::write_vote(&error))?;
         }
@@ -340,8 +393,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// (`Engine::startup`). But the ledger of a restarted leader may lack entries that it acknowledged before. So it
     /// has to be elected, and to apply an entry of its new term, like any other replica.
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let vote = self.read().log_state().vote().map(|vote: &RecordVote| vote.0);
-        Ok(vote.map(|vote| Vote { committed: false, ..vote }))
+        let vote = self
+            .read()
+            .log_state()
+            .vote()
+            .map(|vote: &RecordVote| vote.0);
+        Ok(vote.map(|vote| Vote {
+            committed: false,
+            ..vote
+        }))
     }
 
     /// Waits until the committed entries are on this disk. openraft 0.9.25 applies them only after this call
@@ -349,7 +409,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     ///
     /// Nothing is saved. The ledger's store says what is applied, and the next leader says what is committed.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        let Some(committed) = committed else { return Ok(()) };
+        let Some(committed) = committed else {
+            return Ok(());
+        };
         Ok(self
             .unsynced
             .wait_until_synced(committed.index)
@@ -357,7 +419,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .map_err(|error| StorageIOError::write_logs(&error))?)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        callback: LogFlushed<TypeConfig>,
+    ) -> Result<(), StorageError>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -371,16 +437,25 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         for entry in entries {
             first.get_or_insert(entry.log_id.index);
             // Only the replica that proposed an entry has its flag.
-            are_proposals &= matches!(entry.payload, EntryPayload::Normal(Proposal { logged: Some(_), .. }));
+            are_proposals &= matches!(
+                entry.payload,
+                EntryPayload::Normal(Proposal {
+                    logged: Some(_),
+                    ..
+                })
+            );
             if let EntryPayload::Normal(Proposal { logged, traces, .. }) = &entry.payload {
                 if let Some(logged) = logged {
                     logged.store(true, Ordering::Release);
                 }
-                self.telemetry.traced.record_append(entry.log_id.index, traces);
+                self.telemetry
+                    .traced
+                    .record_append(entry.log_id.index, traces);
             }
 
             let payload = RecordPayload::encode_entry(entry.payload);
-            let payload = payload.map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
+            let payload =
+                payload.map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
             bytes += payload.size() as u64;
             log.append([(RecordId(entry.log_id), payload)])
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
@@ -391,10 +466,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         {
             // The leader replicates its proposals while it syncs them. `save_committed` waits for that sync, so they
             // have no effect before it.
-            self.flush_proposals(&mut log, first, began).map(|()| callback.log_io_completed(Ok(())))
+            self.flush_proposals(&mut log, first, began)
+                .map(|()| callback.log_io_completed(Ok(())))
         } else {
             // All other entries count towards a quorum once they are acknowledged, so that waits for the sync.
-            let flushed = FlushCallback::Entries(callback, began, self.telemetry.metrics.log_sync.clone());
+            let flushed =
+                FlushCallback::Entries(callback, began, self.telemetry.metrics.log_sync.clone());
             self.flush(&mut log, true, Some(flushed))
         };
         flushing.map_err(|error| StorageIOError::write_logs(&error))?;
@@ -405,19 +482,25 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
         let mut log = self.write();
-        log.truncate(since.index).map_err(|error| StorageIOError::write_logs(&error))?;
+        log.truncate(since.index)
+            .map_err(|error| StorageIOError::write_logs(&error))?;
         // This need not be synced. The entries were never committed, so they may come back after a crash. The sync of the
         // next append covers this record, too, because raft-log 0.4.6 writes records in order (`FlushWorker::run_inner` in
         // chunked-wal 0.2.3).
-        Ok(self.flush(&mut log, false, None).map_err(|error| StorageIOError::write_logs(&error))?)
+        Ok(self
+            .flush(&mut log, false, None)
+            .map_err(|error| StorageIOError::write_logs(&error))?)
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
         let mut log = self.write();
-        log.purge(RecordId(upto)).map_err(|error| StorageIOError::write_logs(&error))?;
+        log.purge(RecordId(upto))
+            .map_err(|error| StorageIOError::write_logs(&error))?;
         // With `sync`, raft-log 0.4.6 removes the purged files after it has synced the record of the purge
         // (`RaftLog::flush`). Without, a power cut could leave a log whose beginning is missing and was never purged.
-        Ok(self.flush(&mut log, true, None).map_err(|error| StorageIOError::write_logs(&error))?)
+        Ok(self
+            .flush(&mut log, true, None)
+            .map_err(|error| StorageIOError::write_logs(&error))?)
     }
 }
 
@@ -438,13 +521,24 @@ mod tests {
         for (part, zeros, opens) in [(0, 0, true), (20, 0, true), (0, 20, true), (20, 20, false)] {
             let root = tempfile::tempdir().expect("a directory");
             let dir = root.path().join("log");
-            let mut log = LogStore::open(&dir, &root.path().join("log-used"), "a").expect("a new log opens");
+            let mut log =
+                LogStore::open(&dir, &root.path().join("log-used"), "a").expect("a new log opens");
             for index in 0..3 {
                 let log_id = LogId::new(CommittedLeaderId::new(1, 7), index);
-                log.blocking_append([Entry { log_id, payload: EntryPayload::Blank }]).await.expect("it is written");
+                log.blocking_append([Entry {
+                    log_id,
+                    payload: EntryPayload::Blank,
+                }])
+                .await
+                .expect("it is written");
             }
             drop(log);
-            let path = fs::read_dir(&dir).expect("it is there").next().expect("a file").expect("a file").path();
+            let path = fs::read_dir(&dir)
+                .expect("it is there")
+                .next()
+                .expect("a file")
+                .expect("a file")
+                .path();
             let mut bytes = fs::read(&path).expect("it is read");
             let third = last_record(&bytes);
             let part = if part == 0 { third } else { third + part };
@@ -453,7 +547,12 @@ mod tests {
             fs::write(&path, bytes).expect("it is written");
             let config = Arc::new(raft_log::Config::new(dir.display()));
             let opened = RaftLog::<LogTypes>::open(config);
-            assert_eq!(opened.is_ok(), opens, "{part} bytes and {zeros} zeros: {:?}", opened.err());
+            assert_eq!(
+                opened.is_ok(),
+                opens,
+                "{part} bytes and {zeros} zeros: {:?}",
+                opened.err()
+            );
         }
     }
 

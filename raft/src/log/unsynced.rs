@@ -43,11 +43,17 @@ impl PendingSync {
 
 impl Drop for PendingSync {
     fn drop(&mut self) {
-        self.unsynced.0.send_modify(|state| match self.result.take() {
-            Some(Ok(())) => drop(state.firsts.remove(&self.first)),
-            Some(Err(error)) => state.failure = Some(error.to_string()),
-            None => drop(state.failure.get_or_insert_with(|| "an earlier write failed".to_owned())),
-        });
+        self.unsynced
+            .0
+            .send_modify(|state| match self.result.take() {
+                Some(Ok(())) => drop(state.firsts.remove(&self.first)),
+                Some(Err(error)) => state.failure = Some(error.to_string()),
+                None => drop(
+                    state
+                        .failure
+                        .get_or_insert_with(|| "an earlier write failed".to_owned()),
+                ),
+            });
     }
 }
 
@@ -59,21 +65,30 @@ impl Unsynced {
             state.firsts.insert(first);
             false
         });
-        PendingSync { unsynced: self.clone(), first, result: None }
+        PendingSync {
+            unsynced: self.clone(),
+            first,
+            result: None,
+        }
     }
 
     /// Waits until a sync fails, and returns the error. openraft sees the failure only if the entry is committed.
     pub(crate) async fn failure(&self) -> String {
         let mut state = self.0.subscribe();
         let state = state.wait_for(|state| state.failure.is_some()).await;
-        state.ok().and_then(|state| state.failure.clone()).expect("`self` keeps the channel open")
+        state
+            .ok()
+            .and_then(|state| state.failure.clone())
+            .expect("`self` keeps the channel open")
     }
 
     /// Waits until all acknowledged entries up to this index are on disk. Fails permanently once a sync has failed.
     pub(crate) async fn wait_until_synced(&self, index: u64) -> io::Result<()> {
         let is_synced = |state: &State| state.firsts.first().is_none_or(|first| *first > index);
         let mut state = self.0.subscribe();
-        let state = state.wait_for(|state| state.failure.is_some() || is_synced(state)).await;
+        let state = state
+            .wait_for(|state| state.failure.is_some() || is_synced(state))
+            .await;
 
         let failure = state.map_err(io::Error::other)?.failure.clone();
         match failure {
@@ -92,20 +107,31 @@ mod tests {
     #[test]
     fn an_index_waits_for_every_append_up_to_it_and_a_failure_ends_all_waits() {
         let unsynced = Unsynced::default();
-        let synced = |index| unsynced.wait_until_synced(index).now_or_never().map(|result| result.is_ok());
+        let synced = |index| {
+            unsynced
+                .wait_until_synced(index)
+                .now_or_never()
+                .map(|result| result.is_ok())
+        };
         let [five, seven] = [5, 7].map(|first| unsynced.begin_sync(first));
         assert_eq!([4, 5, 7].map(synced), [Some(true), None, None]);
         five.complete(Ok(()));
         assert_eq!([6, 7].map(synced), [Some(true), None]);
         seven.complete(Err(io::Error::other("the disk is full")));
         assert_eq!([7, 8].map(synced), [Some(false); 2]);
-        assert_eq!(unsynced.failure().now_or_never().as_deref(), Some("the disk is full"));
+        assert_eq!(
+            unsynced.failure().now_or_never().as_deref(),
+            Some("the disk is full")
+        );
     }
 
     #[test]
     fn a_sync_that_is_dropped_has_failed() {
         let unsynced = Unsynced::default();
         drop(unsynced.begin_sync(5));
-        assert!(matches!(unsynced.wait_until_synced(5).now_or_never(), Some(Err(_))));
+        assert!(matches!(
+            unsynced.wait_until_synced(5).now_or_never(),
+            Some(Err(_))
+        ));
     }
 }

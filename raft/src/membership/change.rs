@@ -37,9 +37,10 @@ impl MemberChange {
 
     pub(super) fn to_wire(&self) -> Change {
         match self.clone() {
-            MemberChange::Replace(name, address) => {
-                Change::Replace(Place { name, address: address.unwrap_or_default() })
-            }
+            MemberChange::Replace(name, address) => Change::Replace(Place {
+                name,
+                address: address.unwrap_or_default(),
+            }),
             MemberChange::AddLearner(name, address) => Change::AddLearner(Place { name, address }),
             MemberChange::Promote(name) => Change::Promote(name),
             MemberChange::Update(name, address) => Change::Update(Place { name, address }),

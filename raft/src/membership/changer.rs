@@ -71,7 +71,9 @@ impl SyncState {
     fn describe(self, name: &str) -> String {
         match self {
             SyncState::UpToDate => format!("{name} is up to date"),
-            SyncState::Behind { has, of } => format!("{name} has replicated {has} of {of} log entries"),
+            SyncState::Behind { has, of } => {
+                format!("{name} has replicated {has} of {of} log entries")
+            }
             SyncState::Unreachable => format!("{name} is unreachable"),
         }
     }
@@ -82,7 +84,12 @@ type ChangeGuard<'a> = MutexGuard<'a, ()>;
 
 impl MemberChanger {
     /// Adds the empty replica at this address as a learner. It catches up afterwards.
-    pub(crate) async fn add_learner(&self, name: &str, address: &str, deadline: Instant) -> Result<(), MemberError> {
+    pub(crate) async fn add_learner(
+        &self,
+        name: &str,
+        address: &str,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
         let turn = self.lock_membership(deadline).await?;
         if let Some((node, ..)) = self.members.find_by_name(name).first() {
             let there = self.identify_with_retry(address, deadline).await?.node;
@@ -94,30 +101,48 @@ impl MemberChanger {
                  --address {address}`"
             ));
         }
-        self.join_as_learner(&turn, name, address, deadline).await.map(drop)
+        self.join_as_learner(&turn, name, address, deadline)
+            .await
+            .map(drop)
     }
 
     /// Promotes a learner to a voter, if it has caught up.
     pub(crate) async fn promote(&self, name: &str, deadline: Instant) -> Result<(), MemberError> {
         let turn = self.lock_membership(deadline).await?;
         let (node, voter) = self.members.find_unique_by_name(name)?;
-        let Some(member) = self.members.get(node).filter(|_| !voter) else { return Ok(()) };
-        let Some(answer) = self.poller.poll_member(node, &member, member_timeout(deadline)).await else {
+        let Some(member) = self.members.get(node).filter(|_| !voter) else {
+            return Ok(());
+        };
+        let Some(answer) = self
+            .poller
+            .poll_member(node, &member, member_timeout(deadline))
+            .await
+        else {
             return refused_error(SyncState::Unreachable.describe(name));
         };
         self.check_build(name, answer.build)?;
         match self.sync_state(node, deadline).await {
             SyncState::UpToDate => {}
-            other => return refused_error(format!("{}: promote it when it has caught up", other.describe(name))),
+            other => {
+                return refused_error(format!(
+                    "{}: promote it when it has caught up",
+                    other.describe(name)
+                ));
+            }
         }
         let mut voters = self.members.voters();
         voters.insert(node);
         self.check_quorum(&voters, deadline).await?;
-        self.commit_change(&turn, ChangeMembers::AddVoterIds([node].into()), deadline).await
+        self.commit_change(&turn, ChangeMembers::AddVoterIds([node].into()), deadline)
+            .await
     }
 
     /// Removes a member from the cluster. If that is this replica, it only transfers its leadership.
-    pub(crate) async fn remove(&self, name: &str, deadline: Instant) -> Result<ChangeOutcome, MemberError> {
+    pub(crate) async fn remove(
+        &self,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<ChangeOutcome, MemberError> {
         let turn = self.lock_membership(deadline).await?;
         let (node, voter) = self.members.find_unique_by_name(name)?;
         if !voter {
@@ -145,7 +170,12 @@ impl MemberChanger {
     ///
     /// openraft 0.9.25 warns that a wrong address can split the cluster (`ChangeMembers::SetNodes`). Here it cannot,
     /// because each message names the replica that it is meant for.
-    pub(crate) async fn update_address(&self, name: &str, address: &str, deadline: Instant) -> Result<(), MemberError> {
+    pub(crate) async fn update_address(
+        &self,
+        name: &str,
+        address: &str,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
         let turn = self.lock_membership(deadline).await?;
         let (node, _) = self.members.find_unique_by_name(name)?;
         let there = self.identify_with_retry(address, deadline).await?;
@@ -155,11 +185,19 @@ impl MemberChanger {
                 "the replica at {address} is {other} with ID {found:016x}, but member {name} has ID {node:016x}"
             ));
         }
-        let member = Member { name: name.to_owned(), address: address.to_owned() };
+        let member = Member {
+            name: name.to_owned(),
+            address: address.to_owned(),
+        };
         if self.members.get(node).as_ref() == Some(&member) {
             return Ok(());
         }
-        self.commit_change(&turn, ChangeMembers::SetNodes([(node, member)].into()), deadline).await
+        self.commit_change(
+            &turn,
+            ChangeMembers::SetNodes([(node, member)].into()),
+            deadline,
+        )
+        .await
     }
 
     /// Replaces a member whose data is lost with an empty replica. The new one joins as a learner and catches up. Then
@@ -173,32 +211,52 @@ impl MemberChanger {
         let turn = self.lock_membership(deadline).await?;
         let former = self.members.find_by_name(name);
         let Some((_, lost, _)) = former.iter().max_by_key(|(_, _, voter)| *voter) else {
-            return Err(MemberError::Unknown { name: name.to_owned() });
+            return Err(MemberError::Unknown {
+                name: name.to_owned(),
+            });
         };
         let address = address.unwrap_or(&lost.address).to_owned();
-        let node = self.join_as_learner(&turn, name, &address, deadline).await?;
+        let node = self
+            .join_as_learner(&turn, name, &address, deadline)
+            .await?;
         // Catching up may take long, so other changes are allowed meanwhile.
         drop(turn);
         self.wait_until_caught_up(node, name, deadline).await?;
         let turn = self.lock_membership(deadline).await?;
         let former = self.members.find_by_name(name);
-        let others: BTreeSet<NodeId> = former.iter().map(|(other, ..)| *other).filter(|other| *other != node).collect();
+        let others: BTreeSet<NodeId> = former
+            .iter()
+            .map(|(other, ..)| *other)
+            .filter(|other| *other != node)
+            .collect();
         if others.is_empty() {
             // A script that repeats `member replace` until it succeeds must end, also if self-repair was faster.
             let was_repaired = self.chosen_successors.lock().get(name) == Some(&node);
-            return if was_repaired { Ok(()) } else { Err(MemberError::NothingToReplace { name: name.to_owned() }) };
+            return if was_repaired {
+                Ok(())
+            } else {
+                Err(MemberError::NothingToReplace {
+                    name: name.to_owned(),
+                })
+            };
         }
         let voters = self.members.voters();
         if !voters.is_disjoint(&others) {
-            let voters: BTreeSet<NodeId> = voters.difference(&others).copied().chain([node]).collect();
+            let voters: BTreeSet<NodeId> =
+                voters.difference(&others).copied().chain([node]).collect();
             self.check_quorum(&voters, deadline).await?;
-            self.commit_change(&turn, ChangeMembers::ReplaceAllVoters(voters), deadline).await?;
+            self.commit_change(&turn, ChangeMembers::ReplaceAllVoters(voters), deadline)
+                .await?;
         }
-        let left: BTreeSet<NodeId> = others.into_iter().filter(|node| self.members.get(*node).is_some()).collect();
+        let left: BTreeSet<NodeId> = others
+            .into_iter()
+            .filter(|node| self.members.get(*node).is_some())
+            .collect();
         if left.is_empty() {
             return Ok(());
         }
-        self.commit_change(&turn, ChangeMembers::RemoveNodes(left), deadline).await
+        self.commit_change(&turn, ChangeMembers::RemoveNodes(left), deadline)
+            .await
     }
 
     /// Makes the empty replica at an address a learner. If it is a member already, nothing is done.
@@ -230,18 +288,34 @@ impl MemberChanger {
         }
         if answer.empty {
             self.join_client
-                .request_join(self.join_client.peers.route_to(node), address, &BTreeMap::new())
+                .request_join(
+                    self.join_client.peers.route_to(node),
+                    address,
+                    &BTreeMap::new(),
+                )
                 .await
                 .or_else(|error| deadline_error(error.to_string()))?;
         }
-        let member = Member { name: name.to_owned(), address: address.to_owned() };
-        self.commit_change(turn, ChangeMembers::AddNodes([(node, member)].into()), deadline).await?;
+        let member = Member {
+            name: name.to_owned(),
+            address: address.to_owned(),
+        };
+        self.commit_change(
+            turn,
+            ChangeMembers::AddNodes([(node, member)].into()),
+            deadline,
+        )
+        .await?;
         Ok(node)
     }
 
     /// Whether a replica got entries of this cluster from a leader that failed before it had committed the addition.
     pub(super) fn was_never_added(&self, answer: &pb::IdentifyResponse) -> bool {
-        let is_ours = self.join_client.peers.cluster().is_some_and(|cluster| cluster.0 == answer.cluster);
+        let is_ours = self
+            .join_client
+            .peers
+            .cluster()
+            .is_some_and(|cluster| cluster.0 == answer.cluster);
         let membership = wire::decode_membership(&answer.membership).unwrap_or_default();
         is_ours && membership.membership().get_node(&answer.node).is_none()
     }
@@ -253,14 +327,28 @@ impl MemberChanger {
         if known >= in_force {
             return Ok(());
         }
-        Err(MemberError::Rules { name: name.to_owned(), known, in_force })
+        Err(MemberError::Rules {
+            name: name.to_owned(),
+            known,
+            in_force,
+        })
     }
 
     /// Rejects a voter set in which fewer than a quorum are up to date. The cluster would become unavailable with it.
-    async fn check_quorum(&self, voters: &BTreeSet<NodeId>, deadline: Instant) -> Result<(), MemberError> {
+    async fn check_quorum(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
         let quorum = voters.len() / 2 + 1;
-        let name = |node: NodeId| self.members.get(node).map_or_else(|| format!("{node:016x}"), |member| member.name);
-        let sync_states = voters.iter().map(async |node| (*node, self.sync_state(*node, deadline).await));
+        let name = |node: NodeId| {
+            self.members
+                .get(node)
+                .map_or_else(|| format!("{node:016x}"), |member| member.name)
+        };
+        let sync_states = voters
+            .iter()
+            .map(async |node| (*node, self.sync_state(*node, deadline).await));
         let mut sync_states: FuturesUnordered<_> = sync_states.collect();
         let (mut current, mut missing) = (0, BTreeSet::new());
         while let Some((node, sync_state)) = sync_states.next().await {
@@ -284,26 +372,51 @@ impl MemberChanger {
         if node == self.node {
             return SyncState::UpToDate;
         }
-        let Some(member) = self.members.get(node) else { return SyncState::Unreachable };
-        if self.poller.poll_member(node, &member, member_timeout(deadline)).await.is_none() {
+        let Some(member) = self.members.get(node) else {
+            return SyncState::Unreachable;
+        };
+        if self
+            .poller
+            .poll_member(node, &member, member_timeout(deadline))
+            .await
+            .is_none()
+        {
             return SyncState::Unreachable;
         }
-        if self.wait_until_caught_up(node, &member.name, Instant::now() + member_timeout(deadline)).await.is_ok() {
+        if self
+            .wait_until_caught_up(
+                node,
+                &member.name,
+                Instant::now() + member_timeout(deadline),
+            )
+            .await
+            .is_ok()
+        {
             return SyncState::UpToDate;
         }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
-        SyncState::Behind { has: matched_index(&metrics, node).unwrap_or(0), of: metrics.last_log_index.unwrap_or(0) }
+        SyncState::Behind {
+            has: matched_index(&metrics, node).unwrap_or(0),
+            of: metrics.last_log_index.unwrap_or(0),
+        }
     }
 
     /// Waits until a member has every entry that the log has now. openraft 0.9.25 would call a member up to date that
     /// lacks thousands of entries, or all entries of a short log (`Raft::add_learner`,
     /// `Config::replication_lag_threshold`).
-    async fn wait_until_caught_up(&self, node: NodeId, name: &str, deadline: Instant) -> Result<(), MemberError> {
+    async fn wait_until_caught_up(
+        &self,
+        node: NodeId,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
         let mut metrics = self.raft.metrics();
         let wanted = metrics.borrow().last_log_index;
         let there = metrics.wait_for(|metrics| {
-            metrics.current_leader != Some(metrics.id) || node == metrics.id || matched_index(metrics, node) >= wanted
+            metrics.current_leader != Some(metrics.id)
+                || node == metrics.id
+                || matched_index(metrics, node) >= wanted
         });
         match tokio::time::timeout_at(deadline.into(), there).await {
             Ok(Ok(metrics)) if metrics.current_leader == Some(metrics.id) => Ok(()),
@@ -312,14 +425,23 @@ impl MemberChanger {
         }
     }
 
-    async fn identify_with_retry(&self, address: &str, deadline: Instant) -> Result<pb::IdentifyResponse, MemberError> {
+    async fn identify_with_retry(
+        &self,
+        address: &str,
+        deadline: Instant,
+    ) -> Result<pb::IdentifyResponse, MemberError> {
         let until = Instant::now() + member_timeout(deadline);
-        let ask = || self.join_client.identify_within(until.saturating_duration_since(Instant::now()), address);
+        let ask = || {
+            self.join_client
+                .identify_within(until.saturating_duration_since(Instant::now()), address)
+        };
         match ask().await {
             // The replica was often started just now. Calls fail until the connection to its predecessor has closed.
             Err(_) if Instant::now() + 2 * RECONNECT_DELAY < until => {
                 tokio::time::sleep(RECONNECT_DELAY).await;
-                ask().await.or_else(|error| refused_error(error.to_string()))
+                ask()
+                    .await
+                    .or_else(|error| refused_error(error.to_string()))
             }
             answer => answer.or_else(|error| refused_error(error.to_string())),
         }
@@ -338,25 +460,41 @@ impl MemberChanger {
 
     /// Leaves joint consensus. A change of voters has two steps, and between them the leader may fail or the caller may
     /// be cancelled.
-    async fn finish_joint_consensus(&self, turn: &ChangeGuard<'_>, deadline: Instant) -> Result<(), MemberError> {
-        let voter_sets = tokio::time::timeout_at(deadline.into(), self.wait_for_committed_voters()).await;
+    async fn finish_joint_consensus(
+        &self,
+        turn: &ChangeGuard<'_>,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
         let voter_sets =
-            voter_sets.or_else(|_| deadline_error("an earlier membership change is not committed yet"))??;
-        let [_, wanted] = voter_sets.as_slice() else { return Ok(()) };
+            tokio::time::timeout_at(deadline.into(), self.wait_for_committed_voters()).await;
+        let voter_sets = voter_sets
+            .or_else(|_| deadline_error("an earlier membership change is not committed yet"))??;
+        let [_, wanted] = voter_sets.as_slice() else {
+            return Ok(());
+        };
         if !wanted.contains(&self.node) {
             // A leader does not remove itself, so that it can learn from the others that it was removed.
             self.transfer.run(None, deadline).await?;
             return deadline_error("leadership was transferred");
         }
-        self.commit_change(turn, ChangeMembers::ReplaceAllVoters(wanted.clone()), deadline).await
+        self.commit_change(
+            turn,
+            ChangeMembers::ReplaceAllVoters(wanted.clone()),
+            deadline,
+        )
+        .await
     }
 
     /// Waits until the last change of the members in the log is committed, and returns its sets of voters.
     async fn wait_for_committed_voters(&self) -> Result<Vec<BTreeSet<NodeId>>, MemberError> {
         loop {
             let committed = self.raft.with_raft_state(|state| {
-                let (last, committed) = (state.membership_state.effective(), state.membership_state.committed());
-                (last.log_id() == committed.log_id()).then(|| last.membership().get_joint_config().clone())
+                let (last, committed) = (
+                    state.membership_state.effective(),
+                    state.membership_state.committed(),
+                );
+                (last.log_id() == committed.log_id())
+                    .then(|| last.membership().get_joint_config().clone())
             });
             match committed.await {
                 Ok(Some(voter_sets)) => return Ok(voter_sets),
@@ -372,7 +510,9 @@ impl MemberChanger {
         change: ChangeMembers<NodeId, Member>,
         deadline: Instant,
     ) -> Result<(), MemberError> {
-        match tokio::time::timeout_at(deadline.into(), self.raft.change_membership(change, false)).await {
+        match tokio::time::timeout_at(deadline.into(), self.raft.change_membership(change, false))
+            .await
+        {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => map_change_error(&error),
             Err(_) => deadline_error("the change is not committed yet"),
@@ -382,24 +522,43 @@ impl MemberChanger {
     /// Updates the leader's own address in the membership, if it was started at a new address and elected before an
     /// operator recorded that. The others could forward nothing to this replica, not even the operator's request.
     pub(crate) async fn update_own_address(&self, deadline: Instant) {
-        let Some(known) = self.members.get(self.node).filter(|known| known.address != self.address) else { return };
+        let Some(known) = self
+            .members
+            .get(self.node)
+            .filter(|known| known.address != self.address)
+        else {
+            return;
+        };
         // A replica that was started without its options advertises an address at which no other machine finds it.
         if is_loopback(&self.address) && !is_loopback(&known.address) {
             return;
         }
         // The recorded address may be another name for this replica.
-        if self.join_client.identify(&known.address).await.is_ok_and(|there| there.node == self.node) {
+        if self
+            .join_client
+            .identify(&known.address)
+            .await
+            .is_ok_and(|there| there.node == self.node)
+        {
             return;
         }
-        match self.update_address(&known.name, &self.address, deadline).await {
-            Ok(()) => tracing::info!(former = known.address, "updated this replica's member address"),
+        match self
+            .update_address(&known.name, &self.address, deadline)
+            .await
+        {
+            Ok(()) => tracing::info!(
+                former = known.address,
+                "updated this replica's member address"
+            ),
             Err(error) => tracing::debug!(%error, "failed to update this replica's member address"),
         }
     }
 
     /// Completes a half-finished change of voters, unless another task holds the lock.
     pub(crate) async fn finish_abandoned_change(&self, deadline: Instant) {
-        let Ok(turn) = self.changing.try_lock() else { return };
+        let Ok(turn) = self.changing.try_lock() else {
+            return;
+        };
         if self.members.voter_sets().len() > 1
             && let Err(error) = self.finish_joint_consensus(&turn, deadline).await
         {
@@ -409,7 +568,10 @@ impl MemberChanger {
 }
 
 fn is_loopback(address: &str) -> bool {
-    address.starts_with("localhost:") || address.parse().is_ok_and(|at: SocketAddr| at.ip().is_loopback())
+    address.starts_with("localhost:")
+        || address
+            .parse()
+            .is_ok_and(|at: SocketAddr| at.ip().is_loopback())
 }
 
 /// How long to wait for a member, so that enough time is left to commit the change.
@@ -417,12 +579,16 @@ fn member_timeout(deadline: Instant) -> Duration {
     MEMBER_TIMEOUT_MAX.min(deadline.saturating_duration_since(Instant::now()) / 2)
 }
 
-fn map_change_error<T>(error: &RaftError<NodeId, ClientWriteError<NodeId, Member>>) -> Result<T, MemberError> {
+fn map_change_error<T>(
+    error: &RaftError<NodeId, ClientWriteError<NodeId, Member>>,
+) -> Result<T, MemberError> {
     match error {
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))) => {
-            deadline_error("an earlier membership change is not committed yet")
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            ChangeMembershipError::InProgress(_),
+        )) => deadline_error("an earlier membership change is not committed yet"),
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
+            refused_error(error.to_string())
         }
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => refused_error(error.to_string()),
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => {
             deadline_error("this replica is no longer the leader")
         }

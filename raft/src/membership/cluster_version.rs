@@ -25,7 +25,9 @@ pub(crate) struct MemberBuilds(Mutex<BTreeMap<NodeId, (String, Option<Build>)>>)
 
 impl MemberBuilds {
     pub(crate) fn update_from_reports(&self, reports: &BTreeMap<NodeId, MemberReport>) {
-        let build = |(node, report): (&NodeId, &MemberReport)| (*node, (report.name.clone(), report.build.clone()));
+        let build = |(node, report): (&NodeId, &MemberReport)| {
+            (*node, (report.name.clone(), report.build.clone()))
+        };
         *self.0.lock() = reports.iter().map(build).collect();
     }
 
@@ -34,15 +36,26 @@ impl MemberBuilds {
     }
 
     /// The status of the cluster version. `hold` is the operator's setting; 0 means that there is none.
-    pub(crate) fn rules_status(&self, in_force: Rules, hold: Rules, window: &RollbackWindow) -> RulesStatus {
+    pub(crate) fn rules_status(
+        &self,
+        in_force: Rules,
+        hold: Rules,
+        window: &RollbackWindow,
+    ) -> RulesStatus {
         let builds = self.0.lock();
-        let known = builds.values().map(|(name, build)| (name, build.as_ref().map(|build| build.rules)));
+        let known = builds
+            .values()
+            .map(|(name, build)| (name, build.as_ref().map(|build| build.rules)));
         let mut held_back = find_upgrade_blockers(in_force, hold, known);
         if hold == 0 && !builds.is_empty() {
             let remaining = window.remaining(in_force, Instant::now());
             held_back.extend(remaining.map(|remaining| HeldBack::RollbackWindow { remaining }));
         }
-        RulesStatus { in_force, known: NEWEST, held_back }
+        RulesStatus {
+            in_force,
+            known: NEWEST,
+            held_back,
+        }
     }
 }
 
@@ -62,20 +75,32 @@ pub(crate) struct VersionUpgrader {
 impl VersionUpgrader {
     /// Raises the cluster version if all members reported in this round that they support a newer one. `term` is the
     /// one in which this replica leads.
-    pub(crate) async fn raise_if_supported(&self, term: u64, reports: &BTreeMap<NodeId, MemberReport>) {
+    pub(crate) async fn raise_if_supported(
+        &self,
+        term: u64,
+        reports: &BTreeMap<NodeId, MemberReport>,
+    ) {
         let (in_force, hold) = self.store.read(|ledger| {
             let tables = ledger.tables();
             (tables.clock().rules, tables.settings().rules_hold)
         });
-        let known = reports.values().map(|report| report.build.as_ref().map(|build| build.rules));
+        let known = reports
+            .values()
+            .map(|report| report.build.as_ref().map(|build| build.rules));
         // `None` sorts first, so a poll in which a member did not respond records nothing.
         if let Some(supported) = known.clone().min().flatten() {
             self.window.record_support(supported, Instant::now());
         }
-        let Some(to) = target_version(in_force, hold, known) else { return };
+        let Some(to) = target_version(in_force, hold, known) else {
+            return;
+        };
         // A backup may be older than the upgrade, and the objects may already depend on the newer version.
-        let is_restoring =
-            self.store.read(|ledger| ledger.tables().adoption().is_some_and(|row| row.restored && !row.complete));
+        let is_restoring = self.store.read(|ledger| {
+            ledger
+                .tables()
+                .adoption()
+                .is_some_and(|row| row.restored && !row.complete)
+        });
         // An operator who sets a hold chooses the moment too.
         if hold == 0
             && !is_restoring
@@ -86,16 +111,36 @@ impl VersionUpgrader {
         }
         // No replica may join between the answers and the entry, because its build may not support the new cluster
         // version. One that joins later is checked against the version in effect.
-        let Ok(_changing) = self.changing.try_lock() else { return };
-        if !self.members.all().iter().map(|(node, ..)| node).eq(reports.keys()) {
+        let Ok(_changing) = self.changing.try_lock() else {
+            return;
+        };
+        if !self
+            .members
+            .all()
+            .iter()
+            .map(|(node, ..)| node)
+            .eq(reports.keys())
+        {
             return;
         }
         // The command takes effect only in this term. A later leader may have changed the members.
         let action = Action::RaiseRules(RaiseRules { to });
-        let commands = vec![Command { source: Source::Api, only_in_term: Some(term), action }];
-        match self.proposer.propose_as_leader(commands, Instant::now() + self.timeout).await {
+        let commands = vec![Command {
+            source: Source::Api,
+            only_in_term: Some(term),
+            action,
+        }];
+        match self
+            .proposer
+            .propose_as_leader(commands, Instant::now() + self.timeout)
+            .await
+        {
             Ok(_) => {
-                tracing::info!(rules = to, before = in_force, "raised the cluster version: all members support it");
+                tracing::info!(
+                    rules = to,
+                    before = in_force,
+                    "raised the cluster version: all members support it"
+                );
             }
             Err(error) => tracing::warn!(rules = to, %error, "failed to raise the cluster version"),
         }
@@ -104,7 +149,11 @@ impl VersionUpgrader {
 
 /// The cluster version to activate: the newest that every member supports and the hold allows, if it is newer than the
 /// current one.
-fn target_version(in_force: Rules, hold: Rules, known: impl Iterator<Item = Option<Rules>>) -> Option<Rules> {
+fn target_version(
+    in_force: Rules,
+    hold: Rules,
+    known: impl Iterator<Item = Option<Rules>>,
+) -> Option<Rules> {
     let by_all = known.map(Option::unwrap_or_default).min()?;
     let to = if hold == 0 { by_all } else { by_all.min(hold) };
     (to > in_force).then_some(to)
@@ -116,12 +165,21 @@ fn find_upgrade_blockers<'a>(
     hold: Rules,
     known: impl Iterator<Item = (&'a String, Option<Rules>)> + Clone,
 ) -> Vec<HeldBack> {
-    let newest = known.clone().filter_map(|(_, known)| known).max().unwrap_or_default();
+    let newest = known
+        .clone()
+        .filter_map(|(_, known)| known)
+        .max()
+        .unwrap_or_default();
     if newest <= in_force {
         return Vec::new();
     }
     let behind = known.filter(|(_, known)| known.is_none_or(|known| known < newest));
-    let mut by: Vec<_> = behind.map(|(name, known)| HeldBack::Member { name: name.clone(), known }).collect();
+    let mut by: Vec<_> = behind
+        .map(|(name, known)| HeldBack::Member {
+            name: name.clone(),
+            known,
+        })
+        .collect();
     if hold != 0 && hold < newest {
         by.push(HeldBack::Operator { hold });
     }
@@ -134,14 +192,40 @@ mod tests {
 
     #[test]
     fn the_cluster_version_is_raised_to_the_newest_that_all_support_and_the_hold_allows() {
-        let raised = |in_force, hold, known: &[Option<Rules>]| target_version(in_force, hold, known.iter().copied());
+        let raised = |in_force, hold, known: &[Option<Rules>]| {
+            target_version(in_force, hold, known.iter().copied())
+        };
         assert_eq!(raised(1, 0, &[Some(2), Some(3), Some(2)]), Some(2));
-        assert_eq!(raised(1, 0, &[Some(2), Some(1), Some(2)]), None, "one member knows only rules 1");
-        assert_eq!(raised(1, 0, &[Some(2), None, Some(2)]), None, "one member did not answer");
-        assert_eq!(raised(2, 0, &[Some(2), Some(2), Some(2)]), None, "rules 2 are in force");
-        assert_eq!(raised(2, 0, &[Some(1), Some(2), Some(2)]), None, "rules are never lowered");
-        assert_eq!(raised(1, 1, &[Some(3), Some(3), Some(3)]), None, "the hold allows no more");
-        assert_eq!(raised(1, 2, &[Some(3), Some(3), Some(3)]), Some(2), "the hold allows rules 2");
+        assert_eq!(
+            raised(1, 0, &[Some(2), Some(1), Some(2)]),
+            None,
+            "one member knows only rules 1"
+        );
+        assert_eq!(
+            raised(1, 0, &[Some(2), None, Some(2)]),
+            None,
+            "one member did not answer"
+        );
+        assert_eq!(
+            raised(2, 0, &[Some(2), Some(2), Some(2)]),
+            None,
+            "rules 2 are in force"
+        );
+        assert_eq!(
+            raised(2, 0, &[Some(1), Some(2), Some(2)]),
+            None,
+            "rules are never lowered"
+        );
+        assert_eq!(
+            raised(1, 1, &[Some(3), Some(3), Some(3)]),
+            None,
+            "the hold allows no more"
+        );
+        assert_eq!(
+            raised(1, 2, &[Some(3), Some(3), Some(3)]),
+            Some(2),
+            "the hold allows rules 2"
+        );
         assert_eq!(raised(1, 9, &[Some(3), Some(3), Some(3)]), Some(3));
         assert_eq!(raised(1, 0, &[]), None);
     }
@@ -149,13 +233,35 @@ mod tests {
     #[test]
     fn upgrade_blockers_are_reported() {
         let names = ["a".to_owned(), "b".to_owned(), "c".to_owned()];
-        let held =
-            |in_force, hold, known: [Option<Rules>; 3]| find_upgrade_blockers(in_force, hold, names.iter().zip(known));
-        let member = |name: &str, known| HeldBack::Member { name: name.to_owned(), known };
-        assert_eq!(held(1, 0, [Some(1), None, Some(1)]), [], "no member knows newer ones");
-        assert_eq!(held(1, 0, [Some(2), Some(1), Some(2)]), [member("b", Some(1))]);
-        assert_eq!(held(1, 1, [Some(2), None, Some(2)]), [member("b", None), HeldBack::Operator { hold: 1 }]);
-        assert_eq!(held(1, 2, [Some(2), Some(2), Some(2)]), [], "they are about to be raised");
-        assert_eq!(held(2, 0, [Some(2), None, Some(2)]), [], "rules 2 are in force");
+        let held = |in_force, hold, known: [Option<Rules>; 3]| {
+            find_upgrade_blockers(in_force, hold, names.iter().zip(known))
+        };
+        let member = |name: &str, known| HeldBack::Member {
+            name: name.to_owned(),
+            known,
+        };
+        assert_eq!(
+            held(1, 0, [Some(1), None, Some(1)]),
+            [],
+            "no member knows newer ones"
+        );
+        assert_eq!(
+            held(1, 0, [Some(2), Some(1), Some(2)]),
+            [member("b", Some(1))]
+        );
+        assert_eq!(
+            held(1, 1, [Some(2), None, Some(2)]),
+            [member("b", None), HeldBack::Operator { hold: 1 }]
+        );
+        assert_eq!(
+            held(1, 2, [Some(2), Some(2), Some(2)]),
+            [],
+            "they are about to be raised"
+        );
+        assert_eq!(
+            held(2, 0, [Some(2), None, Some(2)]),
+            [],
+            "rules 2 are in force"
+        );
     }
 }

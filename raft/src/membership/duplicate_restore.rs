@@ -22,14 +22,26 @@ pub(crate) struct DuplicateRestoreCheck {
 impl DuplicateRestoreCheck {
     /// For a sole member: describes the other restored replica to which it must yield, if there is one.
     pub(crate) async fn find_conflicting_restore(&self, is_starting: bool) -> Option<String> {
-        let others =
-            self.initial_members.iter().filter(|(name, _)| *name != self.name && !self.previous_members.is_empty());
+        let others = self
+            .initial_members
+            .iter()
+            .filter(|(name, _)| *name != self.name && !self.previous_members.is_empty());
         let answers = join_all(others.map(async |(name, address)| {
-            self.join_client.identify(address).await.ok().filter(|answer| answer.name == *name)
+            self.join_client
+                .identify(address)
+                .await
+                .ok()
+                .filter(|answer| answer.name == *name)
         }));
-        let rival = answers.await.into_iter().flatten().find(|answer| self.must_yield_to(answer, is_starting))?;
+        let rival = answers
+            .await
+            .into_iter()
+            .flatten()
+            .find(|answer| self.must_yield_to(answer, is_starting))?;
         let (name, cluster) = (rival.name, ClusterId(rival.cluster));
-        Some(format!("only one replica may be restored, and {name} was restored too, as Raft cluster {cluster}"))
+        Some(format!(
+            "only one replica may be restored, and {name} was restored too, as Raft cluster {cluster}"
+        ))
     }
 
     /// Of two replicas that both run this check, exactly one yields.
@@ -38,9 +50,14 @@ impl DuplicateRestoreCheck {
             return true;
         }
         let membership = wire::decode_membership(&other.membership).unwrap_or_default();
-        let members: Vec<_> = membership.membership().nodes().map(|(_, member)| &member.name).collect();
+        let members: Vec<_> = membership
+            .membership()
+            .nodes()
+            .map(|(_, member)| &member.name)
+            .collect();
         // The cluster that this one supersedes stops by itself.
-        let is_superseded = self.previous_members.contains(&other.node) || members.contains(&&self.name);
+        let is_superseded =
+            self.previous_members.contains(&other.node) || members.contains(&&self.name);
         let was_restored = !other.former.is_empty() && !other.empty;
         was_restored
             && !is_superseded

@@ -31,7 +31,10 @@ pub(crate) async fn forward_from_non_member(
                     continue;
                 }
             };
-            let route = pb::Route { cluster: answer.cluster, target: answer.node };
+            let route = pb::Route {
+                cluster: answer.cluster,
+                target: answer.node,
+            };
             match forward_change(&join_client.peers, address, route, change, deadline).await {
                 Ok(done) => return done,
                 Err(error) => why = error.to_string(),

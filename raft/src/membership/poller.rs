@@ -44,36 +44,72 @@ pub(crate) struct MemberReport {
 impl MemberPoller {
     /// Polls voters and learners concurrently. Each gets a report, even if it did not respond.
     pub(crate) async fn poll_all(&self) -> BTreeMap<NodeId, MemberReport> {
-        let requests = self.members.all().into_iter().map(|(node, member, voter)| async move {
-            let (free, build, checkpoints) = if node == self.node {
-                (self.disk.free_bytes(), Some(Build::current()), self.checkpoints.digests_by_index())
-            } else {
-                let answer = self.poll_member(node, &member, POLL_TIMEOUT).await.unwrap_or_default();
-                let free = answer.space.and_then(|space| space.free_bytes);
-                (free, wire::decode_build(answer.build), wire::decode_checkpoints(&answer.checkpoints))
-            };
-            (node, MemberReport { name: member.name, voter, free, build, checkpoints })
-        });
+        let requests = self
+            .members
+            .all()
+            .into_iter()
+            .map(|(node, member, voter)| async move {
+                let (free, build, checkpoints) = if node == self.node {
+                    (
+                        self.disk.free_bytes(),
+                        Some(Build::current()),
+                        self.checkpoints.digests_by_index(),
+                    )
+                } else {
+                    let answer = self
+                        .poll_member(node, &member, POLL_TIMEOUT)
+                        .await
+                        .unwrap_or_default();
+                    let free = answer.space.and_then(|space| space.free_bytes);
+                    (
+                        free,
+                        wire::decode_build(answer.build),
+                        wire::decode_checkpoints(&answer.checkpoints),
+                    )
+                };
+                (
+                    node,
+                    MemberReport {
+                        name: member.name,
+                        voter,
+                        free,
+                        build,
+                        checkpoints,
+                    },
+                )
+            });
         join_all(requests).await.into_iter().collect()
     }
 
     /// The time of this replica's wall clock, if it is steady and the steady clocks of a majority of voters agree.
     pub(crate) async fn confirm_clock(&self, own: WallClock) -> Option<Millis> {
         let now = own.now_if_steady()?;
-        let voters = self.members.all().into_iter().filter(|(_, _, voter)| *voter);
+        let voters = self
+            .members
+            .all()
+            .into_iter()
+            .filter(|(_, _, voter)| *voter);
         let ask = |(node, member, _): (NodeId, Member, bool)| async move {
             if node == self.node {
                 Some(now)
             } else {
-                self.poll_member(node, &member, POLL_TIMEOUT).await?.steady_clock_ms
+                self.poll_member(node, &member, POLL_TIMEOUT)
+                    .await?
+                    .steady_clock_ms
             }
         };
         let mut answers: FuturesUnordered<_> = voters.map(ask).collect();
         let mut missing = answers.len() / 2 + 1;
         while missing > 0 {
-            missing -= usize::from(answers.next().await?.is_some_and(|theirs| clocks_agree(now, theirs)));
+            missing -= usize::from(
+                answers
+                    .next()
+                    .await?
+                    .is_some_and(|theirs| clocks_agree(now, theirs)),
+            );
         }
-        own.now_if_steady().filter(|later| clocks_agree(now, *later))
+        own.now_if_steady()
+            .filter(|later| clocks_agree(now, *later))
     }
 
     /// Returns `None` if the member does not respond in time.
@@ -84,7 +120,9 @@ impl MemberPoller {
         timeout: Duration,
     ) -> Option<pb::SpaceResponse> {
         let mut client = self.peers.message_client(&member.address).ok()?;
-        let request = pb::SpaceRequest { route: Some(self.peers.route_to(node)) };
+        let request = pb::SpaceRequest {
+            route: Some(self.peers.route_to(node)),
+        };
         let answer = async {
             match client.space(request).await {
                 // A restart of the member may have broken the connection. The next call reconnects.
@@ -92,6 +130,12 @@ impl MemberPoller {
                 answer => answer,
             }
         };
-        Some(tokio::time::timeout(timeout, answer).await.ok()?.ok()?.into_inner())
+        Some(
+            tokio::time::timeout(timeout, answer)
+                .await
+                .ok()?
+                .ok()?
+                .into_inner(),
+        )
     }
 }

@@ -38,7 +38,10 @@ impl RemovalCheck {
         loop {
             let silent_since = Instant::now();
             tokio::time::sleep(self.timings.election_max).await;
-            let has_leader = self.contact.last_contact().is_some_and(|last_contact| last_contact > silent_since);
+            let has_leader = self
+                .contact
+                .last_contact()
+                .is_some_and(|last_contact| last_contact > silent_since);
             if has_leader || self.leadership.term().is_some() {
                 continue;
             }
@@ -51,32 +54,60 @@ impl RemovalCheck {
     /// The index of a committed membership without this replica that is later than one with it. An id that was removed
     /// is never added again.
     async fn find_removal_index(&self) -> Option<u64> {
-        let own = Position::decode(self.store.position().as_deref()).ok()?.membership;
+        let own = Position::decode(self.store.position().as_deref())
+            .ok()?
+            .membership;
         own.membership().get_node(&self.node)?;
-        let others = own.membership().nodes().filter(|(node, _)| **node != self.node);
-        let answers = join_all(others.map(|(_, member)| self.join_client.identify(&member.address))).await;
+        let others = own
+            .membership()
+            .nodes()
+            .filter(|(node, _)| **node != self.node);
+        let answers =
+            join_all(others.map(|(_, member)| self.join_client.identify(&member.address))).await;
         let cluster = self.join_client.peers.cluster()?;
-        let of_group = answers.into_iter().flatten().filter(|answer| answer.cluster == cluster.0);
-        let memberships = of_group.filter_map(|answer| wire::decode_membership(&answer.membership).ok());
+        let of_group = answers
+            .into_iter()
+            .flatten()
+            .filter(|answer| answer.cluster == cluster.0);
+        let memberships =
+            of_group.filter_map(|answer| wire::decode_membership(&answer.membership).ok());
         let without = |theirs: &StoredMembership| {
             theirs.log_id() > own.log_id() && theirs.membership().get_node(&self.node).is_none()
         };
-        memberships.filter(without).filter_map(|theirs| theirs.log_id().map(|id| id.index)).max()
+        memberships
+            .filter(without)
+            .filter_map(|theirs| theirs.log_id().map(|id| id.index))
+            .max()
     }
 
     fn stop_as_removed(&self, index: u64) {
-        let group = self.join_client.peers.cluster().map_or_else(String::new, |cluster| format!("{cluster} "));
-        let what = format!("{} was removed from Raft cluster {group}at or before entry {index}", self.name);
+        let group = self
+            .join_client
+            .peers
+            .cluster()
+            .map_or_else(String::new, |cluster| format!("{cluster} "));
+        let what = format!(
+            "{} was removed from Raft cluster {group}at or before entry {index}",
+            self.name
+        );
         if let Err(error) = Marker::Removed.write(&self.data_dir, &what) {
             tracing::error!(%error, "cannot write the `removed` marker; nothing prevents a restart");
         }
-        self.lifecycle.report_fatal(&Error::Removed { path: self.data_dir.clone(), what, name: self.name.clone() });
+        self.lifecycle.report_fatal(&Error::Removed {
+            path: self.data_dir.clone(),
+            what,
+            name: self.name.clone(),
+        });
     }
 }
 
 pub(crate) fn ensure_not_removed(data_dir: &Path, name: &str) -> Result<(), Error> {
     match Marker::Removed.read(data_dir)? {
-        Some(what) => Err(Error::Removed { path: data_dir.to_owned(), what, name: name.to_owned() }),
+        Some(what) => Err(Error::Removed {
+            path: data_dir.to_owned(),
+            what,
+            name: name.to_owned(),
+        }),
         None => Ok(()),
     }
 }

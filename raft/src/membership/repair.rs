@@ -25,7 +25,10 @@ pub struct RepairRound {
 }
 
 /// Observes the other members, and replaces at most one. `changer` is `None` unless this replica leads.
-pub(crate) async fn repair_members(planner: &mut RepairPlanner, changer: Option<&MemberChanger>) -> RepairRound {
+pub(crate) async fn repair_members(
+    planner: &mut RepairPlanner,
+    changer: Option<&MemberChanger>,
+) -> RepairRound {
     let Some(changer) = changer else {
         planner.plan(BTreeMap::new(), Instant::now());
         return RepairRound::default();
@@ -33,12 +36,26 @@ pub(crate) async fn repair_members(planner: &mut RepairPlanner, changer: Option<
 
     let observations = observe_members(changer).await;
     let plan = planner.plan(observations, Instant::now());
-    let mut round = RepairRound { replaced: None, unreachable: plan.unreachable };
-    let Some((name, successor)) = plan.replace else { return round };
+    let mut round = RepairRound {
+        replaced: None,
+        unreachable: plan.unreachable,
+    };
+    let Some((name, successor)) = plan.replace else {
+        return round;
+    };
 
-    info!(member = name, "a member has come back without its data; replacing it");
-    changer.chosen_successors.lock().insert(name.clone(), successor);
-    match changer.replace(&name, None, Instant::now() + ATTEMPT_TIMEOUT).await {
+    info!(
+        member = name,
+        "a member has come back without its data; replacing it"
+    );
+    changer
+        .chosen_successors
+        .lock()
+        .insert(name.clone(), successor);
+    match changer
+        .replace(&name, None, Instant::now() + ATTEMPT_TIMEOUT)
+        .await
+    {
         Ok(()) => {
             info!(member = name, "replaced a member");
             round.replaced = Some((name, successor));
@@ -49,8 +66,14 @@ pub(crate) async fn repair_members(planner: &mut RepairPlanner, changer: Option<
 }
 
 async fn observe_members(changer: &MemberChanger) -> BTreeMap<String, Observation> {
-    let others = changer.members.all().into_iter().filter(|(node, ..)| *node != changer.node);
-    let addresses: BTreeMap<String, String> = others.map(|(_, member, _)| (member.name, member.address)).collect();
+    let others = changer
+        .members
+        .all()
+        .into_iter()
+        .filter(|(node, ..)| *node != changer.node);
+    let addresses: BTreeMap<String, String> = others
+        .map(|(_, member, _)| (member.name, member.address))
+        .collect();
 
     let observations = addresses.into_iter().map(|(name, address)| async move {
         let observation = observe_member(changer, &name, &address).await;
@@ -60,15 +83,29 @@ async fn observe_members(changer: &MemberChanger) -> BTreeMap<String, Observatio
 }
 
 async fn observe_member(changer: &MemberChanger, name: &str, address: &str) -> Observation {
-    let Ok(answer) = changer.join_client.identify(address).await else { return Observation::Unreachable };
+    let Ok(answer) = changer.join_client.identify(address).await else {
+        return Observation::Unreachable;
+    };
 
     // A replacement at another address is an operator's, who decides which of the two stays.
     let namesakes = changer.members.find_by_name(name);
-    if answer.name != name || namesakes.iter().any(|(_, member, _)| member.address != address) {
+    if answer.name != name
+        || namesakes
+            .iter()
+            .any(|(_, member, _)| member.address != address)
+    {
         return Observation::Present;
     }
 
     let is_member = namesakes.iter().any(|(node, ..)| *node == answer.node);
-    let is_successor = if is_member { namesakes.len() > 1 } else { answer.empty || changer.was_never_added(&answer) };
-    if is_successor { Observation::Successor(answer.node) } else { Observation::Present }
+    let is_successor = if is_member {
+        namesakes.len() > 1
+    } else {
+        answer.empty || changer.was_never_added(&answer)
+    };
+    if is_successor {
+        Observation::Successor(answer.node)
+    } else {
+        Observation::Present
+    }
 }

@@ -36,18 +36,29 @@ pub(crate) struct RepairPlanner {
 
 impl RepairPlanner {
     pub(crate) fn new(grace: Duration) -> RepairPlanner {
-        RepairPlanner { grace, since: BTreeMap::new() }
+        RepairPlanner {
+            grace,
+            since: BTreeMap::new(),
+        }
     }
 
     /// Takes the observations of all other members. A replica that does not lead has none, which restarts all timers.
-    pub(crate) fn plan(&mut self, observations: BTreeMap<String, Observation>, now: Instant) -> Plan {
-        self.since.retain(|name, (earlier, _)| observations.get(name) == Some(earlier));
+    pub(crate) fn plan(
+        &mut self,
+        observations: BTreeMap<String, Observation>,
+        now: Instant,
+    ) -> Plan {
+        self.since
+            .retain(|name, (earlier, _)| observations.get(name) == Some(earlier));
         for (name, observation) in observations {
             self.since.entry(name).or_insert((observation, now));
         }
 
         let mut plan = Plan::default();
-        let lasting = self.since.iter_mut().filter(|(_, (_, since))| now.duration_since(*since) >= self.grace);
+        let lasting = self
+            .since
+            .iter_mut()
+            .filter(|(_, (_, since))| now.duration_since(*since) >= self.grace);
         for (name, (observation, since)) in lasting {
             match *observation {
                 Observation::Unreachable => plan.unreachable.push(name.clone()),
@@ -75,27 +86,40 @@ mod tests {
         let mut planner = RepairPlanner::new(GRACE);
         let start = Instant::now();
         let plan = |(round, observed): (u32, &&[Observation])| {
-            let observations = ["b", "c"].map(str::to_owned).into_iter().zip(observed.iter().copied()).collect();
+            let observations = ["b", "c"]
+                .map(str::to_owned)
+                .into_iter()
+                .zip(observed.iter().copied())
+                .collect();
             planner.plan(observations, start + GRACE / 2 * round)
         };
         (0..).zip(rounds).map(plan).collect()
     }
 
     fn replaced(rounds: &[&[Observation]]) -> Vec<Option<NodeId>> {
-        plans(rounds).into_iter().map(|plan| plan.replace.map(|(_, node)| node)).collect()
+        plans(rounds)
+            .into_iter()
+            .map(|plan| plan.replace.map(|(_, node)| node))
+            .collect()
     }
 
     #[test]
     fn successors_are_chosen_one_at_a_time_after_the_grace_period() {
         let both: &[Observation] = &[Successor(2), Successor(3)];
-        assert_eq!(replaced(&[both, both, both, both]), [None, None, Some(2), Some(3)]);
+        assert_eq!(
+            replaced(&[both, both, both, both]),
+            [None, None, Some(2), Some(3)]
+        );
     }
 
     #[test]
     fn any_change_restarts_the_grace_period() {
         let empty: &[Observation] = &[Successor(2)];
         for between in [&[Present][..], &[Unreachable], &[Successor(9)], &[]] {
-            assert_eq!(replaced(&[empty, between, empty, empty, empty]), [None, None, None, None, Some(2)]);
+            assert_eq!(
+                replaced(&[empty, between, empty, empty, empty]),
+                [None, None, None, None, Some(2)]
+            );
         }
     }
 
@@ -105,6 +129,12 @@ mod tests {
         let plans = plans(&[silent, silent, silent]);
 
         assert_eq!(plans[1], Plan::default());
-        assert_eq!(plans[2], Plan { replace: None, unreachable: vec!["c".to_owned()] });
+        assert_eq!(
+            plans[2],
+            Plan {
+                replace: None,
+                unreachable: vec!["c".to_owned()]
+            }
+        );
     }
 }

@@ -27,19 +27,32 @@ pub(crate) struct RollbackWindow {
 
 impl RollbackWindow {
     pub(crate) fn new(length: Duration) -> RollbackWindow {
-        RollbackWindow { length, supported: Mutex::default() }
+        RollbackWindow {
+            length,
+            supported: Mutex::default(),
+        }
     }
 
     /// Records the newest version that all members support. The window starts again after a change or a gap.
     pub(crate) fn record_support(&self, version: Rules, now: Instant) {
         let mut supported = self.supported.lock();
-        let first = supported.filter(|it| it.version == version && now <= it.last + GAP_MAX).map_or(now, |it| it.first);
-        *supported = Some(Support { version, first, last: now });
+        let first = supported
+            .filter(|it| it.version == version && now <= it.last + GAP_MAX)
+            .map_or(now, |it| it.first);
+        *supported = Some(Support {
+            version,
+            first,
+            last: now,
+        });
     }
 
     /// The time until a version above `current` may be activated, or `None` if none is waiting.
     pub(crate) fn remaining(&self, current: Rules, now: Instant) -> Option<Duration> {
-        let since = self.supported.lock().filter(|it| it.version > current)?.first;
+        let since = self
+            .supported
+            .lock()
+            .filter(|it| it.version > current)?
+            .first;
         Some(self.length.saturating_sub(now - since)).filter(|it| !it.is_zero())
     }
 }
@@ -59,6 +72,10 @@ fn a_rollback_or_a_long_silence_restarts_the_window() {
     ] {
         let now = start + Duration::from_secs(second);
         window.record_support(version, now);
-        assert_eq!(window.remaining(2, now), remaining.map(Duration::from_secs), "at {second} s");
+        assert_eq!(
+            window.remaining(2, now),
+            remaining.map(Duration::from_secs),
+            "at {second} s"
+        );
     }
 }

@@ -26,16 +26,28 @@ pub(crate) struct ChangeRouter {
 impl ChangeRouter {
     /// If a leader steps down or does not respond, the change is retried until the deadline. Every change is
     /// idempotent.
-    pub(crate) async fn submit_change(&self, change: &MemberChange, deadline: Instant) -> Result<(), MemberError> {
+    pub(crate) async fn submit_change(
+        &self,
+        change: &MemberChange,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
         // An attempt whose response was lost may have succeeded. The next one then finds no member to remove or
         // replace.
         let leaving = match change {
-            MemberChange::Remove(name) | MemberChange::Replace(name, _) => self.members.find_by_name(name),
+            MemberChange::Remove(name) | MemberChange::Replace(name, _) => {
+                self.members.find_by_name(name)
+            }
             _ => Vec::new(),
         };
-        let has_left = || leaving.iter().any(|(node, ..)| self.members.get(*node).is_none());
+        let has_left = || {
+            leaving
+                .iter()
+                .any(|(node, ..)| self.members.get(*node).is_none())
+        };
         let answered = |answer| match answer {
-            Err(error) if is_already_applied(change, &error, !leaving.is_empty(), has_left()) => Ok(()),
+            Err(error) if is_already_applied(change, &error, !leaving.is_empty(), has_left()) => {
+                Ok(())
+            }
             answer => answer,
         };
         // The next leader would transfer its own leadership.
@@ -49,7 +61,15 @@ impl ChangeRouter {
                     Err(error) => return answered(Err(error)),
                 }
             } else if let Some((node, member)) = self.members.remote_leader() {
-                match forward_change(&self.peers, &member.address, self.peers.route_to(node), change, deadline).await {
+                match forward_change(
+                    &self.peers,
+                    &member.address,
+                    self.peers.route_to(node),
+                    change,
+                    deadline,
+                )
+                .await
+                {
                     Err(error) => error.to_string(),
                     Ok(Err(MemberError::Deadline { why })) if !is_transfer => why,
                     Ok(answer) => return answered(answer),
@@ -70,10 +90,16 @@ impl ChangeRouter {
     ) -> Result<ChangeOutcome, MemberError> {
         let changer = &self.changer;
         match change {
-            MemberChange::Replace(name, address) => changer.replace(name, address.as_deref(), deadline).await?,
-            MemberChange::AddLearner(name, address) => changer.add_learner(name, address, deadline).await?,
+            MemberChange::Replace(name, address) => {
+                changer.replace(name, address.as_deref(), deadline).await?
+            }
+            MemberChange::AddLearner(name, address) => {
+                changer.add_learner(name, address, deadline).await?
+            }
             MemberChange::Promote(name) => changer.promote(name, deadline).await?,
-            MemberChange::Update(name, address) => changer.update_address(name, address, deadline).await?,
+            MemberChange::Update(name, address) => {
+                changer.update_address(name, address, deadline).await?
+            }
             MemberChange::Remove(name) => return changer.remove(name, deadline).await,
             MemberChange::Transfer(to) => changer.transfer.run(to.as_deref(), deadline).await?,
         }
@@ -85,7 +111,12 @@ impl ChangeRouter {
 /// attempt. `has_left`: one such member has since been removed.
 ///
 /// The latter alone proves no replacement. It may be the new replica, whose addition the next leader has undone.
-fn is_already_applied(change: &MemberChange, error: &MemberError, was_member: bool, has_left: bool) -> bool {
+fn is_already_applied(
+    change: &MemberChange,
+    error: &MemberError,
+    was_member: bool,
+    has_left: bool,
+) -> bool {
     match (change, error) {
         (MemberChange::Remove(_), MemberError::Unknown { .. }) => was_member,
         (MemberChange::Replace(..), MemberError::NothingToReplace { .. }) => has_left,
@@ -115,7 +146,9 @@ pub(super) async fn forward_change(
     change: &MemberChange,
     deadline: Instant,
 ) -> Result<Result<(), MemberError>, ForwardError> {
-    let mut client = peers.message_client(address).map_err(ForwardError::Connect)?;
+    let mut client = peers
+        .message_client(address)
+        .map_err(ForwardError::Connect)?;
     let request = pb::ChangeMembersRequest {
         route: Some(route),
         timeout_ms: millis_until(deadline),
@@ -126,7 +159,11 @@ pub(super) async fn forward_change(
     match answer.map_err(ForwardError::Call)?.into_inner().refused {
         None => Ok(Ok(())),
         Some(refused) => {
-            refusal::decode_member_error(&refused).map(Err).ok_or(ForwardError::NotLeader { why: refused.message })
+            refusal::decode_member_error(&refused)
+                .map(Err)
+                .ok_or(ForwardError::NotLeader {
+                    why: refused.message,
+                })
         }
     }
 }
@@ -139,12 +176,28 @@ mod tests {
     fn a_retried_replacement_succeeds_only_if_the_leader_finds_nothing_to_replace() {
         let counts = |error: &MemberError, has_left| {
             let forwarded =
-                refusal::decode_member_error(&refusal::encode_member_error(error.clone())).expect("it is final");
-            is_already_applied(&MemberChange::Replace("b".to_owned(), None), &forwarded, true, has_left)
+                refusal::decode_member_error(&refusal::encode_member_error(error.clone()))
+                    .expect("it is final");
+            is_already_applied(
+                &MemberChange::Replace("b".to_owned(), None),
+                &forwarded,
+                true,
+                has_left,
+            )
         };
-        let nothing_to_replace = MemberError::NothingToReplace { name: "b".to_owned() };
+        let nothing_to_replace = MemberError::NothingToReplace {
+            name: "b".to_owned(),
+        };
         assert!(counts(&nothing_to_replace, true));
-        assert!(!counts(&nothing_to_replace, false), "the member had its data all the time");
-        assert!(!counts(&MemberError::Refused { why: "b.test:7701 does not answer".to_owned() }, true));
+        assert!(
+            !counts(&nothing_to_replace, false),
+            "the member had its data all the time"
+        );
+        assert!(!counts(
+            &MemberError::Refused {
+                why: "b.test:7701 does not answer".to_owned()
+            },
+            true
+        ));
     }
 }

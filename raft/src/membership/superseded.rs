@@ -33,7 +33,11 @@ impl SupersededCheck {
     pub(crate) async fn run(self) {
         loop {
             if let Some(what) = self.find_superseding_cluster().await {
-                return self.lifecycle.report_fatal(&mark_superseded(&self.data_dir, &self.name, what));
+                return self.lifecycle.report_fatal(&mark_superseded(
+                    &self.data_dir,
+                    &self.name,
+                    what,
+                ));
             }
             loop {
                 let last_contact = self.contact.last_contact();
@@ -50,11 +54,16 @@ impl SupersededCheck {
         // Neither the ledger's store nor openraft's metrics need have the members right after the start.
         let members = self.raft.with_raft_state(|state| {
             let nodes = state.membership_state.effective().nodes();
-            nodes.map(|(node, member)| (*node, member.clone())).collect::<BTreeMap<NodeId, Member>>()
+            nodes
+                .map(|(node, member)| (*node, member.clone()))
+                .collect::<BTreeMap<NodeId, Member>>()
         });
         let members = members.await.ok()?;
         if members.keys().eq([&self.node]) {
-            return self.duplicate_restore_check.find_conflicting_restore(false).await;
+            return self
+                .duplicate_restore_check
+                .find_conflicting_restore(false)
+                .await;
         }
         let own = self.join_client.peers.cluster()?;
         let mut answers = FuturesUnordered::new();
@@ -79,12 +88,18 @@ impl SupersededCheck {
 ///
 /// Its snapshot may know none of the members, if it was restored before or they were all replaced since. Then the name
 /// counts. Two such clusters may each find the other, so only the older one yields.
-fn supersedes(answer: &IdentifyResponse, own: ClusterId, members: &BTreeMap<NodeId, Member>) -> bool {
+fn supersedes(
+    answer: &IdentifyResponse,
+    own: ClusterId,
+    members: &BTreeMap<NodeId, Member>,
+) -> bool {
     if answer.former.iter().any(|node| members.contains_key(node)) {
         return answer.cluster != own.0;
     }
     let was_restored = !answer.former.is_empty();
-    was_restored && answer.cluster > own.0 && members.values().any(|member| member.name == answer.name)
+    was_restored
+        && answer.cluster > own.0
+        && members.values().any(|member| member.name == answer.name)
 }
 
 /// Writes the marker that prevents a restart, and returns the fatal error.
@@ -92,12 +107,20 @@ pub(crate) fn mark_superseded(data_dir: &Path, name: &str, what: String) -> Erro
     if let Err(error) = Marker::Superseded.write(data_dir, &what) {
         tracing::error!(%error, "cannot write the `superseded` marker");
     }
-    Error::Superseded { path: data_dir.to_owned(), what, name: name.to_owned() }
+    Error::Superseded {
+        path: data_dir.to_owned(),
+        what,
+        name: name.to_owned(),
+    }
 }
 
 pub(crate) fn ensure_not_superseded(data_dir: &Path, name: &str) -> Result<(), Error> {
     match Marker::Superseded.read(data_dir)? {
-        Some(what) => Err(Error::Superseded { path: data_dir.to_owned(), what, name: name.to_owned() }),
+        Some(what) => Err(Error::Superseded {
+            path: data_dir.to_owned(),
+            what,
+            name: name.to_owned(),
+        }),
         None => Ok(()),
     }
 }
@@ -108,12 +131,26 @@ mod tests {
 
     #[test]
     fn a_cluster_is_superseded_by_one_restored_from_it_or_restored_later_under_a_member_name() {
-        let members = BTreeMap::from([(1, Member { name: "a".to_owned(), ..Member::default() })]);
+        let members = BTreeMap::from([(
+            1,
+            Member {
+                name: "a".to_owned(),
+                ..Member::default()
+            },
+        )]);
         let ends = |cluster, name: &str, former| {
-            let answer = IdentifyResponse { cluster, name: name.to_owned(), former, ..IdentifyResponse::default() };
+            let answer = IdentifyResponse {
+                cluster,
+                name: name.to_owned(),
+                former,
+                ..IdentifyResponse::default()
+            };
             supersedes(&answer, ClusterId(20), &members)
         };
-        assert!(ends(10, "x", vec![1]), "ids count, whatever the clocks said");
+        assert!(
+            ends(10, "x", vec![1]),
+            "ids count, whatever the clocks said"
+        );
         assert!(ends(30, "a", vec![9]));
         assert!(!ends(10, "a", vec![9]), "it is older");
         assert!(!ends(20, "a", vec![9]), "it is of this group");

@@ -48,8 +48,11 @@ impl LeadershipTransfer {
         }
         let vote = self.raft.server_metrics().borrow().vote;
         let both = BTreeSet::from([self.node, node]);
-        let are_quorum =
-            self.members.voter_sets().iter().all(|voters| voters.intersection(&both).count() > voters.len() / 2);
+        let are_quorum = self
+            .members
+            .voter_sets()
+            .iter()
+            .all(|voters| voters.intersection(&both).count() > voters.len() / 2);
         let Some(transferring) = self.leadership.begin_transfer() else {
             return refused_error("a leadership transfer is already in progress");
         };
@@ -57,11 +60,15 @@ impl LeadershipTransfer {
         self.group_commit.drain(deadline).await;
         let mut metrics = self.raft.metrics();
         let caught_up = metrics.wait_for(|metrics| {
-            metrics.current_leader != Some(metrics.id) || matched_index(metrics, node) == metrics.last_log_index
+            metrics.current_leader != Some(metrics.id)
+                || matched_index(metrics, node) == metrics.last_log_index
         });
         // Nothing is served meanwhile, so a successor that has failed must not keep the cluster waiting.
         let give_up = deadline.min(Instant::now() + self.election_min * 4);
-        if !matches!(tokio::time::timeout_at(give_up.into(), caught_up).await, Ok(Ok(_))) {
+        if !matches!(
+            tokio::time::timeout_at(give_up.into(), caught_up).await,
+            Ok(Ok(_))
+        ) {
             return deadline_error(format!("{} is not up to date", member.name));
         }
         if self.leadership.term() != Some(vote.leader_id.term) {
@@ -73,11 +80,23 @@ impl LeadershipTransfer {
             if !are_quorum {
                 tokio::time::sleep(self.election_min + LEASE_MARGIN).await;
             }
-            let mut client = self.peers.message_client(&member.address).map_err(|status| status.to_string())?;
-            let request =
-                pb::ElectRequest { route: Some(self.peers.route_to(node)), resigned: Some(wire::encode_vote(&vote)) };
-            client.elect(request).await.map_err(|status| status.message().to_owned())?;
-            let over = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|leader| leader != metrics.id));
+            let mut client = self
+                .peers
+                .message_client(&member.address)
+                .map_err(|status| status.to_string())?;
+            let request = pb::ElectRequest {
+                route: Some(self.peers.route_to(node)),
+                resigned: Some(wire::encode_vote(&vote)),
+            };
+            client
+                .elect(request)
+                .await
+                .map_err(|status| status.message().to_owned())?;
+            let over = metrics.wait_for(|metrics| {
+                metrics
+                    .current_leader
+                    .is_some_and(|leader| leader != metrics.id)
+            });
             over.await.map(drop).map_err(|error| error.to_string())
         };
         match tokio::time::timeout_at(deadline.into(), elected).await {
@@ -89,9 +108,19 @@ impl LeadershipTransfer {
 
     /// A newly elected leader is bound by its own lease, like its voters. If its vote would be enough to elect a
     /// successor, this waits until it may cast that vote. It keeps serving meanwhile.
-    pub(crate) async fn wait_until_free_to_vote(&self, deadline: Instant) -> Result<(), MemberError> {
-        let elected = self.raft.with_raft_state(RaftState::vote_last_modified).await.ok().flatten();
-        let Some(elected) = elected.filter(|_| matches!(self.members.voters().len(), 2 | 3)) else { return Ok(()) };
+    pub(crate) async fn wait_until_free_to_vote(
+        &self,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
+        let elected = self
+            .raft
+            .with_raft_state(RaftState::vote_last_modified)
+            .await
+            .ok()
+            .flatten();
+        let Some(elected) = elected.filter(|_| matches!(self.members.voters().len(), 2 | 3)) else {
+            return Ok(());
+        };
         let over = tokio::time::sleep_until(elected + self.election_min + LEASE_MARGIN);
         tokio::time::timeout_at(deadline.into(), over)
             .await
@@ -99,26 +128,52 @@ impl LeadershipTransfer {
     }
 
     /// The first candidate that responds. In an idle cluster, the log of a voter that is down is as long as any.
-    async fn pick_successor(&self, to: Option<&str>, deadline: Instant) -> Result<(NodeId, Member), MemberError> {
+    async fn pick_successor(
+        &self,
+        to: Option<&str>,
+        deadline: Instant,
+    ) -> Result<(NodeId, Member), MemberError> {
         let mut silent = Vec::new();
         for node in self.rank_candidates(to)? {
-            let Some(member) = self.members.get(node) else { continue };
-            let timeout = (self.election_min * 2).min(deadline.saturating_duration_since(Instant::now()) / 2);
-            if node == self.node || self.poller.poll_member(node, &member, timeout).await.is_some() {
+            let Some(member) = self.members.get(node) else {
+                continue;
+            };
+            let timeout =
+                (self.election_min * 2).min(deadline.saturating_duration_since(Instant::now()) / 2);
+            if node == self.node
+                || self
+                    .poller
+                    .poll_member(node, &member, timeout)
+                    .await
+                    .is_some()
+            {
                 return Ok((node, member));
             }
             silent.push(format!("{} is unreachable", member.name));
         }
-        refused_error(if silent.is_empty() { "there is no other voter".to_owned() } else { silent.join(", ") })
+        refused_error(if silent.is_empty() {
+            "there is no other voter".to_owned()
+        } else {
+            silent.join(", ")
+        })
     }
 
     /// The voter of this name, or else all other voters with the most advanced one first.
     fn rank_candidates(&self, to: Option<&str>) -> Result<Vec<NodeId>, MemberError> {
         if let Some(name) = to {
             let (node, voter) = self.members.find_unique_by_name(name)?;
-            return if voter { Ok(vec![node]) } else { refused_error(format!("{name} is not a voter")) };
+            return if voter {
+                Ok(vec![node])
+            } else {
+                refused_error(format!("{name} is not a voter"))
+            };
         }
-        let mut others: Vec<_> = self.members.next_voters().into_iter().filter(|node| *node != self.node).collect();
+        let mut others: Vec<_> = self
+            .members
+            .next_voters()
+            .into_iter()
+            .filter(|node| *node != self.node)
+            .collect();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         others.sort_by_key(|node| Reverse(matched_index(&metrics, *node)));

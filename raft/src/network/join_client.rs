@@ -36,8 +36,12 @@ pub(crate) struct JoinClient {
 }
 
 impl JoinClient {
-    pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse, JoinCallError> {
-        self.identify_within(self.timings.election_min, address).await
+    pub(crate) async fn identify(
+        &self,
+        address: &str,
+    ) -> Result<pb::IdentifyResponse, JoinCallError> {
+        self.identify_within(self.timings.election_min, address)
+            .await
     }
 
     pub(crate) async fn identify_within(
@@ -45,8 +49,13 @@ impl JoinClient {
         timeout: Duration,
         address: &str,
     ) -> Result<pb::IdentifyResponse, JoinCallError> {
-        let mut client = self.peers.message_client(address).map_err(JoinCallError::Connect)?;
-        let request = pb::IdentifyRequest { token: self.token.clone() };
+        let mut client = self
+            .peers
+            .message_client(address)
+            .map_err(JoinCallError::Connect)?;
+        let request = pb::IdentifyRequest {
+            token: self.token.clone(),
+        };
         let answer = async {
             match client.identify(request.clone()).await {
                 // A restart of the replica breaks a cached connection, and only the next call reconnects.
@@ -56,8 +65,13 @@ impl JoinClient {
         };
         match tokio::time::timeout(timeout, answer).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(source)) => Err(JoinCallError::Identify { address: address.to_owned(), source }),
-            Err(_) => Err(JoinCallError::Unreachable { address: address.to_owned() }),
+            Ok(Err(source)) => Err(JoinCallError::Identify {
+                address: address.to_owned(),
+                source,
+            }),
+            Err(_) => Err(JoinCallError::Unreachable {
+                address: address.to_owned(),
+            }),
         }
     }
 
@@ -69,7 +83,10 @@ impl JoinClient {
         address: &str,
         initial_members: &BTreeMap<NodeId, Member>,
     ) -> Result<(), JoinCallError> {
-        let mut client = self.peers.message_client(address).map_err(JoinCallError::Connect)?;
+        let mut client = self
+            .peers
+            .message_client(address)
+            .map_err(JoinCallError::Connect)?;
         let member = |(node, member): (&NodeId, &Member)| pb::Member {
             node: *node,
             name: member.name.clone(),

@@ -25,17 +25,32 @@ impl Members {
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
         let votes = |node: NodeId| membership.voter_ids().any(|voter| voter == node);
-        membership.nodes().map(|(node, member)| (*node, member.clone(), votes(*node))).collect()
+        membership
+            .nodes()
+            .map(|(node, member)| (*node, member.clone(), votes(*node)))
+            .collect()
     }
 
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
-        self.0.metrics().borrow().membership_config.membership().voter_ids().collect()
+        self.0
+            .metrics()
+            .borrow()
+            .membership_config
+            .membership()
+            .voter_ids()
+            .collect()
     }
 
     /// The set of voters. While the voters are being changed, these are the old set and the new one, and a decision
     /// needs a quorum of each.
     pub(crate) fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
-        self.0.metrics().borrow().membership_config.membership().get_joint_config().clone()
+        self.0
+            .metrics()
+            .borrow()
+            .membership_config
+            .membership()
+            .get_joint_config()
+            .clone()
     }
 
     /// The voters once the change in progress is complete, if there is one.
@@ -44,7 +59,13 @@ impl Members {
     }
 
     pub(crate) fn get(&self, node: NodeId) -> Option<Member> {
-        self.0.metrics().borrow().membership_config.membership().get_node(&node).cloned()
+        self.0
+            .metrics()
+            .borrow()
+            .membership_config
+            .membership()
+            .get_node(&node)
+            .cloned()
     }
 
     /// The members with this name, and whether each votes. There are two during a replacement.
@@ -58,9 +79,13 @@ impl Members {
     pub(crate) fn find_unique_by_name(&self, name: &str) -> Result<(NodeId, bool), MemberError> {
         match self.find_by_name(name).as_slice() {
             [(node, _, voter)] => Ok((*node, *voter)),
-            [] => Err(MemberError::Unknown { name: name.to_owned() }),
+            [] => Err(MemberError::Unknown {
+                name: name.to_owned(),
+            }),
             _ => {
-                let why = format!("{name} is being replaced: `holdfast member replace {name}` must complete first");
+                let why = format!(
+                    "{name} is being replaced: `holdfast member replace {name}` must complete first"
+                );
                 Err(MemberError::Refused { why })
             }
         }
@@ -70,7 +95,9 @@ impl Members {
     pub(crate) fn remote_leader(&self) -> Option<(NodeId, Member)> {
         let metrics = self.0.metrics();
         let metrics = metrics.borrow();
-        let leader = metrics.current_leader.filter(|leader| *leader != metrics.id)?;
+        let leader = metrics
+            .current_leader
+            .filter(|leader| *leader != metrics.id)?;
         let member = metrics.membership_config.membership().get_node(&leader)?;
         Some((leader, member.clone()))
     }

@@ -67,7 +67,9 @@ impl Peers {
 
     /// The cluster in which messages are sent and accepted; `None` before this replica belongs to one.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
-        Some(self.cluster.load(Ordering::Acquire)).filter(|cluster| *cluster != 0).map(ClusterId)
+        Some(self.cluster.load(Ordering::Acquire))
+            .filter(|cluster| *cluster != 0)
+            .map(ClusterId)
     }
 
     pub(crate) fn set_cluster(&self, cluster: ClusterId) {
@@ -75,7 +77,10 @@ impl Peers {
     }
 
     pub(crate) fn route_to(&self, target: NodeId) -> pb::Route {
-        pb::Route { cluster: self.cluster.load(Ordering::Acquire), target }
+        pb::Route {
+            cluster: self.cluster.load(Ordering::Acquire),
+            target,
+        }
     }
 
     pub(crate) fn message_client(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
@@ -125,8 +130,15 @@ pub(crate) enum CallError {
 impl CallError {
     /// A replica answers `FailedPrecondition` to a message that is meant for another cluster or replica.
     pub(crate) fn from_status(status: &Status) -> CallError {
-        let refused = matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument);
+        let refused = matches!(
+            status.code(),
+            Code::FailedPrecondition | Code::InvalidArgument
+        );
         let text = with_causes(status);
-        if refused || never_sent(status) { CallError::NotDone(text) } else { CallError::Unknown(text) }
+        if refused || never_sent(status) {
+            CallError::NotDone(text)
+        } else {
+            CallError::Unknown(text)
+        }
     }
 }

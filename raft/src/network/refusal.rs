@@ -7,7 +7,10 @@ use holdfast_statemachine::rules::Rules;
 use crate::error::{MemberError, ProposeError};
 
 pub(crate) fn encode_propose_error(error: &ProposeError) -> Refused {
-    let mut refused = Refused { message: error.to_string(), ..Refused::default() };
+    let mut refused = Refused {
+        message: error.to_string(),
+        ..Refused::default()
+    };
     let reason = match error {
         ProposeError::NotLeader { leader } => {
             refused.leader = leader.unwrap_or(0);
@@ -24,7 +27,13 @@ pub(crate) fn encode_propose_error(error: &ProposeError) -> Refused {
         }
         ProposeError::DiskFull { watermark, free } => {
             refused.watermark = *watermark;
-            refused.space = free.iter().map(|(name, free)| Space { name: name.clone(), free_bytes: *free }).collect();
+            refused.space = free
+                .iter()
+                .map(|(name, free)| Space {
+                    name: name.clone(),
+                    free_bytes: *free,
+                })
+                .collect();
             Reason::DiskFull
         }
         ProposeError::Unknown { why } => {
@@ -42,22 +51,41 @@ pub(crate) fn encode_propose_error(error: &ProposeError) -> Refused {
 pub(crate) fn decode_propose_error(refused: Refused) -> ProposeError {
     let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
     match refused.reason() {
-        Reason::NotLeader => ProposeError::NotLeader { leader: Some(refused.leader).filter(|node| *node != 0) },
-        Reason::Overloaded => ProposeError::Overloaded { commands: number(refused.size), bytes: number(refused.max) },
+        Reason::NotLeader => ProposeError::NotLeader {
+            leader: Some(refused.leader).filter(|node| *node != 0),
+        },
+        Reason::Overloaded => ProposeError::Overloaded {
+            commands: number(refused.size),
+            bytes: number(refused.max),
+        },
         Reason::TooLarge => ProposeError::TooLarge {
-            unit: if refused.message == "commands" { "commands" } else { "bytes" },
+            unit: if refused.message == "commands" {
+                "commands"
+            } else {
+                "bytes"
+            },
             size: number(refused.size),
             max: number(refused.max),
         },
         Reason::DiskFull => ProposeError::DiskFull {
             watermark: refused.watermark,
-            free: refused.space.into_iter().map(|space| (space.name, space.free_bytes)).collect(),
+            free: refused
+                .space
+                .into_iter()
+                .map(|space| (space.name, space.free_bytes))
+                .collect(),
         },
-        Reason::Deadline => ProposeError::Deadline { why: refused.message },
-        Reason::NotReady | Reason::Refused => ProposeError::NotReady { why: refused.message },
+        Reason::Deadline => ProposeError::Deadline {
+            why: refused.message,
+        },
+        Reason::NotReady | Reason::Refused => ProposeError::NotReady {
+            why: refused.message,
+        },
         Reason::Stopping => ProposeError::Stopping,
         Reason::Unknown | Reason::Unspecified | Reason::Rules | Reason::NothingToReplace => {
-            ProposeError::Unknown { why: refused.message }
+            ProposeError::Unknown {
+                why: refused.message,
+            }
         }
     }
 }
@@ -66,7 +94,11 @@ pub(crate) fn encode_member_error(error: MemberError) -> Refused {
     let mut refused = Refused::default();
     let (reason, message) = match error {
         MemberError::Unknown { name } => (Reason::Unspecified, name),
-        MemberError::Rules { name, known, in_force } => {
+        MemberError::Rules {
+            name,
+            known,
+            in_force,
+        } => {
             (refused.size, refused.max) = (known.into(), in_force.into());
             (Reason::Rules, name)
         }
@@ -91,7 +123,11 @@ pub(crate) fn decode_member_error(refused: &Refused) -> Option<MemberError> {
         Reason::Deadline => Some(MemberError::Deadline { why }),
         Reason::Rules => {
             let number = |number: u64| Rules::try_from(number).unwrap_or(Rules::MAX);
-            Some(MemberError::Rules { name: why, known: number(refused.size), in_force: number(refused.max) })
+            Some(MemberError::Rules {
+                name: why,
+                known: number(refused.size),
+                in_force: number(refused.max),
+            })
         }
         _ => Some(MemberError::Refused { why }),
     }

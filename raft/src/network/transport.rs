@@ -1,6 +1,9 @@
 //! Sends openraft's appends, votes and snapshots to the other replicas.
 
-#![allow(clippy::result_large_err, reason = "openraft's errors are returned as it wants them")]
+#![allow(
+    clippy::result_large_err,
+    reason = "openraft's errors are returned as it wants them"
+)]
 
 use std::future::Future;
 use std::path::Path;
@@ -12,10 +15,13 @@ use bytes::BytesMut;
 use futures::stream::{self, Stream, StreamExt};
 use holdfast_api::raft::v1 as pb;
 use openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout, Unreachable,
+    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout,
+    Unreachable,
 };
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
 use openraft::{AnyError, EntryPayload, Snapshot};
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::io::AsyncReadExt;
@@ -73,8 +79,19 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, target: NodeId, member: &Member) -> PeerNetwork {
         let is_reachable = Arc::new(AtomicBool::new(true));
         let round_trip = self.telemetry.metrics.round_trip_histogram(&member.name);
-        let peer = Peer { network: self.clone(), address: member.address.clone(), target, is_reachable, round_trip };
-        PeerNetwork { peer, in_flight: None, accepted: None, delayed: None }
+        let peer = Peer {
+            network: self.clone(),
+            address: member.address.clone(),
+            target,
+            is_reachable,
+            round_trip,
+        };
+        PeerNetwork {
+            peer,
+            in_flight: None,
+            accepted: None,
+            delayed: None,
+        }
     }
 }
 
@@ -128,7 +145,13 @@ impl PeerNetwork {
         tokio::spawn(async move {
             if tokio::time::timeout(COMMIT_DELAY, withdrawn).await.is_err() {
                 // If this fails, the next heartbeat has the commit index, and openraft gets its answer.
-                drop(tokio::time::timeout(peer.network.lease_time, peer.append(request, AppendSize::Small)).await);
+                drop(
+                    tokio::time::timeout(
+                        peer.network.lease_time,
+                        peer.append(request, AppendSize::Small),
+                    )
+                    .await,
+                );
             }
         });
     }
@@ -141,20 +164,37 @@ impl PeerNetwork {
         let (vote, prev) = (request.vote, request.prev_log_id);
         // A heartbeat must neither cancel the entries in flight nor consume their response, which openraft asks for
         // again.
-        if request.entries.is_empty() && self.in_flight.as_ref().is_some_and(|it| it.vote == vote && it.last != it.prev)
+        if request.entries.is_empty()
+            && self
+                .in_flight
+                .as_ref()
+                .is_some_and(|it| it.vote == vote && it.last != it.prev)
         {
             return self.peer.append(request, AppendSize::Small).await;
         }
-        let wanted = request.entries.last().map_or(prev, |entry| Some(entry.log_id));
+        let wanted = request
+            .entries
+            .last()
+            .map_or(prev, |entry| Some(entry.log_id));
         // openraft 0.9.25 panics at a partial success without an entry (`ReplicationHandler::update_matching`).
         let is_reusable = |append: &InFlightAppend| append.last.is_some() || wanted.is_none();
         let repeated = self.in_flight.take();
-        let repeated = repeated.filter(|append| (append.vote, append.prev) == (vote, prev) && is_reusable(append));
+        let repeated = repeated
+            .filter(|append| (append.vote, append.prev) == (vote, prev) && is_reusable(append));
         let append = self.in_flight.insert(repeated.unwrap_or_else(|| {
-            let (peer, size, mut answer) =
-                (self.peer.clone(), AppendSize::from_entries(&request.entries), JoinSet::new());
+            let (peer, size, mut answer) = (
+                self.peer.clone(),
+                AppendSize::from_entries(&request.entries),
+                JoinSet::new(),
+            );
             answer.spawn(async move { peer.append(request, size).await });
-            InFlightAppend { vote, prev, last: wanted, size, answer }
+            InFlightAppend {
+                vote,
+                prev,
+                last: wanted,
+                size,
+                answer,
+            }
         }));
         let answer = tokio::select! {
             answer = append.answer.join_next() => answer,
@@ -189,7 +229,11 @@ impl AppendSize {
             EntryPayload::Normal(proposal) => proposal.bytes.len(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         };
-        if entries.iter().map(bytes).sum::<usize>() < BULK_BYTES { AppendSize::Small } else { AppendSize::Bulk }
+        if entries.iter().map(bytes).sum::<usize>() < BULK_BYTES {
+            AppendSize::Small
+        } else {
+            AppendSize::Bulk
+        }
     }
 }
 
@@ -199,7 +243,12 @@ impl Peer {
     }
 
     fn to_rpc_error<E: std::error::Error>(&self, status: &Status) -> RpcError<E> {
-        let error = AnyError::error(format!("{}: {:?}: {}", self.address, status.code(), status.message()));
+        let error = AnyError::error(format!(
+            "{}: {:?}: {}",
+            self.address,
+            status.code(),
+            status.message()
+        ));
         match status.code() {
             Code::Unavailable | Code::FailedPrecondition | Code::Unimplemented => {
                 RPCError::Unreachable(Unreachable::from(error))
@@ -208,8 +257,17 @@ impl Peer {
         }
     }
 
-    fn timeout_error<E: std::error::Error>(&self, action: RPCTypes, timeout: Duration) -> RpcError<E> {
-        RPCError::Timeout(Timeout { action, id: self.network.node, target: self.target, timeout })
+    fn timeout_error<E: std::error::Error>(
+        &self,
+        action: RPCTypes,
+        timeout: Duration,
+    ) -> RpcError<E> {
+        RPCError::Timeout(Timeout {
+            action,
+            id: self.network.node,
+            target: self.target,
+            timeout,
+        })
     }
 
     async fn append(
@@ -224,9 +282,14 @@ impl Peer {
         let term = request.vote.leader_id.term;
         let sent = Instant::now();
         if self.network.lease.are_appends_paused(term, sent) {
-            return Err(self.to_rpc_error(&Status::unavailable("this leader has no quorum and is stepping down")));
+            return Err(self.to_rpc_error(&Status::unavailable(
+                "this leader has no quorum and is stepping down",
+            )));
         }
-        let (leader_ms, progress) = (millis(sent - self.network.started), self.leader_progress(term));
+        let (leader_ms, progress) = (
+            millis(sent - self.network.started),
+            self.leader_progress(term),
+        );
         let request = wire::encode_append_request(request, self.route(), leader_ms, progress);
         let request = request.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let peers = &self.network.peers;
@@ -238,10 +301,15 @@ impl Peer {
         let mut client = client.map_err(|status| self.to_rpc_error(&status))?;
         let response = client.append(request).await;
         self.log_reachability_change(response.as_ref().err());
-        let response = response.map_err(|status| self.to_rpc_error(&status))?.into_inner();
+        let response = response
+            .map_err(|status| self.to_rpc_error(&status))?
+            .into_inner();
         self.round_trip.observe(sent.elapsed().as_secs_f64());
-        self.network.lease.set_peer_clock(self.target, response.clock);
-        let response = wire::decode_append_response(response).map_err(|status| self.to_rpc_error(&status))?;
+        self.network
+            .lease
+            .set_peer_clock(self.target, response.clock);
+        let response =
+            wire::decode_append_response(response).map_err(|status| self.to_rpc_error(&status))?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.network.lease.record_ack(self.target, term, sent);
         }
@@ -255,7 +323,11 @@ impl Peer {
             return;
         }
         if let Some(status) = failure {
-            tracing::warn!(address = self.address, why = status.message(), "a member is unreachable");
+            tracing::warn!(
+                address = self.address,
+                why = status.message(),
+                "a member is unreachable"
+            );
         } else {
             tracing::info!(address = self.address, "a member is reachable again");
         }
@@ -268,21 +340,36 @@ impl Peer {
         // This is read first, so that everything else is sampled after the peer sent that response.
         let answered = network.lease.peer_clock(self.target)?;
         // An applied entry of its own term proves that it has applied all that earlier leaders acknowledged.
-        let applied = network.applied.borrow().log_id.filter(|id| id.leader_id.term == term)?.index;
+        let applied = network
+            .applied
+            .borrow()
+            .log_id
+            .filter(|id| id.leader_id.term == term)?
+            .index;
         let raft = network.raft.upgrade()?;
         let metrics = raft.get()?.server_metrics();
         let metrics = metrics.borrow();
         let now = Instant::now();
-        let renewed = network.lease.renewed_at(network.node, term, metrics.membership_config.membership(), now)?;
+        let renewed = network.lease.renewed_at(
+            network.node,
+            term,
+            metrics.membership_config.membership(),
+            now,
+        )?;
         (now < renewed + network.lease_time).then_some(pb::Progress { answered, applied })
     }
 
     /// Whether openraft is running and still leads with this vote.
     async fn is_still_leader(&self, vote: Vote) -> bool {
         let raft = self.network.raft.upgrade();
-        let Some(raft) = raft.as_ref().and_then(|raft| raft.get()) else { return false };
+        let Some(raft) = raft.as_ref().and_then(|raft| raft.get()) else {
+            return false;
+        };
         let asked = raft.with_raft_state(move |state| *state.vote_ref() == vote);
-        matches!(tokio::time::timeout(self.network.heartbeat, asked).await, Ok(Ok(true)))
+        matches!(
+            tokio::time::timeout(self.network.heartbeat, asked).await,
+            Ok(Ok(true))
+        )
     }
 
     /// Sends heartbeats for as long as this is polled, openraft answers, and this replica leads.
@@ -301,7 +388,12 @@ impl Peer {
                 continue;
             }
             // An append without entries or a previous one conflicts with no log and commits nothing.
-            let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+            let heartbeat = AppendEntriesRequest {
+                vote,
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: None,
+            };
             let peer = self.clone();
             unanswered.spawn(async move {
                 if let Err(error) = peer.append(heartbeat, AppendSize::Small).await {
@@ -319,9 +411,14 @@ impl Peer {
         // After `Unreachable`, openraft 0.9.25 waits before it sends the snapshot again. After any other error it does
         // not wait (`ReplicationCore::main`).
         let failed = |status: &Status| {
-            StreamingError::Unreachable(Unreachable::new(&self.to_rpc_error::<Fatal<NodeId>>(status)))
+            StreamingError::Unreachable(Unreachable::new(
+                &self.to_rpc_error::<Fatal<NodeId>>(status),
+            ))
         };
-        let _transfer = self.network.transfers.begin(self.target, snapshot.meta.last_log_id.map_or(0, |id| id.index));
+        let _transfer = self.network.transfers.begin(
+            self.target,
+            snapshot.meta.last_log_id.map_or(0, |id| id.index),
+        );
         let (file, size) = open_snapshot_file(&snapshot.snapshot.path)?;
         let head = pb::SnapshotHead {
             route: Some(self.route()),
@@ -333,9 +430,19 @@ impl Peer {
             snapshot_id: snapshot.meta.snapshot_id.clone(),
             size,
         };
-        let mut client = self.network.peers.bulk_client(&self.address).map_err(|status| failed(&status))?;
+        let mut client = self
+            .network
+            .peers
+            .bulk_client(&self.address)
+            .map_err(|status| failed(&status))?;
         let began = Instant::now();
-        let response = client.snapshot(stream_snapshot_parts(head, file, *snapshot.snapshot.clone())).await;
+        let response = client
+            .snapshot(stream_snapshot_parts(
+                head,
+                file,
+                *snapshot.snapshot.clone(),
+            ))
+            .await;
         let response = match response {
             Ok(response) => response.into_inner(),
             Err(status) => {
@@ -345,8 +452,14 @@ impl Peer {
                 return Err(failed(&status));
             }
         };
-        self.network.telemetry.metrics.snapshot_send.observe(began.elapsed().as_secs_f64());
-        Ok(SnapshotResponse::new(wire::decode_vote(response.ballot).map_err(|status| failed(&status))?))
+        self.network
+            .telemetry
+            .metrics
+            .snapshot_send
+            .observe(began.elapsed().as_secs_f64());
+        Ok(SnapshotResponse::new(
+            wire::decode_vote(response.ballot).map_err(|status| failed(&status))?,
+        ))
     }
 }
 
@@ -354,8 +467,11 @@ impl Peer {
 ///
 /// A file that cannot be opened now may be readable later, for example if this process has too many open files. With a
 /// storage error openraft would stop permanently.
-fn open_snapshot_file(path: &Path) -> Result<(std::fs::File, u64), StreamingError<TypeConfig, Fatal<NodeId>>> {
-    let opened = std::fs::File::open(path).and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
+fn open_snapshot_file(
+    path: &Path,
+) -> Result<(std::fs::File, u64), StreamingError<TypeConfig, Fatal<NodeId>>> {
+    let opened = std::fs::File::open(path)
+        .and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
     opened.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
 }
 
@@ -364,8 +480,12 @@ fn open_snapshot_file(path: &Path) -> Result<(std::fs::File, u64), StreamingErro
 async fn recheck_rejected_snapshot(file: SnapshotFile) {
     match tokio::task::spawn_blocking(move || set_aside_if_broken(&file)).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::error!(%error, "cannot set aside a snapshot reported as corrupt"),
-        Err(panicked) => tracing::error!(%panicked, "failed to verify a snapshot reported as corrupt"),
+        Ok(Err(error)) => {
+            tracing::error!(%error, "cannot set aside a snapshot reported as corrupt")
+        }
+        Err(panicked) => {
+            tracing::error!(%panicked, "failed to verify a snapshot reported as corrupt")
+        }
     }
 }
 
@@ -383,7 +503,10 @@ fn stream_snapshot_parts(
         let mut data = BytesMut::with_capacity(SNAPSHOT_PART_BYTES);
         match file.read_buf(&mut data).await {
             Ok(0) => None,
-            Ok(_) => Some((part(pb::snapshot_part::Part::Data(data.freeze())), (file, name))),
+            Ok(_) => Some((
+                part(pb::snapshot_part::Part::Data(data.freeze())),
+                (file, name),
+            )),
             Err(error) => {
                 tracing::error!(file = %name.path.display(), %error, "cannot read a snapshot");
                 None
@@ -399,7 +522,10 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
-        let (vote, last) = (request.vote, request.entries.last().map(|entry| entry.log_id));
+        let (vote, last) = (
+            request.vote,
+            request.entries.last().map(|entry| entry.log_id),
+        );
         if self.accepted.take() == Some((vote, request.prev_log_id)) && last.is_none() {
             // This only repeats what the peer has just acknowledged. It confirms no read, because openraft 0.9.25 makes
             // new clients for that (`RaftCore::handle_check_is_leader_request`), and it does not renew the lease.
@@ -422,12 +548,17 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
     ) -> Result<VoteResponse<NodeId>, RpcError> {
         let peer = &self.peer;
         let request = wire::encode_vote_request(&request, peer.route());
-        let mut client =
-            peer.network.peers.message_client(&peer.address).map_err(|status| peer.to_rpc_error(&status))?;
+        let mut client = peer
+            .network
+            .peers
+            .message_client(&peer.address)
+            .map_err(|status| peer.to_rpc_error(&status))?;
         let response = tokio::time::timeout(option.hard_ttl(), client.vote(request)).await;
-        let response = response.map_err(|_| peer.timeout_error(RPCTypes::Vote, option.hard_ttl()))?;
+        let response =
+            response.map_err(|_| peer.timeout_error(RPCTypes::Vote, option.hard_ttl()))?;
         let response = response.map_err(|status| peer.to_rpc_error(&status))?;
-        wire::decode_vote_response(&response.into_inner()).map_err(|status| peer.to_rpc_error(&status))
+        wire::decode_vote_response(&response.into_inner())
+            .map_err(|status| peer.to_rpc_error(&status))
     }
 
     async fn full_snapshot(
@@ -463,6 +594,9 @@ mod tests {
     fn a_snapshot_that_cannot_be_opened_is_sent_later() {
         let directory = tempfile::tempdir().expect("a directory");
         let missing = open_snapshot_file(&directory.path().join("snapshot")).err();
-        assert!(matches!(missing, Some(StreamingError::Unreachable(_))), "{missing:?}");
+        assert!(
+            matches!(missing, Some(StreamingError::Unreachable(_))),
+            "{missing:?}"
+        );
     }
 }

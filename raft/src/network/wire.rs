@@ -23,24 +23,39 @@ fn invalid_argument_error(error: impl std::fmt::Display) -> Status {
 }
 
 pub(crate) fn encode_vote(vote: &Vote) -> pb::Ballot {
-    pb::Ballot { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
+    pb::Ballot {
+        term: vote.leader_id.term,
+        node: vote.leader_id.node_id,
+        committed: vote.committed,
+    }
 }
 
 pub(crate) fn decode_vote(ballot: Option<pb::Ballot>) -> Result<Vote, Status> {
     let ballot = ballot.ok_or_else(|| missing_field_error("ballot"))?;
-    let new = if ballot.committed { Vote::new_committed } else { Vote::new };
+    let new = if ballot.committed {
+        Vote::new_committed
+    } else {
+        Vote::new
+    };
     Ok(new(ballot.term, ballot.node))
 }
 
 pub(crate) fn encode_log_id(id: &LogId) -> pb::LogId {
-    pb::LogId { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
+    pb::LogId {
+        term: id.leader_id.term,
+        node: id.leader_id.node_id,
+        index: id.index,
+    }
 }
 
 pub(crate) fn decode_log_id(id: &pb::LogId) -> LogId {
     LogId::new(CommittedLeaderId::new(id.term, id.node), id.index)
 }
 
-pub(crate) fn encode_vote_request(request: &VoteRequest<NodeId>, route: pb::Route) -> pb::VoteRequest {
+pub(crate) fn encode_vote_request(
+    request: &VoteRequest<NodeId>,
+    route: pb::Route,
+) -> pb::VoteRequest {
     pb::VoteRequest {
         route: Some(route),
         ballot: Some(encode_vote(&request.vote)),
@@ -48,8 +63,13 @@ pub(crate) fn encode_vote_request(request: &VoteRequest<NodeId>, route: pb::Rout
     }
 }
 
-pub(crate) fn decode_vote_request(request: &pb::VoteRequest) -> Result<VoteRequest<NodeId>, Status> {
-    Ok(VoteRequest::new(decode_vote(request.ballot)?, request.last_log.as_ref().map(decode_log_id)))
+pub(crate) fn decode_vote_request(
+    request: &pb::VoteRequest,
+) -> Result<VoteRequest<NodeId>, Status> {
+    Ok(VoteRequest::new(
+        decode_vote(request.ballot)?,
+        request.last_log.as_ref().map(decode_log_id),
+    ))
 }
 
 pub(crate) fn encode_vote_response(response: &VoteResponse<NodeId>) -> pb::VoteResponse {
@@ -60,9 +80,15 @@ pub(crate) fn encode_vote_response(response: &VoteResponse<NodeId>) -> pb::VoteR
     }
 }
 
-pub(crate) fn decode_vote_response(response: &pb::VoteResponse) -> Result<VoteResponse<NodeId>, Status> {
+pub(crate) fn decode_vote_response(
+    response: &pb::VoteResponse,
+) -> Result<VoteResponse<NodeId>, Status> {
     let vote = decode_vote(response.ballot)?;
-    Ok(VoteResponse::new(vote, response.last_log.as_ref().map(decode_log_id), response.granted))
+    Ok(VoteResponse::new(
+        vote,
+        response.last_log.as_ref().map(decode_log_id),
+        response.granted,
+    ))
 }
 
 pub(crate) fn encode_append_request(
@@ -75,7 +101,11 @@ pub(crate) fn encode_append_request(
         route: Some(route),
         ballot: Some(encode_vote(&request.vote)),
         previous: request.prev_log_id.as_ref().map(encode_log_id),
-        entries: request.entries.into_iter().map(encode_log_entry).collect::<std::io::Result<_>>()?,
+        entries: request
+            .entries
+            .into_iter()
+            .map(encode_log_entry)
+            .collect::<std::io::Result<_>>()?,
         committed: request.leader_commit.as_ref().map(encode_log_id),
         leader_ms,
         progress,
@@ -90,14 +120,24 @@ fn encode_log_entry(entry: Entry) -> std::io::Result<pb::LogEntry> {
         EntryPayload::Membership(_) => pb::log_entry::Kind::Membership,
     };
     let payload = RecordPayload::encode_entry(entry.payload)?.bytes;
-    Ok(pb::LogEntry { id: Some(id), kind: kind.into(), payload })
+    Ok(pb::LogEntry {
+        id: Some(id),
+        kind: kind.into(),
+        payload,
+    })
 }
 
-pub(crate) fn decode_append_request(request: pb::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+pub(crate) fn decode_append_request(
+    request: pb::AppendRequest,
+) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
     Ok(AppendEntriesRequest {
         vote: decode_vote(request.ballot)?,
         prev_log_id: request.previous.as_ref().map(decode_log_id),
-        entries: request.entries.into_iter().map(decode_log_entry).collect::<Result<_, _>>()?,
+        entries: request
+            .entries
+            .into_iter()
+            .map(decode_log_entry)
+            .collect::<Result<_, _>>()?,
         leader_commit: request.committed.as_ref().map(decode_log_id),
     })
 }
@@ -108,50 +148,85 @@ fn decode_log_entry(entry: pb::LogEntry) -> Result<Entry, Status> {
         pb::log_entry::Kind::Proposal => RecordKind::Proposal,
         pb::log_entry::Kind::Membership => RecordKind::Membership,
     };
-    let id = entry.id.as_ref().map(decode_log_id).ok_or_else(|| missing_field_error("id"))?;
-    RecordPayload { kind, bytes: entry.payload }.into_entry(id).map_err(invalid_argument_error)
+    let id = entry
+        .id
+        .as_ref()
+        .map(decode_log_id)
+        .ok_or_else(|| missing_field_error("id"))?;
+    RecordPayload {
+        kind,
+        bytes: entry.payload,
+    }
+    .into_entry(id)
+    .map_err(invalid_argument_error)
 }
 
-pub(crate) fn encode_append_response(response: &AppendEntriesResponse<NodeId>, clock: u64) -> pb::AppendResponse {
+pub(crate) fn encode_append_response(
+    response: &AppendEntriesResponse<NodeId>,
+    clock: u64,
+) -> pb::AppendResponse {
     use pb::append_response::{Conflict, Done, Result};
     let result = match response {
         AppendEntriesResponse::Success => Result::Done(Done {}),
         // Only a transport answers `PartialSuccess`, as `PeerNetwork` does. A replica takes all entries of an append or
         // none.
-        AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => Result::Conflict(Conflict {}),
+        AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => {
+            Result::Conflict(Conflict {})
+        }
         AppendEntriesResponse::HigherVote(vote) => Result::Higher(encode_vote(vote)),
     };
-    pb::AppendResponse { result: Some(result), clock }
+    pb::AppendResponse {
+        result: Some(result),
+        clock,
+    }
 }
 
-pub(crate) fn decode_append_response(response: pb::AppendResponse) -> Result<AppendEntriesResponse<NodeId>, Status> {
+pub(crate) fn decode_append_response(
+    response: pb::AppendResponse,
+) -> Result<AppendEntriesResponse<NodeId>, Status> {
     use pb::append_response::Result;
-    Ok(match response.result.ok_or_else(|| missing_field_error("result"))? {
-        Result::Done(_) => AppendEntriesResponse::Success,
-        Result::Conflict(_) => AppendEntriesResponse::Conflict,
-        Result::Higher(ballot) => AppendEntriesResponse::HigherVote(decode_vote(Some(ballot))?),
-    })
+    Ok(
+        match response
+            .result
+            .ok_or_else(|| missing_field_error("result"))?
+        {
+            Result::Done(_) => AppendEntriesResponse::Success,
+            Result::Conflict(_) => AppendEntriesResponse::Conflict,
+            Result::Higher(ballot) => AppendEntriesResponse::HigherVote(decode_vote(Some(ballot))?),
+        },
+    )
 }
 
 pub(crate) fn encode_own_build() -> pb::Build {
     let build = Build::current();
-    pb::Build { rules: build.rules, version: build.version }
+    pb::Build {
+        rules: build.rules,
+        version: build.version,
+    }
 }
 
 /// `None` if the message does not say which cluster versions the build supports.
 pub(crate) fn decode_build(build: Option<pb::Build>) -> Option<Build> {
-    build.filter(|build| build.rules > 0).map(|build| Build { rules: build.rules, version: build.version })
+    build.filter(|build| build.rules > 0).map(|build| Build {
+        rules: build.rules,
+        version: build.version,
+    })
 }
 
 /// The error of the first entry of an append that has a newer format than this build reads.
 pub(crate) fn find_newer_format_error(request: &pb::AppendRequest) -> Option<Error> {
     request.entries.iter().find_map(|entry| {
         let source = codec::newer(Kind::LogEntry, &entry.payload)?;
-        Some(Error::undecodable_entry(entry.id.map_or(0, |id| id.index), source))
+        Some(Error::undecodable_entry(
+            entry.id.map_or(0, |id| id.index),
+            source,
+        ))
     })
 }
 
-pub(crate) fn encode_membership(membership: &StoredMembership) -> Result<Vec<u8>, codec::CodecError> {
+pub(crate) fn encode_membership(
+    membership: &StoredMembership,
+) -> Result<Vec<u8>, codec::CodecError> {
     codec::encode(Kind::PeerRequest, membership)
 }
 
@@ -170,22 +245,36 @@ pub(crate) fn decode_digest(bytes: &[u8]) -> Option<u128> {
 }
 
 pub(crate) fn encode_checkpoints(checkpoints: &BTreeMap<u64, u128>) -> Vec<pb::Checkpoint> {
-    checkpoints.iter().map(|(index, sum)| pb::Checkpoint { index: *index, digest: encode_digest(*sum) }).collect()
+    checkpoints
+        .iter()
+        .map(|(index, sum)| pb::Checkpoint {
+            index: *index,
+            digest: encode_digest(*sum),
+        })
+        .collect()
 }
 
 /// A checkpoint whose digest cannot be read is left out.
 pub(crate) fn decode_checkpoints(checkpoints: &[pb::Checkpoint]) -> BTreeMap<u64, u128> {
-    let read = |checkpoint: &pb::Checkpoint| Some((checkpoint.index, decode_digest(&checkpoint.digest)?));
+    let read =
+        |checkpoint: &pb::Checkpoint| Some((checkpoint.index, decode_digest(&checkpoint.digest)?));
     checkpoints.iter().filter_map(read).collect()
 }
 
 pub(crate) fn encode_kind_digests(kinds: &KindDigests) -> Vec<pb::KindDigest> {
-    kinds.sums().map(|(tag, sum)| pb::KindDigest { tag: tag.into(), digest: encode_digest(sum) }).collect()
+    kinds
+        .sums()
+        .map(|(tag, sum)| pb::KindDigest {
+            tag: tag.into(),
+            digest: encode_digest(sum),
+        })
+        .collect()
 }
 
 /// A part that cannot be read is left out.
 pub(crate) fn decode_kind_digests(kinds: &[pb::KindDigest]) -> KindDigests {
-    let read = |kind: &pb::KindDigest| Some((u8::try_from(kind.tag).ok()?, decode_digest(&kind.digest)?));
+    let read =
+        |kind: &pb::KindDigest| Some((u8::try_from(kind.tag).ok()?, decode_digest(&kind.digest)?));
     KindDigests::new(kinds.iter().filter_map(read))
 }
 

@@ -64,12 +64,21 @@ impl From<Error> for BootstrapError {
 /// Starts the replica as a cluster member: at once if it was one before, otherwise after bootstrap or after it is
 /// added.
 pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
-    let is_first = replica.config.initial_members.first().is_some_and(|(name, _)| *name == replica.config.name);
+    let is_first = replica
+        .config
+        .initial_members
+        .first()
+        .is_some_and(|(name, _)| *name == replica.config.name);
     if let Some(group) = group {
         let is_half_formed = is_first && replica.log.is_unused() && !group.founders.is_empty();
         if !is_half_formed {
             let is_alone = replica.membership().membership().nodes().count() == 1;
-            if is_alone && let Some(what) = replica.duplicate_restore_check().find_conflicting_restore(true).await {
+            if is_alone
+                && let Some(what) = replica
+                    .duplicate_restore_check()
+                    .find_conflicting_restore(true)
+                    .await
+            {
                 return replica.lifecycle.report_fatal(&mark_superseded(
                     &replica.config.data_dir,
                     &replica.config.name,
@@ -92,7 +101,12 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
         if replica.running().is_some() {
             // The first member continues until the cluster is started. If it was added to another cluster instead, that
             // record has no initial members, and there is nothing left to bootstrap.
-            let was_added = replica.cluster_record.lock().await.as_ref().is_some_and(|group| group.founders.is_empty());
+            let was_added = replica
+                .cluster_record
+                .lock()
+                .await
+                .as_ref()
+                .is_some_and(|group| group.founders.is_empty());
             if !is_first || was_added || outcome.is_ok() {
                 return;
             }
@@ -113,8 +127,12 @@ fn set_phase(replica: &Replica, phase: Phase) {
         let changes = *current != Phase::Member && *current != phase;
         if changes {
             match &phase {
-                Phase::Outside { why } => tracing::error!(why, "this replica cannot join the Raft cluster"),
-                Phase::Forming { why } => tracing::info!(why, "the Raft cluster is not bootstrapped yet"),
+                Phase::Outside { why } => {
+                    tracing::error!(why, "this replica cannot join the Raft cluster")
+                }
+                Phase::Forming { why } => {
+                    tracing::info!(why, "the Raft cluster is not bootstrapped yet")
+                }
                 Phase::Member => {}
             }
             *current = phase;
@@ -124,15 +142,30 @@ fn set_phase(replica: &Replica, phase: Phase) {
 }
 
 /// The first member's part in bootstrap. It may be restarted at any time before the cluster is started.
-pub(crate) async fn coordinate_bootstrap(replica: &Replica, last: BootstrapStep) -> Result<(), BootstrapError> {
-    let (own_node, name, join_client) = (replica.node_id(), &replica.config.name, replica.join_client());
+pub(crate) async fn coordinate_bootstrap(
+    replica: &Replica,
+    last: BootstrapStep,
+) -> Result<(), BootstrapError> {
+    let (own_node, name, join_client) = (
+        replica.node_id(),
+        &replica.config.name,
+        replica.join_client(),
+    );
     let mut founders = BTreeMap::new();
     for (other, address) in &replica.config.initial_members {
-        let member = Member { name: other.clone(), address: address.clone() };
-        let node =
-            if other == name { own_node } else { identify_empty_replica(replica, &join_client, &member).await? };
+        let member = Member {
+            name: other.clone(),
+            address: address.clone(),
+        };
+        let node = if other == name {
+            own_node
+        } else {
+            identify_empty_replica(replica, &join_client, &member).await?
+        };
         if founders.insert(node, member).is_some() {
-            return Err(BootstrapError::Retry(format!("two initial members have the same ID {node:016x}")));
+            return Err(BootstrapError::Retry(format!(
+                "two initial members have the same ID {node:016x}"
+            )));
         }
     }
     if last == BootstrapStep::Identified {
@@ -141,7 +174,10 @@ pub(crate) async fn coordinate_bootstrap(replica: &Replica, last: BootstrapStep)
     let mut joining = replica.cluster_record.lock().await;
     // A restarted bootstrap keeps the cluster ID.
     let group = match joining.as_ref() {
-        Some(begun) => ClusterRecord { cluster: begun.cluster, founders },
+        Some(begun) => ClusterRecord {
+            cluster: begun.cluster,
+            founders,
+        },
         None => ClusterRecord::new(founders),
     };
     group.store(&replica.config.data_dir)?;
@@ -154,15 +190,22 @@ pub(crate) async fn coordinate_bootstrap(replica: &Replica, last: BootstrapStep)
         if last == BootstrapStep::Joined(done) {
             return Ok(());
         }
-        let route = pb::Route { cluster: group.cluster.0, target: *node };
-        let joined = join_client.request_join(route, &member.address, &group.founders).await;
+        let route = pb::Route {
+            cluster: group.cluster.0,
+            target: *node,
+        };
+        let joined = join_client
+            .request_join(route, &member.address, &group.founders)
+            .await;
         joined.map_err(|error| waiting_for_member_error(member, &error.to_string()))?;
     }
     if last < BootstrapStep::Started {
         return Ok(());
     }
     replica.start_as_member(&group).await?;
-    let running = replica.running().expect("the replica has just begun to take part");
+    let running = replica
+        .running()
+        .expect("the replica has just begun to take part");
     match running.raft.initialize(group.founders).await {
         Ok(()) => tracing::info!(cluster = %group.cluster, "bootstrapped the Raft cluster"),
         // A previous attempt has started it.
@@ -188,16 +231,25 @@ fn cluster_exists_error(replica: &Replica, answer: &pb::IdentifyResponse) -> Boo
              a leader with --self-repair does that by itself"
         )
     } else {
-        format!("Raft cluster {cluster} has no member {name}; to join, run {}", member_add_command(replica))
+        format!(
+            "Raft cluster {cluster} has no member {name}; to join, run {}",
+            member_add_command(replica)
+        )
     })
 }
 
 fn member_add_command(replica: &Replica) -> String {
-    format!("`holdfast member add {} --address {}`", replica.config.name, replica.config.address)
+    format!(
+        "`holdfast member add {} --address {}`",
+        replica.config.name, replica.config.address
+    )
 }
 
 fn waiting_for_member_error(member: &Member, why: &str) -> BootstrapError {
-    BootstrapError::Retry(format!("waiting for {} at {}: {why}", member.name, member.address))
+    BootstrapError::Retry(format!(
+        "waiting for {} at {}: {why}",
+        member.name, member.address
+    ))
 }
 
 /// The ID of the replica at an initial member's address. That replica must be empty.
@@ -211,7 +263,10 @@ async fn identify_empty_replica(
         .await
         .map_err(|error| waiting_for_member_error(member, &error.to_string()))?;
     if answer.name != member.name {
-        return Err(waiting_for_member_error(member, &format!("the replica there is named {}", answer.name)));
+        return Err(waiting_for_member_error(
+            member,
+            &format!("the replica there is named {}", answer.name),
+        ));
     }
     if !answer.empty {
         return Err(cluster_exists_error(replica, &answer));
@@ -230,7 +285,10 @@ async fn identify_empty_replica(
 /// already exists.
 async fn check_for_existing_cluster(replica: &Replica) -> Result<(), BootstrapError> {
     let (members, join_client) = (&replica.config.initial_members, replica.join_client());
-    for (_, address) in members.iter().filter(|(name, _)| *name != replica.config.name) {
+    for (_, address) in members
+        .iter()
+        .filter(|(name, _)| *name != replica.config.name)
+    {
         if let Ok(answer) = join_client.identify(address).await
             && !answer.empty
         {
@@ -239,7 +297,9 @@ async fn check_for_existing_cluster(replica: &Replica) -> Result<(), BootstrapEr
     }
     Err(match members.first() {
         Some((first, address)) if members.iter().any(|(name, _)| *name == replica.config.name) => {
-            BootstrapError::Retry(format!("waiting for {first} at {address} to bootstrap the Raft cluster"))
+            BootstrapError::Retry(format!(
+                "waiting for {first} at {address} to bootstrap the Raft cluster"
+            ))
         }
         _ => BootstrapError::NeedsOperator(format!(
             "this replica is not in --initial-members; to join, run {}",
@@ -249,11 +309,18 @@ async fn check_for_existing_cluster(replica: &Replica) -> Result<(), BootstrapEr
 }
 
 /// Joins the cluster if this replica is empty.
-pub(crate) async fn handle_join_request(replica: &Replica, request: &pb::JoinRequest) -> Result<(), Status> {
-    let route = request.route.ok_or_else(|| Status::invalid_argument("route is missing"))?;
+pub(crate) async fn handle_join_request(
+    replica: &Replica,
+    request: &pb::JoinRequest,
+) -> Result<(), Status> {
+    let route = request
+        .route
+        .ok_or_else(|| Status::invalid_argument("route is missing"))?;
     if route.target != replica.node_id() {
         let (meant, mine) = (route.target, replica.node_id());
-        return Err(Status::failed_precondition(format!("meant for replica {meant:016x}; this is {mine:016x}")));
+        return Err(Status::failed_precondition(format!(
+            "meant for replica {meant:016x}; this is {mine:016x}"
+        )));
     }
     if route.cluster == 0 {
         return Err(Status::invalid_argument("the cluster ID must not be 0"));
@@ -266,13 +333,25 @@ pub(crate) async fn handle_join_request(replica: &Replica, request: &pb::JoinReq
             Some(group) if group.cluster == cluster => Ok(()),
             group => {
                 let mine = group.map_or_else(String::new, |group| group.cluster.to_string());
-                Err(Status::failed_precondition(format!("this replica belongs to Raft cluster {mine}")))
+                Err(Status::failed_precondition(format!(
+                    "this replica belongs to Raft cluster {mine}"
+                )))
             }
         };
     }
-    let member =
-        |member: &pb::Member| (member.node, Member { name: member.name.clone(), address: member.address.clone() });
-    let group = ClusterRecord { cluster, founders: request.members.iter().map(member).collect() };
+    let member = |member: &pb::Member| {
+        (
+            member.node,
+            Member {
+                name: member.name.clone(),
+                address: member.address.clone(),
+            },
+        )
+    };
+    let group = ClusterRecord {
+        cluster,
+        founders: request.members.iter().map(member).collect(),
+    };
     let stored = group.store(&replica.config.data_dir);
     let begun = match stored {
         Ok(()) => replica.start_as_member(&group).await,
@@ -288,13 +367,23 @@ pub(crate) async fn handle_join_request(replica: &Replica, request: &pb::JoinReq
 
 /// Refuses to bootstrap a cluster whose members differ from this replica's initial members.
 fn check_initial_members(mine: &[(String, String)], theirs: &[pb::Member]) -> Result<(), Status> {
-    let mine: BTreeSet<_> = mine.iter().map(|(name, address)| (name.as_str(), address.as_str())).collect();
-    let theirs: BTreeSet<_> = theirs.iter().map(|member| (member.name.as_str(), member.address.as_str())).collect();
+    let mine: BTreeSet<_> = mine
+        .iter()
+        .map(|(name, address)| (name.as_str(), address.as_str()))
+        .collect();
+    let theirs: BTreeSet<_> = theirs
+        .iter()
+        .map(|member| (member.name.as_str(), member.address.as_str()))
+        .collect();
     if theirs.is_empty() || theirs == mine {
         return Ok(());
     }
     let text = |members: &BTreeSet<(&str, &str)>| {
-        members.iter().map(|(name, address)| format!("{name}={address}")).collect::<Vec<_>>().join(",")
+        members
+            .iter()
+            .map(|(name, address)| format!("{name}={address}"))
+            .collect::<Vec<_>>()
+            .join(",")
     };
     let (mine, theirs) = (text(&mine), text(&theirs));
     Err(Status::failed_precondition(format!(
@@ -305,7 +394,15 @@ fn check_initial_members(mine: &[(String, String)], theirs: &[pb::Member]) -> Re
 /// Rejects a caller with another token. The comparison takes constant time, so timing reveals nothing about the token.
 pub(crate) fn check_token(replica: &Replica, token: &str) -> Result<(), Status> {
     let mine = replica.config.cluster_token.as_bytes();
-    let differ =
-        mine.len() != token.len() || mine.iter().zip(token.as_bytes()).fold(0, |differ, (a, b)| differ | (a ^ b)) != 0;
-    if differ { Err(Status::permission_denied("cluster token mismatch")) } else { Ok(()) }
+    let differ = mine.len() != token.len()
+        || mine
+            .iter()
+            .zip(token.as_bytes())
+            .fold(0, |differ, (a, b)| differ | (a ^ b))
+            != 0;
+    if differ {
+        Err(Status::permission_denied("cluster token mismatch"))
+    } else {
+        Ok(())
+    }
 }

@@ -101,24 +101,41 @@ impl Node {
     pub async fn ready(&self, deadline: Instant) -> Result<(), ReadError> {
         let mut phase = self.replica.phase.subscribe();
         let member = phase.wait_for(|phase| *phase == Phase::Member);
-        if !matches!(tokio::time::timeout_at(deadline.into(), member).await, Ok(Ok(_))) {
-            return Err(ReadError::NotReady { why: self.replica.not_ready_reason() });
+        if !matches!(
+            tokio::time::timeout_at(deadline.into(), member).await,
+            Ok(Ok(_))
+        ) {
+            return Err(ReadError::NotReady {
+                why: self.replica.not_ready_reason(),
+            });
         }
         self.read_index(deadline).await
     }
 
     /// Proposes these commands as part of one log entry, and waits until the leader has applied it. A follower forwards
     /// them. The commands of one call are never split over several entries.
-    pub async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
-        let not_ready = || ProposeError::NotReady { why: self.replica.not_ready_reason() };
+    pub async fn propose(
+        &self,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
+        let not_ready = || ProposeError::NotReady {
+            why: self.replica.not_ready_reason(),
+        };
         let proposer = &self.replica.running().ok_or_else(not_ready)?.proposer;
         let pending = self.metrics().track_proposal();
         pending.record_result(proposer.propose(commands, deadline).await)
     }
 
     /// As [`propose`](Node::propose), but only if this replica leads.
-    pub async fn propose_here(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
-        let not_ready = || ProposeError::NotReady { why: self.replica.not_ready_reason() };
+    pub async fn propose_here(
+        &self,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
+        let not_ready = || ProposeError::NotReady {
+            why: self.replica.not_ready_reason(),
+        };
         let proposer = &self.replica.running().ok_or_else(not_ready)?.proposer;
         let pending = self.metrics().track_proposal();
         pending.record_result(proposer.propose_as_leader(commands, deadline).await)
@@ -126,8 +143,16 @@ impl Node {
 
     /// Waits until the local ledger has everything committed before the call, so that a following read is linearizable.
     pub async fn read_index(&self, deadline: Instant) -> Result<(), ReadError> {
-        let not_ready = || ReadError::NotReady { why: self.replica.not_ready_reason() };
-        let read = self.replica.running().ok_or_else(not_ready)?.reads.wait_until_linearizable(deadline).await;
+        let not_ready = || ReadError::NotReady {
+            why: self.replica.not_ready_reason(),
+        };
+        let read = self
+            .replica
+            .running()
+            .ok_or_else(not_ready)?
+            .reads
+            .wait_until_linearizable(deadline)
+            .await;
         if read.is_err() {
             self.metrics().read_indexes_failed.inc();
         }
@@ -145,11 +170,15 @@ impl Node {
         };
         let applied = *self.replica.applied.borrow();
         // Until it has applied an entry of its own term, a leader may lack what its predecessor acknowledged.
-        let caught_up = elected.filter(|term| applied.log_id.is_some_and(|id| id.leader_id.term == *term));
-        if let Some(renewed) = caught_up.and_then(|term| running.leadership.lease_renewed_at(term)) {
+        let caught_up =
+            elected.filter(|term| applied.log_id.is_some_and(|id| id.leader_id.term == *term));
+        if let Some(renewed) = caught_up.and_then(|term| running.leadership.lease_renewed_at(term))
+        {
             return Some(renewed.elapsed());
         }
-        self.replica.contact.staleness(applied.index(), Instant::now())
+        self.replica
+            .contact
+            .staleness(applied.index(), Instant::now())
     }
 
     /// Reads the local ledger. No entry is applied while `read` runs, so keep it short.
@@ -199,7 +228,11 @@ impl Node {
     pub fn has_leader(&self) -> bool {
         let contact_timeout = self.replica.config.timings.election_max;
         self.leads_now().is_some()
-            || self.replica.contact.last_contact().is_some_and(|at| at.elapsed() < contact_timeout)
+            || self
+                .replica
+                .contact
+                .last_contact()
+                .is_some_and(|at| at.elapsed() < contact_timeout)
     }
 
     /// Watches whether this replica is a cluster member yet.
@@ -219,7 +252,11 @@ impl Node {
 
     /// The request traces of the entry at this index, if this replica proposed it recently.
     pub fn traces(&self, index: u64) -> Option<Traces> {
-        self.replica.telemetry.traced.get(index).map(|(traces, _)| traces)
+        self.replica
+            .telemetry
+            .traced
+            .get(index)
+            .map(|(traces, _)| traces)
     }
 
     /// This replica's id.
@@ -231,7 +268,9 @@ impl Node {
     pub async fn status(&self) -> Status {
         let replica = &self.replica;
         let applied = *replica.applied.borrow();
-        let rules_hold = replica.store.read(|ledger| ledger.tables().settings().rules_hold);
+        let rules_hold = replica
+            .store
+            .read(|ledger| ledger.tables().settings().rules_hold);
         let mut status = Status {
             cluster: replica.peers.cluster(),
             node: replica.node_id(),
@@ -244,13 +283,20 @@ impl Node {
             last_log: None,
             committed: None,
             applied: applied.index(),
-            snapshot: replica.snapshots.newest().and_then(|(meta, _)| meta.last_log_id).map(|id| id.index),
+            snapshot: replica
+                .snapshots
+                .newest()
+                .and_then(|(meta, _)| meta.last_log_id)
+                .map(|id| id.index),
             purged: replica.log.purged().map(|id| id.index),
             revision: applied.revision,
-            rules: replica.builds.rules_status(applied.rules, rules_hold, &replica.rollback_window),
+            rules: replica
+                .builds
+                .rules_status(applied.rules, rules_hold, &replica.rollback_window),
             log_bytes: replica.log.disk_bytes(),
             clock_skew_ms: applied.stamped.map(|(ledger, since)| {
-                let ledger = i128::from(ledger) + i128::try_from(since.elapsed().as_millis()).unwrap_or(0);
+                let ledger =
+                    i128::from(ledger) + i128::try_from(since.elapsed().as_millis()).unwrap_or(0);
                 i64::try_from(i128::from(wall_clock_ms()) - ledger).unwrap_or(i64::MAX)
             }),
             free_bytes: replica.disk.free_bytes().unwrap_or(0),
@@ -262,8 +308,12 @@ impl Node {
             members: Vec::new(),
         };
         if let Some(running) = replica.running() {
-            status.committed =
-                running.raft.with_raft_state(|state| state.committed.map(|id| id.index)).await.ok().flatten();
+            status.committed = running
+                .raft
+                .with_raft_state(|state| state.committed.map(|id| id.index))
+                .await
+                .ok()
+                .flatten();
             self.fill_raft_status(running, &mut status);
         }
         status
@@ -271,7 +321,10 @@ impl Node {
 
     fn fill_raft_status(&self, running: &Running, status: &mut Status) {
         let term = running.raft.metrics().borrow().current_term;
-        let has_lease = running.leadership.lease_end(term).is_some_and(|end| Instant::now() < end);
+        let has_lease = running
+            .leadership
+            .lease_end(term)
+            .is_some_and(|end| Instant::now() < end);
         let metrics = running.raft.metrics();
         let metrics = metrics.borrow();
         status.role = match metrics.state {
@@ -288,12 +341,20 @@ impl Node {
         status.last_log = metrics.last_log_index;
         let membership = metrics.membership_config.membership();
         for (node, member) in membership.nodes() {
-            let id = MemberId { node: *node, name: member.name.clone(), address: member.address.clone() };
-            let leader = metrics.current_leader == Some(*node) && (*node != metrics.id || has_lease);
+            let id = MemberId {
+                node: *node,
+                name: member.name.clone(),
+                address: member.address.clone(),
+            };
+            let leader =
+                metrics.current_leader == Some(*node) && (*node != metrics.id || has_lease);
             if leader {
                 status.leader = Some(id.clone());
             }
-            let matched = metrics.replication.as_ref().and_then(|all| all.get(node).copied().flatten());
+            let matched = metrics
+                .replication
+                .as_ref()
+                .and_then(|all| all.get(node).copied().flatten());
             status.members.push(MemberStatus {
                 id,
                 voter: membership.voter_ids().any(|voter| voter == *node),
@@ -304,7 +365,9 @@ impl Node {
                 diverged: running.comparison.has_diverged(*node),
             });
         }
-        status.members.sort_by(|a, b| (&a.id.name, a.id.node).cmp(&(&b.id.name, b.id.node)));
+        status
+            .members
+            .sort_by(|a, b| (&a.id.name, a.id.node).cmp(&(&b.id.name, b.id.node)));
     }
 
     /// The members by name, as this replica sees them.
@@ -314,62 +377,114 @@ impl Node {
 
     /// Replaces the named member, whose data is lost, with an empty replica. That replica is at `address`, or at the
     /// lost member's address if that is `None`.
-    pub async fn replace(&self, name: &str, address: Option<&str>, deadline: Instant) -> Result<(), MemberError> {
-        self.change(MemberChange::Replace(name.to_owned(), address.map(str::to_owned)), deadline).await
+    pub async fn replace(
+        &self,
+        name: &str,
+        address: Option<&str>,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
+        self.change(
+            MemberChange::Replace(name.to_owned(), address.map(str::to_owned)),
+            deadline,
+        )
+        .await
     }
 
     /// Adds the empty replica of this name at this address as a learner.
-    pub async fn add_learner(&self, name: &str, address: &str, deadline: Instant) -> Result<(), MemberError> {
-        self.change(MemberChange::AddLearner(name.to_owned(), address.to_owned()), deadline).await
+    pub async fn add_learner(
+        &self,
+        name: &str,
+        address: &str,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
+        self.change(
+            MemberChange::AddLearner(name.to_owned(), address.to_owned()),
+            deadline,
+        )
+        .await
     }
 
     /// Makes the learner of this name a voter.
     pub async fn promote(&self, name: &str, deadline: Instant) -> Result<(), MemberError> {
-        self.change(MemberChange::Promote(name.to_owned()), deadline).await
+        self.change(MemberChange::Promote(name.to_owned()), deadline)
+            .await
     }
 
     /// Changes the address of the member of this name, which listens there already.
-    pub async fn update(&self, name: &str, address: &str, deadline: Instant) -> Result<(), MemberError> {
-        self.change(MemberChange::Update(name.to_owned(), address.to_owned()), deadline).await
+    pub async fn update(
+        &self,
+        name: &str,
+        address: &str,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
+        self.change(
+            MemberChange::Update(name.to_owned(), address.to_owned()),
+            deadline,
+        )
+        .await
     }
 
     /// Removes the member of this name. If it is the leader, it transfers leadership first.
     pub async fn remove(&self, name: &str, deadline: Instant) -> Result<(), MemberError> {
-        self.change(MemberChange::Remove(name.to_owned()), deadline).await
+        self.change(MemberChange::Remove(name.to_owned()), deadline)
+            .await
     }
 
     /// Transfers leadership to the voter of this name, or to the one whose log is the most advanced.
-    pub async fn transfer_leadership(&self, to: Option<&str>, deadline: Instant) -> Result<(), MemberError> {
-        self.change(MemberChange::Transfer(to.map(str::to_owned)), deadline).await
+    pub async fn transfer_leadership(
+        &self,
+        to: Option<&str>,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
+        self.change(MemberChange::Transfer(to.map(str::to_owned)), deadline)
+            .await
     }
 
     /// Changes the membership or transfers leadership. A follower forwards the request to the leader.
     pub async fn change(&self, change: MemberChange, deadline: Instant) -> Result<(), MemberError> {
         if let Some(running) = self.replica.running() {
-            return running.member_changes.submit_change(&change, deadline).await;
+            return running
+                .member_changes
+                .submit_change(&change, deadline)
+                .await;
         }
         let config = &self.replica.config;
-        let others = config.initial_members.iter().filter(|(name, _)| *name != config.name);
+        let others = config
+            .initial_members
+            .iter()
+            .filter(|(name, _)| *name != config.name);
         let others: Vec<_> = others.map(|(_, address)| address.clone()).collect();
         forward_from_non_member(&self.replica.join_client(), &others, &change, deadline).await
     }
 
     pub(super) fn changer_if_leader(&self) -> Option<&MemberChanger> {
         let running = self.replica.running()?;
-        running.leadership.term().map(|_| &*running.member_changes.changer)
+        running
+            .leadership
+            .term()
+            .map(|_| &*running.member_changes.changer)
     }
 
     /// Whether the disk has space for another snapshot. One that fills the disk would stop the replica at its next
     /// write.
     pub fn has_room_for_snapshot(&self) -> bool {
-        self.replica.snapshots.has_room(&self.replica.disk, self.replica.config.disk_watermark)
+        self.replica
+            .snapshots
+            .has_room(&self.replica.disk, self.replica.config.disk_watermark)
     }
 
     /// Triggers a snapshot, whether one is due or not. It is written after this returns.
     pub async fn take_snapshot(&self) -> Result<(), ReadError> {
-        let not_ready = || ReadError::NotReady { why: self.replica.not_ready_reason() };
+        let not_ready = || ReadError::NotReady {
+            why: self.replica.not_ready_reason(),
+        };
         let running = self.replica.running().ok_or_else(not_ready)?;
-        running.raft.trigger().snapshot().await.map_err(|_| ReadError::Stopping)
+        running
+            .raft
+            .trigger()
+            .snapshot()
+            .await
+            .map_err(|_| ReadError::Stopping)
     }
 
     /// The file of the newest snapshot. It stays until two newer ones are there.
@@ -379,7 +494,9 @@ impl Node {
 
     /// A batch of applied entries, starting at `first`. `None` if that entry is purged, or not applied yet.
     pub async fn log_segment(&self, first: u64) -> Result<Option<Segment>, Error> {
-        let Some(applied) = self.applied_index() else { return Ok(None) };
+        let Some(applied) = self.applied_index() else {
+            return Ok(None);
+        };
         let log = self.replica.log.clone();
         let read = tokio::task::spawn_blocking(move || Segment::read(&log, first, applied)).await;
         read.map_err(|error| Error::Store(error.to_string()))?
@@ -387,7 +504,9 @@ impl Node {
 
     /// Compares the rows of all members at one new entry, on the leader. A member that differs from the majority stops.
     pub async fn compare(&self, deadline: Instant) -> Result<CompareResponse, ReadError> {
-        let not_ready = || ReadError::NotReady { why: self.replica.not_ready_reason() };
+        let not_ready = || ReadError::NotReady {
+            why: self.replica.not_ready_reason(),
+        };
         let running = self.replica.running().ok_or_else(not_ready)?;
         // This waits for a leader.
         running.reads.wait_until_linearizable(deadline).await?;
@@ -395,7 +514,9 @@ impl Node {
             .comparison
             .compare_rows_or_forward(deadline)
             .await
-            .map_err(|error| ReadError::NotReady { why: error.to_string() })
+            .map_err(|error| ReadError::NotReady {
+                why: error.to_string(),
+            })
     }
 
     /// Stops the replica. It refuses new proposals, waits for those in flight, and transfers leadership first if it
@@ -404,11 +525,20 @@ impl Node {
         if let Some(running) = self.replica.running() {
             if running.leadership.term().is_some() {
                 // If this fails, so does the transfer below, which says why.
-                drop(running.member_changes.changer.transfer.wait_until_free_to_vote(deadline).await);
+                drop(
+                    running
+                        .member_changes
+                        .changer
+                        .transfer
+                        .wait_until_free_to_vote(deadline)
+                        .await,
+                );
             }
             // The successor of a transfer that has begun needs this replica's vote.
             let heartbeat = self.replica.config.timings.heartbeat;
-            while running.leadership.is_transferring() && pause_before_retry(heartbeat, deadline).await {}
+            while running.leadership.is_transferring()
+                && pause_before_retry(heartbeat, deadline).await
+            {}
         }
         self.replica.lifecycle.request_stop();
         if let Some(running) = self.replica.running()
@@ -416,8 +546,10 @@ impl Node {
         {
             running.group_commit.drain(deadline).await;
             if running.members.voters().len() > 1
-                && let Err(error) =
-                    running.member_changes.apply_as_leader(&MemberChange::Transfer(None), deadline).await
+                && let Err(error) = running
+                    .member_changes
+                    .apply_as_leader(&MemberChange::Transfer(None), deadline)
+                    .await
             {
                 tracing::warn!(%error, "stopping without transferring leadership");
             }
@@ -430,7 +562,8 @@ impl Node {
         self.replica.lifecycle.request_stop();
         // openraft stops last, because any later call to it would make it log errors.
         self.replica.lifecycle.mark_closed();
-        let appending = tokio::time::timeout(APPEND_DRAIN_TIMEOUT, self.replica.appending.lock()).await;
+        let appending =
+            tokio::time::timeout(APPEND_DRAIN_TIMEOUT, self.replica.appending.lock()).await;
         self.replica.tasks.abort_all().await;
         if let Some(running) = self.replica.running()
             && let Err(error) = running.raft.shutdown().await

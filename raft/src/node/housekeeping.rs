@@ -38,33 +38,54 @@ impl Housekeeping {
             let term = *leads.borrow();
             self.poll_members(term).await;
             if self.leadership.term().is_some() {
-                self.changer.finish_abandoned_change(Instant::now() + self.timings.election_max).await;
-                self.changer.update_own_address(Instant::now() + self.timings.election_max).await;
+                self.changer
+                    .finish_abandoned_change(Instant::now() + self.timings.election_max)
+                    .await;
+                self.changer
+                    .update_own_address(Instant::now() + self.timings.election_max)
+                    .await;
             }
             tokio::time::sleep(self.timings.housekeeping).await;
         }
     }
 
     async fn check_local_disk(&self) {
-        let Some(free) = self.disk.free_bytes() else { return };
+        let Some(free) = self.disk.free_bytes() else {
+            return;
+        };
         self.watermark.set_own_free_bytes(free);
         let (reserve, watermark) = (self.reserve.clone(), self.watermark.bytes());
         // This may write the reserve's megabytes, which would block the runtime's other tasks. It cannot panic.
-        drop(tokio::task::spawn_blocking(move || reserve.release_or_restore(free, watermark)).await);
+        drop(
+            tokio::task::spawn_blocking(move || reserve.release_or_restore(free, watermark)).await,
+        );
     }
 
     /// Polls all members on the leader. On a follower, clears the results of earlier polls.
     async fn poll_members(&self, term: Option<u64>) {
-        let reports = if term.is_some() { self.poller.poll_all().await } else { BTreeMap::new() };
+        let reports = if term.is_some() {
+            self.poller.poll_all().await
+        } else {
+            BTreeMap::new()
+        };
         let voters = || reports.iter().filter(|(_, report)| report.voter);
-        self.watermark
-            .set_voter_space(voters().map(|(node, report)| (*node, (report.name.clone(), report.free))).collect());
+        self.watermark.set_voter_space(
+            voters()
+                .map(|(node, report)| (*node, (report.name.clone(), report.free)))
+                .collect(),
+        );
         self.builds.update_from_reports(&reports);
         self.comparison
-            .compare_digests(&voters().map(|(node, report)| (*node, report.checkpoints.clone())).collect())
+            .compare_digests(
+                &voters()
+                    .map(|(node, report)| (*node, report.checkpoints.clone()))
+                    .collect(),
+            )
             .await;
         if let Some(term) = term {
-            self.version_upgrader.raise_if_supported(term, &reports).await;
+            self.version_upgrader
+                .raise_if_supported(term, &reports)
+                .await;
         }
     }
 }

@@ -17,12 +17,18 @@ pub struct MemberRepair {
 impl MemberRepair {
     /// A member counts as empty or unreachable once it has been so for `grace`.
     pub fn new(node: Node, grace: Duration) -> MemberRepair {
-        MemberRepair { node, planner: RepairPlanner::new(grace) }
+        MemberRepair {
+            node,
+            planner: RepairPlanner::new(grace),
+        }
     }
 
     /// Observes the members, and replaces one if that is due. Call it several times in each grace period.
     #[inline(never)]
     pub fn run_round(&mut self) -> BoxFuture<'_, RepairRound> {
-        Box::pin(repair_members(&mut self.planner, self.node.changer_if_leader()))
+        Box::pin(repair_members(
+            &mut self.planner,
+            self.node.changer_if_leader(),
+        ))
     }
 }

@@ -21,8 +21,13 @@ pub(super) async fn set_aside_if_removed(config: &NodeConfig) -> Result<bool, Er
 
     match Identity::load(data_dir)?.zip(ClusterRecord::load(data_dir)?) {
         Some((identity, record)) if is_removal_confirmed(config, &identity, &record).await => {
-            let removal = format!("{} was removed from Raft cluster {}", identity.name, record.cluster);
-            Marker::Removed.write(data_dir, &removal).map_err(Error::io("write", data_dir))?;
+            let removal = format!(
+                "{} was removed from Raft cluster {}",
+                identity.name, record.cluster
+            );
+            Marker::Removed
+                .write(data_dir, &removal)
+                .map_err(Error::io("write", data_dir))?;
         }
         // A crash has interrupted the move.
         None if Marker::Removed.read(data_dir)?.is_some() => {}
@@ -38,16 +43,32 @@ pub(super) async fn set_aside_if_removed(config: &NodeConfig) -> Result<bool, Er
 ///
 /// One of them alone may lag behind the addition of that ID. And without a majority, even obsolete data must stay: if
 /// all replicas were empty, they would bootstrap a new cluster.
-async fn is_removal_confirmed(config: &NodeConfig, identity: &Identity, record: &ClusterRecord) -> bool {
+async fn is_removal_confirmed(
+    config: &NodeConfig,
+    identity: &Identity,
+    record: &ClusterRecord,
+) -> bool {
     let peers = Peers::new(config.connect.clone(), config.timings.connect);
-    let client = JoinClient { peers, token: config.cluster_token.clone(), timings: config.timings.clone() };
-    let others = config.initial_members.iter().filter(|(name, _)| *name != config.name);
+    let client = JoinClient {
+        peers,
+        token: config.cluster_token.clone(),
+        timings: config.timings.clone(),
+    };
+    let others = config
+        .initial_members
+        .iter()
+        .filter(|(name, _)| *name != config.name);
     let answers = join_all(others.map(|(_, address)| client.identify(address))).await;
 
-    let of_cluster = answers.into_iter().flatten().filter(|answer| answer.cluster == record.cluster.0);
-    let memberships = of_cluster.filter_map(|answer| wire::decode_membership(&answer.membership).ok());
-    let confirmations =
-        memberships.filter(|it| it.log_id().is_some() && it.membership().get_node(&identity.node).is_none()).count();
+    let of_cluster = answers
+        .into_iter()
+        .flatten()
+        .filter(|answer| answer.cluster == record.cluster.0);
+    let memberships =
+        of_cluster.filter_map(|answer| wire::decode_membership(&answer.membership).ok());
+    let confirmations = memberships
+        .filter(|it| it.log_id().is_some() && it.membership().get_node(&identity.node).is_none())
+        .count();
 
     confirmations > config.initial_members.len() / 2
 }

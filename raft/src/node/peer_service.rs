@@ -35,7 +35,9 @@ pub struct PeerService {
 const TIMEOUT_MAX: Duration = Duration::from_mins(5);
 
 fn expect_running(replica: &Replica) -> &Running {
-    replica.running().expect("`check` returns only replicas that belong to a group")
+    replica
+        .running()
+        .expect("`check` returns only replicas that belong to a group")
 }
 
 fn deadline_from_timeout(timeout_ms: u64) -> Instant {
@@ -44,11 +46,16 @@ fn deadline_from_timeout(timeout_ms: u64) -> Instant {
 
 impl PeerService {
     pub(crate) fn new(replica: &Arc<Replica>) -> PeerService {
-        PeerService { replica: Arc::downgrade(replica) }
+        PeerService {
+            replica: Arc::downgrade(replica),
+        }
     }
 
     fn replica(&self) -> Result<Arc<Replica>, Status> {
-        let replica = self.replica.upgrade().filter(|replica| !replica.lifecycle.is_closed());
+        let replica = self
+            .replica
+            .upgrade()
+            .filter(|replica| !replica.lifecycle.is_closed());
         replica.ok_or_else(|| Status::failed_precondition("this replica has stopped"))
     }
 
@@ -69,7 +76,9 @@ impl PeerService {
         let node = replica.node_id();
         if route.target != node {
             let meant = route.target;
-            return Err(Status::failed_precondition(format!("meant for replica {meant:016x}; this is {node:016x}")));
+            return Err(Status::failed_precondition(format!(
+                "meant for replica {meant:016x}; this is {node:016x}"
+            )));
         }
         Ok(replica)
     }
@@ -82,11 +91,14 @@ impl PeerService {
         parts: &mut Streaming<pb::SnapshotPart>,
         file: &SnapshotFile,
     ) -> Result<SnapshotMeta, Status> {
-        let failed = |error: std::io::Error| Status::internal(format!("{}: {error}", file.path.display()));
+        let failed =
+            |error: std::io::Error| Status::internal(format!("{}: {error}", file.path.display()));
         // The file, and the store that is made of it. Without room for both, the disk would be full for the log, too.
         let (wanted, free) = (head.size.saturating_mul(2), replica.disk.free_bytes());
         if free.is_some_and(|free| free < wanted) {
-            return Err(Status::resource_exhausted(format!("{wanted} bytes needed for a snapshot, {free:?} free")));
+            return Err(Status::resource_exhausted(format!(
+                "{wanted} bytes needed for a snapshot, {free:?} free"
+            )));
         }
         let mut out = tokio::fs::File::create(&file.path).await.map_err(failed)?;
         let (mut received, mut unsynced) = (0, 0);
@@ -106,11 +118,16 @@ impl PeerService {
             }
         }
         if received != head.size {
-            return Err(Status::data_loss(format!("{received} bytes of {}", head.size)));
+            return Err(Status::data_loss(format!(
+                "{received} bytes of {}",
+                head.size
+            )));
         }
         out.sync_all().await.map_err(failed)?;
         let path = file.path.clone();
-        let checked = tokio::task::spawn_blocking(move || verify_snapshot(&path, "the leader's snapshot")).await;
+        let checked =
+            tokio::task::spawn_blocking(move || verify_snapshot(&path, "the leader's snapshot"))
+                .await;
         let meta = checked.map_err(|error| Status::internal(error.to_string()))?;
         let meta = meta.map_err(|error| {
             if error.needs_newer_build() {
@@ -118,10 +135,14 @@ impl PeerService {
             }
             Status::data_loss(error.to_string())
         })?;
-        let (last_log, membership) =
-            (head.last_log.as_ref().map(wire::decode_log_id), wire::decode_membership(&head.membership)?);
+        let (last_log, membership) = (
+            head.last_log.as_ref().map(wire::decode_log_id),
+            wire::decode_membership(&head.membership)?,
+        );
         if (meta.last_log_id, &meta.last_membership) != (last_log, &membership) {
-            return Err(Status::data_loss("the snapshot's last entry or membership does not match its header"));
+            return Err(Status::data_loss(
+                "the snapshot's last entry or membership does not match its header",
+            ));
         }
         Ok(meta)
     }
@@ -129,17 +150,25 @@ impl PeerService {
 
 #[tonic::async_trait]
 impl pb::peer_server::Peer for PeerService {
-    async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
+    async fn vote(
+        &self,
+        request: Request<pb::VoteRequest>,
+    ) -> Result<Response<pb::VoteResponse>, Status> {
         let request = request.into_inner();
         let replica = self.check_route(request.route)?;
         let running = expect_running(&replica);
         if running.pre_vote.has_just_started() {
             return Err(Status::unavailable(JUST_STARTED_REASON));
         }
-        let response = running.pre_vote.handle_vote_request(wire::decode_vote_request(&request)?).await;
+        let response = running
+            .pre_vote
+            .handle_vote_request(wire::decode_vote_request(&request)?)
+            .await;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
         if response.vote_granted {
-            running.leadership.give_up_lease(response.vote.leader_id.term);
+            running
+                .leadership
+                .give_up_lease(response.vote.leader_id.term);
         }
         Ok(Response::new(wire::encode_vote_response(&response)))
     }
@@ -151,11 +180,19 @@ impl pb::peer_server::Peer for PeerService {
         let request = request.into_inner();
         let replica = self.check_route(request.route)?;
         let last_log = request.last_log.as_ref().map(wire::decode_log_id);
-        let why_not = expect_running(&replica).pre_vote.rejection_reason(last_log).unwrap_or_default();
-        Ok(Response::new(pb::WouldVoteResponse { why_not: why_not.to_owned() }))
+        let why_not = expect_running(&replica)
+            .pre_vote
+            .rejection_reason(last_log)
+            .unwrap_or_default();
+        Ok(Response::new(pb::WouldVoteResponse {
+            why_not: why_not.to_owned(),
+        }))
     }
 
-    async fn append(&self, request: Request<pb::AppendRequest>) -> Result<Response<pb::AppendResponse>, Status> {
+    async fn append(
+        &self,
+        request: Request<pb::AppendRequest>,
+    ) -> Result<Response<pb::AppendResponse>, Status> {
         let (request, received) = (request.into_inner(), Instant::now());
         let replica = self.check_route(request.route)?;
         let running = expect_running(&replica);
@@ -165,7 +202,11 @@ impl pb::peer_server::Peer for PeerService {
         }
         let (millis, progress) = (request.leader_ms, request.progress);
         let request = wire::decode_append_request(request)?;
-        let leader_time = LeaderTime { term: request.vote.leader_id.term, millis, received };
+        let leader_time = LeaderTime {
+            term: request.vote.leader_id.term,
+            millis,
+            received,
+        };
         // If the disk is slow, the leader times out an append and resends it while openraft still handles the first. So
         // the first runs to completion in its own task, and the next one waits for it.
         let appending = replica.appending.clone().lock_owned().await;
@@ -175,19 +216,29 @@ impl pb::peer_server::Peer for PeerService {
         let answered = tokio::spawn(async move {
             let _appending = appending;
             let response = raft.append_entries(request).await;
-            if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_))) {
+            if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_)))
+            {
                 contact.set_leader_time(leader_time);
                 contact.record_contact(Instant::now());
             }
             response
         });
-        let response = answered.await.map_err(|error| Status::internal(error.to_string()))?;
+        let response = answered
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
-        if let Some(progress) = progress.filter(|_| !matches!(response, AppendEntriesResponse::HigherVote(_))) {
+        if let Some(progress) =
+            progress.filter(|_| !matches!(response, AppendEntriesResponse::HigherVote(_)))
+        {
             let applied = replica.applied.borrow().index();
-            replica.contact.set_leader_applied(progress.applied, progress.answered, applied);
+            replica
+                .contact
+                .set_leader_applied(progress.applied, progress.answered, applied);
         }
-        Ok(Response::new(wire::encode_append_response(&response, replica.contact.clock(Instant::now()))))
+        Ok(Response::new(wire::encode_append_response(
+            &response,
+            replica.contact.clock(Instant::now()),
+        )))
     }
 
     async fn snapshot(
@@ -197,7 +248,9 @@ impl pb::peer_server::Peer for PeerService {
         let mut parts = request.into_inner();
         let first = parts.message().await?.and_then(|part| part.part);
         let Some(pb::snapshot_part::Part::Head(head)) = first else {
-            return Err(Status::invalid_argument("a snapshot must begin with its header"));
+            return Err(Status::invalid_argument(
+                "a snapshot must begin with its header",
+            ));
         };
         let replica = self.check_route(head.route)?;
         let running = expect_running(&replica);
@@ -211,18 +264,29 @@ impl pb::peer_server::Peer for PeerService {
         // deposed: it holds committed entries only.
         let applied = replica.applied.borrow().index();
         let (snapshots, kept_meta) = (replica.snapshots.clone(), meta.clone());
-        let kept = tokio::task::spawn_blocking(move || snapshots.keep(&file, &kept_meta, applied)).await;
-        let kept = kept.map_err(|panicked| Error::Store(panicked.to_string())).flatten();
+        let kept =
+            tokio::task::spawn_blocking(move || snapshots.keep(&file, &kept_meta, applied)).await;
+        let kept = kept
+            .map_err(|panicked| Error::Store(panicked.to_string()))
+            .flatten();
         let file = kept.map_err(|error| Status::internal(error.to_string()))?;
         // There is nothing left to remove under the previous name.
         drop(part);
-        let snapshot = Snapshot { meta, snapshot: Box::new(file) };
+        let snapshot = Snapshot {
+            meta,
+            snapshot: Box::new(file),
+        };
         let response = running.raft.install_full_snapshot(vote, snapshot).await;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(Response::new(pb::SnapshotResponse { ballot: Some(wire::encode_vote(&response.vote)) }))
+        Ok(Response::new(pb::SnapshotResponse {
+            ballot: Some(wire::encode_vote(&response.vote)),
+        }))
     }
 
-    async fn propose(&self, request: Request<pb::ProposeRequest>) -> Result<Response<pb::ProposeResponse>, Status> {
+    async fn propose(
+        &self,
+        request: Request<pb::ProposeRequest>,
+    ) -> Result<Response<pb::ProposeResponse>, Status> {
         use pb::propose_response::{Applied, Result as Answer};
         let request = request.into_inner();
         let replica = self.check_route(request.route)?;
@@ -230,26 +294,43 @@ impl pb::peer_server::Peer for PeerService {
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let bytes = request.commands.len();
         let latest = Instant::now() + TIMEOUT_MAX;
-        let deadline = replica.started.checked_add(Duration::from_millis(request.deadline_ms));
+        let deadline = replica
+            .started
+            .checked_add(Duration::from_millis(request.deadline_ms));
         let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
         let running = expect_running(&replica);
         let proposed = if running.leadership.term() == Some(request.term) {
-            running.proposer.propose_encoded(Arc::new(commands), bytes, deadline).await
+            running
+                .proposer
+                .propose_encoded(Arc::new(commands), bytes, deadline)
+                .await
         } else {
             // The deadline is a time of another leader's clock, or of this replica's before it was restarted.
             Err(ProposeError::NotLeader { leader: None })
         };
         let result = match proposed {
-            Ok(Proposed { index, term, outcomes }) => match codec::encode(Kind::Outcomes, &outcomes) {
-                Ok(outcomes) => Answer::Applied(Applied { index, term, outcomes: outcomes.into() }),
+            Ok(Proposed {
+                index,
+                term,
+                outcomes,
+            }) => match codec::encode(Kind::Outcomes, &outcomes) {
+                Ok(outcomes) => Answer::Applied(Applied {
+                    index,
+                    term,
+                    outcomes: outcomes.into(),
+                }),
                 // The commands are applied, but their outcomes are too long for an answer.
                 Err(error) => {
-                    Answer::Refused(refusal::encode_propose_error(&ProposeError::Unknown { why: error.to_string() }))
+                    Answer::Refused(refusal::encode_propose_error(&ProposeError::Unknown {
+                        why: error.to_string(),
+                    }))
                 }
             },
             Err(error) => Answer::Refused(refusal::encode_propose_error(&error)),
         };
-        Ok(Response::new(pb::ProposeResponse { result: Some(result) }))
+        Ok(Response::new(pb::ProposeResponse {
+            result: Some(result),
+        }))
     }
 
     async fn read_index(
@@ -262,20 +343,35 @@ impl pb::peer_server::Peer for PeerService {
         let running = expect_running(&replica);
         let result = if running.leadership.term().is_none() {
             let leader = running.members.remote_leader().map(|(node, _)| node);
-            Answer::Refused(refusal::encode_propose_error(&ProposeError::NotLeader { leader }))
+            Answer::Refused(refusal::encode_propose_error(&ProposeError::NotLeader {
+                leader,
+            }))
         } else {
-            match running.reads.confirm_read_index(deadline_from_timeout(request.timeout_ms)).await {
+            match running
+                .reads
+                .confirm_read_index(deadline_from_timeout(request.timeout_ms))
+                .await
+            {
                 Ok(index) => Answer::Index(index),
-                Err(ReadError::Stopping) => Answer::Refused(refusal::encode_propose_error(&ProposeError::Stopping)),
+                Err(ReadError::Stopping) => {
+                    Answer::Refused(refusal::encode_propose_error(&ProposeError::Stopping))
+                }
                 Err(error) => {
-                    Answer::Refused(refusal::encode_propose_error(&ProposeError::Deadline { why: error.to_string() }))
+                    Answer::Refused(refusal::encode_propose_error(&ProposeError::Deadline {
+                        why: error.to_string(),
+                    }))
                 }
             }
         };
-        Ok(Response::new(pb::ReadIndexResponse { result: Some(result) }))
+        Ok(Response::new(pb::ReadIndexResponse {
+            result: Some(result),
+        }))
     }
 
-    async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Result<Response<pb::IdentifyResponse>, Status> {
+    async fn identify(
+        &self,
+        request: Request<pb::IdentifyRequest>,
+    ) -> Result<Response<pb::IdentifyResponse>, Status> {
         let replica = self.replica()?;
         bootstrap::check_token(&replica, &request.into_inner().token)?;
         Ok(Response::new(pb::IdentifyResponse {
@@ -292,7 +388,10 @@ impl pb::peer_server::Peer for PeerService {
         }))
     }
 
-    async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
+    async fn join(
+        &self,
+        request: Request<pb::JoinRequest>,
+    ) -> Result<Response<pb::JoinResponse>, Status> {
         let request = request.into_inner();
         let replica = self.replica()?;
         bootstrap::check_token(&replica, &request.token)?;
@@ -300,7 +399,10 @@ impl pb::peer_server::Peer for PeerService {
         Ok(Response::new(pb::JoinResponse {}))
     }
 
-    async fn elect(&self, request: Request<pb::ElectRequest>) -> Result<Response<pb::ElectResponse>, Status> {
+    async fn elect(
+        &self,
+        request: Request<pb::ElectRequest>,
+    ) -> Result<Response<pb::ElectResponse>, Status> {
         let request = request.into_inner();
         let replica = self.check_route(request.route)?;
         let running = expect_running(&replica);
@@ -311,36 +413,62 @@ impl pb::peer_server::Peer for PeerService {
         // Only the leader that has stepped down can release this replica from its lease. The replica must not respond
         // to another leader between this check and the election.
         let _appending = replica.appending.lock().await;
-        let followed = running.raft.with_raft_state(|state| state.vote_ref().leader_id).await;
+        let followed = running
+            .raft
+            .with_raft_state(|state| state.vote_ref().leader_id)
+            .await;
         if followed.map_err(|error| Status::unavailable(error.to_string()))? != resigned {
-            return Err(Status::failed_precondition("this replica has seen another leader or candidate"));
+            return Err(Status::failed_precondition(
+                "this replica has seen another leader or candidate",
+            ));
         }
         let asked = running.raft.trigger().elect().await;
         asked.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(pb::ElectResponse {}))
     }
 
-    async fn space(&self, request: Request<pb::SpaceRequest>) -> Result<Response<pb::SpaceResponse>, Status> {
+    async fn space(
+        &self,
+        request: Request<pb::SpaceRequest>,
+    ) -> Result<Response<pb::SpaceResponse>, Status> {
         let replica = self.check_route(request.into_inner().route)?;
-        let space = pb::Space { name: replica.config.name.clone(), free_bytes: replica.disk.free_bytes() };
+        let space = pb::Space {
+            name: replica.config.name.clone(),
+            free_bytes: replica.disk.free_bytes(),
+        };
         let checkpoints = wire::encode_checkpoints(&replica.checkpoints.digests_by_index());
-        let (build, steady_clock_ms) = (Some(wire::encode_own_build()), replica.clock.now_if_steady());
-        Ok(Response::new(pb::SpaceResponse { space: Some(space), build, checkpoints, steady_clock_ms }))
+        let (build, steady_clock_ms) = (
+            Some(wire::encode_own_build()),
+            replica.clock.now_if_steady(),
+        );
+        Ok(Response::new(pb::SpaceResponse {
+            space: Some(space),
+            build,
+            checkpoints,
+            steady_clock_ms,
+        }))
     }
 
-    async fn differs(&self, request: Request<pb::DiffersRequest>) -> Result<Response<pb::DiffersResponse>, Status> {
+    async fn differs(
+        &self,
+        request: Request<pb::DiffersRequest>,
+    ) -> Result<Response<pb::DiffersResponse>, Status> {
         let request = request.into_inner();
         let replica = self.check_route(request.route)?;
         if let Some(other) = request.other {
-            expect_running(&replica).comparison.record_divergence(other, request.rows);
+            expect_running(&replica)
+                .comparison
+                .record_divergence(other, request.rows);
             return Ok(Response::new(pb::DiffersResponse {}));
         }
         if !request.rows.is_empty() {
-            expect_running(&replica).comparison.stop_as_diverged(request.rows);
+            expect_running(&replica)
+                .comparison
+                .stop_as_diverged(request.rows);
             return Ok(Response::new(pb::DiffersResponse {}));
         }
-        let digest =
-            wire::decode_digest(&request.digest).ok_or_else(|| Status::invalid_argument("digest must be 16 bytes"))?;
+        let digest = wire::decode_digest(&request.digest)
+            .ok_or_else(|| Status::invalid_argument("digest must be 16 bytes"))?;
         expect_running(&replica).comparison.verify_own_digest(
             request.index,
             digest,
@@ -349,23 +477,40 @@ impl pb::peer_server::Peer for PeerService {
         Ok(Response::new(pb::DiffersResponse {}))
     }
 
-    async fn compare(&self, request: Request<pb::CompareRequest>) -> Result<Response<pb::CompareResponse>, Status> {
+    async fn compare(
+        &self,
+        request: Request<pb::CompareRequest>,
+    ) -> Result<Response<pb::CompareResponse>, Status> {
         let request = request.into_inner();
         let replica = self.check_route(request.route)?;
-        let compared =
-            expect_running(&replica).comparison.compare_rows_as_leader(deadline_from_timeout(request.timeout_ms)).await;
-        compared.map(Response::new).map_err(|error| Status::unavailable(error.to_string()))
+        let compared = expect_running(&replica)
+            .comparison
+            .compare_rows_as_leader(deadline_from_timeout(request.timeout_ms))
+            .await;
+        compared
+            .map(Response::new)
+            .map_err(|error| Status::unavailable(error.to_string()))
     }
 
-    async fn rows(&self, request: Request<pb::RowsRequest>) -> Result<Response<pb::RowsResponse>, Status> {
-        let pb::RowsRequest { route, index, timeout_ms, after } = request.into_inner();
+    async fn rows(
+        &self,
+        request: Request<pb::RowsRequest>,
+    ) -> Result<Response<pb::RowsResponse>, Status> {
+        let pb::RowsRequest {
+            route,
+            index,
+            timeout_ms,
+            after,
+        } = request.into_inner();
         let replica = self.check_route(route)?;
         let listed = expect_running(&replica)
             .comparison
             .rows
             .list_local_rows(index, after, deadline_from_timeout(timeout_ms))
             .await;
-        listed.map(Response::new).map_err(|error| Status::unavailable(error.to_string()))
+        listed
+            .map(Response::new)
+            .map_err(|error| Status::unavailable(error.to_string()))
     }
 
     async fn change_members(
@@ -375,16 +520,26 @@ impl pb::peer_server::Peer for PeerService {
         let request = request.into_inner();
         let replica = self.check_route(request.route)?;
         let running = expect_running(&replica);
-        let change = request.change.ok_or_else(|| Status::invalid_argument("change is missing"))?;
+        let change = request
+            .change
+            .ok_or_else(|| Status::invalid_argument("change is missing"))?;
         let deadline = deadline_from_timeout(request.timeout_ms);
         let refused = if running.leadership.term().is_none() {
             let leader = running.members.remote_leader().map(|(node, _)| node);
-            Some(refusal::encode_propose_error(&ProposeError::NotLeader { leader }))
+            Some(refusal::encode_propose_error(&ProposeError::NotLeader {
+                leader,
+            }))
         } else {
-            match running.member_changes.apply_as_leader(&MemberChange::from_wire(change), deadline).await {
+            match running
+                .member_changes
+                .apply_as_leader(&MemberChange::from_wire(change), deadline)
+                .await
+            {
                 Ok(ChangeOutcome::Done) => None,
                 Ok(ChangeOutcome::ByNextLeader) => {
-                    Some(refusal::encode_propose_error(&ProposeError::NotLeader { leader: None }))
+                    Some(refusal::encode_propose_error(&ProposeError::NotLeader {
+                        leader: None,
+                    }))
                 }
                 Err(error) => Some(refusal::encode_member_error(error)),
             }

@@ -25,7 +25,8 @@ use crate::state_machine::StateMachine;
 use crate::status::Phase;
 use crate::storage::applied::{Applied, Position};
 use crate::storage::data_dir::{
-    ClusterRecord, DirLock, Identity, PreviousMembers, ensure_not_first_format, ensure_not_half_restored,
+    ClusterRecord, DirLock, Identity, PreviousMembers, ensure_not_first_format,
+    ensure_not_half_restored,
 };
 use crate::storage::disk::{DataDisk, DiskReserve, Watermark};
 use crate::telemetry::Telemetry;
@@ -100,7 +101,10 @@ impl Replica {
         let group = ClusterRecord::load(&dir)?;
         let log = LogStore::open(&dir.join("log"), &dir.join("log-used"), &config.name)?;
         let log = log.with_writes(config.log_writes);
-        let snapshots = Arc::new(SnapshotDir::open(&dir.join("snapshots"), config.snapshots.keep_files)?);
+        let snapshots = Arc::new(SnapshotDir::open(
+            &dir.join("snapshots"),
+            config.snapshots.keep_files,
+        )?);
         let store = Arc::new(open_store(&dir, &config.name, &log, &snapshots)?);
         let machine = StateMachine::new(store.clone(), snapshots.clone())?;
         let log = log.with_telemetry(machine.telemetry());
@@ -108,8 +112,12 @@ impl Replica {
         // snapshot of what it purges. Only a disk that has lost synced records leaves such a log.
         let newest = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
         if log.last_log_id().max(newest) < machine.subscribe_applied().borrow().log_id {
-            SnapshotBuilder { store: store.clone(), snapshots: snapshots.clone(), telemetry: machine.telemetry() }
-                .build()?;
+            SnapshotBuilder {
+                store: store.clone(),
+                snapshots: snapshots.clone(),
+                telemetry: machine.telemetry(),
+            }
+            .build()?;
         }
         let peers = Peers::new(config.connect.clone(), config.timings.connect);
         if let Some(group) = &group {
@@ -135,7 +143,9 @@ impl Replica {
             clock: WallClock::start(),
             has_prior_state: !log.is_unused(),
             appending: Arc::default(),
-            phase: watch::Sender::new(Phase::Forming { why: "starting".to_owned() }),
+            phase: watch::Sender::new(Phase::Forming {
+                why: "starting".to_owned(),
+            }),
             leader_term: watch::Sender::new(None),
             cluster_record: tokio::sync::Mutex::new(group.clone()),
             machine: Mutex::new(Some(machine)),
@@ -172,7 +182,9 @@ impl Replica {
 
     /// The last committed membership that this replica has applied.
     pub(crate) fn membership(&self) -> StoredMembership {
-        Position::decode(self.store.position().as_deref()).unwrap_or_default().membership
+        Position::decode(self.store.position().as_deref())
+            .unwrap_or_default()
+            .membership
     }
 
     pub(crate) fn duplicate_restore_check(&self) -> DuplicateRestoreCheck {
@@ -202,9 +214,18 @@ impl Replica {
 /// Opens the ledger's store. If the newest snapshot is ahead of it, the snapshot is installed, because openraft 0.9.25
 /// would not do that (`StorageHelper::get_initial_state`). Data of a newer build, in the store or in the log, is an
 /// error and stays as it is.
-pub(crate) fn open_store(data_dir: &Path, name: &str, log: &LogStore, snapshots: &SnapshotDir) -> Result<Store, Error> {
-    let failed = |error| Error::from_store_error(format!("the data in {}", data_dir.display()), error);
-    let options = Options { now_seconds: wall_clock_ms() / 1_000, ..Options::default() };
+pub(crate) fn open_store(
+    data_dir: &Path,
+    name: &str,
+    log: &LogStore,
+    snapshots: &SnapshotDir,
+) -> Result<Store, Error> {
+    let failed =
+        |error| Error::from_store_error(format!("the data in {}", data_dir.display()), error);
+    let options = Options {
+        now_seconds: wall_clock_ms() / 1_000,
+        ..Options::default()
+    };
     let opened = Store::open(&data_dir.join("ledger"), options).map_err(failed)?;
     if let Some(aside) = opened.set_aside {
         let (path, why) = (aside.path.display(), &aside.why);
@@ -216,17 +237,24 @@ pub(crate) fn open_store(data_dir: &Path, name: &str, log: &LogStore, snapshots:
     if let Some((meta, file)) = snapshots.newest()
         && meta.last_log_id > applied
     {
-        tracing::warn!(snapshot = meta.snapshot_id, "the ledger is behind the newest snapshot; installing it");
+        tracing::warn!(
+            snapshot = meta.snapshot_id,
+            "the ledger is behind the newest snapshot; installing it"
+        );
         store.install(&file.path).map_err(failed)?;
         if let Some(last) = meta.last_log_id {
             let committed = applied.map_or(0, |id| id.index);
-            log.purge_to_snapshot(last, committed).map_err(|error| Error::io("write", log.dir())(error))?;
+            log.purge_to_snapshot(last, committed)
+                .map_err(|error| Error::io("write", log.dir())(error))?;
         }
         applied = meta.last_log_id;
     }
     log.check_versions_supported(applied)?;
     match log.purged() {
-        Some(purged) if applied < Some(purged) => Err(Error::LogGap { purged: purged.index, name: name.to_owned() }),
+        Some(purged) if applied < Some(purged) => Err(Error::LogGap {
+            purged: purged.index,
+            name: name.to_owned(),
+        }),
         _ => Ok(store),
     }
 }

@@ -20,7 +20,8 @@ use crate::snapshot::{SnapshotDir, to_raft_meta, verify_snapshot};
 use crate::state_machine::StateMachine;
 use crate::storage::applied::Position;
 use crate::storage::data_dir::{
-    ClusterRecord, DirLock, Identity, Marker, PreviousMembers, ensure_not_first_format, ensure_not_half_restored,
+    ClusterRecord, DirLock, Identity, Marker, PreviousMembers, ensure_not_first_format,
+    ensure_not_half_restored,
 };
 use crate::time::leader_clock::wall_clock_ms;
 use crate::types::{ClusterId, Entry, LogId, Member, Membership, StoredMembership, Vote};
@@ -29,7 +30,15 @@ use crate::types::{ClusterId, Entry, LogId, Member, Membership, StoredMembership
 const NO_PENDING_INSTALL: Option<u64> = Some(u64::MAX);
 
 /// The files that a restore from a snapshot writes to a data directory.
-const RESTORED_FILES: [&str; 7] = ["identity", "group", "former", "log", "log-used", "ledger", "snapshots"];
+const RESTORED_FILES: [&str; 7] = [
+    "identity",
+    "group",
+    "former",
+    "log",
+    "log-used",
+    "ledger",
+    "snapshots",
+];
 
 /// The data directory of one surviving replica, opened for recovery.
 pub struct Remains {
@@ -71,8 +80,10 @@ impl Remains {
     pub fn open(data_dir: &Path, address: Option<String>) -> Result<Remains, Error> {
         ensure_not_first_format(data_dir)?;
         ensure_not_half_restored(data_dir)?;
-        let missing =
-            || Error::Config { key: "data_dir", why: format!("{} has no replica's data", data_dir.display()) };
+        let missing = || Error::Config {
+            key: "data_dir",
+            why: format!("{} has no replica's data", data_dir.display()),
+        };
         let identity = Identity::load(data_dir)?.ok_or_else(missing)?;
         let lock = DirLock::acquire(data_dir)?;
         ensure_not_diverged(data_dir, &identity.name)?;
@@ -90,7 +101,9 @@ impl Remains {
     ) -> Result<Remains, Error> {
         let meta = verify_snapshot(file, &format!("the snapshot {}", file.display()))?;
         let members = meta.last_membership.membership();
-        let name = name.or_else(|| members.nodes().map(|(_, member)| member.name.clone()).min()).unwrap_or_default();
+        let name = name
+            .or_else(|| members.nodes().map(|(_, member)| member.name.clone()).min())
+            .unwrap_or_default();
         if address.is_none() {
             find_member_address(members, &name)?;
         }
@@ -105,7 +118,12 @@ impl Remains {
         Remains::open_locked(data_dir, name, address, lock)
     }
 
-    fn open_locked(data_dir: &Path, name: String, address: Option<String>, lock: DirLock) -> Result<Remains, Error> {
+    fn open_locked(
+        data_dir: &Path,
+        name: String,
+        address: Option<String>,
+        lock: DirLock,
+    ) -> Result<Remains, Error> {
         let log = LogStore::open(&data_dir.join("log"), &data_dir.join("log-used"), &name)?;
         let snapshots = Arc::new(SnapshotDir::open(&data_dir.join("snapshots"), 1)?);
         let store = Arc::new(open_store(data_dir, &name, &log, &snapshots)?);
@@ -123,7 +141,10 @@ impl Remains {
 
     /// Declares that no write is missing: the ledger keeps its revision, and its history gets no gap.
     pub(super) fn assume_lossless(self) -> Remains {
-        Remains { is_lossless: true, ..self }
+        Remains {
+            is_lossless: true,
+            ..self
+        }
     }
 
     /// Summarizes the directory's current contents.
@@ -131,7 +152,11 @@ impl Remains {
         let applied = self.position()?.applied;
         let clock = self.store.read(|ledger| ledger.tables().clock());
         let last = self.log.last_log_id().max(applied);
-        let mut members: Vec<_> = self.members()?.nodes().map(|(_, member)| member.name.clone()).collect();
+        let mut members: Vec<_> = self
+            .members()?
+            .nodes()
+            .map(|(_, member)| member.name.clone())
+            .collect();
         members.sort();
         Ok(Summary {
             name: self.name.clone(),
@@ -149,7 +174,11 @@ impl Remains {
     pub async fn replay(&self, segment: &Segment) -> Result<(), Error> {
         let (wanted, mut entries) = (self.next_index()?, segment.entries()?);
         entries.retain(|entry| entry.log_id.index >= wanted);
-        if let Some(found) = entries.first().map(|entry| entry.log_id.index).filter(|found| *found != wanted) {
+        if let Some(found) = entries
+            .first()
+            .map(|entry| entry.log_id.index)
+            .filter(|found| *found != wanted)
+        {
             return Err(Error::ArchiveGap { wanted, found });
         }
         self.apply(entries).await
@@ -159,7 +188,10 @@ impl Remains {
     /// `raise`. An interrupted restore may be repeated from the start.
     pub async fn found_group(mut self, raise: u64) -> Result<Summary, Error> {
         let members = self.members()?;
-        let address = self.address.take().map_or_else(|| find_member_address(&members, &self.name), Ok)?;
+        let address = self
+            .address
+            .take()
+            .map_or_else(|| find_member_address(&members, &self.name), Ok)?;
         let mut former = PreviousMembers::load(&self.data_dir)?;
         former.0.extend(members.nodes().map(|(node, _)| *node));
         let identity = Identity::new(&self.name);
@@ -175,14 +207,34 @@ impl Remains {
             self.apply(entries).await?;
         }
         let failed = |error| Error::Store(format!("the log cannot be written: {error}"));
-        let voted = self.log.read_vote().await.map_err(failed)?.map_or(0, |vote| vote.leader_id.term);
+        let voted = self
+            .log
+            .read_vote()
+            .await
+            .map_err(failed)?
+            .map_or(0, |vote| vote.leader_id.term);
         let term = voted.max(self.summary()?.term) + 1;
-        self.log.save_vote(&Vote::new(term, identity.node)).await.map_err(failed)?;
-        let first = LogId::new(CommittedLeaderId::new(term, identity.node), self.next_index()? + raise);
-        let member = Member { name: identity.name, address };
-        let only = Membership::new(vec![[identity.node].into()], BTreeMap::from([(identity.node, member)]));
+        self.log
+            .save_vote(&Vote::new(term, identity.node))
+            .await
+            .map_err(failed)?;
+        let first = LogId::new(
+            CommittedLeaderId::new(term, identity.node),
+            self.next_index()? + raise,
+        );
+        let member = Member {
+            name: identity.name,
+            address,
+        };
+        let only = Membership::new(
+            vec![[identity.node].into()],
+            BTreeMap::from([(identity.node, member)]),
+        );
         self.install_first_snapshot(
-            &Position { applied: Some(first), membership: StoredMembership::new(Some(first), only) },
+            &Position {
+                applied: Some(first),
+                membership: StoredMembership::new(Some(first), only),
+            },
             raise,
         )?;
         self.log.purge(first).await.map_err(failed)?;
@@ -195,26 +247,40 @@ impl Remains {
     /// Writes the new cluster's first snapshot and installs it. Once it has its name, a start would install it, too.
     fn install_first_snapshot(&self, position: &Position, raise: u64) -> Result<(), Error> {
         let failed = |error| Error::from_store_error("the new Raft cluster's snapshot", error);
-        let position = position.encode().map_err(|error| Error::Store(error.to_string()))?;
+        let position = position
+            .encode()
+            .map_err(|error| Error::Store(error.to_string()))?;
         let part = self.snapshots.new_part_file();
         let info = if self.is_lossless {
-            self.store.advance(&position).and_then(|()| self.store.begin_snapshot().write_to(&part.path))
+            self.store
+                .advance(&position)
+                .and_then(|()| self.store.begin_snapshot().write_to(&part.path))
         } else {
-            self.store.write_restored_at(&part.path, &position, raise, wall_clock_ms())
+            self.store
+                .write_restored_at(&part.path, &position, raise, wall_clock_ms())
         };
         let info = info.map_err(failed)?;
-        let file = self.snapshots.keep(&part, &to_raft_meta(&info)?, NO_PENDING_INSTALL)?;
+        let file = self
+            .snapshots
+            .keep(&part, &to_raft_meta(&info)?, NO_PENDING_INSTALL)?;
         self.store.install(&file.path).map(drop).map_err(failed)
     }
 
     async fn apply(&self, entries: Vec<Entry>) -> Result<(), Error> {
         let mut machine = StateMachine::new(self.store.clone(), self.snapshots.clone())?;
-        machine.apply(entries).await.map(drop).map_err(|error| Error::Store(error.to_string()))
+        machine
+            .apply(entries)
+            .await
+            .map(drop)
+            .map_err(|error| Error::Store(error.to_string()))
     }
 
     /// The members at the end of the log.
     fn members(&self) -> Result<Membership, Error> {
-        let (mut members, mut next) = (self.position()?.membership.membership().clone(), self.next_index()?);
+        let (mut members, mut next) = (
+            self.position()?.membership.membership().clone(),
+            self.next_index()?,
+        );
         loop {
             let entries = self.log.read_batch(next, u64::MAX)?;
             if entries.is_empty() {
@@ -243,20 +309,39 @@ impl Remains {
 /// another snapshot.
 fn begin_restoring(data_dir: &Path) -> Result<(), Error> {
     let is_repeated = Marker::Restoring.read(data_dir)?.is_some();
-    for path in RESTORED_FILES.iter().map(|name| data_dir.join(name)).filter(|path| path.exists()) {
+    for path in RESTORED_FILES
+        .iter()
+        .map(|name| data_dir.join(name))
+        .filter(|path| path.exists())
+    {
         if !is_repeated {
-            let why = format!("{} already has a replica's data: restore into an empty directory", data_dir.display());
-            return Err(Error::Config { key: "data_dir", why });
+            let why = format!(
+                "{} already has a replica's data: restore into an empty directory",
+                data_dir.display()
+            );
+            return Err(Error::Config {
+                key: "data_dir",
+                why,
+            });
         }
-        let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
+        let removed = if path.is_dir() {
+            std::fs::remove_dir_all(&path)
+        } else {
+            std::fs::remove_file(&path)
+        };
         removed.map_err(Error::io("remove", path))?;
     }
-    Marker::Restoring.write(data_dir, "").map_err(Error::io("write", data_dir))
+    Marker::Restoring
+        .write(data_dir, "")
+        .map_err(Error::io("write", data_dir))
 }
 
 /// Looks the member up by name, because an interrupted restore has changed its ID.
 fn find_member_address(members: &Membership, name: &str) -> Result<String, Error> {
-    let own = members.nodes().find(|(_, member)| member.name == name).map(|(_, member)| member.address.clone());
+    let own = members
+        .nodes()
+        .find(|(_, member)| member.name == name)
+        .map(|(_, member)| member.address.clone());
     own.ok_or_else(|| Error::Config {
         key: "address",
         why: format!("is required: the original Raft cluster had no member {name}"),

@@ -11,7 +11,9 @@ use crate::election::{Leadership, PreVote};
 use crate::error::Error;
 use crate::membership::cluster_version::VersionUpgrader;
 use crate::membership::poller::MemberPoller;
-use crate::membership::{ChangeRouter, LeadershipTransfer, MemberChanger, RemovalCheck, SupersededCheck};
+use crate::membership::{
+    ChangeRouter, LeadershipTransfer, MemberChanger, RemovalCheck, SupersededCheck,
+};
 use crate::network::Network;
 use crate::network::members::Members;
 use crate::request::read_index::{ReadIndex, ReadIndexRounds};
@@ -30,7 +32,9 @@ impl Replica {
     /// A restarted bootstrap may call this again with another cluster ID. Only the ID in messages changes then.
     pub(crate) async fn start_as_member(&self, group: &ClusterRecord) -> Result<(), Error> {
         self.peers.set_cluster(group.cluster);
-        let Some(machine) = self.take_state_machine() else { return Ok(()) };
+        let Some(machine) = self.take_state_machine() else {
+            return Ok(());
+        };
         let lease = Arc::new(LeaderLease::default());
         let raft = self.start_raft(machine, lease.clone()).await?;
         let running = Startup::new(self, raft, lease).run();
@@ -42,7 +46,11 @@ impl Replica {
         Ok(())
     }
 
-    async fn start_raft(&self, machine: StateMachine, lease: Arc<LeaderLease>) -> Result<Raft, Error> {
+    async fn start_raft(
+        &self,
+        machine: StateMachine,
+        lease: Arc<LeaderLease>,
+    ) -> Result<Raft, Error> {
         let network = Network {
             peers: self.peers.clone(),
             node: self.node_id(),
@@ -74,13 +82,31 @@ struct Startup<'a> {
 
 impl Startup<'_> {
     fn new(replica: &Replica, raft: Raft, lease: Arc<LeaderLease>) -> Startup<'_> {
-        let times = (replica.config.timings.election_min, replica.config.timings.election_max);
-        let leadership = Arc::new(Leadership::new(raft.clone(), lease, times, replica.leader_term.clone()));
-        Startup { replica, members: Members::new(raft.clone()), raft, leadership }
+        let times = (
+            replica.config.timings.election_min,
+            replica.config.timings.election_max,
+        );
+        let leadership = Arc::new(Leadership::new(
+            raft.clone(),
+            lease,
+            times,
+            replica.leader_term.clone(),
+        ));
+        Startup {
+            replica,
+            members: Members::new(raft.clone()),
+            raft,
+            leadership,
+        }
     }
 
     fn run(self) -> Running {
-        let Startup { replica, raft, leadership, .. } = &self;
+        let Startup {
+            replica,
+            raft,
+            leadership,
+            ..
+        } = &self;
         let limits = replica.config.limits.clone();
         let (group_commit, batcher) = GroupCommit::new(
             raft.clone(),
@@ -89,7 +115,8 @@ impl Startup<'_> {
             leadership.subscribe(),
             self.build_clock_confirmer(),
         );
-        let (reads, rounds) = ReadIndex::new(self.build_read_index_rounds(), replica.applied.clone());
+        let (reads, rounds) =
+            ReadIndex::new(self.build_read_index_rounds(), replica.applied.clone());
         let (group_commit, reads) = (Arc::new(group_commit), Arc::new(reads));
         let proposer = Arc::new(self.build_proposer(&group_commit, &reads));
         let pre_vote = Arc::new(self.build_pre_vote());
@@ -101,19 +128,44 @@ impl Startup<'_> {
         let tasks = &replica.tasks;
         let (applied, heartbeat) = (replica.applied.clone(), replica.config.timings.heartbeat);
         let (unsynced, lifecycle) = (replica.log.unsynced(), replica.lifecycle.clone());
-        tasks.spawn(async move { lifecycle.report_write_failure("the log", &unsynced.failure().await) });
+        tasks.spawn(
+            async move { lifecycle.report_write_failure("the log", &unsynced.failure().await) },
+        );
         tasks.spawn(batcher);
         tasks.spawn(rounds);
-        tasks.spawn(leadership.clone().track_term(applied, heartbeat, replica.lifecycle.clone()));
+        tasks.spawn(
+            leadership
+                .clone()
+                .track_term(applied, heartbeat, replica.lifecycle.clone()),
+        );
         tasks.spawn(pre_vote.clone().run_election_timer());
         tasks.spawn(housekeeping.run());
         tasks.spawn(self.build_removal_check().run());
         tasks.spawn(self.build_superseded_check().run());
         tasks.spawn(self.build_timers(&group_commit).run());
         tasks.spawn(self.build_file_check().run());
-        tasks.spawn(comparison.clone().run(replica.store.clone(), replica.config.timings.row_check));
-        let Startup { raft, members, leadership, .. } = self;
-        Running { raft, members, leadership, pre_vote, group_commit, proposer, reads, member_changes, comparison }
+        tasks.spawn(
+            comparison
+                .clone()
+                .run(replica.store.clone(), replica.config.timings.row_check),
+        );
+        let Startup {
+            raft,
+            members,
+            leadership,
+            ..
+        } = self;
+        Running {
+            raft,
+            members,
+            leadership,
+            pre_vote,
+            group_commit,
+            proposer,
+            reads,
+            member_changes,
+            comparison,
+        }
     }
 
     fn build_read_index_rounds(&self) -> ReadIndexRounds {
@@ -307,7 +359,11 @@ impl Startup<'_> {
             applied: replica.applied.clone(),
             disk: replica.disk.clone(),
         };
-        SnapshotSchedule::new(inputs, replica.config.snapshots.clone(), replica.config.disk_watermark)
+        SnapshotSchedule::new(
+            inputs,
+            replica.config.snapshots.clone(),
+            replica.config.disk_watermark,
+        )
     }
 
     fn build_housekeeping(
@@ -362,5 +418,8 @@ fn raft_config(config: &NodeConfig) -> Result<openraft::Config, Error> {
         purge_batch_size: 1,
         ..openraft::Config::default()
     };
-    config.validate().map_err(|error| Error::Config { key: "timings", why: error.to_string() })
+    config.validate().map_err(|error| Error::Config {
+        key: "timings",
+        why: error.to_string(),
+    })
 }

@@ -16,7 +16,8 @@ pub(crate) struct GatedCommands(Vec<(usize, Rejection)>);
 impl GatedCommands {
     pub(crate) fn new(commands: &[Command], in_force: Rules) -> GatedCommands {
         let all = commands.iter().enumerate();
-        let refused = all.filter_map(|(at, command)| Some((at, rules::gate(&command.action, in_force).err()?)));
+        let refused = all
+            .filter_map(|(at, command)| Some((at, rules::gate(&command.action, in_force).err()?)));
         GatedCommands(refused.collect())
     }
 
@@ -53,16 +54,35 @@ mod tests {
     fn rejections_keep_their_position_among_the_outcomes() {
         let command = |node: &str| {
             let action = Action::Undrain(Undrain { node: node.into() });
-            Command { source: Source::Api, only_in_term: None, action }
+            Command {
+                source: Source::Api,
+                only_in_term: None,
+                action,
+            }
         };
         let all = Arc::new(vec![command("a"), command("b"), command("c"), command("d")]);
-        let refused = |what: &str| Rejection::NotYet { what: what.into(), needs: 2, in_force: 1 };
+        let refused = |what: &str| Rejection::NotYet {
+            what: what.into(),
+            needs: 2,
+            in_force: 1,
+        };
         let gated = GatedCommands(vec![(0, refused("a")), (2, refused("c"))]);
-        assert_eq!(*gated.remove_from(all.clone()), [command("b"), command("d")]);
-        let done = |revision| Ok(Outcome { revision, ..Outcome::default() });
+        assert_eq!(
+            *gated.remove_from(all.clone()),
+            [command("b"), command("d")]
+        );
+        let done = |revision| {
+            Ok(Outcome {
+                revision,
+                ..Outcome::default()
+            })
+        };
         let mut outcomes = vec![done(7), done(8)];
         gated.insert_rejections_into(&mut outcomes);
-        assert_eq!(outcomes, [Err(refused("a")), done(7), Err(refused("c")), done(8)]);
+        assert_eq!(
+            outcomes,
+            [Err(refused("a")), done(7), Err(refused("c")), done(8)]
+        );
         assert_eq!(GatedCommands::default().remove_from(all.clone()), all);
     }
 }

@@ -17,7 +17,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::config::Limits;
 use crate::error::ProposeError;
 use crate::telemetry::Traces;
-use crate::time::leader_clock::{LeaderClock, TRUSTED_CLOCK_LEAD_MAX, catch_up_entry_count, wall_clock_ms};
+use crate::time::leader_clock::{
+    LeaderClock, TRUSTED_CLOCK_LEAD_MAX, catch_up_entry_count, wall_clock_ms,
+};
 use crate::types::{Member, NodeId, Proposal, Raft, TypeConfig};
 
 /// The minimum interval between two attempts in a term to confirm the wall clock. Each attempt delays commands.
@@ -76,7 +78,9 @@ const ABANDONED: u8 = 2;
 impl Claim {
     /// Returns `false` if another claim was made before.
     fn try_claim(&self, claim: u8) -> bool {
-        self.0.compare_exchange(UNCLAIMED, claim, Ordering::AcqRel, Ordering::Acquire).is_ok()
+        self.0
+            .compare_exchange(UNCLAIMED, claim, Ordering::AcqRel, Ordering::Acquire)
+            .is_ok()
     }
 }
 
@@ -105,7 +109,15 @@ impl GroupCommit {
             next_batch_first: None,
             in_flight: FuturesUnordered::new(),
         };
-        (GroupCommit { queue, limits, waiting, unanswered: watch::Sender::new(0) }, batcher.run())
+        (
+            GroupCommit {
+                queue,
+                limits,
+                waiting,
+                unanswered: watch::Sender::new(0),
+            },
+            batcher.run(),
+        )
     }
 
     /// Proposes commands that are `bytes` long if this replica leads, and waits until they are applied. Commands that
@@ -120,23 +132,41 @@ impl GroupCommit {
         let _unanswered = PendingCallerGuard::new(&self.unanswered);
         let claim = Arc::new(Claim::default());
         let (reply, answer) = oneshot::channel();
-        let caller =
-            QueuedProposal { commands, bytes, deadline, claim: claim.clone(), traces: Traces::current(), reply };
-        self.queue.send(caller).map_err(|_| ProposeError::Stopping)?;
+        let caller = QueuedProposal {
+            commands,
+            bytes,
+            deadline,
+            claim: claim.clone(),
+            traces: Traces::current(),
+            reply,
+        };
+        self.queue
+            .send(caller)
+            .map_err(|_| ProposeError::Stopping)?;
         match tokio::time::timeout_at(deadline.into(), answer).await {
             Ok(Ok(answer)) => answer,
             // The batcher ended while the commands were in its queue.
             Ok(Err(_)) if claim.try_claim(ABANDONED) => Err(ProposeError::Stopping),
-            Ok(Err(_)) => Err(ProposeError::Unknown { why: "this replica stopped".to_owned() }),
+            Ok(Err(_)) => Err(ProposeError::Unknown {
+                why: "this replica stopped".to_owned(),
+            }),
             Err(_) if claim.try_claim(ABANDONED) => Err(queue_timeout_error()),
-            Err(_) => Err(ProposeError::Unknown { why: "not applied before the deadline".to_owned() }),
+            Err(_) => Err(ProposeError::Unknown {
+                why: "not applied before the deadline".to_owned(),
+            }),
         }
     }
 
     /// Waits until every caller has its result, or until the deadline.
     pub(crate) async fn drain(&self, deadline: Instant) {
         let mut unanswered = self.unanswered.subscribe();
-        drop(tokio::time::timeout_at(deadline.into(), unanswered.wait_for(|callers| *callers == 0)).await);
+        drop(
+            tokio::time::timeout_at(
+                deadline.into(),
+                unanswered.wait_for(|callers| *callers == 0),
+            )
+            .await,
+        );
     }
 
     fn reserve_queue_space(&self, commands: usize, bytes: usize) -> Result<(), ProposeError> {
@@ -146,7 +176,10 @@ impl GroupCommit {
         let all_bytes = self.waiting.bytes.fetch_add(bytes, Ordering::AcqRel) + bytes;
         if all_commands > self.limits.waiting_commands || all_bytes > self.limits.waiting_bytes {
             self.waiting.remove(commands, bytes);
-            return Err(ProposeError::Overloaded { commands: all_commands - count, bytes: all_bytes - bytes });
+            return Err(ProposeError::Overloaded {
+                commands: all_commands - count,
+                bytes: all_bytes - bytes,
+            });
         }
         Ok(())
     }
@@ -243,7 +276,10 @@ impl Batcher {
             let leader = self.raft.metrics().borrow().current_leader;
             return fail_callers(callers, &ProposeError::NotLeader { leader });
         };
-        let commands: Vec<&Command> = callers.iter().flat_map(|caller| caller.commands.iter()).collect();
+        let commands: Vec<&Command> = callers
+            .iter()
+            .flat_map(|caller| caller.commands.iter())
+            .collect();
         let now = self.leader_time(term);
         self.advance_ledger_time(term, now).await;
         let proposed = Proposal::encode(now, &commands);
@@ -259,27 +295,38 @@ impl Batcher {
         proposal.traces = Traces::merge(callers.iter().map(|caller| &caller.traces));
         let entry = InFlight { callers, logged };
         match self.raft.client_write_ff(proposal).await {
-            Ok(answer) => self.in_flight.push(Box::pin(async move { (answer.await.ok(), entry) })),
+            Ok(answer) => self
+                .in_flight
+                .push(Box::pin(async move { (answer.await.ok(), entry) })),
             Err(_stopped) => fail_callers(entry.callers, &ProposeError::Stopping),
         }
     }
 
     fn leader_time(&mut self, term: u64) -> Millis {
-        self.clock.now(term, || self.store.read(|ledger| ledger.tables().clock().time))
+        self.clock.now(term, || {
+            self.store.read(|ledger| ledger.tables().clock().time)
+        })
     }
 
     /// Asks the voters to confirm a wall clock that is too far ahead to be trusted, as it is after a long downtime.
     async fn confirm_clock_if_far_ahead(&mut self) {
-        let Some(term) = *self.leadership.borrow() else { return };
-        let checked_recently = self
-            .last_clock_check
-            .is_some_and(|(last_clock_check, at)| last_clock_check == term && at.elapsed() < CLOCK_CONFIRM_INTERVAL);
-        if checked_recently || wall_clock_ms().saturating_sub(self.leader_time(term)) <= TRUSTED_CLOCK_LEAD_MAX {
+        let Some(term) = *self.leadership.borrow() else {
+            return;
+        };
+        let checked_recently = self.last_clock_check.is_some_and(|(last_clock_check, at)| {
+            last_clock_check == term && at.elapsed() < CLOCK_CONFIRM_INTERVAL
+        });
+        if checked_recently
+            || wall_clock_ms().saturating_sub(self.leader_time(term)) <= TRUSTED_CLOCK_LEAD_MAX
+        {
             return;
         }
         if let Some(wall) = (self.confirm_clock)().await {
             let seconds = wall.saturating_sub(self.leader_time(term)) / 1_000;
-            tracing::warn!(seconds, "a majority of clocks is far ahead of the ledger; advancing the ledger's time");
+            tracing::warn!(
+                seconds,
+                "a majority of clocks is far ahead of the ledger; advancing the ledger's time"
+            );
             self.clock.trust_wall_clock(term, wall);
         }
         self.last_clock_check = Some((term, Instant::now()));
@@ -292,10 +339,16 @@ impl Batcher {
         let clock = self.store.read(|ledger| ledger.tables().clock());
         // Entries that are not applied yet have caught up already.
         let (last_term, last) = std::mem::replace(&mut self.stamped, (term, now));
-        let reached = if last_term == term { last.max(clock.time) } else { clock.time };
+        let reached = if last_term == term {
+            last.max(clock.time)
+        } else {
+            clock.time
+        };
         let behind = catch_up_entry_count(reached, now, clock.rules);
         for _ in 0..behind {
-            let Ok(empty) = Proposal::encode(now, &[]) else { return };
+            let Ok(empty) = Proposal::encode(now, &[]) else {
+                return;
+            };
             if self.raft.client_write_ff(empty).await.is_err() {
                 return;
             }
@@ -310,7 +363,9 @@ impl Batcher {
         while let Some(caller) = next {
             commands += caller.commands.len();
             bytes += caller.bytes;
-            if !callers.is_empty() && (commands > self.limits.entry_commands || bytes > self.limits.entry_bytes) {
+            if !callers.is_empty()
+                && (commands > self.limits.entry_commands || bytes > self.limits.entry_bytes)
+            {
                 self.next_batch_first = Some(caller);
                 break;
             }
@@ -330,7 +385,9 @@ impl Batcher {
 }
 
 fn queue_timeout_error() -> ProposeError {
-    ProposeError::Deadline { why: "the commands were still queued".to_owned() }
+    ProposeError::Deadline {
+        why: "the commands were still queued".to_owned(),
+    }
 }
 
 fn fail_callers(callers: Vec<QueuedProposal>, error: &ProposeError) {
@@ -351,11 +408,19 @@ impl InFlight {
     fn finish(self, result: Option<WriteResult>) {
         let error = match result {
             Some(Ok(response)) => return self.distribute_outcomes(response),
-            Some(Err(ClientWriteError::ForwardToLeader(forward))) if !self.logged.load(Ordering::Acquire) => {
-                ProposeError::NotLeader { leader: forward.leader_id }
+            Some(Err(ClientWriteError::ForwardToLeader(forward)))
+                if !self.logged.load(Ordering::Acquire) =>
+            {
+                ProposeError::NotLeader {
+                    leader: forward.leader_id,
+                }
             }
-            Some(Err(error)) => ProposeError::Unknown { why: error.to_string() },
-            None => ProposeError::Unknown { why: "this replica stopped".to_owned() },
+            Some(Err(error)) => ProposeError::Unknown {
+                why: error.to_string(),
+            },
+            None => ProposeError::Unknown {
+                why: "this replica stopped".to_owned(),
+            },
         };
         fail_callers(self.callers, &error);
     }
@@ -366,7 +431,11 @@ impl InFlight {
         let mut outcomes = response.data.outcomes.into_iter();
         for caller in self.callers {
             let outcomes = outcomes.by_ref().take(caller.commands.len()).collect();
-            caller.send_result(Ok(Proposed { index, term, outcomes }));
+            caller.send_result(Ok(Proposed {
+                index,
+                term,
+                outcomes,
+            }));
         }
     }
 }

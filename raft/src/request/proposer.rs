@@ -41,9 +41,15 @@ pub(crate) struct Proposer {
 impl Proposer {
     /// Proposes these commands as part of one entry, on the leader. A call that may have reached the leader is never
     /// retried.
-    pub(crate) async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
+    pub(crate) async fn propose(
+        &self,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
         let gated = self.find_gated_commands(&commands, deadline).await?;
-        let mut proposed = self.propose_ungated(gated.remove_from(Arc::new(commands)), deadline).await?;
+        let mut proposed = self
+            .propose_ungated(gated.remove_from(Arc::new(commands)), deadline)
+            .await?;
         gated.insert_rejections_into(&mut proposed.outcomes);
         Ok(proposed)
     }
@@ -55,7 +61,8 @@ impl Proposer {
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
         let bytes = self.encode_within_limits(&commands)?.len();
-        self.propose_encoded(Arc::new(commands), bytes, deadline).await
+        self.propose_encoded(Arc::new(commands), bytes, deadline)
+            .await
     }
 
     /// As `propose_as_leader`, for commands whose encoding is `bytes` long.
@@ -69,11 +76,16 @@ impl Proposer {
             return Err(ProposeError::Stopping);
         }
         if self.leadership.term().is_none() || self.leadership.is_transferring() {
-            return Err(ProposeError::NotLeader { leader: self.members.remote_leader().map(|(node, _)| node) });
+            return Err(ProposeError::NotLeader {
+                leader: self.members.remote_leader().map(|(node, _)| node),
+            });
         }
         self.watermark.check_space_for(&commands)?;
         let gated = GatedCommands::new(&commands, self.applied.borrow().rules);
-        let mut proposed = self.group_commit.propose(gated.remove_from(commands), bytes, deadline).await?;
+        let mut proposed = self
+            .group_commit
+            .propose(gated.remove_from(commands), bytes, deadline)
+            .await?;
         gated.insert_rejections_into(&mut proposed.outcomes);
         Ok(proposed)
     }
@@ -89,41 +101,64 @@ impl Proposer {
         if gated().is_empty() {
             return Ok(GatedCommands::default());
         }
-        self.reads.wait_until_linearizable(deadline).await.map_err(|error| match error {
-            ReadError::Deadline { why } => ProposeError::Deadline { why },
-            ReadError::NotReady { why } => ProposeError::NotReady { why },
-            ReadError::Stopping => ProposeError::Stopping,
-        })?;
+        self.reads
+            .wait_until_linearizable(deadline)
+            .await
+            .map_err(|error| match error {
+                ReadError::Deadline { why } => ProposeError::Deadline { why },
+                ReadError::NotReady { why } => ProposeError::NotReady { why },
+                ReadError::Stopping => ProposeError::Stopping,
+            })?;
         Ok(gated())
     }
 
-    async fn propose_ungated(&self, commands: Arc<Vec<Command>>, deadline: Instant) -> Result<Proposed, ProposeError> {
+    async fn propose_ungated(
+        &self,
+        commands: Arc<Vec<Command>>,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
         let encoded = self.encode_within_limits(&commands)?;
         // A replica that finds no leader for longer than elections take may be cut off. Its client then asks another one.
         let retry_deadline = deadline.min(Instant::now() + self.timings.election_max * 4);
         // The leader named by the last replica that was contacted.
         let mut hint = None;
         loop {
-            let (node, member) = match self.propose_encoded(commands.clone(), encoded.len(), deadline).await {
+            let (node, member) = match self
+                .propose_encoded(commands.clone(), encoded.len(), deadline)
+                .await
+            {
                 Err(ProposeError::NotLeader { leader }) => {
                     let named = leader.or(hint.take()).filter(|node| *node != self.node);
                     let named = named.and_then(|node| Some((node, self.members.get(node)?)));
                     let Some(leader) = named.or_else(|| self.members.remote_leader()) else {
-                        self.wait_before_retry(retry_deadline, "no leader is known").await?;
+                        self.wait_before_retry(retry_deadline, "no leader is known")
+                            .await?;
                         continue;
                     };
                     leader
                 }
                 done => return done,
             };
-            match self.forward_to_leader(node, &member, encoded.clone(), deadline).await {
+            match self
+                .forward_to_leader(node, &member, encoded.clone(), deadline)
+                .await
+            {
                 Err(ProposeError::NotLeader { leader }) => {
                     // A replica that names itself has been elected and is not ready to lead yet.
                     hint = leader.filter(|leader| *leader != node);
-                    self.wait_before_retry(retry_deadline, "the contacted replica is not the leader").await?;
+                    self.wait_before_retry(
+                        retry_deadline,
+                        "the contacted replica is not the leader",
+                    )
+                    .await?;
                 }
-                Err(ProposeError::Stopping) => self.wait_before_retry(retry_deadline, "the leader is stopping").await?,
-                Err(ProposeError::NotReady { why }) => self.wait_before_retry(retry_deadline, &why).await?,
+                Err(ProposeError::Stopping) => {
+                    self.wait_before_retry(retry_deadline, "the leader is stopping")
+                        .await?
+                }
+                Err(ProposeError::NotReady { why }) => {
+                    self.wait_before_retry(retry_deadline, &why).await?
+                }
                 done => return done,
             }
         }
@@ -137,7 +172,9 @@ impl Proposer {
             return too_large("commands", commands.len(), limits.entry_commands);
         }
         match codec::encode(Kind::PeerRequest, commands) {
-            Ok(encoded) if encoded.len() > limits.entry_bytes => too_large("bytes", encoded.len(), limits.entry_bytes),
+            Ok(encoded) if encoded.len() > limits.entry_bytes => {
+                too_large("bytes", encoded.len(), limits.entry_bytes)
+            }
             Ok(encoded) => Ok(encoded),
             Err(_longer_than_any_value) => too_large("bytes", usize::MAX, limits.entry_bytes),
         }
@@ -145,7 +182,13 @@ impl Proposer {
 
     async fn wait_before_retry(&self, deadline: Instant, why: &str) -> Result<(), ProposeError> {
         let has_time = pause_before_retry(self.timings.heartbeat, deadline).await;
-        if has_time { Ok(()) } else { Err(ProposeError::Deadline { why: why.to_owned() }) }
+        if has_time {
+            Ok(())
+        } else {
+            Err(ProposeError::Deadline {
+                why: why.to_owned(),
+            })
+        }
     }
 
     /// The deadline is sent as a time on the leader's own clock, so the leader rejects commands that were delayed in
@@ -162,7 +205,8 @@ impl Proposer {
         let client = self.peers.message_client(&member.address);
         let mut client = client.map_err(|status| not_ready(status.to_string()))?;
         let leader_time = self.contact.leader_time();
-        let leader_time = leader_time.ok_or_else(|| not_ready("the leader's clock is not known yet".to_owned()))?;
+        let leader_time = leader_time
+            .ok_or_else(|| not_ready("the leader's clock is not known yet".to_owned()))?;
         let request = pb::ProposeRequest {
             route: Some(self.peers.route_to(node)),
             commands: commands.into(),
@@ -172,7 +216,12 @@ impl Proposer {
         // The leader enforces the deadline itself. Its response needs a moment longer.
         let timeout = deadline + self.timings.heartbeat / 4;
         let unknown = |why: String| ProposeError::Unknown { why };
-        let answer = match tokio::time::timeout_at(timeout.into(), client.propose(new_traced_request(request))).await {
+        let answer = match tokio::time::timeout_at(
+            timeout.into(),
+            client.propose(new_traced_request(request)),
+        )
+        .await
+        {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) => {
                 return Err(match CallError::from_status(&status) {
@@ -180,13 +229,21 @@ impl Proposer {
                     CallError::Unknown(why) => unknown(why),
                 });
             }
-            Err(_) => return Err(unknown("no response from the leader before the deadline".to_owned())),
+            Err(_) => {
+                return Err(unknown(
+                    "no response from the leader before the deadline".to_owned(),
+                ));
+            }
         };
         match answer.result {
             Some(Answer::Applied(applied)) => {
                 let outcomes = codec::decode(Kind::Outcomes, &applied.outcomes);
                 let outcomes = outcomes.map_err(|error| unknown(error.to_string()))?;
-                Ok(Proposed { index: applied.index, term: applied.term, outcomes })
+                Ok(Proposed {
+                    index: applied.index,
+                    term: applied.term,
+                    outcomes,
+                })
             }
             Some(Answer::Refused(refused)) => Err(refusal::decode_propose_error(refused)),
             None => Err(unknown("empty response from the leader".to_owned())),

@@ -62,7 +62,14 @@ impl ReadIndex {
     ) -> (ReadIndex, impl Future<Output = ()> + Send) {
         let (queue, incoming) = mpsc::unbounded_channel();
         let heartbeat = rounds.heartbeat;
-        (ReadIndex { queue, applied, heartbeat }, rounds.run(incoming))
+        (
+            ReadIndex {
+                queue,
+                applied,
+                heartbeat,
+            },
+            rounds.run(incoming),
+        )
     }
 
     /// Waits until the local ledger has everything committed before the call.
@@ -70,10 +77,15 @@ impl ReadIndex {
         let index = self.confirm_read_index(deadline).await?;
         let mut applied = self.applied.clone();
         let reached = applied.wait_for(|applied| applied.index() >= Some(index));
-        if matches!(tokio::time::timeout_at(deadline.into(), reached).await, Ok(Ok(_))) {
+        if matches!(
+            tokio::time::timeout_at(deadline.into(), reached).await,
+            Ok(Ok(_))
+        ) {
             return Ok(());
         }
-        Err(ReadError::Deadline { why: format!("entry {index} is not applied here yet") })
+        Err(ReadError::Deadline {
+            why: format!("entry {index} is not applied here yet"),
+        })
     }
 
     /// A read index that is confirmed after the call. A round that fails is repeated until the deadline.
@@ -81,7 +93,9 @@ impl ReadIndex {
         let mut why = "no quorum confirmed the read index".to_owned();
         loop {
             let (reply, answer) = oneshot::channel();
-            self.queue.send(Reader { reply }).map_err(|_| ReadError::Stopping)?;
+            self.queue
+                .send(Reader { reply })
+                .map_err(|_| ReadError::Stopping)?;
             match tokio::time::timeout_at(deadline.into(), answer).await {
                 Ok(Ok(Ok(index))) => return Ok(index),
                 Ok(Ok(Err(error))) => why = error.to_string(),
@@ -128,17 +142,27 @@ impl ReadIndexRounds {
         if self.leadership.is_transferring() {
             return Err(RoundError::Transferring);
         }
-        let (index, _) = self.raft.get_read_log_id().await.map_err(|error| RoundError::Unconfirmed(Box::new(error)))?;
+        let (index, _) = self
+            .raft
+            .get_read_log_id()
+            .await
+            .map_err(|error| RoundError::Unconfirmed(Box::new(error)))?;
         Ok(index.map_or(0, |id| id.index))
     }
 
     async fn request_from_leader(&self) -> Answer {
         use pb::read_index_response::Result as Response;
         let (node, member) = self.members.remote_leader().ok_or(RoundError::NoLeader)?;
-        let mut client = self.peers.message_client(&member.address).map_err(RoundError::Connect)?;
+        let mut client = self
+            .peers
+            .message_client(&member.address)
+            .map_err(RoundError::Connect)?;
         // This is enough for one round. A reader that has time left asks again.
         let timeout = self.heartbeat * 2;
-        let request = pb::ReadIndexRequest { route: Some(self.peers.route_to(node)), timeout_ms: millis(timeout) };
+        let request = pb::ReadIndexRequest {
+            route: Some(self.peers.route_to(node)),
+            timeout_ms: millis(timeout),
+        };
         let response = match tokio::time::timeout(timeout * 2, client.read_index(request)).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return Err(RoundError::Call(status)),
@@ -146,7 +170,9 @@ impl ReadIndexRounds {
         };
         match response.result {
             Some(Response::Index(index)) => Ok(index),
-            Some(Response::Refused(refused)) => Err(RoundError::Refused { why: refused.message }),
+            Some(Response::Refused(refused)) => Err(RoundError::Refused {
+                why: refused.message,
+            }),
             None => Err(RoundError::EmptyResponse),
         }
     }

@@ -34,25 +34,41 @@ impl Timers {
         let mut term = self.leadership.subscribe();
         let mut last_term = None;
         loop {
-            let Ok(current) = term.wait_for(Option::is_some).await.map(|term| *term) else { return };
+            let Ok(current) = term.wait_for(Option::is_some).await.map(|term| *term) else {
+                return;
+            };
             self.applied.mark_unchanged();
-            let (due, time) = self.store.read(|ledger| (ledger.next_deadline(), ledger.tables().clock().time));
+            let (due, time) = self
+                .store
+                .read(|ledger| (ledger.next_deadline(), ledger.tables().clock().time));
             // The time of an idle ledger must advance too. Otherwise the next entry would find it further behind than
             // one entry can move it.
             let tick = (time > 0).then(|| time.saturating_add(TIME_STEP_MAX / 2));
             let due = due.into_iter().chain(tick).min();
-            let wait = due.map(|due| Duration::from_millis(due.saturating_sub(self.applied.borrow().now())));
+            let wait = due
+                .map(|due| Duration::from_millis(due.saturating_sub(self.applied.borrow().now())));
             let has_room = self.watermark.check_space_for(&[]).is_ok();
             // After a long downtime, only a proposal gets the wall clock confirmed, and so reveals which deadlines have
             // expired.
             let is_new_term = std::mem::replace(&mut last_term, current) != current;
-            let is_far_behind = time > 0 && wall_clock_ms().saturating_sub(time) > TRUSTED_CLOCK_LEAD_MAX;
-            let wait = if self.store.has_trim_backlog() { Some(Duration::ZERO) } else { wait };
+            let is_far_behind =
+                time > 0 && wall_clock_ms().saturating_sub(time) > TRUSTED_CLOCK_LEAD_MAX;
+            let wait = if self.store.has_trim_backlog() {
+                Some(Duration::ZERO)
+            } else {
+                wait
+            };
             if (wait == Some(Duration::ZERO) || (is_new_term && is_far_behind)) && has_room {
                 self.propose_empty().await;
             }
-            let least = if has_room { RETRY_INTERVAL } else { self.timings.housekeeping };
-            let wait = wait.unwrap_or(POLL_INTERVAL_MAX).clamp(least, POLL_INTERVAL_MAX.max(least));
+            let least = if has_room {
+                RETRY_INTERVAL
+            } else {
+                self.timings.housekeeping
+            };
+            let wait = wait
+                .unwrap_or(POLL_INTERVAL_MAX)
+                .clamp(least, POLL_INTERVAL_MAX.max(least));
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
                 changed = self.applied.changed() => if changed.is_err() { return },

@@ -1,6 +1,9 @@
 //! Takes a snapshot without blocking the application of entries.
 
-#![allow(clippy::result_large_err, reason = "openraft's errors are returned as it wants them")]
+#![allow(
+    clippy::result_large_err,
+    reason = "openraft's errors are returned as it wants them"
+)]
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -33,13 +36,22 @@ impl SnapshotBuilder {
             match self.store.begin_snapshot().write_to(&part.path) {
                 Ok(info) => {
                     let meta = to_raft_meta(&info)?;
-                    let file = self.snapshots.keep(&part, &meta, meta.last_log_id.map(|id| id.index))?;
+                    let file =
+                        self.snapshots
+                            .keep(&part, &meta, meta.last_log_id.map(|id| id.index))?;
                     tracing::info!(snapshot = meta.snapshot_id, "took a snapshot");
-                    self.telemetry.metrics.snapshot_take.observe(began.elapsed().as_secs_f64());
+                    self.telemetry
+                        .metrics
+                        .snapshot_take
+                        .observe(began.elapsed().as_secs_f64());
                     return Ok((meta, file));
                 }
                 Err(StoreError::SnapshotOverrun { bytes, allowed }) => {
-                    tracing::warn!(bytes, allowed, "too many changes during a snapshot; retrying");
+                    tracing::warn!(
+                        bytes,
+                        allowed,
+                        "too many changes during a snapshot; retrying"
+                    );
                 }
                 Err(StoreError::SnapshotReplaced) => {
                     if let Some(newest) = self.snapshots.newest() {
@@ -60,7 +72,10 @@ impl SnapshotBuilder {
         // openraft does not know of a snapshot that was received and is not installed yet.
         let position = Position::decode(self.store.position().as_deref()).ok();
         let applied = position.and_then(|position| position.applied);
-        let newest = self.snapshots.newest().filter(|(meta, _)| meta.last_log_id <= applied);
+        let newest = self
+            .snapshots
+            .newest()
+            .filter(|(meta, _)| meta.last_log_id <= applied);
         newest.unwrap_or_else(|| (SnapshotMeta::default(), self.snapshots.new_part_file()))
     }
 }
@@ -72,12 +87,17 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
         let builder = self.clone();
         let built = tokio::task::spawn_blocking(move || builder.build()).await;
-        let built = built.map_err(|error| Error::Store(error.to_string())).flatten();
+        let built = built
+            .map_err(|error| Error::Store(error.to_string()))
+            .flatten();
         let (meta, file) = built.unwrap_or_else(|error| {
             tracing::error!(%error, "failed to take a snapshot; keeping the previous one");
             self.telemetry.metrics.snapshots_failed.inc();
             self.newest_installed()
         });
-        Ok(Snapshot { meta, snapshot: Box::new(file) })
+        Ok(Snapshot {
+            meta,
+            snapshot: Box::new(file),
+        })
     }
 }

@@ -40,9 +40,13 @@ impl Contents {
     /// cannot read its header either.
     pub fn read_any_version(file: &Path) -> Result<Option<Contents>, Error> {
         let info = snapshot::verify_checksums(file);
-        let info = info.map_err(|error| Error::from_store_error(file.display().to_string(), error))?;
+        let info =
+            info.map_err(|error| Error::from_store_error(file.display().to_string(), error))?;
 
-        match info.map(|info| Contents::summarize(file, &info)).transpose() {
+        match info
+            .map(|info| Contents::summarize(file, &info))
+            .transpose()
+        {
             Err(error) if error.needs_newer_build() => Ok(None),
             summary => summary,
         }

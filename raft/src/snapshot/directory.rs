@@ -39,9 +39,16 @@ impl SnapshotDir {
         let mut found = None;
         let mut files = list_sorted(dir)?;
         while let Some(path) = files.pop() {
-            if path.extension().is_some_and(|extension| extension == PART_EXTENSION || extension == "new") {
+            if path
+                .extension()
+                .is_some_and(|extension| extension == PART_EXTENSION || extension == "new")
+            {
                 std::fs::remove_file(&path).map_err(Error::io("remove", &path))?;
-            } else if found.is_none() && path.extension().is_some_and(|extension| extension == COMPLETE_EXTENSION) {
+            } else if found.is_none()
+                && path
+                    .extension()
+                    .is_some_and(|extension| extension == COMPLETE_EXTENSION)
+            {
                 // A file that cannot be opened, as for lack of permission, is not known to be corrupt.
                 std::fs::File::open(&path).map_err(Error::io("open", &path))?;
                 match verify_snapshot(&path, &format!("the snapshot {}", path.display())) {
@@ -54,7 +61,13 @@ impl SnapshotDir {
 
         let newest = Mutex::new(found);
         let keeping = Mutex::default();
-        Ok(SnapshotDir { dir: dir.to_owned(), keep, newest, keeping, next_part: AtomicU64::new(0) })
+        Ok(SnapshotDir {
+            dir: dir.to_owned(),
+            keep,
+            newest,
+            keeping,
+            next_part: AtomicU64::new(0),
+        })
     }
 
     pub(crate) fn newest(&self) -> Option<(SnapshotMeta, SnapshotFile)> {
@@ -63,7 +76,9 @@ impl SnapshotDir {
 
     /// Whether a snapshot one and a half times as long as the newest leaves half of the watermark free.
     pub(crate) fn has_room(&self, disk: &DataDisk, watermark: u64) -> bool {
-        let newest = self.newest().and_then(|(_, file)| std::fs::metadata(&file.path).ok());
+        let newest = self
+            .newest()
+            .and_then(|(_, file)| std::fs::metadata(&file.path).ok());
         let size = newest.map_or(0, |file| file.len());
         let wanted = size.saturating_add(size / 2).saturating_add(watermark / 2);
         disk.free_bytes().is_some_and(|free| free >= wanted)
@@ -72,7 +87,9 @@ impl SnapshotDir {
     /// A name for a file that is about to be written.
     pub(crate) fn new_part_file(&self) -> SnapshotFile {
         let number = self.next_part.fetch_add(1, Ordering::Relaxed);
-        SnapshotFile { path: self.dir.join(format!("{number}.{PART_EXTENSION}")) }
+        SnapshotFile {
+            path: self.dir.join(format!("{number}.{PART_EXTENSION}")),
+        }
     }
 
     /// Gives a complete, synced file its final name. Removes the oldest snapshots if there are too many, and all
@@ -88,7 +105,9 @@ impl SnapshotDir {
         meta: &SnapshotMeta,
         applied: Option<u64>,
     ) -> Result<SnapshotFile, Error> {
-        let path = self.dir.join(format!("{}.{COMPLETE_EXTENSION}", meta.snapshot_id));
+        let path = self
+            .dir
+            .join(format!("{}.{COMPLETE_EXTENSION}", meta.snapshot_id));
         let _keeping = self.keeping.lock();
 
         // The name must survive a power cut before older snapshots are removed, or the log is compacted.
@@ -96,13 +115,20 @@ impl SnapshotDir {
         sync_parent(&path).map_err(Error::io("sync", &self.dir))?;
 
         let file = SnapshotFile { path };
-        if self.newest().is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id) {
+        if self
+            .newest()
+            .is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id)
+        {
             *self.newest.lock() = Some((meta.clone(), file.clone()));
         }
 
         let complete = self.list_with_extension(COMPLETE_EXTENSION)?;
         let corrupt = self.list_with_extension(CORRUPT_EXTENSION)?;
-        let superseded = complete.iter().rev().skip(self.keep).filter(|old| parse_last_index(old) <= applied);
+        let superseded = complete
+            .iter()
+            .rev()
+            .skip(self.keep)
+            .filter(|old| parse_last_index(old) <= applied);
         let too_many = superseded.chain(corrupt.iter().rev().skip(1));
         for old in too_many.filter(|old| **old != file.path) {
             std::fs::remove_file(old).map_err(Error::io("remove", old))?;
@@ -113,14 +139,20 @@ impl SnapshotDir {
     /// The last index in the oldest snapshot, unless it is the only one. A replica that is being sent it needs the log
     /// from there on.
     pub(crate) fn oldest_index(&self) -> Option<u64> {
-        let whole = self.list_with_extension(COMPLETE_EXTENSION).ok().filter(|whole| whole.len() > 1)?;
+        let whole = self
+            .list_with_extension(COMPLETE_EXTENSION)
+            .ok()
+            .filter(|whole| whole.len() > 1)?;
         parse_last_index(whole.first()?)
     }
 
     /// The files with this extension, the oldest first.
     fn list_with_extension(&self, wanted: &str) -> Result<Vec<PathBuf>, Error> {
         let mut files = list_sorted(&self.dir)?;
-        files.retain(|path| path.extension().is_some_and(|extension| extension == wanted));
+        files.retain(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == wanted)
+        });
         Ok(files)
     }
 }
@@ -157,7 +189,8 @@ pub(crate) fn set_aside_if_broken(file: &SnapshotFile) -> Result<(), Error> {
 
 fn set_aside(path: &Path, why: &dyn std::fmt::Display) -> Result<(), Error> {
     tracing::error!(file = %path.display(), %why, "setting a corrupt snapshot aside");
-    std::fs::rename(path, path.with_added_extension(CORRUPT_EXTENSION)).map_err(Error::io("rename", path))
+    std::fs::rename(path, path.with_added_extension(CORRUPT_EXTENSION))
+        .map_err(Error::io("rename", path))
 }
 
 /// Converts a snapshot's metadata to openraft's type. Snapshot IDs sort by last index.
@@ -207,13 +240,26 @@ mod tests {
                 ..SnapshotMeta::default()
             };
             snapshots.keep(&part, &meta, applied).expect("it is kept");
-            let files = snapshots.list_with_extension(COMPLETE_EXTENSION).expect("they are listed");
-            files.iter().filter_map(|file| parse_last_index(file)).collect::<Vec<_>>()
+            let files = snapshots
+                .list_with_extension(COMPLETE_EXTENSION)
+                .expect("they are listed");
+            files
+                .iter()
+                .filter_map(|file| parse_last_index(file))
+                .collect::<Vec<_>>()
         };
         assert_eq!(keep(10, Some(10)), [10]);
         assert_eq!(keep(43, Some(12)), [43]);
-        assert_eq!(keep(45, Some(12)), [43, 45], "43 was received and is not installed yet");
-        assert_eq!(keep(12, Some(12)), [12, 43, 45], "nor does a snapshot of its own remove it");
+        assert_eq!(
+            keep(45, Some(12)),
+            [43, 45],
+            "43 was received and is not installed yet"
+        );
+        assert_eq!(
+            keep(12, Some(12)),
+            [12, 43, 45],
+            "nor does a snapshot of its own remove it"
+        );
         assert_eq!(keep(50, Some(50)), [50]);
     }
 }

@@ -47,8 +47,19 @@ pub(crate) struct SnapshotTransferGuard<'a> {
 impl SnapshotTransfers {
     pub(crate) fn begin(&self, to: NodeId, last_index: u64) -> SnapshotTransferGuard<'_> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        self.by_node.lock().insert(to, Transfer { number, reached: last_index, ended: None });
-        SnapshotTransferGuard { transfers: self, to, number }
+        self.by_node.lock().insert(
+            to,
+            Transfer {
+                number,
+                reached: last_index,
+                ended: None,
+            },
+        );
+        SnapshotTransferGuard {
+            transfers: self,
+            to,
+            number,
+        }
     }
 
     /// The index up to which no transfer needs the log.
@@ -64,7 +75,9 @@ impl SnapshotTransfers {
     ) -> Option<u64> {
         let mut by_node = self.by_node.lock();
         by_node.retain(|node, transfer| {
-            let Some(closest) = &mut transfer.ended else { return true };
+            let Some(closest) = &mut transfer.ended else {
+                return true;
+            };
             transfer.reached = transfer.reached.max(matched(*node).unwrap_or(0));
             let missing = last_index.saturating_sub(transfer.reached);
             if missing < closest.missing {
@@ -79,8 +92,14 @@ impl SnapshotTransfers {
 impl Drop for SnapshotTransferGuard<'_> {
     fn drop(&mut self) {
         let mut by_node = self.transfers.by_node.lock();
-        if let Some(transfer) = by_node.get_mut(&self.to).filter(|transfer| transfer.number == self.number) {
-            transfer.ended = Some(SmallestLag { missing: u64::MAX, at: Instant::now() });
+        if let Some(transfer) = by_node
+            .get_mut(&self.to)
+            .filter(|transfer| transfer.number == self.number)
+        {
+            transfer.ended = Some(SmallestLag {
+                missing: u64::MAX,
+                at: Instant::now(),
+            });
         }
     }
 }
@@ -98,15 +117,38 @@ mod tests {
         assert_eq!(transfers.purge_limit(1_000, unknown, start), None);
         let first = transfers.begin(2, 700);
         let second = transfers.begin(3, 900);
-        assert_eq!(transfers.purge_limit(1_000, unknown, later(9.0)), Some(700), "both snapshots are on their way");
+        assert_eq!(
+            transfers.purge_limit(1_000, unknown, later(9.0)),
+            Some(700),
+            "both snapshots are on their way"
+        );
         drop(first);
         assert_eq!(transfers.purge_limit(1_000, unknown, later(0.0)), Some(700));
-        assert_eq!(transfers.purge_limit(1_200, |_| Some(950), later(0.9)), Some(900), "250 are missing, after 300");
-        assert_eq!(transfers.purge_limit(1_300, |_| Some(1_040), later(1.8)), Some(900), "260 are missing");
-        assert_eq!(transfers.purge_limit(1_300, unknown, later(2.0)), Some(900), "replica 2 is given up");
+        assert_eq!(
+            transfers.purge_limit(1_200, |_| Some(950), later(0.9)),
+            Some(900),
+            "250 are missing, after 300"
+        );
+        assert_eq!(
+            transfers.purge_limit(1_300, |_| Some(1_040), later(1.8)),
+            Some(900),
+            "260 are missing"
+        );
+        assert_eq!(
+            transfers.purge_limit(1_300, unknown, later(2.0)),
+            Some(900),
+            "replica 2 is given up"
+        );
         drop(second);
-        assert_eq!(transfers.purge_limit(1_300, |_| Some(1_250), later(0.0)), Some(1_250));
-        assert_eq!(transfers.purge_limit(1_300, |_| Some(1_300), later(0.1)), None, "nothing is missing");
+        assert_eq!(
+            transfers.purge_limit(1_300, |_| Some(1_250), later(0.0)),
+            Some(1_250)
+        );
+        assert_eq!(
+            transfers.purge_limit(1_300, |_| Some(1_300), later(0.1)),
+            None,
+            "nothing is missing"
+        );
     }
 
     #[test]
@@ -115,6 +157,9 @@ mod tests {
         let former = transfers.begin(2, 700);
         let _again = transfers.begin(2, 800);
         drop(former);
-        assert_eq!(transfers.purge_limit(1_000, |_| None, Instant::now() + CATCH_UP_TIMEOUT * 2), Some(800));
+        assert_eq!(
+            transfers.purge_limit(1_000, |_| None, Instant::now() + CATCH_UP_TIMEOUT * 2),
+            Some(800)
+        );
     }
 }

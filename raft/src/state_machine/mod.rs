@@ -1,6 +1,9 @@
 //! openraft's state machine: applies entries to the ledger, and installs snapshots.
 
-#![allow(clippy::result_large_err, reason = "openraft's errors are returned as it wants them")]
+#![allow(
+    clippy::result_large_err,
+    reason = "openraft's errors are returned as it wants them"
+)]
 
 pub(crate) mod store_writer;
 
@@ -22,7 +25,8 @@ use crate::snapshot::{SnapshotBuilder, SnapshotDir};
 use crate::storage::applied::{Applied, Position};
 use crate::telemetry::Telemetry;
 use crate::types::{
-    Entry, LogId, Proposal, Reply, SnapshotFile, SnapshotMeta, StorageError, StoredMembership, TypeConfig,
+    Entry, LogId, Proposal, Reply, SnapshotFile, SnapshotMeta, StorageError, StoredMembership,
+    TypeConfig,
 };
 
 /// The ledger as openraft uses it.
@@ -50,11 +54,20 @@ struct Applier {
 
 impl StateMachine {
     /// `store` has applied at least what the newest snapshot holds.
-    pub(crate) fn new(store: Arc<Store>, snapshots: Arc<SnapshotDir>) -> Result<StateMachine, Error> {
+    pub(crate) fn new(
+        store: Arc<Store>,
+        snapshots: Arc<SnapshotDir>,
+    ) -> Result<StateMachine, Error> {
         let position = Position::decode(store.position().as_deref())?;
         let clock = store.read(|ledger| ledger.tables().clock());
         let (revision, rules) = (clock.revision, clock.rules);
-        let reached = Applied { log_id: position.applied, revision, rules, time: None, stamped: None };
+        let reached = Applied {
+            log_id: position.applied,
+            revision,
+            rules,
+            time: None,
+            stamped: None,
+        };
         let applier = Applier {
             store: store.clone(),
             position,
@@ -64,13 +77,21 @@ impl StateMachine {
             marks: Arc::default(),
             telemetry: Arc::default(),
         };
-        Ok(StateMachine { store, snapshots, applier: Arc::new(Mutex::new(applier)) })
+        Ok(StateMachine {
+            store,
+            snapshots,
+            applier: Arc::new(Mutex::new(applier)),
+        })
     }
 
     /// Opens a store and snapshots in these directories.
     pub fn open(ledger: &Path, snapshots: &Path) -> Result<StateMachine, Error> {
-        let opened = Store::open(ledger, Options::default()).map_err(|error| Error::Store(error.to_string()))?;
-        StateMachine::new(Arc::new(opened.store), Arc::new(SnapshotDir::open(snapshots, 1)?))
+        let opened = Store::open(ledger, Options::default())
+            .map_err(|error| Error::Store(error.to_string()))?;
+        StateMachine::new(
+            Arc::new(opened.store),
+            Arc::new(SnapshotDir::open(snapshots, 1)?),
+        )
     }
 
     pub(crate) fn subscribe_applied(&self) -> watch::Receiver<Applied> {
@@ -96,11 +117,16 @@ impl Applier {
         let id = entry.log_id;
         self.position.applied = Some(id);
         let reply = self.apply_payload(id, entry.payload)?;
-        self.checkpoints.record(id.index, self.store.digest(), self.store.kind_digests());
+        self.checkpoints
+            .record(id.index, self.store.digest(), self.store.kind_digests());
         Ok(reply)
     }
 
-    fn apply_payload(&mut self, id: LogId, payload: EntryPayload<TypeConfig>) -> Result<Reply, StorageError> {
+    fn apply_payload(
+        &mut self,
+        id: LogId,
+        payload: EntryPayload<TypeConfig>,
+    ) -> Result<Reply, StorageError> {
         match payload {
             // Each leader begins its term with one.
             EntryPayload::Blank => {
@@ -112,7 +138,9 @@ impl Applier {
                 self.position.membership = StoredMembership::new(Some(id), membership);
                 let reply = self.advance_position(id)?;
                 // A replica that is removed while it is down notices that only if its store says that it was a member.
-                self.store.flush().map_err(|error| StorageIOError::apply(id, &error))?;
+                self.store
+                    .flush()
+                    .map_err(|error| StorageIOError::apply(id, &error))?;
                 Ok(reply)
             }
             EntryPayload::Normal(proposal) if proposal.is_mark() => {
@@ -125,13 +153,17 @@ impl Applier {
     }
 
     fn encoded_position(&self) -> Result<Vec<u8>, StorageError> {
-        self.position.encode().map_err(|error| StorageIOError::write_state_machine(&error).into())
+        self.position
+            .encode()
+            .map_err(|error| StorageIOError::write_state_machine(&error).into())
     }
 
     /// Moves the position past an entry that changes no row.
     fn advance_position(&self, id: LogId) -> Result<Reply, StorageError> {
         let position = self.encoded_position()?;
-        self.store.advance(&position).map_err(|error| StorageIOError::apply(id, &error))?;
+        self.store
+            .advance(&position)
+            .map_err(|error| StorageIOError::apply(id, &error))?;
         Ok(Reply::default())
     }
 
@@ -140,23 +172,40 @@ impl Applier {
         self.telemetry.traced.record_step(index, "commit", None);
         let began = Instant::now();
         let decoded = proposal.decode();
-        let (proposed_at, commands) =
-            decoded.map_err(|error| StorageIOError::apply(id, &Error::undecodable_entry(index, error)))?;
+        let (proposed_at, commands) = decoded
+            .map_err(|error| StorageIOError::apply(id, &Error::undecodable_entry(index, error)))?;
         if let Some(found) = rules::beyond(term, &commands) {
-            return Err(StorageIOError::apply(id, &Error::unsupported_entry_version(index, found)).into());
+            return Err(
+                StorageIOError::apply(id, &Error::unsupported_entry_version(index, found)).into(),
+            );
         }
-        let entry = ledger::Entry { index, term, proposed_at, commands };
+        let entry = ledger::Entry {
+            index,
+            term,
+            proposed_at,
+            commands,
+        };
         let position = self.encoded_position()?;
-        let applied = self.store.apply(&entry, &position).map_err(|error| StorageIOError::apply(id, &error))?;
-        self.telemetry.metrics.record_applied(&applied, began.elapsed());
-        self.telemetry.traced.record_step(index, "apply", Some(began));
+        let applied = self
+            .store
+            .apply(&entry, &position)
+            .map_err(|error| StorageIOError::apply(id, &error))?;
+        self.telemetry
+            .metrics
+            .record_applied(&applied, began.elapsed());
+        self.telemetry
+            .traced
+            .record_step(index, "apply", Some(began));
         for change in &applied.changes {
             let (revision, cause, event) = (change.revision, &change.cause, &change.event);
             tracing::debug!(index = id.index, revision, ?cause, ?event, "changed");
         }
         let clock = self.store.read(|ledger| ledger.tables().clock());
         self.stamped = Some((clock.time, began));
-        Ok(Reply { outcomes: applied.outcomes, revision: clock.revision })
+        Ok(Reply {
+            outcomes: applied.outcomes,
+            revision: clock.revision,
+        })
     }
 
     /// Notifies waiters of the ledger's progress.
@@ -164,7 +213,13 @@ impl Applier {
         let clock = self.store.read(|ledger| ledger.tables().clock());
         let time = (clock.time > 0).then(|| (clock.time, Instant::now()));
         let (revision, rules, stamped) = (clock.revision, clock.rules, self.stamped);
-        self.applied.send_replace(Applied { log_id: self.position.applied, revision, rules, time, stamped });
+        self.applied.send_replace(Applied {
+            log_id: self.position.applied,
+            revision,
+            rules,
+            time,
+            stamped,
+        });
     }
 }
 
@@ -173,7 +228,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
         let applier = self.applier.lock();
-        Ok((applier.position.applied, applier.position.membership.clone()))
+        Ok((
+            applier.position.applied,
+            applier.position.membership.clone(),
+        ))
     }
 
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<Reply>, StorageError>
@@ -186,15 +244,24 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // A large entry would block the runtime's other tasks for too long.
         let working = tokio::task::spawn_blocking(move || {
             let mut applier = applier.lock();
-            let replies = entries.into_iter().map(|entry| applier.apply_entry(entry)).collect::<Result<Vec<_>, _>>()?;
+            let replies = entries
+                .into_iter()
+                .map(|entry| applier.apply_entry(entry))
+                .collect::<Result<Vec<_>, _>>()?;
             applier.publish_applied();
             Ok(replies)
         });
-        working.await.map_err(|panicked| StorageIOError::write_state_machine(&panicked))?
+        working
+            .await
+            .map_err(|panicked| StorageIOError::write_state_machine(&panicked))?
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder { store: self.store.clone(), snapshots: self.snapshots.clone(), telemetry: self.telemetry() }
+        SnapshotBuilder {
+            store: self.store.clone(),
+            snapshots: self.snapshots.clone(),
+            telemetry: self.telemetry(),
+        }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
@@ -205,23 +272,38 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ///
     /// openraft 0.9.25 orders this call and purges the log up to the snapshot without waiting for it
     /// (`FollowingHandler::install_full_snapshot`). A replica that ends in between needs the file at its next start.
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Box<SnapshotFile>) -> Result<(), StorageError> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: Box<SnapshotFile>,
+    ) -> Result<(), StorageError> {
         let failed = |error: Error| StorageIOError::write_snapshot(Some(meta.signature()), &error);
         tracing::info!(snapshot = meta.snapshot_id, "installing a snapshot");
         let (store, path, began) = (self.store.clone(), snapshot.path.clone(), Instant::now());
         let installed = tokio::task::spawn_blocking(move || store.install(&path)).await;
         let installed = installed.map_err(|error| failed(Error::Store(error.to_string())))?;
-        installed.map_err(|error| failed(Error::from_store_error("the leader's snapshot", error)))?;
+        installed
+            .map_err(|error| failed(Error::from_store_error("the leader's snapshot", error)))?;
         let mut applier = self.applier.lock();
-        applier.telemetry.metrics.snapshot_install.observe(began.elapsed().as_secs_f64());
+        applier
+            .telemetry
+            .metrics
+            .snapshot_install
+            .observe(began.elapsed().as_secs_f64());
         applier.position = Position::decode(self.store.position().as_deref()).map_err(failed)?;
-        tracing::info!(index = applier.position.applied.map(|id| id.index), "installed a snapshot");
+        tracing::info!(
+            index = applier.position.applied.map(|id| id.index),
+            "installed a snapshot"
+        );
         applier.publish_applied();
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
-        Ok(self.snapshots.newest().map(|(meta, file)| Snapshot { meta, snapshot: Box::new(file) }))
+        Ok(self.snapshots.newest().map(|(meta, file)| Snapshot {
+            meta,
+            snapshot: Box::new(file),
+        }))
     }
 }
 
@@ -234,12 +316,26 @@ mod tests {
     #[tokio::test]
     async fn only_an_entry_with_a_time_is_compared_with_the_clock() {
         let dir = tempfile::tempdir().expect("a directory");
-        let mut machine = StateMachine::open(&dir.path().join("ledger"), &dir.path().join("snapshots")).expect("opens");
-        let entry = |index, payload| Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload };
-        let (applied, timed) = (machine.subscribe_applied(), Proposal::encode(1_000, &[]).expect("encodes"));
-        machine.apply([entry(1, EntryPayload::Normal(timed))]).await.expect("applies");
+        let mut machine =
+            StateMachine::open(&dir.path().join("ledger"), &dir.path().join("snapshots"))
+                .expect("opens");
+        let entry = |index, payload| Entry {
+            log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
+            payload,
+        };
+        let (applied, timed) = (
+            machine.subscribe_applied(),
+            Proposal::encode(1_000, &[]).expect("encodes"),
+        );
+        machine
+            .apply([entry(1, EntryPayload::Normal(timed))])
+            .await
+            .expect("applies");
         let stamped = applied.borrow().stamped.expect("it has a time");
-        let untimed = [entry(2, EntryPayload::Blank), entry(3, EntryPayload::Normal(Proposal::comparison_mark()))];
+        let untimed = [
+            entry(2, EntryPayload::Blank),
+            entry(3, EntryPayload::Normal(Proposal::comparison_mark())),
+        ];
         machine.apply(untimed).await.expect("applies");
         assert_eq!(applied.borrow().stamped, Some(stamped));
     }

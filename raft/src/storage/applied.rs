@@ -24,11 +24,14 @@ pub(crate) struct Position {
 impl Position {
     /// An empty store has no bytes, and its position is the default one.
     pub(crate) fn decode(bytes: Option<&[u8]>) -> Result<Position, Error> {
-        let Some(bytes) = bytes else { return Ok(Position::default()) };
+        let Some(bytes) = bytes else {
+            return Ok(Position::default());
+        };
         codec::decode(Kind::Position, bytes).map_err(|error| match error {
-            newer if newer.is_newer() => {
-                Error::NewerFormat { place: "the ledger's applied position".to_owned(), source: newer }
-            }
+            newer if newer.is_newer() => Error::NewerFormat {
+                place: "the ledger's applied position".to_owned(),
+                source: newer,
+            },
             error => Error::Store(error.to_string()),
         })
     }
@@ -41,7 +44,10 @@ impl Position {
 /// The log index at which a store's record was written. The digest and the history in that record are those of this
 /// index.
 pub fn applied_index(meta: &Meta) -> Option<u64> {
-    Position::decode(meta.position.as_deref()).ok()?.applied.map(|id| id.index)
+    Position::decode(meta.position.as_deref())
+        .ok()?
+        .applied
+        .map(|id| id.index)
 }
 
 /// The ledger's progress through the log, as published to waiters.

@@ -112,7 +112,13 @@ impl Metrics {
     pub(crate) fn record_applied(&self, applied: &Applied, took: Duration) {
         self.apply.observe(took.as_secs_f64());
         self.commands_applied.inc_by(applied.outcomes.len() as u64);
-        self.commands_refused.inc_by(applied.outcomes.iter().filter(|outcome| outcome.is_err()).count() as u64);
+        self.commands_refused.inc_by(
+            applied
+                .outcomes
+                .iter()
+                .filter(|outcome| outcome.is_err())
+                .count() as u64,
+        );
         for change in &applied.changes {
             if let Event::Placed { why, .. } | Event::Unplaced { why, .. } = change.event {
                 self.count_moves(why, 1);
@@ -121,17 +127,23 @@ impl Metrics {
     }
 
     fn count_moves(&self, why: MoveReason, addresses: u64) {
-        self.moves.get_or_create(&[("reason", format!("{why:?}"))]).inc_by(addresses);
+        self.moves
+            .get_or_create(&[("reason", format!("{why:?}"))])
+            .inc_by(addresses);
     }
 
     pub(crate) fn round_trip_histogram(&self, member: &str) -> Histogram {
-        self.peer_round_trip.get_or_create_owned(&[("member", member.to_owned())])
+        self.peer_round_trip
+            .get_or_create_owned(&[("member", member.to_owned())])
     }
 
     /// Counts a proposal as pending.
     pub(crate) fn track_proposal(&self) -> PendingProposal<'_> {
         self.proposals_pending.inc();
-        PendingProposal { metrics: self, since: Instant::now() }
+        PendingProposal {
+            metrics: self,
+            since: Instant::now(),
+        }
     }
 }
 
@@ -144,7 +156,9 @@ pub(crate) struct PendingProposal<'a> {
 impl PendingProposal<'_> {
     pub(crate) fn record_result<T, E>(self, result: Result<T, E>) -> Result<T, E> {
         if result.is_ok() {
-            self.metrics.proposal.observe(self.since.elapsed().as_secs_f64());
+            self.metrics
+                .proposal
+                .observe(self.since.elapsed().as_secs_f64());
         } else {
             self.metrics.proposals_failed.inc();
         }

@@ -24,7 +24,11 @@ impl Traces {
     pub(crate) fn current() -> Traces {
         Context::map_current(|context| {
             let span = context.span();
-            if span.span_context().is_sampled() { Traces(vec![span.span_context().clone()]) } else { Traces::default() }
+            if span.span_context().is_sampled() {
+                Traces(vec![span.span_context().clone()])
+            } else {
+                Traces::default()
+            }
         })
     }
 
@@ -36,9 +40,12 @@ impl Traces {
     pub fn record(&self, step: &'static str, took: Duration, attribute: &KeyValue) {
         let (tracer, end) = (global::tracer("holdfast"), SystemTime::now());
         for parent in &self.0 {
-            let span = SpanBuilder::from_name(step).with_start_time(end - took).with_attributes([attribute.clone()]);
+            let span = SpanBuilder::from_name(step)
+                .with_start_time(end - took)
+                .with_attributes([attribute.clone()]);
             let parent = Context::new().with_remote_span_context(parent.clone());
-            span.start_with_context(&tracer, &parent).end_with_timestamp(end);
+            span.start_with_context(&tracer, &parent)
+                .end_with_timestamp(end);
         }
     }
 }
@@ -82,7 +89,10 @@ pub(crate) fn new_traced_request<T>(message: T) -> Request<T> {
         let mut headers = HashMap::<String, String>::new();
         global::get_text_map_propagator(|propagator| propagator.inject(&mut headers));
         for (name, value) in headers {
-            if let (Ok(name), Ok(value)) = (name.parse::<AsciiMetadataKey>(), value.parse::<AsciiMetadataValue>()) {
+            if let (Ok(name), Ok(value)) = (
+                name.parse::<AsciiMetadataKey>(),
+                value.parse::<AsciiMetadataValue>(),
+            ) {
                 request.metadata_mut().insert(name, value);
             }
         }

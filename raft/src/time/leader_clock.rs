@@ -26,7 +26,13 @@ impl LeaderClock {
         self.term = Some((term, wall, Instant::now()));
     }
 
-    fn time_at(&mut self, term: u64, ledger: impl FnOnce() -> Millis, now: Instant, wall: Millis) -> Millis {
+    fn time_at(
+        &mut self,
+        term: u64,
+        ledger: impl FnOnce() -> Millis,
+        now: Instant,
+        wall: Millis,
+    ) -> Millis {
         let (began, since) = match self.term {
             Some((current, began, since)) if current == term => (began, since),
             _ => {
@@ -48,15 +54,31 @@ impl LeaderClock {
 /// month, and no later entry could undo that. Until the voters confirm it (`wall_clock`), the ledger's time advances
 /// with the monotonic clock, and `status` shows by how much the clocks differ.
 pub(crate) fn trusted_time(wall: Millis, ledger: Millis) -> Millis {
-    let farthest = if ledger == 0 { Millis::MAX } else { ledger.saturating_add(TRUSTED_CLOCK_LEAD_MAX) };
-    if wall > farthest { ledger } else { wall.max(ledger) }
+    let farthest = if ledger == 0 {
+        Millis::MAX
+    } else {
+        ledger.saturating_add(TRUSTED_CLOCK_LEAD_MAX)
+    };
+    if wall > farthest {
+        ledger
+    } else {
+        wall.max(ledger)
+    }
 }
 
 /// How many empty entries have to precede the next one, so that the next one reaches the leader's time. An entry moves
 /// the ledger's time by at most [`TIME_STEP_MAX`], unless the ledger is empty or the cluster version exempts the entry.
 pub(crate) fn catch_up_entry_count(ledger: Millis, now: Millis, in_force: Rules) -> u64 {
-    let steps = if ledger == 0 { 0 } else { now.saturating_sub(ledger).saturating_sub(1) / TIME_STEP_MAX };
-    if rules::empty_entry_takes_any_time(in_force) { steps.min(1) } else { steps }
+    let steps = if ledger == 0 {
+        0
+    } else {
+        now.saturating_sub(ledger).saturating_sub(1) / TIME_STEP_MAX
+    };
+    if rules::empty_entry_takes_any_time(in_force) {
+        steps.min(1)
+    } else {
+        steps
+    }
 }
 
 /// How far a leader's wall clock may be ahead of the ledger without a confirmation. This is a week.
@@ -64,7 +86,9 @@ pub(crate) const TRUSTED_CLOCK_LEAD_MAX: Millis = 7 * 24 * TIME_STEP_MAX;
 
 /// Milliseconds since the Unix epoch; 0 before it.
 pub(crate) fn wall_clock_ms() -> Millis {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -80,9 +104,17 @@ mod tests {
         let later = |ms| start + Duration::from_millis(ms);
         assert_eq!(clock.time_at(1, || 5_000, start, 9_000), 9_000);
         assert_eq!(clock.time_at(1, || 5_000, later(10), 9_010), 9_010);
-        assert_eq!(clock.time_at(1, || 5_000, later(20), 2_000), 9_010, "the wall clock was set back");
+        assert_eq!(
+            clock.time_at(1, || 5_000, later(20), 2_000),
+            9_010,
+            "the wall clock was set back"
+        );
         assert_eq!(clock.time_at(2, || 9_010, later(30), 2_000), 9_010);
-        assert_eq!(clock.time_at(2, || 9_010, later(90), 2_000), 9_070, "time goes on all the same");
+        assert_eq!(
+            clock.time_at(2, || 9_010, later(90), 2_000),
+            9_070,
+            "time goes on all the same"
+        );
     }
 
     #[test]
@@ -91,7 +123,11 @@ mod tests {
         assert_eq!(trusted_time(years, 0), years, "the first entry of a group");
         assert_eq!(trusted_time(day + 7 * day, day), 8 * day);
         assert_eq!(trusted_time(day + 7 * day + 1, day), day);
-        assert_eq!(trusted_time(5, day), day, "a clock that is behind is not followed");
+        assert_eq!(
+            trusted_time(5, day),
+            day,
+            "a clock that is behind is not followed"
+        );
         let (mut clock, start) = (LeaderClock::default(), Instant::now());
         assert_eq!(clock.time_at(1, || day, start, years), day);
         assert_eq!(
@@ -111,18 +147,32 @@ mod tests {
     #[test]
     fn a_ledger_that_is_far_behind_needs_empty_entries_first() {
         let hour = TIME_STEP_MAX;
-        assert_eq!(catch_up_entry_count(0, 90 * hour, 1), 0, "the first entry may bring any time");
         assert_eq!(
-            [hour, hour + 1, 2 * hour, 60 * hour].map(|ahead| catch_up_entry_count(7, 7 + ahead, 1)),
+            catch_up_entry_count(0, 90 * hour, 1),
+            0,
+            "the first entry may bring any time"
+        );
+        assert_eq!(
+            [hour, hour + 1, 2 * hour, 60 * hour].map(|ahead| catch_up_entry_count(
+                7,
+                7 + ahead,
+                1
+            )),
             [0, 1, 1, 59]
         );
-        assert_eq!([3, hour, Millis::MAX].map(|now| catch_up_entry_count(7, now, 2)), [0, 0, 1]);
+        assert_eq!(
+            [3, hour, Millis::MAX].map(|now| catch_up_entry_count(7, now, 2)),
+            [0, 0, 1]
+        );
     }
 
     #[test]
     fn a_ledger_ahead_of_the_wall_clock_advances_with_the_monotonic_clock() {
         let (mut clock, start) = (LeaderClock::default(), Instant::now());
         assert_eq!(clock.time_at(7, || 50_000, start, 1_000), 50_000);
-        assert_eq!(clock.time_at(7, || 50_000, start + Duration::from_millis(250), 1_250), 50_250);
+        assert_eq!(
+            clock.time_at(7, || 50_000, start + Duration::from_millis(250), 1_250),
+            50_250
+        );
     }
 }

@@ -49,7 +49,9 @@ impl LeaderLease {
     /// Whether any replica has acknowledged an append of this term that was sent at or after `since`.
     pub(crate) fn has_ack_since(&self, term: u64, since: Instant) -> bool {
         let newest = self.last_acks.lock();
-        newest.values().any(|(of_term, sent)| *of_term == term && *sent >= since)
+        newest
+            .values()
+            .any(|(of_term, sent)| *of_term == term && *sent >= since)
     }
 
     /// Records that a follower acknowledged an append of this term that was sent at `sent`.
@@ -71,7 +73,13 @@ impl LeaderLease {
     /// When the lease for a term was last renewed: the send time of the newest append that a quorum has acknowledged.
     /// This replica, `me`, counts towards the quorum. Joint consensus needs a quorum of both sets. `None` if no quorum
     /// has acknowledged one yet.
-    pub(crate) fn renewed_at(&self, me: NodeId, term: u64, membership: &Membership, now: Instant) -> Option<Instant> {
+    pub(crate) fn renewed_at(
+        &self,
+        me: NodeId,
+        term: u64,
+        membership: &Membership,
+        now: Instant,
+    ) -> Option<Instant> {
         let last_acks = self.last_acks.lock();
         // After giving up a term, this replica may have helped to elect another, so no acknowledgement counts.
         let is_given_up = term <= self.given_up.load(Ordering::Acquire);
@@ -85,12 +93,20 @@ impl LeaderLease {
         };
 
         // `None` is the least, so a voter set without a quorum leaves no lease.
-        membership.get_joint_config().iter().map(|voters| find_quorum_time(voters, acked_at)).min().flatten()
+        membership
+            .get_joint_config()
+            .iter()
+            .map(|voters| find_quorum_time(voters, acked_at))
+            .min()
+            .flatten()
     }
 }
 
 /// The latest time that the acknowledgements of a majority of `voters` have reached.
-fn find_quorum_time(voters: &BTreeSet<NodeId>, acked_at: impl Fn(&NodeId) -> Option<Instant>) -> Option<Instant> {
+fn find_quorum_time(
+    voters: &BTreeSet<NodeId>,
+    acked_at: impl Fn(&NodeId) -> Option<Instant>,
+) -> Option<Instant> {
     let mut times: Vec<Option<Instant>> = voters.iter().map(acked_at).collect();
     times.sort_unstable();
 
@@ -106,8 +122,15 @@ mod tests {
     use crate::types::Member;
 
     fn membership(configs: &[&[NodeId]]) -> Membership {
-        let configs: Vec<BTreeSet<NodeId>> = configs.iter().map(|voters| voters.iter().copied().collect()).collect();
-        let nodes: BTreeMap<NodeId, Member> = configs.iter().flatten().map(|node| (*node, Member::default())).collect();
+        let configs: Vec<BTreeSet<NodeId>> = configs
+            .iter()
+            .map(|voters| voters.iter().copied().collect())
+            .collect();
+        let nodes: BTreeMap<NodeId, Member> = configs
+            .iter()
+            .flatten()
+            .map(|node| (*node, Member::default()))
+            .collect();
         Membership::new(configs, nodes)
     }
 
@@ -115,22 +138,44 @@ mod tests {
     fn the_newest_append_that_a_quorum_acknowledged_renews_the_lease() {
         let (lease, begin) = (LeaderLease::default(), Instant::now());
         let at = |seconds| begin + Duration::from_secs(seconds);
-        let renewed = |configs: &[&[NodeId]], term, now| lease.renewed_at(1, term, &membership(configs), at(now));
-        assert_eq!(renewed(&[&[1]], 7, 9), Some(at(9)), "a single voter is a quorum by itself");
+        let renewed = |configs: &[&[NodeId]], term, now| {
+            lease.renewed_at(1, term, &membership(configs), at(now))
+        };
+        assert_eq!(
+            renewed(&[&[1]], 7, 9),
+            Some(at(9)),
+            "a single voter is a quorum by itself"
+        );
         assert_eq!(renewed(&[&[1, 2, 3]], 7, 9), None);
         lease.record_ack(2, 7, at(3));
         assert_eq!(renewed(&[&[1, 2, 3]], 7, 9), Some(at(3)));
         lease.record_ack(3, 7, at(5));
         lease.record_ack(2, 7, at(2));
-        assert_eq!(renewed(&[&[1, 2, 3]], 7, 9), Some(at(5)), "a late answer takes nothing back");
+        assert_eq!(
+            renewed(&[&[1, 2, 3]], 7, 9),
+            Some(at(5)),
+            "a late answer takes nothing back"
+        );
         assert_eq!(renewed(&[&[1, 2, 3, 4, 5]], 7, 9), Some(at(3)));
-        assert_eq!(renewed(&[&[1, 2, 3], &[1, 4, 5]], 7, 9), None, "both sets need a quorum");
+        assert_eq!(
+            renewed(&[&[1, 2, 3], &[1, 4, 5]], 7, 9),
+            None,
+            "both sets need a quorum"
+        );
         lease.record_ack(4, 7, at(4));
         assert_eq!(renewed(&[&[1, 2, 3], &[1, 4, 5]], 7, 9), Some(at(4)));
-        assert_eq!(renewed(&[&[1, 2, 3]], 8, 9), None, "answers in another term do not count");
+        assert_eq!(
+            renewed(&[&[1, 2, 3]], 8, 9),
+            None,
+            "answers in another term do not count"
+        );
         lease.give_up(7);
         lease.record_ack(2, 7, at(8));
-        assert_eq!(renewed(&[&[1, 2, 3]], 7, 9), None, "a lease that was given up does not come back");
+        assert_eq!(
+            renewed(&[&[1, 2, 3]], 7, 9),
+            None,
+            "a lease that was given up does not come back"
+        );
         lease.record_ack(2, 8, at(8));
         assert_eq!(renewed(&[&[1, 2, 3]], 8, 9), Some(at(8)));
     }

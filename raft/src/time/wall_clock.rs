@@ -19,7 +19,10 @@ pub(crate) struct WallClock {
 
 impl WallClock {
     pub(crate) fn start() -> WallClock {
-        WallClock { started: Instant::now(), at_start: wall_clock_ms() }
+        WallClock {
+            started: Instant::now(),
+            at_start: wall_clock_ms(),
+        }
     }
 
     /// The time, unless the clock has been stepped forward since startup by more than a leader would trust.

@@ -29,7 +29,11 @@ pub fn put_node(name: &str) -> Command {
         capacity: None,
         kubelet: Kubelet::Ready,
     };
-    Command { source: Source::Api, only_in_term: None, action: Action::PutNode(put) }
+    Command {
+        source: Source::Api,
+        only_in_term: None,
+        action: Action::PutNode(put),
+    }
 }
 
 /// A running replica on threads of its own. Dropping them cuts its connections, as the end of its process would.
@@ -41,19 +45,27 @@ pub struct Replica {
 impl Replica {
     /// Starts a replica that listens at this address. That is the configured address unless a [`Link`] lies in between.
     pub async fn start_at(config: NodeConfig, address: String) -> Result<Replica, Error> {
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("the runtime starts");
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .expect("the runtime starts");
         let started = runtime.spawn(async move {
             // A replica that was just stopped holds its files for a moment.
             let give_up = soon();
             let node = loop {
                 match Node::start(config.clone()).await {
                     Ok(node) => break node,
-                    Err(error) if Instant::now() < give_up && is_in_use(&error) => tokio::task::yield_now().await,
+                    Err(error) if Instant::now() < give_up && is_in_use(&error) => {
+                        tokio::task::yield_now().await
+                    }
                     Err(error) => return Err(error),
                 }
             };
             let listener = bind(&address).await;
-            let server = tonic::transport::Server::builder().tcp_nodelay(true).add_service(node.peer_service());
+            let server = tonic::transport::Server::builder()
+                .tcp_nodelay(true)
+                .add_service(node.peer_service());
             tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
             Ok(node)
         });
@@ -78,7 +90,10 @@ impl Replica {
 
     pub async fn shutdown(self) {
         let node = self.node.clone();
-        self.runtime.spawn(async move { node.shutdown(soon()).await }).await.expect("no panic");
+        self.runtime
+            .spawn(async move { node.shutdown(soon()).await })
+            .await
+            .expect("no panic");
         self.runtime.shutdown_background();
     }
 }
@@ -94,7 +109,10 @@ pub fn wipe(dir: &Path) {
 
 fn is_in_use(error: &Error) -> bool {
     let text = error.to_string().to_lowercase();
-    text.contains("in use") || text.split(|c: char| !c.is_alphabetic()).any(|word| word == "lock" || word == "locked")
+    text.contains("in use")
+        || text
+            .split(|c: char| !c.is_alphabetic())
+            .any(|word| word == "lock" || word == "locked")
 }
 
 /// A cluster of replicas, of which some are running.
@@ -120,7 +138,13 @@ impl Cluster {
             let name = char::from(b'a' + u8::try_from(i).expect("the number is small")).to_string();
             members.push((name, free_address()));
         }
-        Cluster { dir, members, replicas: BTreeMap::new(), links: BTreeMap::new(), tune }
+        Cluster {
+            dir,
+            members,
+            replicas: BTreeMap::new(),
+            links: BTreeMap::new(),
+            tune,
+        }
     }
 
     /// A bootstrapped cluster with a leader. All replicas are running.
@@ -141,7 +165,9 @@ impl Cluster {
         let mut cluster = Cluster::tuned(count, tune);
         for (name, address) in &cluster.members {
             let behind = free_address();
-            cluster.links.insert(name.clone(), (Link::new(address, &behind).await, behind));
+            cluster
+                .links
+                .insert(name.clone(), (Link::new(address, &behind).await, behind));
         }
         cluster.start_all().await;
         cluster.ready().await;
@@ -159,7 +185,13 @@ impl Cluster {
     }
 
     pub fn config(&self, name: &str) -> NodeConfig {
-        let address = self.members.iter().find(|(other, _)| other == name).expect("a member").1.clone();
+        let address = self
+            .members
+            .iter()
+            .find(|(other, _)| other == name)
+            .expect("a member")
+            .1
+            .clone();
         let mut config = NodeConfig::new(name, self.data_dir(name), address);
         config.initial_members.clone_from(&self.members);
         "token".clone_into(&mut config.cluster_token);
@@ -181,8 +213,13 @@ impl Cluster {
 
     pub async fn start(&mut self, name: &str) -> &Node {
         let config = self.config(name);
-        let address = self.links.get(name).map_or(config.address.clone(), |(_, address)| address.clone());
-        let replica = Replica::start_at(config, address).await.expect("the replica starts");
+        let address = self
+            .links
+            .get(name)
+            .map_or(config.address.clone(), |(_, address)| address.clone());
+        let replica = Replica::start_at(config, address)
+            .await
+            .expect("the replica starts");
         self.replicas.insert(name.to_owned(), replica);
         self.node(name)
     }
@@ -197,7 +234,11 @@ impl Cluster {
 
     pub async fn ready(&self) {
         for replica in self.replicas.values() {
-            replica.node.ready(soon()).await.expect("the replica gets ready");
+            replica
+                .node
+                .ready(soon())
+                .await
+                .expect("the replica gets ready");
         }
     }
 
@@ -218,7 +259,10 @@ impl Cluster {
     }
 
     pub fn kill(&mut self, name: &str) {
-        self.replicas.remove(name).expect("the replica is running").kill();
+        self.replicas
+            .remove(name)
+            .expect("the replica is running")
+            .kill();
     }
 
     /// Waits until a replica leads, and returns its name.
@@ -238,27 +282,49 @@ impl Cluster {
 
     pub async fn follower(&self) -> String {
         let leader = self.leader().await;
-        self.replicas.keys().find(|name| **name != leader).expect("another replica is running").clone()
+        self.replicas
+            .keys()
+            .find(|name| **name != leader)
+            .expect("another replica is running")
+            .clone()
     }
 
     /// Waits until all running replicas have applied the same entries, and compares their digests.
     pub async fn agree(&self) {
         let leader = self.leader().await;
-        self.node(&leader).read_index(soon()).await.expect("the leader confirms reads");
+        self.node(&leader)
+            .read_index(soon())
+            .await
+            .expect("the leader confirms reads");
         let give_up = soon();
-        let indices = || self.replicas.values().map(|replica| replica.node.applied_index()).collect::<Vec<_>>();
+        let indices = || {
+            self.replicas
+                .values()
+                .map(|replica| replica.node.applied_index())
+                .collect::<Vec<_>>()
+        };
         // An entry that leaves work over is followed by others. So the indexes must not change while the digests are
         // read.
         let digests = loop {
             let before = indices();
-            let digests: Vec<_> = self.replicas.values().map(|replica| replica.node.store().digest()).collect();
+            let digests: Vec<_> = self
+                .replicas
+                .values()
+                .map(|replica| replica.node.store().digest())
+                .collect();
             if before.iter().all(|index| *index == before[0]) && indices() == before {
                 break digests;
             }
-            assert!(Instant::now() < give_up, "the replicas do not come to rest: {before:?}");
+            assert!(
+                Instant::now() < give_up,
+                "the replicas do not come to rest: {before:?}"
+            );
             tokio::task::yield_now().await;
         };
-        assert!(digests.iter().all(|digest| *digest == digests[0]), "digests differ: {digests:?}");
+        assert!(
+            digests.iter().all(|digest| *digest == digests[0]),
+            "digests differ: {digests:?}"
+        );
     }
 
     /// Waits until a replica reaches this phase.
@@ -296,6 +362,8 @@ async fn bind(address: &str) -> TcpListener {
 impl Drop for Cluster {
     fn drop(&mut self) {
         // tokio panics if a runtime is dropped in an async context.
-        std::mem::take(&mut self.replicas).into_values().for_each(Replica::kill);
+        std::mem::take(&mut self.replicas)
+            .into_values()
+            .for_each(Replica::kill);
     }
 }

@@ -13,7 +13,12 @@ use crate::cluster::{Cluster, put_node, soon};
 async fn a_leader_without_a_quorum_stops_leading() {
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
-    let others: Vec<String> = cluster.replicas.keys().filter(|name| **name != leader).cloned().collect();
+    let others: Vec<String> = cluster
+        .replicas
+        .keys()
+        .filter(|name| **name != leader)
+        .cloned()
+        .collect();
     for other in &others {
         cluster.kill(other);
     }
@@ -26,10 +31,17 @@ async fn a_leader_without_a_quorum_stops_leading() {
         .expect("the replica is running");
     assert_eq!(node.status().await.role, Role::Candidate);
     let refused = node.propose_here(vec![put_node("n")], soon()).await;
-    assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(ProposeError::NotLeader { .. })),
+        "{refused:?}"
+    );
     cluster.start(&others[0]).await;
     let next = cluster.leader().await;
-    cluster.node(&next).propose(vec![put_node("n")], soon()).await.expect("two of three are a quorum");
+    cluster
+        .node(&next)
+        .propose(vec![put_node("n")], soon())
+        .await
+        .expect("two of three are a quorum");
 }
 
 /// A replica without leader contact runs a pre-vote first. So its term stays the same, however long it is isolated.
@@ -67,11 +79,25 @@ async fn a_restarted_follower_does_not_depose_the_leader() {
     for _ in 0..3 {
         let follower = cluster.follower().await;
         cluster.kill(&follower);
-        cluster.node(&leader).propose(vec![put_node(&follower)], soon()).await.expect("two of three are a quorum");
+        cluster
+            .node(&leader)
+            .propose(vec![put_node(&follower)], soon())
+            .await
+            .expect("two of three are a quorum");
         cluster.start(&follower).await;
-        cluster.node(&follower).ready(soon()).await.expect("the replica catches up");
+        cluster
+            .node(&follower)
+            .ready(soon())
+            .await
+            .expect("the replica catches up");
     }
-    assert_eq!((cluster.leader().await, cluster.node(&leader).status().await.term), (leader, term));
+    assert_eq!(
+        (
+            cluster.leader().await,
+            cluster.node(&leader).status().await.term
+        ),
+        (leader, term)
+    );
 }
 
 fn snapshots_often(config: &mut NodeConfig) {
@@ -82,10 +108,27 @@ fn snapshots_often(config: &mut NodeConfig) {
 
 /// A command with a Node whose labels take about 1,800 bytes.
 fn large_node(name: &str) -> Command {
-    let labels = (0..20).map(|n| (format!("example.com/label-{n}").into(), "x".repeat(60).into())).collect();
-    let put =
-        PutNode { name: name.into(), uid: name.into(), labels, ready: true, capacity: None, kubelet: Kubelet::Ready };
-    Command { source: Source::Api, only_in_term: None, action: Action::PutNode(put) }
+    let labels = (0..20)
+        .map(|n| {
+            (
+                format!("example.com/label-{n}").into(),
+                "x".repeat(60).into(),
+            )
+        })
+        .collect();
+    let put = PutNode {
+        name: name.into(),
+        uid: name.into(),
+        labels,
+        ready: true,
+        capacity: None,
+        kubelet: Kubelet::Ready,
+    };
+    Command {
+        source: Source::Api,
+        only_in_term: None,
+        action: Action::PutNode(put),
+    }
 }
 
 /// Bytes a second that are enough for heartbeats. The snapshot of [`behind_a_slow_link`] then takes most of a minute.
@@ -98,18 +141,34 @@ pub async fn behind_a_slow_link() -> (Cluster, String, String) {
     cluster.kill(&follower);
     for n in 0..200 {
         let put = large_node(&format!("n{n}"));
-        cluster.node(&leader).propose(vec![put], soon()).await.expect("two of three are a quorum");
+        cluster
+            .node(&leader)
+            .propose(vec![put], soon())
+            .await
+            .expect("two of three are a quorum");
     }
     let give_up = soon();
     while cluster.node(&leader).status().await.purged < Some(150) {
-        assert!(Instant::now() < give_up, "the log is purged: {:?}", cluster.node(&leader).status().await);
+        assert!(
+            Instant::now() < give_up,
+            "the log is purged: {:?}",
+            cluster.node(&leader).status().await
+        );
         tokio::task::yield_now().await;
     }
-    let files = std::fs::read_dir(cluster.data_dir(&leader).join("snapshots")).expect("the path exists");
-    let sizes = files.map(|file| file.expect("the path exists").metadata().expect("the path exists").len());
-    let patience =
-        u64::try_from(cluster.config(&follower).timings.election_max.as_millis()).expect("the timeout is short");
-    cluster.links[&follower].0.slow(sizes.max().expect("there is a snapshot") * 1_000 / (patience * 3));
+    let files =
+        std::fs::read_dir(cluster.data_dir(&leader).join("snapshots")).expect("the path exists");
+    let sizes = files.map(|file| {
+        file.expect("the path exists")
+            .metadata()
+            .expect("the path exists")
+            .len()
+    });
+    let patience = u64::try_from(cluster.config(&follower).timings.election_max.as_millis())
+        .expect("the timeout is short");
+    cluster.links[&follower]
+        .0
+        .slow(sizes.max().expect("there is a snapshot") * 1_000 / (patience * 3));
     (cluster, leader, follower)
 }
 
@@ -123,12 +182,25 @@ async fn a_long_snapshot_does_not_depose_the_leader() {
     let applied = cluster.node(&leader).applied_index();
     let give_up = soon();
     while cluster.node(&follower).applied_index() < applied {
-        assert!(Instant::now() < give_up, "the snapshot does not arrive: {:?}", cluster.node(&follower).status().await);
+        assert!(
+            Instant::now() < give_up,
+            "the snapshot does not arrive: {:?}",
+            cluster.node(&follower).status().await
+        );
         tokio::task::yield_now().await;
     }
     let took = began.elapsed();
-    assert!(took > cluster.config(&follower).timings.election_max * 2, "{took:?}: too short to show anything");
-    assert_eq!((cluster.leader().await, cluster.node(&leader).status().await.term), (leader, term));
+    assert!(
+        took > cluster.config(&follower).timings.election_max * 2,
+        "{took:?}: too short to show anything"
+    );
+    assert_eq!(
+        (
+            cluster.leader().await,
+            cluster.node(&leader).status().await.term
+        ),
+        (leader, term)
+    );
     cluster.links[&follower].0.slow(0);
     cluster.agree().await;
 }
@@ -139,18 +211,30 @@ async fn a_long_snapshot_does_not_depose_the_leader() {
 async fn a_large_entry_arrives_over_slow_links() {
     let cluster = Cluster::linked(3, |_| {}).await;
     let leader = cluster.leader().await;
-    let (node, term) = (cluster.node(&leader), cluster.node(&leader).status().await.term);
+    let (node, term) = (
+        cluster.node(&leader),
+        cluster.node(&leader).status().await.term,
+    );
     let large: Vec<Command> = (0..250).map(|n| large_node(&format!("n{n}"))).collect();
     let bytes = 250 * 20 * 90;
     for (link, _) in cluster.links.values() {
         link.slow(bytes / 2);
     }
     let began = Instant::now();
-    let done = node.propose(large, Instant::now() + Duration::from_secs(20)).await.expect("the entry arrives");
+    let done = node
+        .propose(large, Instant::now() + Duration::from_secs(20))
+        .await
+        .expect("the entry arrives");
     let took = began.elapsed();
-    assert!(took > cluster.config(&leader).timings.election_max, "{took:?}: too short to show anything");
+    assert!(
+        took > cluster.config(&leader).timings.election_max,
+        "{took:?}: too short to show anything"
+    );
     assert!(done.outcomes.iter().all(Result::is_ok));
-    assert_eq!((cluster.leader().await, node.status().await.term), (leader.clone(), term));
+    assert_eq!(
+        (cluster.leader().await, node.status().await.term),
+        (leader.clone(), term)
+    );
     for (link, _) in cluster.links.values() {
         link.slow(0);
     }
@@ -161,7 +245,12 @@ async fn a_large_entry_arrives_over_slow_links() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_counts_for_the_quorum_while_it_is_sent_a_snapshot() {
     let (mut cluster, leader, follower) = behind_a_slow_link().await;
-    let third = cluster.replicas.keys().find(|name| **name != leader).expect("another replica is running").clone();
+    let third = cluster
+        .replicas
+        .keys()
+        .find(|name| **name != leader)
+        .expect("another replica is running")
+        .clone();
     cluster.kill(&third);
     let node = cluster.node(&leader).clone();
     let mut leadership = node.leadership();
@@ -178,7 +267,10 @@ async fn a_follower_counts_for_the_quorum_while_it_is_sent_a_snapshot() {
         .expect("it leads again in time")
         .expect("the replica is running");
     assert_eq!(again, Some(term));
-    assert!(cluster.node(&follower).applied_index() < node.applied_index(), "the snapshot is still on its way");
+    assert!(
+        cluster.node(&follower).applied_index() < node.applied_index(),
+        "the snapshot is still on its way"
+    );
     cluster.links[&follower].0.slow(0);
     cluster.agree().await;
 }
@@ -189,7 +281,9 @@ async fn a_cancelled_leadership_transfer_ends() {
     let (mut cluster, leader, follower) = behind_a_slow_link().await;
     cluster.links[&follower].0.slow(TRICKLE);
     cluster.start(&follower).await;
-    cluster.wait_phase(&follower, |phase| *phase == Phase::Member).await;
+    cluster
+        .wait_phase(&follower, |phase| *phase == Phase::Member)
+        .await;
     let node = cluster.node(&leader).clone();
     // The transfer waits for the follower to catch up.
     let asking = tokio::spawn({
@@ -200,10 +294,15 @@ async fn a_cancelled_leadership_transfer_ends() {
     // The leader takes no proposals during the transfer.
     let taken = async || node.propose_here(vec![put_node("n")], soon()).await.is_ok();
     while taken().await {
-        assert!(Instant::now() < give_up && !asking.is_finished(), "the transfer begins");
+        assert!(
+            Instant::now() < give_up && !asking.is_finished(),
+            "the transfer begins"
+        );
     }
     asking.abort();
-    node.propose(vec![put_node("m")], soon()).await.expect("the leader leads on");
+    node.propose(vec![put_node("m")], soon())
+        .await
+        .expect("the leader leads on");
 }
 
 /// In an idle cluster, a voter that is down has as long a log as any other.
@@ -213,13 +312,35 @@ async fn leadership_is_not_transferred_to_a_voter_that_is_down() {
         let mut cluster = Cluster::formed(3).await;
         cluster.agree().await;
         let leader = cluster.leader().await;
-        let mut others: Vec<String> = cluster.replicas.keys().filter(|name| **name != leader).cloned().collect();
+        let mut others: Vec<String> = cluster
+            .replicas
+            .keys()
+            .filter(|name| **name != leader)
+            .cloned()
+            .collect();
         others.sort_by_key(|name| cluster.node(name).id());
         let down = others.remove(which);
-        cluster.replicas.remove(&down).expect("it is running").shutdown().await;
-        let refused = cluster.node(&leader).transfer_leadership(Some(&down), soon()).await;
-        assert_eq!(refused, Err(MemberError::Refused { why: format!("{down} is unreachable") }));
-        cluster.node(&leader).transfer_leadership(None, soon()).await.expect("the other voter takes over");
+        cluster
+            .replicas
+            .remove(&down)
+            .expect("it is running")
+            .shutdown()
+            .await;
+        let refused = cluster
+            .node(&leader)
+            .transfer_leadership(Some(&down), soon())
+            .await;
+        assert_eq!(
+            refused,
+            Err(MemberError::Refused {
+                why: format!("{down} is unreachable")
+            })
+        );
+        cluster
+            .node(&leader)
+            .transfer_leadership(None, soon())
+            .await
+            .expect("the other voter takes over");
         assert_eq!(cluster.leader().await, others[0]);
     }
 }

@@ -19,14 +19,20 @@ fn eager_snapshots(config: &mut NodeConfig) {
 
 async fn propose(node: &Node, from: usize, count: usize) {
     for i in from..from + count {
-        node.propose(vec![put_node(&format!("n{i}"))], soon()).await.expect("the proposal is applied");
+        node.propose(vec![put_node(&format!("n{i}"))], soon())
+            .await
+            .expect("the proposal is applied");
     }
 }
 
 async fn wait_purged(node: &Node, index: u64) {
     let give_up = soon();
     while node.status().await.purged < Some(index) {
-        assert!(Instant::now() < give_up, "the log is purged behind a snapshot: {:?}", node.status().await);
+        assert!(
+            Instant::now() < give_up,
+            "the log is purged behind a snapshot: {:?}",
+            node.status().await
+        );
         tokio::task::yield_now().await;
     }
 }
@@ -35,7 +41,12 @@ async fn wait_purged(node: &Node, index: u64) {
 async fn a_replica_that_was_down_catches_up_by_snapshot() {
     let mut cluster = Cluster::formed_tuned(3, eager_snapshots).await;
     let away = cluster.follower().await;
-    let last = cluster.node(&away).status().await.last_log.expect("the log has entries");
+    let last = cluster
+        .node(&away)
+        .status()
+        .await
+        .last_log
+        .expect("the log has entries");
     cluster.kill(&away);
     let leader = cluster.leader().await;
     propose(cluster.node(&leader), 0, 200).await;
@@ -78,7 +89,9 @@ fn overwrite(dir: &std::path::Path) {
             overwrite(&path);
         } else {
             let length = fs::metadata(&path).expect("the path exists").len();
-            let noise: Vec<u8> = (0..length).map(|i| u8::try_from(i * 7 % 251).expect("the remainder fits")).collect();
+            let noise: Vec<u8> = (0..length)
+                .map(|i| u8::try_from(i * 7 % 251).expect("the remainder fits"))
+                .collect();
             fs::write(&path, noise).expect("the write succeeds");
         }
     }
@@ -89,8 +102,14 @@ async fn a_lost_log_is_not_mistaken_for_an_empty_one() {
     let mut cluster = Cluster::formed(3).await;
     cluster.kill("b");
     wipe(&cluster.data_dir("b").join("log"));
-    let error = Replica::start(cluster.config("b")).await.err().expect("the replica refuses to start");
-    assert!(error.to_string().contains("holdfast member replace b"), "{error}");
+    let error = Replica::start(cluster.config("b"))
+        .await
+        .err()
+        .expect("the replica refuses to start");
+    assert!(
+        error.to_string().contains("holdfast member replace b"),
+        "{error}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -98,25 +117,40 @@ async fn proposals_go_on_while_a_snapshot_is_taken() {
     let cluster = Cluster::formed(1).await;
     let node = cluster.node("a");
     for batch in 0..80 {
-        let commands = (0..256).map(|i| put_node(&format!("n{batch}-{i}"))).collect();
-        node.propose(commands, soon()).await.expect("the proposal is applied");
+        let commands = (0..256)
+            .map(|i| put_node(&format!("n{batch}-{i}")))
+            .collect();
+        node.propose(commands, soon())
+            .await
+            .expect("the proposal is applied");
     }
-    node.take_snapshot().await.expect("the snapshot is requested");
+    node.take_snapshot()
+        .await
+        .expect("the snapshot is requested");
     let mut during = 0;
     let give_up = soon();
     while node.status().await.snapshot.is_none() {
         assert!(Instant::now() < give_up, "the snapshot is taken");
-        node.propose(vec![put_node(&format!("m{during}"))], soon()).await.expect("the proposal is applied");
+        node.propose(vec![put_node(&format!("m{during}"))], soon())
+            .await
+            .expect("the proposal is applied");
         during += 1;
     }
-    assert!(during > 0, "the snapshot was there before the first proposal");
+    assert!(
+        during > 0,
+        "the snapshot was there before the first proposal"
+    );
     assert!(node.status().await.applied > node.status().await.snapshot);
 }
 
 static FREE: AtomicU64 = AtomicU64::new(0);
 
 fn command(action: Action) -> Command {
-    Command { source: Source::Api, only_in_term: None, action }
+    Command {
+        source: Source::Api,
+        only_in_term: None,
+        action,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -128,11 +162,24 @@ async fn full_disks_admit_only_commands_that_release_something() {
     })
     .await;
     let node = cluster.node(&cluster.follower().await);
-    let owner = Owner::Named { name: "vm".into(), uid: "".into() };
-    let grant = Grant { owner, kind: PoolKind::IpPool, pools: vec!["p".into()], addresses: Vec::new() };
+    let owner = Owner::Named {
+        name: "vm".into(),
+        uid: "".into(),
+    };
+    let grant = Grant {
+        owner,
+        kind: PoolKind::IpPool,
+        pools: vec!["p".into()],
+        addresses: Vec::new(),
+    };
     let grant = command(Action::Grant(grant));
-    let delete = command(Action::DeleteNode(DeleteNode { name: "n".into(), uid: "n".into() }));
-    node.propose(vec![grant.clone()], soon()).await.expect("there is space");
+    let delete = command(Action::DeleteNode(DeleteNode {
+        name: "n".into(),
+        uid: "n".into(),
+    }));
+    node.propose(vec![grant.clone()], soon())
+        .await
+        .expect("there is space");
     FREE.store(100, Ordering::Release);
     let give_up = soon();
     loop {
@@ -148,12 +195,20 @@ async fn full_disks_admit_only_commands_that_release_something() {
             Ok(_) => {}
             Err(error) => panic!("{error}"),
         }
-        assert!(Instant::now() < give_up, "the leader learns that all the disks are full");
+        assert!(
+            Instant::now() < give_up,
+            "the leader learns that all the disks are full"
+        );
     }
-    node.propose(vec![delete], soon()).await.expect("a command that frees something is taken");
+    node.propose(vec![delete], soon())
+        .await
+        .expect("a command that frees something is taken");
     FREE.store(1_000, Ordering::Release);
     while node.propose(vec![grant.clone()], soon()).await.is_err() {
-        assert!(Instant::now() < give_up, "the leader learns that there is space again");
+        assert!(
+            Instant::now() < give_up,
+            "the leader learns that there is space again"
+        );
     }
 }
 
@@ -168,10 +223,19 @@ async fn follower_that_needs_a_snapshot() -> (Cluster, String, String) {
     })
     .await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let last = cluster.node(&follower).status().await.last_log.expect("the log has entries");
+    let last = cluster
+        .node(&follower)
+        .status()
+        .await
+        .last_log
+        .expect("the log has entries");
     cluster.kill(&follower);
     propose(cluster.node(&leader), 0, 60).await;
-    cluster.node(&leader).take_snapshot().await.expect("the replica is running");
+    cluster
+        .node(&leader)
+        .take_snapshot()
+        .await
+        .expect("the replica is running");
     wait_purged(cluster.node(&leader), last + 1).await;
     (cluster, leader, follower)
 }
@@ -185,16 +249,24 @@ async fn a_replica_starts_wherever_the_installation_of_a_snapshot_ended() {
     for step in ["received", "kept", "purged", "half installed"] {
         let (mut cluster, leader, follower) = follower_that_needs_a_snapshot().await;
         let status = cluster.node(&leader).status().await;
-        let (index, node) = (status.snapshot.expect("there is a snapshot"), cluster.node(&leader).id());
+        let (index, node) = (
+            status.snapshot.expect("there is a snapshot"),
+            cluster.node(&leader).id(),
+        );
         let name = format!("{index:020}-{:010}.snapshot", status.term);
         let theirs = cluster.data_dir(&leader).join("snapshots").join(&name);
         let data = cluster.data_dir(&follower);
-        let mine = data.join("snapshots").join(if step == "received" { "7.part" } else { &name });
-        std::fs::copy(&theirs, &mine).unwrap_or_else(|error| panic!("{}: {error}", theirs.display()));
+        let mine = data
+            .join("snapshots")
+            .join(if step == "received" { "7.part" } else { &name });
+        std::fs::copy(&theirs, &mine)
+            .unwrap_or_else(|error| panic!("{}: {error}", theirs.display()));
         if step == "purged" || step == "half installed" {
-            let mut log =
-                LogStore::open(&data.join("log"), &data.join("log-used"), &follower).expect("the file is sound");
-            log.purge(LogId::new(CommittedLeaderId::new(status.term, node), index)).await.expect("the log is purged");
+            let mut log = LogStore::open(&data.join("log"), &data.join("log-used"), &follower)
+                .expect("the file is sound");
+            log.purge(LogId::new(CommittedLeaderId::new(status.term, node), index))
+                .await
+                .expect("the log is purged");
         }
         if step == "half installed" {
             wipe(&data.join("ledger"));
@@ -207,7 +279,11 @@ async fn a_replica_starts_wherever_the_installation_of_a_snapshot_ended() {
                 "after {step}: it starts from its own files"
             );
         }
-        cluster.node(&follower).ready(soon()).await.expect("the replica catches up");
+        cluster
+            .node(&follower)
+            .ready(soon())
+            .await
+            .expect("the replica catches up");
         cluster.agree().await;
     }
 }
@@ -218,9 +294,18 @@ async fn follower_that_differs(cluster: &mut Cluster) -> (String, Node) {
     propose(cluster.node(&leader), 0, 5).await;
     cluster.agree().await;
     let follower = cluster.follower().await;
-    cluster.replicas.remove(&follower).expect("the replica is running").shutdown().await;
+    cluster
+        .replicas
+        .remove(&follower)
+        .expect("the replica is running")
+        .shutdown()
+        .await;
     let ledger = cluster.data_dir(&follower).join("ledger");
-    add_a_row(&Store::open(&ledger, Options::default()).expect("the file is sound").store);
+    add_a_row(
+        &Store::open(&ledger, Options::default())
+            .expect("the file is sound")
+            .store,
+    );
     let node = cluster.start(&follower).await.clone();
     (follower, node)
 }
@@ -228,7 +313,12 @@ async fn follower_that_differs(cluster: &mut Cluster) -> (String, Node) {
 /// Writes a row that no entry of the log has made.
 fn add_a_row(store: &Store) {
     let position = store.position().expect("the store has applied an entry");
-    let entry = Entry { index: 1, term: 1, proposed_at: 0, commands: vec![put_node("nobody-asked-for-this")] };
+    let entry = Entry {
+        index: 1,
+        term: 1,
+        proposed_at: 0,
+        commands: vec![put_node("nobody-asked-for-this")],
+    };
     store.apply(&entry, &position).expect("the write succeeds");
     store.flush().expect("the write succeeds");
 }
@@ -242,10 +332,23 @@ async fn a_diverged_leader_stops_itself() {
     cluster.agree().await;
     add_a_row(node.store());
     let compared = node.compare(soon()).await.expect("all three answer");
-    let differing = compared.members.iter().filter(|member| member.difference.is_some());
-    assert_eq!(differing.map(|member| &member.name).collect::<Vec<_>>(), [&leader]);
-    let ended = tokio::time::timeout_at(soon().into(), node.fatal()).await.expect("it stops");
-    assert!(ended.to_string().contains("first Node(\"nobody-asked-for-this\")"), "{ended}");
+    let differing = compared
+        .members
+        .iter()
+        .filter(|member| member.difference.is_some());
+    assert_eq!(
+        differing.map(|member| &member.name).collect::<Vec<_>>(),
+        [&leader]
+    );
+    let ended = tokio::time::timeout_at(soon().into(), node.fatal())
+        .await
+        .expect("it stops");
+    assert!(
+        ended
+            .to_string()
+            .contains("first Node(\"nobody-asked-for-this\")"),
+        "{ended}"
+    );
     drop(node);
     cluster.kill(&leader);
     propose(cluster.node(&cluster.leader().await), 5, 5).await;
@@ -269,10 +372,20 @@ async fn rows_that_differ_without_a_majority_are_reported_and_stop_nobody() {
 /// Nobody proposes anything, so only the leader's own marks give the replicas an entry at which to compare.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_compares_the_rows_regularly() {
-    let mut cluster = Cluster::formed_tuned(3, |config| config.timings.row_check = config.timings.election_max).await;
+    let mut cluster = Cluster::formed_tuned(3, |config| {
+        config.timings.row_check = config.timings.election_max
+    })
+    .await;
     let (_, node) = follower_that_differs(&mut cluster).await;
-    let ended = tokio::time::timeout_at(soon().into(), node.fatal()).await.expect("the group finds it");
-    assert!(ended.to_string().contains("first Node(\"nobody-asked-for-this\")"), "{ended}");
+    let ended = tokio::time::timeout_at(soon().into(), node.fatal())
+        .await
+        .expect("the group finds it");
+    assert!(
+        ended
+            .to_string()
+            .contains("first Node(\"nobody-asked-for-this\")"),
+        "{ended}"
+    );
 }
 
 /// The cluster finds a replica whose ledger differs from the others'. That replica stops and does not start again, and
@@ -283,15 +396,35 @@ async fn a_diverged_replica_stops_and_does_not_restart() {
     let (follower, node) = follower_that_differs(&mut cluster).await;
     let leader = cluster.leader().await;
     propose(cluster.node(&leader), 5, 130).await;
-    let ended = tokio::time::timeout_at(soon().into(), node.fatal()).await.expect("the group finds it");
-    assert!(ended.to_string().contains("kept for investigation"), "{ended}");
+    let ended = tokio::time::timeout_at(soon().into(), node.fatal())
+        .await
+        .expect("the group finds it");
+    assert!(
+        ended.to_string().contains("kept for investigation"),
+        "{ended}"
+    );
     // The row of its own Node makes the difference. The clock counts revisions, so it differs, too.
-    assert!(ended.to_string().contains("tables that differ: Clock, Node"), "{ended}");
+    assert!(
+        ended
+            .to_string()
+            .contains("tables that differ: Clock, Node"),
+        "{ended}"
+    );
     drop(node);
     cluster.kill(&follower);
-    let diverged = cluster.node(&leader).members().await.into_iter().filter(|member| member.diverged);
-    assert_eq!(diverged.map(|member| member.id.name).collect::<Vec<_>>(), [follower.as_str()]);
-    let Err(again) = Replica::start(cluster.config(&follower)).await else { panic!("a diverged replica starts") };
+    let diverged = cluster
+        .node(&leader)
+        .members()
+        .await
+        .into_iter()
+        .filter(|member| member.diverged);
+    assert_eq!(
+        diverged.map(|member| member.id.name).collect::<Vec<_>>(),
+        [follower.as_str()]
+    );
+    let Err(again) = Replica::start(cluster.config(&follower)).await else {
+        panic!("a diverged replica starts")
+    };
     assert!(again.to_string().contains("member replace"), "{again}");
     propose(cluster.node(&leader), 135, 5).await;
     cluster.agree().await;
@@ -303,9 +436,15 @@ async fn a_broken_snapshot_is_replaced_when_it_is_refused() {
     let (mut cluster, leader, follower) = follower_that_needs_a_snapshot().await;
     let snapshots = cluster.data_dir(&leader).join("snapshots");
     let whole = || {
-        let files =
-            fs::read_dir(&snapshots).expect("the path exists").map(|file| file.expect("the path exists").path());
-        files.filter(|path| path.extension().is_some_and(|extension| extension == "snapshot")).collect::<Vec<_>>()
+        let files = fs::read_dir(&snapshots)
+            .expect("the path exists")
+            .map(|file| file.expect("the path exists").path());
+        files
+            .filter(|path| {
+                path.extension()
+                    .is_some_and(|extension| extension == "snapshot")
+            })
+            .collect::<Vec<_>>()
     };
     for path in whole() {
         let mut bytes = fs::read(&path).expect("the read succeeds");
@@ -325,9 +464,16 @@ async fn a_broken_snapshot_is_replaced_when_it_is_refused() {
         tokio::task::yield_now().await;
     }
     cluster.agree().await;
-    let is_bad = |path: &std::path::Path| path.extension().is_some_and(|extension| extension == "bad");
-    let all = fs::read_dir(&snapshots).expect("the path exists").map(|file| file.expect("the path exists").path());
-    assert_eq!(all.filter(|path| is_bad(path)).count(), 1, "the broken snapshot is kept for an investigation");
+    let is_bad =
+        |path: &std::path::Path| path.extension().is_some_and(|extension| extension == "bad");
+    let all = fs::read_dir(&snapshots)
+        .expect("the path exists")
+        .map(|file| file.expect("the path exists").path());
+    assert_eq!(
+        all.filter(|path| is_bad(path)).count(),
+        1,
+        "the broken snapshot is kept for an investigation"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -15,8 +15,11 @@ use crate::cluster::{Cluster, put_node, soon};
 async fn any_replica_accepts_a_proposal() {
     let cluster = Cluster::formed(3).await;
     for (i, replica) in cluster.replicas.values().enumerate() {
-        let proposed =
-            replica.node.propose(vec![put_node(&format!("n{i}"))], soon()).await.expect("the proposal is applied");
+        let proposed = replica
+            .node
+            .propose(vec![put_node(&format!("n{i}"))], soon())
+            .await
+            .expect("the proposal is applied");
         assert_eq!(proposed.outcomes.len(), 1, "each command has one outcome");
     }
     cluster.agree().await;
@@ -31,10 +34,25 @@ async fn five_replicas_work_with_two_gone() {
     for _ in 0..2 {
         let leader = cluster.leader().await;
         cluster.kill(&leader);
-        let other = cluster.replicas.keys().next().expect("a replica is left").clone();
-        cluster.node(&other).ready(soon()).await.expect("another replica leads");
-        let proposed = cluster.node(&other).propose(vec![put_node(&leader)], soon()).await;
-        assert!(matches!(proposed, Ok(_) | Err(ProposeError::Unknown { .. })), "{proposed:?}");
+        let other = cluster
+            .replicas
+            .keys()
+            .next()
+            .expect("a replica is left")
+            .clone();
+        cluster
+            .node(&other)
+            .ready(soon())
+            .await
+            .expect("another replica leads");
+        let proposed = cluster
+            .node(&other)
+            .propose(vec![put_node(&leader)], soon())
+            .await;
+        assert!(
+            matches!(proposed, Ok(_) | Err(ProposeError::Unknown { .. })),
+            "{proposed:?}"
+        );
     }
     cluster.start_all().await;
     cluster.ready().await;
@@ -48,15 +66,29 @@ async fn many_callers_share_entries() {
     let before = leader.applied_index().expect("it leads");
     let callers = (0..200).map(|i| {
         let leader = leader.clone();
-        tokio::spawn(async move { leader.propose(vec![put_node(&format!("n{i}"))], soon()).await })
+        tokio::spawn(async move {
+            leader
+                .propose(vec![put_node(&format!("n{i}"))], soon())
+                .await
+        })
     });
     let mut indexes = Vec::new();
     for caller in callers.collect::<Vec<_>>() {
-        indexes.push(caller.await.expect("no panic").expect("the proposal is applied").index);
+        indexes.push(
+            caller
+                .await
+                .expect("no panic")
+                .expect("the proposal is applied")
+                .index,
+        );
     }
     indexes.sort_unstable();
     indexes.dedup();
-    assert!(indexes.len() < 200, "{} entries for 200 callers", indexes.len());
+    assert!(
+        indexes.len() < 200,
+        "{} entries for 200 callers",
+        indexes.len()
+    );
     assert!(indexes[0] > before);
     assert_eq!(leader.read(|ledger| ledger.tables().nodes().len()), 200);
 }
@@ -69,8 +101,17 @@ async fn a_proposal_over_the_limits_is_refused_at_once() {
     })
     .await;
     let node = cluster.node("a").clone();
-    let too_large = node.propose((0..9).map(|i| put_node(&format!("n{i}"))).collect(), soon()).await;
-    assert_eq!(too_large, Err(ProposeError::TooLarge { unit: "commands", size: 9, max: 8 }));
+    let too_large = node
+        .propose((0..9).map(|i| put_node(&format!("n{i}"))).collect(), soon())
+        .await;
+    assert_eq!(
+        too_large,
+        Err(ProposeError::TooLarge {
+            unit: "commands",
+            size: 9,
+            max: 8
+        })
+    );
     let callers = (0..100).map(|i| {
         let node = node.clone();
         tokio::spawn(async move { node.propose(vec![put_node(&format!("n{i}"))], soon()).await })
@@ -83,8 +124,15 @@ async fn a_proposal_over_the_limits_is_refused_at_once() {
             other => panic!("{other:?}"),
         }
     }
-    assert!(done >= 1 && done + refused == 100, "{done} done, {refused} refused");
-    assert_eq!(node.read(|ledger| ledger.tables().nodes().len()), done, "a refused command is not applied");
+    assert!(
+        done >= 1 && done + refused == 100,
+        "{done} done, {refused} refused"
+    );
+    assert_eq!(
+        node.read(|ledger| ledger.tables().nodes().len()),
+        done,
+        "a refused command is not applied"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -93,7 +141,9 @@ async fn a_cluster_keeps_its_data_across_a_restart() {
     let names: Vec<String> = cluster.replicas.keys().cloned().collect();
     for i in 0..20 {
         let node = cluster.node(&names[i % 3]);
-        node.propose(vec![put_node(&format!("n{i}"))], soon()).await.expect("the proposal is applied");
+        node.propose(vec![put_node(&format!("n{i}"))], soon())
+            .await
+            .expect("the proposal is applied");
     }
     cluster.agree().await;
     let digest = cluster.node("a").store().digest();
@@ -110,21 +160,39 @@ async fn a_cluster_keeps_its_data_across_a_restart() {
 async fn without_a_quorum_the_outcome_is_unknown_and_a_retry_is_safe() {
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
-    let others: Vec<String> = cluster.replicas.keys().filter(|name| **name != leader).cloned().collect();
+    let others: Vec<String> = cluster
+        .replicas
+        .keys()
+        .filter(|name| **name != leader)
+        .cloned()
+        .collect();
     for other in &others {
         cluster.kill(other);
     }
     let moment = Instant::now() + Duration::from_millis(300);
-    let lost = cluster.node(&leader).propose(vec![put_node("n")], moment).await;
-    assert!(matches!(lost, Err(ProposeError::Unknown { .. })), "{lost:?}");
+    let lost = cluster
+        .node(&leader)
+        .propose(vec![put_node("n")], moment)
+        .await;
+    assert!(
+        matches!(lost, Err(ProposeError::Unknown { .. })),
+        "{lost:?}"
+    );
     for other in &others {
         cluster.start(other).await;
     }
     cluster.ready().await;
     let node = cluster.node(&others[0]);
-    node.propose(vec![put_node("n")], soon()).await.expect("the proposal is applied");
+    node.propose(vec![put_node("n")], soon())
+        .await
+        .expect("the proposal is applied");
     cluster.agree().await;
-    assert_eq!(cluster.node(&leader).read(|ledger| ledger.tables().nodes().len()), 1);
+    assert_eq!(
+        cluster
+            .node(&leader)
+            .read(|ledger| ledger.tables().nodes().len()),
+        1
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -136,72 +204,146 @@ async fn a_leader_that_stops_transfers_leadership_and_no_proposal_is_lost() {
     let load = tokio::spawn(async move {
         let mut done = 0;
         while !*stopped.borrow() {
-            client.propose(vec![put_node(&format!("n{done}"))], soon()).await.expect("the proposal is applied");
+            client
+                .propose(vec![put_node(&format!("n{done}"))], soon())
+                .await
+                .expect("the proposal is applied");
             done += 1;
         }
         done
     });
     let term = cluster.node(&leader).status().await.term;
-    cluster.replicas.remove(&leader).expect("the replica is running").shutdown().await;
+    cluster
+        .replicas
+        .remove(&leader)
+        .expect("the replica is running")
+        .shutdown()
+        .await;
     let next = cluster.leader().await;
     assert!(cluster.node(&next).status().await.term > term);
-    cluster.node(&next).propose(vec![put_node("last")], soon()).await.expect("the proposal is applied");
+    cluster
+        .node(&next)
+        .propose(vec![put_node("last")], soon())
+        .await
+        .expect("the proposal is applied");
     stop.send(true).expect("the load runs");
-    let done = load.await.expect("every proposal was done, though the leader changed");
+    let done = load
+        .await
+        .expect("every proposal was done, though the leader changed");
     cluster.agree().await;
-    assert_eq!(cluster.node(&next).read(|ledger| ledger.tables().nodes().len()), done + 1);
+    assert_eq!(
+        cluster
+            .node(&next)
+            .read(|ledger| ledger.tables().nodes().len()),
+        done + 1
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_transferred_to_the_replica_named() {
     let cluster = Cluster::formed(3).await;
     let (leader, successor) = (cluster.leader().await, cluster.follower().await);
-    cluster.node(&successor).transfer_leadership(Some(&successor), soon()).await.expect("leadership is transferred");
+    cluster
+        .node(&successor)
+        .transfer_leadership(Some(&successor), soon())
+        .await
+        .expect("leadership is transferred");
     assert_eq!(cluster.leader().await, successor);
     assert_eq!(cluster.node(&leader).status().await.role, Role::Follower);
-    cluster.node(&leader).propose(vec![put_node("n")], soon()).await.expect("the proposal is applied");
+    cluster
+        .node(&leader)
+        .propose(vec![put_node("n")], soon())
+        .await
+        .expect("the proposal is applied");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn propose_here_does_not_forward() {
     let cluster = Cluster::formed(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let refused = cluster.node(&follower).propose_here(vec![put_node("n")], soon()).await;
+    let refused = cluster
+        .node(&follower)
+        .propose_here(vec![put_node("n")], soon())
+        .await;
     let id = cluster.node(&leader).id();
     assert_eq!(refused, Err(ProposeError::NotLeader { leader: Some(id) }));
-    cluster.node(&leader).propose_here(vec![put_node("n")], soon()).await.expect("the leader proposes it");
+    cluster
+        .node(&leader)
+        .propose_here(vec![put_node("n")], soon())
+        .await
+        .expect("the leader proposes it");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expired_deadlines_are_applied_without_a_proposal() {
     let cluster = Cluster::formed(3).await;
     let node = cluster.node("a");
-    let command = |action| Command { source: Source::Api, only_in_term: None, action };
+    let command = |action| Command {
+        source: Source::Api,
+        only_in_term: None,
+        action,
+    };
     let pool = PutPool {
-        pool: PoolId { kind: PoolKind::IpPool, name: "p".into() },
+        pool: PoolId {
+            kind: PoolKind::IpPool,
+            name: "p".into(),
+        },
         uid: "p".into(),
         tenants: Tenants::default(),
         ranges: vec![RangeSpec::Cidr("10.0.0.0/24".into())],
-        subnet: Some(Subnet { gateway: "10.0.0.1".into(), prefix_length: 24, vlan: None }),
+        subnet: Some(Subnet {
+            gateway: "10.0.0.1".into(),
+            prefix_length: 24,
+            vlan: None,
+        }),
         node_selector: Selector::default(),
         cool_down: 300,
         strict: false,
     };
-    let owner = Owner::Named { name: "vm".into(), uid: "1".into() };
-    let grant = Grant { owner, kind: PoolKind::IpPool, pools: vec!["p".into()], addresses: Vec::new() };
-    let release = ReleaseGrant { owner: OwnerRef::Named("vm".into()), uid: "1".into(), revision: None };
-    let commands =
-        vec![command(Action::PutPool(pool)), command(Action::Grant(grant)), command(Action::ReleaseGrant(release))];
-    let proposed = node.propose(commands, soon()).await.expect("the proposal is applied");
-    assert!(proposed.outcomes.iter().all(Result::is_ok), "{:?}", proposed.outcomes);
-    node.read_index(soon()).await.expect("the read is confirmed");
+    let owner = Owner::Named {
+        name: "vm".into(),
+        uid: "1".into(),
+    };
+    let grant = Grant {
+        owner,
+        kind: PoolKind::IpPool,
+        pools: vec!["p".into()],
+        addresses: Vec::new(),
+    };
+    let release = ReleaseGrant {
+        owner: OwnerRef::Named("vm".into()),
+        uid: "1".into(),
+        revision: None,
+    };
+    let commands = vec![
+        command(Action::PutPool(pool)),
+        command(Action::Grant(grant)),
+        command(Action::ReleaseGrant(release)),
+    ];
+    let proposed = node
+        .propose(commands, soon())
+        .await
+        .expect("the proposal is applied");
+    assert!(
+        proposed.outcomes.iter().all(Result::is_ok),
+        "{:?}",
+        proposed.outcomes
+    );
+    node.read_index(soon())
+        .await
+        .expect("the read is confirmed");
     let mut revision = node.subscribe();
     let cooled = async {
         while node.read(|ledger| !ledger.tables().cooling().is_empty()) {
             revision.changed().await.expect("the replica is running");
         }
     };
-    tokio::time::timeout_at(soon().into(), cooled).await.expect("the cool-down ends by itself");
-    assert!(node.applied_index() > Some(proposed.index), "an entry of its own ended it");
+    tokio::time::timeout_at(soon().into(), cooled)
+        .await
+        .expect("the cool-down ends by itself");
+    assert!(
+        node.applied_index() > Some(proposed.index),
+        "an entry of its own ended it"
+    );
     cluster.agree().await;
 }

@@ -49,7 +49,9 @@ async fn pass(from: TcpStream, to: TcpStream, rate: Arc<AtomicU64>) {
     let there = async {
         let mut buffer = vec![0; 16 << 10];
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
-            if let Some(micros) = (length as u64 * 1_000_000).checked_div(rate.load(Ordering::SeqCst)) {
+            if let Some(micros) =
+                (length as u64 * 1_000_000).checked_div(rate.load(Ordering::SeqCst))
+            {
                 tokio::time::sleep(Duration::from_micros(micros)).await;
             }
             if to.write_all(&buffer[..length]).await.is_err() {

@@ -17,13 +17,21 @@ fn open(dir: &Path) -> Result<LogStore, Error> {
 fn entry(index: u64) -> Entry<TypeConfig> {
     let text = format!("what entry {index} holds");
     let payload = EntryPayload::Normal(Proposal::from(Bytes::from(text)));
-    Entry { log_id: LogId::new(CommittedLeaderId::new(1, 7), index), payload }
+    Entry {
+        log_id: LogId::new(CommittedLeaderId::new(1, 7), index),
+        payload,
+    }
 }
 
 async fn texts(log: &mut LogStore) -> Vec<String> {
-    let entries = log.try_get_log_entries(0..).await.expect("the read succeeds");
+    let entries = log
+        .try_get_log_entries(0..)
+        .await
+        .expect("the read succeeds");
     let text = |entry: &Entry<TypeConfig>| match &entry.payload {
-        EntryPayload::Normal(proposal) => String::from_utf8(Vec::from(proposal.clone())).expect("the payload is text"),
+        EntryPayload::Normal(proposal) => {
+            String::from_utf8(Vec::from(proposal.clone())).expect("the payload is text")
+        }
         other => panic!("{other:?}"),
     };
     entries.iter().map(text).collect()
@@ -32,13 +40,19 @@ async fn texts(log: &mut LogStore) -> Vec<String> {
 /// Writes a log of a vote and four entries. Returns its one file, the file's bytes, and where the last record begins.
 async fn four_entries(dir: &Path) -> (PathBuf, Vec<u8>, usize) {
     let mut log = open(dir).expect("a new log opens");
-    log.save_vote(&Vote::new_committed(1, 7)).await.expect("the write succeeds");
+    log.save_vote(&Vote::new_committed(1, 7))
+        .await
+        .expect("the write succeeds");
     for index in 0..3 {
-        log.blocking_append([entry(index)]).await.expect("the write succeeds");
+        log.blocking_append([entry(index)])
+            .await
+            .expect("the write succeeds");
     }
     let file = the_file(dir);
     let before = fs::read(&file).expect("the read succeeds").len();
-    log.blocking_append([entry(3)]).await.expect("the write succeeds");
+    log.blocking_append([entry(3)])
+        .await
+        .expect("the write succeeds");
     drop(log);
     let bytes = fs::read(&file).expect("the read succeeds");
     (file, bytes, before)
@@ -47,13 +61,18 @@ async fn four_entries(dir: &Path) -> (PathBuf, Vec<u8>, usize) {
 fn the_file(dir: &Path) -> PathBuf {
     let items = fs::read_dir(dir.join("log")).expect("the path exists");
     let mut files = items.map(|item| item.expect("the directory can be listed").path());
-    files.find(|path| path.extension().is_some_and(|extension| extension == "wal")).expect("a log has a file")
+    files
+        .find(|path| path.extension().is_some_and(|extension| extension == "wal"))
+        .expect("a log has a file")
 }
 
 /// Replaces all files of the log by this one.
 fn replace(file: &Path, bytes: &[u8]) {
-    for item in fs::read_dir(file.parent().expect("the file is in a directory")).expect("the path exists") {
-        fs::remove_file(item.expect("the directory can be listed").path()).expect("the file is removed");
+    for item in
+        fs::read_dir(file.parent().expect("the file is in a directory")).expect("the path exists")
+    {
+        fs::remove_file(item.expect("the directory can be listed").path())
+            .expect("the file is removed");
     }
     fs::write(file, bytes).expect("the write succeeds");
 }
@@ -68,8 +87,15 @@ async fn check(dir: &Path, file: &Path, at: usize, all: usize) -> Option<usize> 
             for (index, text) in texts.iter().enumerate() {
                 assert_eq!(*text, format!("what entry {index} holds"), "damage at {at}");
             }
-            assert!(texts.len() == all || texts.len() + 1 == all, "damage at {at}: {} entries", texts.len());
-            assert!(log.read_vote().await.expect("the read succeeds").is_some(), "damage at {at}");
+            assert!(
+                texts.len() == all || texts.len() + 1 == all,
+                "damage at {at}: {} entries",
+                texts.len()
+            );
+            assert!(
+                log.read_vote().await.expect("the read succeeds").is_some(),
+                "damage at {at}"
+            );
             Some(texts.len())
         }
         Err(Error::Damaged { path, offset, .. }) => {
@@ -85,22 +111,39 @@ async fn check(dir: &Path, file: &Path, at: usize, all: usize) -> Option<usize> 
 async fn a_last_record_cut_anywhere_is_dropped() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (file, bytes, before) = four_entries(dir.path()).await;
-    assert_eq!(check(dir.path(), &file, bytes.len(), 4).await, Some(4), "undamaged");
+    assert_eq!(
+        check(dir.path(), &file, bytes.len(), 4).await,
+        Some(4),
+        "undamaged"
+    );
     for length in before..bytes.len() {
         replace(&file, &bytes[..length]);
-        assert_eq!(check(dir.path(), &file, length, 4).await, Some(3), "cut to {length} of {}", bytes.len());
+        assert_eq!(
+            check(dir.path(), &file, length, 4).await,
+            Some(3),
+            "cut to {length} of {}",
+            bytes.len()
+        );
         // A crash may leave a file of the right length whose end is zeros.
         let mut zeros = bytes[..before].to_vec();
         zeros.resize(length, 0);
         replace(&file, &zeros);
-        assert_eq!(check(dir.path(), &file, length, 4).await, Some(3), "zeros from {before} to {length}");
+        assert_eq!(
+            check(dir.path(), &file, length, 4).await,
+            Some(3),
+            "zeros from {before} to {length}"
+        );
         // It may also leave part of the record, followed by zeros.
         for room in [bytes.len(), bytes.len() + 64] {
             let mut part = bytes[..length].to_vec();
             part.resize(room, 0);
             if part != bytes {
                 replace(&file, &part);
-                assert_eq!(check(dir.path(), &file, length, 4).await, Some(3), "zeros behind {length} to {room}");
+                assert_eq!(
+                    check(dir.path(), &file, length, 4).await,
+                    Some(3),
+                    "zeros behind {length} to {room}"
+                );
             }
         }
     }
@@ -111,7 +154,9 @@ async fn a_last_record_cut_anywhere_is_dropped() {
 async fn a_first_record_cut_anywhere_leaves_an_empty_log() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     drop(open(dir.path()).expect("a new log opens"));
-    let first = fs::read(the_file(dir.path())).expect("the read succeeds").len();
+    let first = fs::read(the_file(dir.path()))
+        .expect("the read succeeds")
+        .len();
     let (file, bytes, _) = four_entries(dir.path()).await;
     fs::remove_file(dir.path().join("log-used")).expect("the path exists");
     assert!(first > 0 && first < bytes.len(), "{first}");
@@ -121,8 +166,8 @@ async fn a_first_record_cut_anywhere_leaves_an_empty_log() {
             part.resize(room, 0);
             if part != bytes[..first] {
                 replace(&file, &part);
-                let log =
-                    open(dir.path()).unwrap_or_else(|error| panic!("{length} bytes, and zeros to {room}: {error}"));
+                let log = open(dir.path())
+                    .unwrap_or_else(|error| panic!("{length} bytes, and zeros to {room}: {error}"));
                 assert!(log.is_unused());
             }
         }
@@ -155,7 +200,11 @@ async fn damage_before_the_last_record_is_refused() {
             let mut bad = bytes.clone();
             bad[at] ^= flip;
             replace(&file, &bad);
-            assert_eq!(check(dir.path(), &file, at, 4).await, None, "byte {at} flipped by {flip:02x} went unseen");
+            assert_eq!(
+                check(dir.path(), &file, at, 4).await,
+                None,
+                "byte {at} flipped by {flip:02x} went unseen"
+            );
         }
     }
 }
@@ -164,10 +213,20 @@ async fn damage_before_the_last_record_is_refused() {
 async fn a_vote_is_never_read_as_committed() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut log = open(dir.path()).expect("the log opens");
-    log.save_vote(&Vote::new_committed(3, 7)).await.expect("the vote is saved");
+    log.save_vote(&Vote::new_committed(3, 7))
+        .await
+        .expect("the vote is saved");
     drop(log);
-    let vote = open(dir.path()).expect("the log opens").read_vote().await.expect("the read succeeds");
-    assert_eq!(vote, Some(Vote::new(3, 7)), "the vote is kept, the leadership is not");
+    let vote = open(dir.path())
+        .expect("the log opens")
+        .read_vote()
+        .await
+        .expect("the read succeeds");
+    assert_eq!(
+        vote,
+        Some(Vote::new(3, 7)),
+        "the vote is kept, the leadership is not"
+    );
 }
 
 #[tokio::test]
@@ -176,12 +235,23 @@ async fn reads_for_a_peer_are_bounded() {
     let mut log = open(dir.path()).expect("a new log opens");
     let megabyte = |index| {
         let payload = EntryPayload::Normal(Proposal::from(Bytes::from(vec![1; 1 << 20])));
-        Entry { log_id: LogId::new(CommittedLeaderId::new(1, 7), index), payload }
+        Entry {
+            log_id: LogId::new(CommittedLeaderId::new(1, 7), index),
+            payload,
+        }
     };
-    log.blocking_append((0..8).map(megabyte)).await.expect("the write succeeds");
-    let some = log.limited_get_log_entries(0, 8).await.expect("the read succeeds");
+    log.blocking_append((0..8).map(megabyte))
+        .await
+        .expect("the write succeeds");
+    let some = log
+        .limited_get_log_entries(0, 8)
+        .await
+        .expect("the read succeeds");
     assert_eq!(some.len(), 2, "three would exceed 3 MiB");
-    let all = log.try_get_log_entries(0..8).await.expect("the read succeeds");
+    let all = log
+        .try_get_log_entries(0..8)
+        .await
+        .expect("the read succeeds");
     assert_eq!(all.len(), 8);
 }
 
@@ -193,14 +263,26 @@ async fn a_crash_between_two_files_is_not_damage() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (file, bytes, before) = four_entries(dir.path()).await;
         replace(&file, &bytes[..before + 3]);
-        let name = file.file_name().and_then(|name| name.to_str()).expect("the file has a name");
+        let name = file
+            .file_name()
+            .and_then(|name| name.to_str())
+            .expect("the file has a name");
         let digits: String = name.chars().filter(char::is_ascii_digit).collect();
         let offset = digits.parse::<usize>().expect("the name has an offset") + bytes.len();
         let digits = format!("{offset:020}");
-        let groups: Vec<&str> =
-            std::iter::once(&digits[..2]).chain((0..6).map(|n| &digits[2 + 3 * n..5 + 3 * n])).collect();
-        fs::write(file.with_file_name(format!("r-{}.wal", groups.join("_"))), next).expect("the write succeeds");
+        let groups: Vec<&str> = std::iter::once(&digits[..2])
+            .chain((0..6).map(|n| &digits[2 + 3 * n..5 + 3 * n]))
+            .collect();
+        fs::write(
+            file.with_file_name(format!("r-{}.wal", groups.join("_"))),
+            next,
+        )
+        .expect("the write succeeds");
         let mut log = open(dir.path()).expect("the log opens");
-        assert_eq!(texts(&mut log).await.len(), 3, "all but the entry that was cut short are there");
+        assert_eq!(
+            texts(&mut log).await.len(),
+            3,
+            "all but the entry that was cut short are there"
+        );
     }
 }

@@ -14,16 +14,22 @@ struct Builder;
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<u64>> {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let log = LogStore::open(&dir.path().join("log"), &dir.path().join("log-used"), "a").expect("a new log opens");
+        let log = LogStore::open(&dir.path().join("log"), &dir.path().join("log-used"), "a")
+            .expect("a new log opens");
         let machine = StateMachine::open(&dir.path().join("ledger"), &dir.path().join("snapshots"))
             .expect("the state machine opens");
         Ok((dir, log, machine))
     }
 }
 
-async fn run<F: Future<Output = Result<(), StorageError<u64>>>>(name: &str, test: fn(LogStore, StateMachine) -> F) {
+async fn run<F: Future<Output = Result<(), StorageError<u64>>>>(
+    name: &str,
+    test: fn(LogStore, StateMachine) -> F,
+) {
     let (_dir, log, machine) = Builder.build().await.expect("both stores open");
-    test(log, machine).await.unwrap_or_else(|error| panic!("{name}: {error}"));
+    test(log, machine)
+        .await
+        .unwrap_or_else(|error| panic!("{name}: {error}"));
 }
 
 type All = Suite<TypeConfig, LogStore, StateMachine, Builder, TempDir>;

@@ -44,7 +44,15 @@ impl Archiver {
     /// Starts archiving, until the process exits.
     pub fn spawn(node: Node, options: Options) -> Arc<Progress> {
         let progress = Arc::new(Progress::default());
-        tokio::spawn(Archiver { node, options, progress: progress.clone(), snapshot_requested_at: None }.run());
+        tokio::spawn(
+            Archiver {
+                node,
+                options,
+                progress: progress.clone(),
+                snapshot_requested_at: None,
+            }
+            .run(),
+        );
         progress
     }
 
@@ -64,7 +72,9 @@ impl Archiver {
 
     /// Lists the archive first, because other leaders have written to it.
     async fn sync_during_term(&mut self) -> Result<(), ArchiveError> {
-        let (Some(term), Some(group)) = (self.node.leads_now(), self.node.cluster()) else { return Ok(()) };
+        let (Some(term), Some(group)) = (self.node.leads_now(), self.node.cluster()) else {
+            return Ok(());
+        };
         let mut folder = Folder::open(&self.options.location, &group.to_string()).await?;
         while self.node.leads_now() == Some(term) {
             self.sync_once(&mut folder).await?;
@@ -76,26 +86,37 @@ impl Archiver {
     async fn sync_once(&mut self, folder: &mut Folder) -> Result<(), ArchiveError> {
         let status = self.node.status().await;
         let applied = status.applied.unwrap_or(0);
-        let newest = folder.snapshots.last_key_value().map(|(index, at)| (*index, *at));
+        let newest = folder
+            .snapshots
+            .last_key_value()
+            .map(|(index, at)| (*index, *at));
         let is_up_to_date = match newest {
             Some((index, at)) => {
-                let is_fresh = index >= applied || at.elapsed().unwrap_or_default() < self.options.period;
+                let is_fresh =
+                    index >= applied || at.elapsed().unwrap_or_default() < self.options.period;
                 (!self.options.log || self.archive_log(folder, index, applied).await?) && is_fresh
             }
             None => false,
         };
-        if !is_up_to_date && self.snapshot_requested_at.is_none_or(|at| at.elapsed() >= SNAPSHOT_RETRY) {
+        if !is_up_to_date
+            && self
+                .snapshot_requested_at
+                .is_none_or(|at| at.elapsed() >= SNAPSHOT_RETRY)
+        {
             self.snapshot_requested_at = Some(Instant::now());
             if self.node.has_room_for_snapshot() {
                 // This fails only if the replica stops.
                 drop(self.node.take_snapshot().await);
             } else {
-                warn!("the archive is behind: not enough disk space for a snapshot on this replica");
+                warn!(
+                    "the archive is behind: not enough disk space for a snapshot on this replica"
+                );
                 self.progress.record_failure();
             }
         }
         if status.snapshot > newest.map(|(index, _)| index) {
-            self.archive_snapshot(folder, newest.map(|(index, _)| index)).await?;
+            self.archive_snapshot(folder, newest.map(|(index, _)| index))
+                .await?;
         }
         if is_up_to_date {
             self.progress.record_success();
@@ -104,9 +125,18 @@ impl Archiver {
     }
 
     /// Archives the log after a snapshot. Returns `false` if this replica has purged entries that the archive lacks.
-    async fn archive_log(&self, folder: &mut Folder, snapshot: u64, last: u64) -> Result<bool, ArchiveError> {
+    async fn archive_log(
+        &self,
+        folder: &mut Folder,
+        snapshot: u64,
+        last: u64,
+    ) -> Result<bool, ArchiveError> {
         while folder.last_contiguous_index(snapshot) < last {
-            let Some(segment) = self.node.log_segment(folder.last_contiguous_index(snapshot) + 1).await? else {
+            let Some(segment) = self
+                .node
+                .log_segment(folder.last_contiguous_index(snapshot) + 1)
+                .await?
+            else {
                 return Ok(false);
             };
             folder.put_segment(segment).await?;
@@ -115,8 +145,14 @@ impl Archiver {
     }
 
     /// Verifies and archives this replica's newest snapshot. `before` is the index of the archive's newest one.
-    async fn archive_snapshot(&mut self, folder: &mut Folder, before: Option<u64>) -> Result<(), ArchiveError> {
-        let Some(file) = self.node.snapshot_file() else { return Ok(()) };
+    async fn archive_snapshot(
+        &mut self,
+        folder: &mut Folder,
+        before: Option<u64>,
+    ) -> Result<(), ArchiveError> {
+        let Some(file) = self.node.snapshot_file() else {
+            return Ok(());
+        };
         let path = file.clone();
         let contents = tokio::task::spawn_blocking(move || Contents::read(&path)).await;
         let Contents { index, bytes, .. } = contents.map_err(std::io::Error::other)??;

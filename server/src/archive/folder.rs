@@ -34,29 +34,50 @@ pub struct Folder {
 impl Folder {
     /// Lists the archived objects of a Raft cluster. Objects with other names are ignored.
     pub async fn open(location: &Location, group: &str) -> Result<Folder, ArchiveError> {
-        let (store, mut snapshots, mut segments) = (location.open()?, BTreeMap::new(), BTreeSet::new());
+        let (store, mut snapshots, mut segments) =
+            (location.open()?, BTreeMap::new(), BTreeSet::new());
         let mut objects = store.list(Some(&ObjectPath::from(group)));
         while let Some(object) = objects.try_next().await? {
             let name = object.location.filename().unwrap_or_default();
-            if let Some(index) = name.strip_suffix(".snapshot").and_then(|index| index.parse::<u64>().ok()) {
+            if let Some(index) = name
+                .strip_suffix(".snapshot")
+                .and_then(|index| index.parse::<u64>().ok())
+            {
                 snapshots.insert(index, SystemTime::from(object.last_modified));
-            } else if let Some((first, last)) = name.strip_suffix(".log").and_then(|both| both.split_once('-'))
+            } else if let Some((first, last)) = name
+                .strip_suffix(".log")
+                .and_then(|both| both.split_once('-'))
                 && let (Ok(first), Ok(last)) = (first.parse::<u64>(), last.parse::<u64>())
             {
                 segments.insert((first, last));
             }
         }
-        Ok(Folder { store, group: group.to_owned(), snapshots, segments })
+        Ok(Folder {
+            store,
+            group: group.to_owned(),
+            snapshots,
+            segments,
+        })
     }
 
     /// The last index of the archived log that follows `from` without a gap.
     pub(super) fn last_contiguous_index(&self, from: u64) -> u64 {
-        self.segments.iter().fold(from, |end, (first, last)| if *first <= end + 1 { end.max(*last) } else { end })
+        self.segments.iter().fold(from, |end, (first, last)| {
+            if *first <= end + 1 {
+                end.max(*last)
+            } else {
+                end
+            }
+        })
     }
 
     /// Copies a snapshot to a file.
     pub async fn get_snapshot(&self, index: u64, to: &Path) -> Result<(), ArchiveError> {
-        let mut parts = self.store.get(&self.snapshot_path(index)).await?.into_stream();
+        let mut parts = self
+            .store
+            .get(&self.snapshot_path(index))
+            .await?
+            .into_stream();
         let mut file = tokio::fs::File::create(to).await?;
         while let Some(part) = parts.try_next().await? {
             file.write_all(&part).await?;
@@ -66,11 +87,24 @@ impl Folder {
 
     /// Reads a segment of the log.
     pub async fn get_segment(&self, (first, last): (u64, u64)) -> Result<Segment, ArchiveError> {
-        let bytes = self.store.get(&self.segment_path((first, last))).await?.bytes().await?;
-        Ok(Segment { first, last, bytes: bytes.to_vec() })
+        let bytes = self
+            .store
+            .get(&self.segment_path((first, last)))
+            .await?
+            .bytes()
+            .await?;
+        Ok(Segment {
+            first,
+            last,
+            bytes: bytes.to_vec(),
+        })
     }
 
-    pub(super) async fn put_snapshot(&mut self, index: u64, from: &Path) -> Result<(), ArchiveError> {
+    pub(super) async fn put_snapshot(
+        &mut self,
+        index: u64,
+        from: &Path,
+    ) -> Result<(), ArchiveError> {
         let mut file = tokio::fs::File::open(from).await?;
         let object = BufWriter::new(self.store.clone(), self.snapshot_path(index));
         let mut object = object.with_max_concurrency(UPLOAD_CONCURRENCY);
@@ -82,7 +116,9 @@ impl Folder {
 
     pub(super) async fn put_segment(&mut self, segment: Segment) -> Result<(), ArchiveError> {
         let range = (segment.first, segment.last);
-        self.store.put(&self.segment_path(range), PutPayload::from(segment.bytes)).await?;
+        self.store
+            .put(&self.segment_path(range), PutPayload::from(segment.bytes))
+            .await?;
         self.segments.insert(range);
         Ok(())
     }
@@ -95,8 +131,20 @@ impl Folder {
         {
             old.push(Ok(self.snapshot_path(index)));
         }
-        let base = self.snapshots.keys().rev().take(2).min().copied().unwrap_or(0);
-        while let Some(range) = self.segments.first().copied().filter(|(_, last)| *last <= base) {
+        let base = self
+            .snapshots
+            .keys()
+            .rev()
+            .take(2)
+            .min()
+            .copied()
+            .unwrap_or(0);
+        while let Some(range) = self
+            .segments
+            .first()
+            .copied()
+            .filter(|(_, last)| *last <= base)
+        {
             self.segments.remove(&range);
             old.push(Ok(self.segment_path(range)));
         }

@@ -36,12 +36,20 @@ impl FromStr for Location {
     fn from_str(text: &str) -> Result<Location, String> {
         let Some(rest) = text.strip_prefix("s3://") else {
             let allowed = |why| format!("s3://BUCKET/PREFIX, or a directory: {why}");
-            return path::checked(text.into()).map(Location::Directory).map_err(allowed);
+            return path::checked(text.into())
+                .map(Location::Directory)
+                .map_err(allowed);
         };
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        let is_bucket = !bucket.is_empty() && bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+        let is_bucket = !bucket.is_empty()
+            && bucket
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
         if !is_bucket || prefix.contains(['?', '$']) || prefix.ends_with(char::is_whitespace) {
-            return Err("s3://BUCKET/PREFIX; the AWS_* variables name the server and the credentials".to_owned());
+            return Err(
+                "s3://BUCKET/PREFIX; the AWS_* variables name the server and the credentials"
+                    .to_owned(),
+            );
         }
         Ok(Location::Bucket(bucket.to_owned(), prefix.to_owned()))
     }
@@ -59,19 +67,30 @@ impl fmt::Display for Location {
 impl Location {
     /// The IDs of the Raft clusters that have objects in the archive.
     pub async fn groups(&self) -> Result<Vec<String>, ArchiveError> {
-        let folders = self.open()?.list_with_delimiter(None).await?.common_prefixes;
+        let folders = self
+            .open()?
+            .list_with_delimiter(None)
+            .await?
+            .common_prefixes;
         let names = folders.iter().map(ToString::to_string);
-        Ok(names.filter(|name| name.len() == 16 && name.bytes().all(|byte| byte.is_ascii_hexdigit())).collect())
+        Ok(names
+            .filter(|name| name.len() == 16 && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
+            .collect())
     }
 
     pub(super) fn open(&self) -> Result<Arc<dyn ObjectStore>, ArchiveError> {
         match self {
-            Location::Directory(path) => Ok(Arc::new(LocalFileSystem::new_with_prefix(path)?.with_fsync(true))),
+            Location::Directory(path) => Ok(Arc::new(
+                LocalFileSystem::new_with_prefix(path)?.with_fsync(true),
+            )),
             Location::Bucket(bucket, prefix) => {
                 // reqwest 0.13 panics if the process has no provider. An error means that it has one.
                 drop(rustls::crypto::ring::default_provider().install_default());
-                let retry =
-                    RetryConfig { max_retries: RETRIES, retry_timeout: TRANSFER_TIMEOUT, ..RetryConfig::default() };
+                let retry = RetryConfig {
+                    max_retries: RETRIES,
+                    retry_timeout: TRANSFER_TIMEOUT,
+                    ..RetryConfig::default()
+                };
                 let builder = with_timeouts(AmazonS3Builder::from_env());
                 let store = builder.with_bucket_name(bucket).with_retry(retry).build()?;
                 Ok(Arc::new(PrefixStore::new(store, prefix.as_str())))
@@ -82,7 +101,10 @@ impl Location {
 
 /// Sets a short read timeout and a long total one, unless `AWS_READ_TIMEOUT` and `AWS_TIMEOUT` are set.
 fn with_timeouts(mut builder: AmazonS3Builder) -> AmazonS3Builder {
-    for (key, limit) in [(ClientConfigKey::Timeout, TRANSFER_TIMEOUT), (ClientConfigKey::ReadTimeout, READ_TIMEOUT)] {
+    for (key, limit) in [
+        (ClientConfigKey::Timeout, TRANSFER_TIMEOUT),
+        (ClientConfigKey::ReadTimeout, READ_TIMEOUT),
+    ] {
         let key = AmazonS3ConfigKey::Client(key);
         if builder.get_config_value(&key) == AmazonS3Builder::new().get_config_value(&key) {
             builder = builder.with_config(key, format!("{}s", limit.as_secs()));
@@ -97,25 +119,49 @@ mod tests {
 
     #[test]
     fn a_location_is_a_directory_or_a_bucket() {
-        assert_eq!(Location::from_str("s3://b/x/y"), Ok(Location::Bucket("b".to_owned(), "x/y".to_owned())));
-        assert_eq!(Location::from_str("s3://b"), Ok(Location::Bucket("b".to_owned(), String::new())));
-        assert_eq!(Location::from_str("/mnt/b"), Ok(Location::Directory("/mnt/b".into())));
-        for wrong in ["", "s3://", "gs://b", "s3:/b", "s3://minio:9000/b", "s3://b/x?region=r", "~/b"] {
+        assert_eq!(
+            Location::from_str("s3://b/x/y"),
+            Ok(Location::Bucket("b".to_owned(), "x/y".to_owned()))
+        );
+        assert_eq!(
+            Location::from_str("s3://b"),
+            Ok(Location::Bucket("b".to_owned(), String::new()))
+        );
+        assert_eq!(
+            Location::from_str("/mnt/b"),
+            Ok(Location::Directory("/mnt/b".into()))
+        );
+        for wrong in [
+            "",
+            "s3://",
+            "gs://b",
+            "s3:/b",
+            "s3://minio:9000/b",
+            "s3://b/x?region=r",
+            "~/b",
+        ] {
             assert!(Location::from_str(wrong).is_err(), "{wrong}");
         }
         for text in ["s3://b/x/y", "s3://b/", "/mnt/b"] {
-            assert_eq!(Location::from_str(text).expect("a location").to_string(), text);
+            assert_eq!(
+                Location::from_str(text).expect("a location").to_string(),
+                text
+            );
         }
     }
 
     #[test]
     fn a_download_has_a_read_timeout_unless_the_user_sets_a_total_one() {
-        let keys = [ClientConfigKey::Timeout, ClientConfigKey::ReadTimeout].map(AmazonS3ConfigKey::Client);
+        let keys =
+            [ClientConfigKey::Timeout, ClientConfigKey::ReadTimeout].map(AmazonS3ConfigKey::Client);
         let limits = |builder| {
             let builder = with_timeouts(builder);
             keys.map(|key| builder.get_config_value(&key).expect("it is set"))
         };
         assert_eq!(limits(AmazonS3Builder::new()), ["86400s", "30s"]);
-        assert_eq!(limits(AmazonS3Builder::new().with_config(keys[0], "5m")), ["5m", "30s"]);
+        assert_eq!(
+            limits(AmazonS3Builder::new().with_config(keys[0], "5m")),
+            ["5m", "30s"]
+        );
     }
 }

@@ -15,7 +15,11 @@ pub struct Audit {
 impl Audit {
     /// Call this before the RPC has any effect.
     pub fn begin(caller: Caller, call: &'static str, objects: Vec<String>) -> Audit {
-        Audit { caller, call, objects }
+        Audit {
+            caller,
+            call,
+            objects,
+        }
     }
 
     /// Writes the lines with the result for each object. `index` is the log entry by which the call had taken effect.
@@ -24,8 +28,16 @@ impl Audit {
     }
 
     fn write_lines<'a>(&mut self, results: impl IntoIterator<Item = &'a str>, index: Option<u64>) {
-        let Caller { user, role, address, .. } = &self.caller;
-        let (user, from) = (user.as_deref().unwrap_or("unknown"), address.map(tracing::field::display));
+        let Caller {
+            user,
+            role,
+            address,
+            ..
+        } = &self.caller;
+        let (user, from) = (
+            user.as_deref().unwrap_or("unknown"),
+            address.map(tracing::field::display),
+        );
         for (on, result) in self.objects.drain(..).zip(results) {
             tracing::info!(target: "holdfast::audit", user, from, %role, call = self.call, on, result, index, "audit");
         }

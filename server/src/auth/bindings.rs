@@ -41,7 +41,10 @@ pub struct BindingsError {
 
 impl Default for Bindings {
     fn default() -> Bindings {
-        let group = |name: &str| Subjects { users: Vec::new(), groups: vec![name.to_owned()] };
+        let group = |name: &str| Subjects {
+            users: Vec::new(),
+            groups: vec![name.to_owned()],
+        };
         Bindings {
             node: group("holdfast:nodes"),
             viewer: group("holdfast:viewers"),
@@ -54,7 +57,10 @@ impl Default for Bindings {
 impl Bindings {
     /// Reads a YAML file such as `{operator: {users: [alice], groups: [platform]}}`.
     pub fn read(path: &Path) -> Result<Bindings, BindingsError> {
-        let failed = |source| BindingsError { path: path.to_owned(), source };
+        let failed = |source| BindingsError {
+            path: path.to_owned(),
+            source,
+        };
         let text = std::fs::read_to_string(path).map_err(|error| failed(error.into()))?;
         serde_saphyr::from_str(&text).map_err(|error| failed(error.into()))
     }
@@ -67,7 +73,10 @@ impl Bindings {
             (Role::Viewer, &self.viewer),
             (Role::Node, &self.node),
         ];
-        roles.into_iter().find(|(_, subjects)| subjects.contains(identity)).map(|(role, _)| role)
+        roles
+            .into_iter()
+            .find(|(_, subjects)| subjects.contains(identity))
+            .map(|(role, _)| role)
     }
 }
 
@@ -82,7 +91,10 @@ mod tests {
     use super::*;
 
     fn identity_of(user: &str, groups: &[&str]) -> Identity {
-        Identity { user: user.to_owned(), groups: groups.iter().map(|group| (*group).to_owned()).collect() }
+        Identity {
+            user: user.to_owned(),
+            groups: groups.iter().map(|group| (*group).to_owned()).collect(),
+        }
     }
 
     fn read(text: &str) -> Result<Bindings, BindingsError> {
@@ -94,18 +106,36 @@ mod tests {
     #[test]
     fn a_user_gets_the_highest_bound_role() {
         let bindings = Bindings::default();
-        assert_eq!(bindings.role(&identity_of("x", &["holdfast:viewers", "holdfast:admins"])), Some(Role::Admin));
+        assert_eq!(
+            bindings.role(&identity_of("x", &["holdfast:viewers", "holdfast:admins"])),
+            Some(Role::Admin)
+        );
         assert_eq!(bindings.role(&identity_of("x", &["others"])), None);
         assert_eq!(bindings.role(&Identity::default()), None);
-        let bindings = read("operator: {users: [alice]}\nviewer: {groups: [staff]}\n").expect("is right");
-        assert_eq!(bindings.role(&identity_of("alice", &["staff"])), Some(Role::Operator));
-        assert_eq!(bindings.role(&identity_of("bob", &["staff"])), Some(Role::Viewer));
-        assert_eq!(bindings.role(&identity_of("x", &["holdfast:admins"])), None, "the file alone counts");
+        let bindings =
+            read("operator: {users: [alice]}\nviewer: {groups: [staff]}\n").expect("is right");
+        assert_eq!(
+            bindings.role(&identity_of("alice", &["staff"])),
+            Some(Role::Operator)
+        );
+        assert_eq!(
+            bindings.role(&identity_of("bob", &["staff"])),
+            Some(Role::Viewer)
+        );
+        assert_eq!(
+            bindings.role(&identity_of("x", &["holdfast:admins"])),
+            None,
+            "the file alone counts"
+        );
     }
 
     #[test]
     fn an_unknown_key_is_named_in_the_error() {
-        for (text, word) in [("operators: {users: [a]}", "operators"), ("admin: {user: [a]}", "user"), ("- a", "")] {
+        for (text, word) in [
+            ("operators: {users: [a]}", "operators"),
+            ("admin: {user: [a]}", "user"),
+            ("- a", ""),
+        ] {
             let why = read(text).expect_err(text).to_string();
             assert!(why.contains(word), "{why}");
         }

@@ -39,7 +39,9 @@ pub struct Caller {
 impl Caller {
     /// The caller of a request. Without a [`Guard`](super::Guard), every caller is an admin.
     pub fn of(extensions: &Extensions) -> Caller {
-        let address = extensions.get::<Connected>().and_then(|connected| connected.address);
+        let address = extensions
+            .get::<Connected>()
+            .and_then(|connected| connected.address);
         extensions.get().cloned().unwrap_or(Caller {
             user: None,
             role: Role::Admin,
@@ -69,9 +71,15 @@ impl Caller {
         }
         let user = self.user.as_deref().unwrap_or_default();
         Err(Status::permission_denied(match &self.node {
-            Some(own) => format!("{user} has the role {}, and may access only Node {own}", self.role),
+            Some(own) => format!(
+                "{user} has the role {}, and may access only Node {own}",
+                self.role
+            ),
             None => {
-                format!("{user} has the role {}, but neither its token nor its certificate names a Node", self.role)
+                format!(
+                    "{user} has the role {}, but neither its token nor its certificate names a Node",
+                    self.role
+                )
             }
         }))
     }

@@ -42,12 +42,32 @@ pub enum Permission {
 /// The permission of every RPC, by service.
 const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
     // `LedgerService` checks that a Node reads only its own data.
-    ("holdfast.v1.Ledger", Permission::Role(Role::Node), &["ListEgresses", "ListAttachments", "Watch"]),
+    (
+        "holdfast.v1.Ledger",
+        Permission::Role(Role::Node),
+        &["ListEgresses", "ListAttachments", "Watch"],
+    ),
     // These two services themselves refuse viewers and operators, and a Node that acts for another one.
-    ("holdfast.v1.Agent", Permission::Role(Role::Node), &["Heartbeat", "Attach", "Detach", "Leave"]),
-    ("holdfast.v1.Gateway", Permission::Role(Role::Node), &["Session"]),
-    ("holdfast.v1.Agent", Permission::Role(Role::Viewer), &["ListProblems"]),
-    ("holdfast.v1.Gateway", Permission::Role(Role::Viewer), &["Describe", "ExplainPod"]),
+    (
+        "holdfast.v1.Agent",
+        Permission::Role(Role::Node),
+        &["Heartbeat", "Attach", "Detach", "Leave"],
+    ),
+    (
+        "holdfast.v1.Gateway",
+        Permission::Role(Role::Node),
+        &["Session"],
+    ),
+    (
+        "holdfast.v1.Agent",
+        Permission::Role(Role::Viewer),
+        &["ListProblems"],
+    ),
+    (
+        "holdfast.v1.Gateway",
+        Permission::Role(Role::Viewer),
+        &["Describe", "ExplainPod"],
+    ),
     (
         "holdfast.v1.Ledger",
         Permission::Role(Role::Viewer),
@@ -66,17 +86,41 @@ const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
         ],
     ),
     // Settings need `Admin`. `LedgerService::propose` checks that, because all commands use this RPC.
-    ("holdfast.v1.Ledger", Permission::Role(Role::Operator), &["Propose"]),
-    ("holdfast.v1.Cluster", Permission::Role(Role::Viewer), &["Status", "MemberList", "Check"]),
+    (
+        "holdfast.v1.Ledger",
+        Permission::Role(Role::Operator),
+        &["Propose"],
+    ),
+    (
+        "holdfast.v1.Cluster",
+        Permission::Role(Role::Viewer),
+        &["Status", "MemberList", "Check"],
+    ),
     // It writes to the log, and has every member read all its rows.
-    ("holdfast.v1.Cluster", Permission::Role(Role::Operator), &["Compare"]),
+    (
+        "holdfast.v1.Cluster",
+        Permission::Role(Role::Operator),
+        &["Compare"],
+    ),
     (
         "holdfast.v1.Cluster",
         Permission::Role(Role::Admin),
-        &["MemberAdd", "MemberPromote", "MemberRemove", "MemberUpdate", "LeaderTransfer", "Snapshot", "SnapshotSave"],
+        &[
+            "MemberAdd",
+            "MemberPromote",
+            "MemberRemove",
+            "MemberUpdate",
+            "LeaderTransfer",
+            "Snapshot",
+            "SnapshotSave",
+        ],
     ),
     // The Pod of an empty replica has only the replicas' certificate, which may call `ChangeMembers` anyway.
-    ("holdfast.v1.Cluster", Permission::RoleOrReplica(Role::Admin), &["MemberReplace"]),
+    (
+        "holdfast.v1.Cluster",
+        Permission::RoleOrReplica(Role::Admin),
+        &["MemberReplace"],
+    ),
     (
         "holdfast.raft.v1.Peer",
         Permission::Replica,
@@ -97,18 +141,29 @@ const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
             "ChangeMembers",
         ],
     ),
-    ("grpc.health.v1.Health", Permission::Anonymous, &["Check", "Watch"]),
-    ("grpc.reflection.v1.ServerReflection", Permission::Role(Role::Viewer), &["ServerReflectionInfo"]),
+    (
+        "grpc.health.v1.Health",
+        Permission::Anonymous,
+        &["Check", "Watch"],
+    ),
+    (
+        "grpc.reflection.v1.ServerReflection",
+        Permission::Role(Role::Viewer),
+        &["ServerReflectionInfo"],
+    ),
 ];
 
 /// The permission for `/SERVICE/METHOD`. An unknown RPC requires the admin role, and is then unimplemented.
 pub fn required_permission(path: &str) -> Permission {
     let call = path.strip_prefix('/').and_then(|path| path.split_once('/'));
     let is_in = |(service, method): (&str, &str)| {
-        let entry = RPC_PERMISSIONS.iter().find(|(of, _, methods)| *of == service && methods.contains(&method));
+        let entry = RPC_PERMISSIONS
+            .iter()
+            .find(|(of, _, methods)| *of == service && methods.contains(&method));
         entry.map(|(_, needs, _)| *needs)
     };
-    call.and_then(is_in).unwrap_or(Permission::Role(Role::Admin))
+    call.and_then(is_in)
+        .unwrap_or(Permission::Role(Role::Admin))
 }
 
 #[cfg(test)]
@@ -123,30 +178,58 @@ mod tests {
 
     /// The paths of the RPCs in a file descriptor set.
     fn rpc_paths(descriptors: &[u8]) -> BTreeSet<String> {
-        let files = FileDescriptorSet::decode(descriptors).expect("descriptors").file;
+        let files = FileDescriptorSet::decode(descriptors)
+            .expect("descriptors")
+            .file;
         let services = files.iter().flat_map(|file| {
-            file.service.iter().map(|service| (format!("{}.{}", file.package(), service.name()), &service.method))
+            file.service.iter().map(|service| {
+                (
+                    format!("{}.{}", file.package(), service.name()),
+                    &service.method,
+                )
+            })
         });
-        services.flat_map(|(name, methods)| methods.iter().map(move |it| format!("{name}/{}", it.name()))).collect()
+        services
+            .flat_map(|(name, methods)| {
+                methods
+                    .iter()
+                    .map(move |it| format!("{name}/{}", it.name()))
+            })
+            .collect()
     }
 
     #[test]
     fn the_permission_table_lists_exactly_the_defined_rpcs() {
         let mut expected = rpc_paths(FILE_DESCRIPTOR_SET);
         expected.extend(rpc_paths(tonic_health::pb::FILE_DESCRIPTOR_SET));
-        let table = RPC_PERMISSIONS
-            .iter()
-            .flat_map(|(service, _, methods)| methods.iter().map(move |it| format!("{service}/{it}")));
-        let mut table: Vec<String> = table.filter(|call| !call.starts_with("grpc.reflection")).collect();
+        let table = RPC_PERMISSIONS.iter().flat_map(|(service, _, methods)| {
+            methods.iter().map(move |it| format!("{service}/{it}"))
+        });
+        let mut table: Vec<String> = table
+            .filter(|call| !call.starts_with("grpc.reflection"))
+            .collect();
         table.sort();
         assert_eq!(table, expected.into_iter().collect::<Vec<_>>());
     }
 
     #[test]
     fn an_unknown_call_needs_the_highest_role() {
-        for path in ["", "/", "/holdfast.v1.Ledger", "/holdfast.v1.Ledger/Proposes", "/x/Check"] {
-            assert_eq!(required_permission(path), Permission::Role(Role::Admin), "{path}");
+        for path in [
+            "",
+            "/",
+            "/holdfast.v1.Ledger",
+            "/holdfast.v1.Ledger/Proposes",
+            "/x/Check",
+        ] {
+            assert_eq!(
+                required_permission(path),
+                Permission::Role(Role::Admin),
+                "{path}"
+            );
         }
-        assert_eq!(required_permission("/grpc.health.v1.Health/Check"), Permission::Anonymous);
+        assert_eq!(
+            required_permission("/grpc.health.v1.Health/Check"),
+            Permission::Anonymous
+        );
     }
 }

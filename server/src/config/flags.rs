@@ -52,35 +52,69 @@ pub struct Flags {
     pub(super) advertise: Option<String>,
     /// Replicas that bootstrap the Raft cluster; the first one coordinates. A replica that is not listed waits for
     /// `holdfast member add`. Later, only a restored replica reads it, to notice others that were restored too
-    #[arg(long, env = "HOLDFAST_INITIAL_MEMBERS", value_name = "NAME=HOST:PORT,...")]
+    #[arg(
+        long,
+        env = "HOLDFAST_INITIAL_MEMBERS",
+        value_name = "NAME=HOST:PORT,..."
+    )]
     pub(super) initial_members: Option<String>,
     /// Static IPs for the host names of replicas, used instead of DNS. TLS still verifies the host names
     #[arg(long, env = "HOLDFAST_RESOLVE", value_name = "NAME=IP,...")]
     pub(super) resolve: Option<String>,
     /// TLS certificate of this replica (PEM), for mTLS with replicas and clients. Without it, --listen must be a
     /// loopback address unless --plaintext is set
-    #[arg(long, env = "HOLDFAST_CERT_FILE", value_name = "FILE", help_heading = "Security")]
+    #[arg(
+        long,
+        env = "HOLDFAST_CERT_FILE",
+        value_name = "FILE",
+        help_heading = "Security"
+    )]
     pub(super) cert_file: Option<PathBuf>,
     /// Private key for --cert-file (PEM)
-    #[arg(long, env = "HOLDFAST_KEY_FILE", value_name = "FILE", help_heading = "Security")]
+    #[arg(
+        long,
+        env = "HOLDFAST_KEY_FILE",
+        value_name = "FILE",
+        help_heading = "Security"
+    )]
     pub(super) key_file: Option<PathBuf>,
     /// CA bundle that verifies the certificates of replicas and clients (PEM)
-    #[arg(long, env = "HOLDFAST_TRUSTED_CA_FILE", value_name = "FILE", help_heading = "Security")]
+    #[arg(
+        long,
+        env = "HOLDFAST_TRUSTED_CA_FILE",
+        value_name = "FILE",
+        help_heading = "Security"
+    )]
     pub(super) trusted_ca_file: Option<PathBuf>,
     /// Organization (O) that identifies a replica's certificate. Raft clusters that share a CA each need their own
     /// [default: holdfast:replicas]
-    #[arg(long, env = "HOLDFAST_REPLICA_ORGANIZATION", value_name = "NAME", help_heading = "Security")]
+    #[arg(
+        long,
+        env = "HOLDFAST_REPLICA_ORGANIZATION",
+        value_name = "NAME",
+        help_heading = "Security"
+    )]
     pub(super) replica_organization: Option<String>,
     /// YAML file that binds users and groups to the roles viewer, operator, admin and node. It replaces the default
     /// bindings, and is reloaded when it changes [default: the organizations holdfast:viewers, and so on]
-    #[arg(long, env = "HOLDFAST_ROLES_FILE", value_name = "FILE", help_heading = "Security")]
+    #[arg(
+        long,
+        env = "HOLDFAST_ROLES_FILE",
+        value_name = "FILE",
+        help_heading = "Security"
+    )]
     pub(super) roles_file: Option<PathBuf>,
     /// Allow a non-loopback --listen without TLS. Anyone who can reach the port then has full access
     #[arg(long, env = "HOLDFAST_PLAINTEXT", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", help_heading = "Security")]
     pub(super) plaintext: Option<bool>,
     /// Shared token. A replica bootstraps a Raft cluster only with replicas that have the same token
-    #[arg(long, env = "HOLDFAST_CLUSTER_TOKEN", hide_env_values = true, value_name = "TOKEN")]
+    #[arg(
+        long,
+        env = "HOLDFAST_CLUSTER_TOKEN",
+        hide_env_values = true,
+        value_name = "TOKEN"
+    )]
     pub(super) cluster_token: Option<String>,
     /// Placement policy for egress IPs: sticky, spread or consistent-hash. Applies only at bootstrap; change it later
     /// with `holdfast settings set` [default: sticky]
@@ -113,14 +147,29 @@ pub struct Flags {
     pub(super) kubernetes: Option<Mode>,
     /// How long a Node may be not Ready before its egress IPs fail over, counted from the last transition of its Ready
     /// condition [default: 0s]
-    #[arg(long, env = "HOLDFAST_NODE_GRACE", value_name = "DURATION", help_heading = "Kubernetes")]
+    #[arg(
+        long,
+        env = "HOLDFAST_NODE_GRACE",
+        value_name = "DURATION",
+        help_heading = "Kubernetes"
+    )]
     pub(super) node_grace: Option<String>,
     /// How long a recovered Node must stay Ready before it can host egress IPs again [default: 0s]
-    #[arg(long, env = "HOLDFAST_NODE_STABLE", value_name = "DURATION", help_heading = "Kubernetes")]
+    #[arg(
+        long,
+        env = "HOLDFAST_NODE_STABLE",
+        value_name = "DURATION",
+        help_heading = "Kubernetes"
+    )]
     pub(super) node_stable: Option<String>,
     /// Rate limit for status writes to the Kubernetes API, in bytes per second over all objects, 64KiB to 1GiB. It
     /// protects etcd. Writes that a Pod or an Egress waits for count against it, but are not delayed [default: 512KiB]
-    #[arg(long, env = "HOLDFAST_STATUS_RATE", value_name = "SIZE", help_heading = "Kubernetes")]
+    #[arg(
+        long,
+        env = "HOLDFAST_STATUS_RATE",
+        value_name = "SIZE",
+        help_heading = "Kubernetes"
+    )]
     pub(super) status_rate: Option<ByteSize>,
     /// Also rate-limit the status writes that Pods wait for: each Namespace gets half of --status-rate, and all
     /// together twice that rate, after a burst. Set it if tenants are untrusted, because StatefulSets created in a loop
@@ -130,81 +179,187 @@ pub struct Flags {
     pub(super) pace_tenants: Option<bool>,
     /// How often the leader rechecks that the cluster meets the requirements of the --kubernetes mode, and looks for
     /// Warning Events to repeat, 1s to 1m [default: 1m]
-    #[arg(long, env = "HOLDFAST_RECHECK_PERIOD", value_name = "DURATION", help_heading = "Kubernetes")]
+    #[arg(
+        long,
+        env = "HOLDFAST_RECHECK_PERIOD",
+        value_name = "DURATION",
+        help_heading = "Kubernetes"
+    )]
     pub(super) recheck_period: Option<String>,
     /// Have the node agents host egress IPs and SNAT their traffic. Requires --kubernetes=standalone [default: off]
-    #[arg(long, env = "HOLDFAST_EGRESS_GATEWAY", value_enum, value_name = "SETTING", help_heading = "Egress gateway")]
+    #[arg(
+        long,
+        env = "HOLDFAST_EGRESS_GATEWAY",
+        value_enum,
+        value_name = "SETTING",
+        help_heading = "Egress gateway"
+    )]
     pub(super) egress_gateway: Option<Gateway>,
     /// How long a Node may use its egress IPs after a heartbeat, 1s to 10m. A longer lease survives longer pauses, and
     /// delays failover by as much. Without witnesses, keep it above twice --election-max [default: 3s]
-    #[arg(long, env = "HOLDFAST_EGRESS_LEASE", value_name = "DURATION", help_heading = "Egress gateway")]
+    #[arg(
+        long,
+        env = "HOLDFAST_EGRESS_LEASE",
+        value_name = "DURATION",
+        help_heading = "Egress gateway"
+    )]
     pub(super) egress_lease: Option<String>,
     /// Longest lease that an agent may request to keep its egress IPs across a restart, 0s to 10m [default: 60s]
-    #[arg(long, env = "HOLDFAST_EGRESS_RESTART_LEASE", value_name = "DURATION", help_heading = "Egress gateway")]
+    #[arg(
+        long,
+        env = "HOLDFAST_EGRESS_RESTART_LEASE",
+        value_name = "DURATION",
+        help_heading = "Egress gateway"
+    )]
     pub(super) egress_restart_lease: Option<String>,
     /// If this percentage of the agents, and at least two, become unreachable at once, their egress IPs are not
     /// reassigned, 1 to 100 [default: 50]
-    #[arg(long, env = "HOLDFAST_EGRESS_VANISH_SHARE", value_name = "PERCENT", help_heading = "Egress gateway")]
+    #[arg(
+        long,
+        env = "HOLDFAST_EGRESS_VANISH_SHARE",
+        value_name = "PERCENT",
+        help_heading = "Egress gateway"
+    )]
     pub(super) egress_vanish_share: Option<usize>,
     /// Log level: error, warn, info, debug, trace, or per-module directives [default: info,openraft=off]
     #[arg(long, env = "HOLDFAST_LOG_LEVEL", value_name = "LEVEL")]
     pub(super) log_level: Option<String>,
     /// Maximum commands in one Raft log entry [default: 256]
-    #[arg(long, env = "HOLDFAST_ENTRY_COMMANDS", value_name = "COUNT", help_heading = "Limits")]
+    #[arg(
+        long,
+        env = "HOLDFAST_ENTRY_COMMANDS",
+        value_name = "COUNT",
+        help_heading = "Limits"
+    )]
     pub(super) entry_commands: Option<usize>,
     /// Maximum size of one Raft log entry [default: 1MiB]
-    #[arg(long, env = "HOLDFAST_ENTRY_BYTES", value_name = "SIZE", help_heading = "Limits")]
+    #[arg(
+        long,
+        env = "HOLDFAST_ENTRY_BYTES",
+        value_name = "SIZE",
+        help_heading = "Limits"
+    )]
     pub(super) entry_bytes: Option<ByteSize>,
     /// Maximum commands queued for the log. Further writes fail with `RESOURCE_EXHAUSTED` [default: 16384]
-    #[arg(long, env = "HOLDFAST_WAITING_COMMANDS", value_name = "COUNT", help_heading = "Limits")]
+    #[arg(
+        long,
+        env = "HOLDFAST_WAITING_COMMANDS",
+        value_name = "COUNT",
+        help_heading = "Limits"
+    )]
     pub(super) waiting_commands: Option<usize>,
     /// Maximum size of the commands queued for the log. Further writes fail with `RESOURCE_EXHAUSTED` [default: 16MiB]
-    #[arg(long, env = "HOLDFAST_WAITING_BYTES", value_name = "SIZE", help_heading = "Limits")]
+    #[arg(
+        long,
+        env = "HOLDFAST_WAITING_BYTES",
+        value_name = "SIZE",
+        help_heading = "Limits"
+    )]
     pub(super) waiting_bytes: Option<ByteSize>,
     /// Take a snapshot after this many log entries [default: 100000]
-    #[arg(long, env = "HOLDFAST_SNAPSHOT_ENTRIES", value_name = "COUNT", help_heading = "Limits")]
+    #[arg(
+        long,
+        env = "HOLDFAST_SNAPSHOT_ENTRIES",
+        value_name = "COUNT",
+        help_heading = "Limits"
+    )]
     pub(super) snapshot_entries: Option<u64>,
     /// Take a snapshot after this many bytes of log [default: 64MiB]
-    #[arg(long, env = "HOLDFAST_SNAPSHOT_LOG_BYTES", value_name = "SIZE", help_heading = "Limits")]
+    #[arg(
+        long,
+        env = "HOLDFAST_SNAPSHOT_LOG_BYTES",
+        value_name = "SIZE",
+        help_heading = "Limits"
+    )]
     pub(super) snapshot_log_bytes: Option<ByteSize>,
     /// Minimum log entries kept before a snapshot, so that a lagging replica can catch up from the log. The log is also
     /// kept back to the second newest snapshot [default: 1000]
-    #[arg(long, env = "HOLDFAST_SNAPSHOT_KEEP_ENTRIES", value_name = "COUNT", help_heading = "Limits")]
+    #[arg(
+        long,
+        env = "HOLDFAST_SNAPSHOT_KEEP_ENTRIES",
+        value_name = "COUNT",
+        help_heading = "Limits"
+    )]
     pub(super) snapshot_keep_entries: Option<u64>,
     /// Free disk space that a quorum of replicas needs. Below it, only releases, deletions and Node reports are
     /// accepted; below a quarter of it, no writes are. Reads continue [default: 256MiB]
-    #[arg(long, env = "HOLDFAST_DISK_WATERMARK", value_name = "SIZE", help_heading = "Limits")]
+    #[arg(
+        long,
+        env = "HOLDFAST_DISK_WATERMARK",
+        value_name = "SIZE",
+        help_heading = "Limits"
+    )]
     pub(super) disk_watermark: Option<ByteSize>,
     /// Raft heartbeat interval. Keep it above the round-trip time between replicas [default: 200ms]
-    #[arg(long, env = "HOLDFAST_HEARTBEAT", value_name = "DURATION", help_heading = "Timing")]
+    #[arg(
+        long,
+        env = "HOLDFAST_HEARTBEAT",
+        value_name = "DURATION",
+        help_heading = "Timing"
+    )]
     pub(super) heartbeat: Option<String>,
     /// Minimum Raft election timeout, at least twice --heartbeat [default: 1s]
-    #[arg(long, env = "HOLDFAST_ELECTION_MIN", value_name = "DURATION", help_heading = "Timing")]
+    #[arg(
+        long,
+        env = "HOLDFAST_ELECTION_MIN",
+        value_name = "DURATION",
+        help_heading = "Timing"
+    )]
     pub(super) election_min: Option<String>,
     /// Maximum Raft election timeout. It must exceed --election-min by at least --heartbeat, and by at least 100ms
     /// [default: 1400ms]
-    #[arg(long, env = "HOLDFAST_ELECTION_MAX", value_name = "DURATION", help_heading = "Timing")]
+    #[arg(
+        long,
+        env = "HOLDFAST_ELECTION_MAX",
+        value_name = "DURATION",
+        help_heading = "Timing"
+    )]
     pub(super) election_max: Option<String>,
     /// How often each replica reads its ledger files back to detect disk corruption [default: 60m]
-    #[arg(long, env = "HOLDFAST_FILE_CHECK", value_name = "DURATION", help_heading = "Timing")]
+    #[arg(
+        long,
+        env = "HOLDFAST_FILE_CHECK",
+        value_name = "DURATION",
+        help_heading = "Timing"
+    )]
     pub(super) file_check: Option<String>,
     /// How often each replica checks the ledger's invariants, and the leader compares the rows of all members
     /// [default: 60m]
-    #[arg(long, env = "HOLDFAST_ROW_CHECK", value_name = "DURATION", help_heading = "Timing")]
+    #[arg(
+        long,
+        env = "HOLDFAST_ROW_CHECK",
+        value_name = "DURATION",
+        help_heading = "Timing"
+    )]
     pub(super) row_check: Option<String>,
     /// Continuous backup: the leader copies every snapshot to this directory or `s3://BUCKET/PREFIX`. S3 is configured
     /// by the `AWS_*` environment variables. Set it on every replica [default: off]
-    #[arg(long, env = "HOLDFAST_ARCHIVE", value_name = "LOCATION", help_heading = "Archive")]
+    #[arg(
+        long,
+        env = "HOLDFAST_ARCHIVE",
+        value_name = "LOCATION",
+        help_heading = "Archive"
+    )]
     pub(super) archive: Option<String>,
     /// Also copy new log entries to the archive every second
     #[arg(long, env = "HOLDFAST_ARCHIVE_LOG", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", help_heading = "Archive")]
     pub(super) archive_log: Option<bool>,
     /// Take a snapshot when the newest one in the archive is this old [default: 60m]
-    #[arg(long, env = "HOLDFAST_ARCHIVE_PERIOD", value_name = "DURATION", help_heading = "Archive")]
+    #[arg(
+        long,
+        env = "HOLDFAST_ARCHIVE_PERIOD",
+        value_name = "DURATION",
+        help_heading = "Archive"
+    )]
     pub(super) archive_period: Option<String>,
     /// Number of snapshots to keep in the archive. The log is kept from the second newest on [default: 24]
-    #[arg(long, env = "HOLDFAST_ARCHIVE_KEEP", value_name = "COUNT", help_heading = "Archive")]
+    #[arg(
+        long,
+        env = "HOLDFAST_ARCHIVE_KEEP",
+        value_name = "COUNT",
+        help_heading = "Archive"
+    )]
     pub(super) archive_keep: Option<usize>,
 }
 

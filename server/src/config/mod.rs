@@ -75,13 +75,17 @@ impl Config {
 }
 
 fn read_file(path: &Path) -> Result<Flags, Error> {
-    let text =
-        std::fs::read_to_string(path).map_err(|error| Error::Config(format!("config: {}: {error}", path.display())))?;
-    toml::from_str(&text).map_err(|error| Error::Config(format!("config: {}: {error}", path.display())))
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| Error::Config(format!("config: {}: {error}", path.display())))?;
+    toml::from_str(&text)
+        .map_err(|error| Error::Config(format!("config: {}: {error}", path.display())))
 }
 
 fn invalid_option(key: &str, value: impl Display, allowed: &str) -> Error {
-    Error::Config(format!("{key}: {value} is not allowed: {allowed} ({})", option_spellings(key)))
+    Error::Config(format!(
+        "{key}: {value} is not allowed: {allowed} ({})",
+        option_spellings(key)
+    ))
 }
 
 fn missing_option(key: &str, why: &str) -> Error {
@@ -90,7 +94,10 @@ fn missing_option(key: &str, why: &str) -> Error {
 
 /// Lists the flag, the variable and the file key of an option, for error messages.
 fn option_spellings(key: &str) -> String {
-    format!("--{key}, HOLDFAST_{}, or {key} in the config file", key.replace('-', "_").to_uppercase())
+    format!(
+        "--{key}, HOLDFAST_{}, or {key} in the config file",
+        key.replace('-', "_").to_uppercase()
+    )
 }
 
 fn require_option<T>(key: &str, value: Option<T>) -> Result<T, Error> {
@@ -98,16 +105,28 @@ fn require_option<T>(key: &str, value: Option<T>) -> Result<T, Error> {
 }
 
 /// Parses an option's value. The parser's error says what is allowed.
-fn parse_option<T, E: Display>(key: &str, text: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> Result<T, Error> {
+fn parse_option<T, E: Display>(
+    key: &str,
+    text: &str,
+    parse: impl FnOnce(&str) -> Result<T, E>,
+) -> Result<T, Error> {
     parse(text).map_err(|allowed| invalid_option(key, format!("{text:?}"), &allowed.to_string()))
 }
 
 fn parse_duration(key: &str, text: Option<&str>, default: Duration) -> Result<Duration, Error> {
-    let parse = |text: &str| duration::parse(text).map(Duration::from_millis).ok_or(duration::ALLOWED);
+    let parse = |text: &str| {
+        duration::parse(text)
+            .map(Duration::from_millis)
+            .ok_or(duration::ALLOWED)
+    };
     text.map_or(Ok(default), |text| parse_option(key, text, parse))
 }
 
-fn parse_positive_duration(key: &str, text: Option<&str>, default: Duration) -> Result<Duration, Error> {
+fn parse_positive_duration(
+    key: &str,
+    text: Option<&str>,
+    default: Duration,
+) -> Result<Duration, Error> {
     Some(parse_duration(key, text, default)?)
         .filter(|it| !it.is_zero())
         .ok_or_else(|| invalid_option(key, "0s", "at least 1ms"))
@@ -148,7 +167,11 @@ impl Flags {
         let data_dir = require_option("data-dir", self.data_dir.clone())?;
         self.check_paths()?;
         self.check_minimums()?;
-        let listen: HostPort = parse_option("listen", self.listen.as_deref().unwrap_or(DEFAULT_LISTEN), str::parse)?;
+        let listen: HostPort = parse_option(
+            "listen",
+            self.listen.as_deref().unwrap_or(DEFAULT_LISTEN),
+            str::parse,
+        )?;
         let advertise = match &self.advertise {
             Some(advertise) => parse_option("advertise", advertise, HostPort::dialable)?,
             None if listen.is_dialable() => listen.clone(),
@@ -168,17 +191,33 @@ impl Flags {
         node.initial_members = self.parse_initial_members()?;
         node.connect = Connect::resolving(self.parse_static_hosts()?);
         let must_persist = self.require_persistent_storage.unwrap_or(false);
-        node.ephemeral_storage = if must_persist { EphemeralStorage::Refuse } else { EphemeralStorage::Warn };
-        node.rollback_window =
-            parse_duration("rollback-window", self.rollback_window.as_deref(), node.rollback_window)?;
+        node.ephemeral_storage = if must_persist {
+            EphemeralStorage::Refuse
+        } else {
+            EphemeralStorage::Warn
+        };
+        node.rollback_window = parse_duration(
+            "rollback-window",
+            self.rollback_window.as_deref(),
+            node.rollback_window,
+        )?;
         let policy = self.policy.clone().map(Policy::from_message).transpose();
-        let policy =
-            policy.map_err(|invalid| invalid_option("policy", format!("{:?}", invalid.value), &invalid.allowed))?;
-        let seed = Seed { policy, default_capacity: self.default_capacity };
+        let policy = policy.map_err(|invalid| {
+            invalid_option("policy", format!("{:?}", invalid.value), &invalid.allowed)
+        })?;
+        let seed = Seed {
+            policy,
+            default_capacity: self.default_capacity,
+        };
         let log_format = self.log_format.unwrap_or_default();
-        let log_level = self.log_level.clone().unwrap_or_else(|| "info,openraft=off".to_owned());
-        let metrics_listen =
-            self.metrics_listen.as_deref().map(|at| parse_option("metrics-listen", at, str::parse::<HostPort>));
+        let log_level = self
+            .log_level
+            .clone()
+            .unwrap_or_else(|| "info,openraft=off".to_owned());
+        let metrics_listen = self
+            .metrics_listen
+            .as_deref()
+            .map(|at| parse_option("metrics-listen", at, str::parse::<HostPort>));
         let metrics_listen = metrics_listen.transpose()?.map(|at| at.to_string());
         let otlp_endpoint = self
             .otlp_endpoint
@@ -216,69 +255,129 @@ impl Flags {
             ("roles-file", &self.roles_file),
         ] {
             if let Some(given) = given {
-                parse_option(key, &given.to_string_lossy(), |_| path::checked(given.clone()))?;
+                parse_option(key, &given.to_string_lossy(), |_| {
+                    path::checked(given.clone())
+                })?;
             }
         }
         Ok(())
     }
 
     fn check_minimums(&self) -> Result<(), Error> {
-        let (count, size) = (|it: Option<usize>| it.map(|it| it as u64), |it: Option<ByteSize>| it.map(|it| it.0));
+        let (count, size) = (
+            |it: Option<usize>| it.map(|it| it as u64),
+            |it: Option<ByteSize>| it.map(|it| it.0),
+        );
         for (key, given, least, unit) in [
             ("entry-commands", count(self.entry_commands), 1, ""),
             ("waiting-commands", count(self.waiting_commands), 1, ""),
             ("snapshot-entries", self.snapshot_entries, 1, ""),
-            ("snapshot-log-bytes", size(self.snapshot_log_bytes), 1, " byte"),
-            ("entry-bytes", size(self.entry_bytes), COMMAND_BYTES_MIN, " bytes"),
-            ("waiting-bytes", size(self.waiting_bytes), COMMAND_BYTES_MIN, " bytes"),
+            (
+                "snapshot-log-bytes",
+                size(self.snapshot_log_bytes),
+                1,
+                " byte",
+            ),
+            (
+                "entry-bytes",
+                size(self.entry_bytes),
+                COMMAND_BYTES_MIN,
+                " bytes",
+            ),
+            (
+                "waiting-bytes",
+                size(self.waiting_bytes),
+                COMMAND_BYTES_MIN,
+                " bytes",
+            ),
         ] {
             if let Some(given) = given.filter(|given| *given < least) {
-                return Err(invalid_option(key, given, &format!("at least {least}{unit}")));
+                return Err(invalid_option(
+                    key,
+                    given,
+                    &format!("at least {least}{unit}"),
+                ));
             }
         }
         Ok(())
     }
 
     fn has_gateway_options(&self) -> bool {
-        self.egress_lease.is_some() || self.egress_restart_lease.is_some() || self.egress_vanish_share.is_some()
+        self.egress_lease.is_some()
+            || self.egress_restart_lease.is_some()
+            || self.egress_vanish_share.is_some()
     }
 
     fn ignored_option_warnings(&self) -> Vec<&'static str> {
         let all = [
-            (self.plaintext == Some(true) && self.cert_file.is_some(), "--plaintext has no effect with --cert-file"),
+            (
+                self.plaintext == Some(true) && self.cert_file.is_some(),
+                "--plaintext has no effect with --cert-file",
+            ),
             (
                 self.egress_gateway == Some(Gateway::Off) && self.has_gateway_options(),
                 "the other --egress options have no effect with --egress-gateway=off",
             ),
         ];
-        all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).collect()
+        all.into_iter()
+            .filter_map(|(applies, warning)| applies.then_some(warning))
+            .collect()
     }
 
-    fn security_config(&self, listen: &HostPort, node: &NodeConfig) -> Result<Option<SecurityConfig>, Error> {
-        let files =
-            [("cert-file", &self.cert_file), ("key-file", &self.key_file), ("trusted-ca-file", &self.trusted_ca_file)];
-        if let [(_, Some(certificate)), (_, Some(key)), (_, Some(authorities))] = files {
-            let replicas = self.replica_organization.clone().unwrap_or_else(|| DEFAULT_REPLICA_ORGANIZATION.to_owned());
+    fn security_config(
+        &self,
+        listen: &HostPort,
+        node: &NodeConfig,
+    ) -> Result<Option<SecurityConfig>, Error> {
+        let files = [
+            ("cert-file", &self.cert_file),
+            ("key-file", &self.key_file),
+            ("trusted-ca-file", &self.trusted_ca_file),
+        ];
+        if let [
+            (_, Some(certificate)),
+            (_, Some(key)),
+            (_, Some(authorities)),
+        ] = files
+        {
+            let replicas = self
+                .replica_organization
+                .clone()
+                .unwrap_or_else(|| DEFAULT_REPLICA_ORGANIZATION.to_owned());
             if replicas.is_empty() {
-                return Err(invalid_option("replica-organization", "an empty name", "the name of an organization"));
+                return Err(invalid_option(
+                    "replica-organization",
+                    "an empty name",
+                    "the name of an organization",
+                ));
             }
             return Ok(Some(SecurityConfig {
-                own: KeyPairFiles { certificate: certificate.clone(), key: key.clone() },
+                own: KeyPairFiles {
+                    certificate: certificate.clone(),
+                    key: key.clone(),
+                },
                 authorities: authorities.clone(),
                 replicas,
                 roles: self.roles_file.clone(),
                 advertise: node.address.clone(),
-                has_peers: node.initial_members.iter().any(|(name, _)| *name != node.name),
+                has_peers: node
+                    .initial_members
+                    .iter()
+                    .any(|(name, _)| *name != node.name),
             }));
         }
         if let Some((key, _)) = files.iter().find(|(_, file)| file.is_none())
             && files.iter().any(|(_, file)| file.is_some())
         {
-            return Err(missing_option(key, "TLS needs a certificate, its key and a CA bundle"));
+            return Err(missing_option(
+                key,
+                "TLS needs a certificate, its key and a CA bundle",
+            ));
         }
-        for (key, is_given) in
-            [("roles-file", self.roles_file.is_some()), ("replica-organization", self.replica_organization.is_some())]
-        {
+        for (key, is_given) in [
+            ("roles-file", self.roles_file.is_some()),
+            ("replica-organization", self.replica_organization.is_some()),
+        ] {
             if is_given {
                 return Err(missing_option("cert-file", &format!("{key} requires TLS")));
             }
@@ -292,10 +391,17 @@ impl Flags {
 
     fn bridge_options(&self) -> Result<Option<Options>, Error> {
         let node_grace = parse_duration("node-grace", self.node_grace.as_deref(), Duration::ZERO)?;
-        let node_stable = parse_duration("node-stable", self.node_stable.as_deref(), Duration::ZERO)?;
-        let status_rate = self.status_rate.map_or(Options::default().status_rate, |rate| rate.0);
+        let node_stable =
+            parse_duration("node-stable", self.node_stable.as_deref(), Duration::ZERO)?;
+        let status_rate = self
+            .status_rate
+            .map_or(Options::default().status_rate, |rate| rate.0);
         if !Options::STATUS_RATES.contains(&status_rate) {
-            return Err(invalid_option("status-rate", format!("{status_rate} bytes"), "64KiB to 1GiB"));
+            return Err(invalid_option(
+                "status-rate",
+                format!("{status_rate} bytes"),
+                "64KiB to 1GiB",
+            ));
         }
         let recheck_period = parse_positive_duration(
             "recheck-period",
@@ -303,14 +409,35 @@ impl Flags {
             Options::default().recheck_period,
         )?;
         if !Options::RECHECK_PERIODS.contains(&recheck_period) {
-            return Err(invalid_option("recheck-period", format!("{recheck_period:?}"), "1s to 1m"));
+            return Err(invalid_option(
+                "recheck-period",
+                format!("{recheck_period:?}"),
+                "1s to 1m",
+            ));
         }
         let given = [
-            ("node-grace", self.node_grace.as_ref().map(|given| format!("{given:?}"))),
-            ("node-stable", self.node_stable.as_ref().map(|given| format!("{given:?}"))),
-            ("status-rate", self.status_rate.map(|given| given.to_string())),
-            ("pace-tenants", self.pace_tenants.map(|given| given.to_string())),
-            ("recheck-period", self.recheck_period.as_ref().map(|given| format!("{given:?}"))),
+            (
+                "node-grace",
+                self.node_grace.as_ref().map(|given| format!("{given:?}")),
+            ),
+            (
+                "node-stable",
+                self.node_stable.as_ref().map(|given| format!("{given:?}")),
+            ),
+            (
+                "status-rate",
+                self.status_rate.map(|given| given.to_string()),
+            ),
+            (
+                "pace-tenants",
+                self.pace_tenants.map(|given| given.to_string()),
+            ),
+            (
+                "recheck-period",
+                self.recheck_period
+                    .as_ref()
+                    .map(|given| format!("{given:?}")),
+            ),
         ];
         for (key, given) in given {
             if self.kubernetes.is_none()
@@ -335,35 +462,66 @@ impl Flags {
         let Some(text) = &self.archive else {
             let is_meant = log || self.archive_period.is_some() || self.archive_keep.is_some();
             return if is_meant {
-                Err(missing_option("archive", "the other archive options require it"))
+                Err(missing_option(
+                    "archive",
+                    "the other archive options require it",
+                ))
             } else {
                 Ok(None)
             };
         };
         let location = text.parse::<archive::Location>();
-        let location = location.map_err(|allowed| invalid_option("archive", format!("{text:?}"), &allowed))?;
-        let period =
-            parse_positive_duration("archive-period", self.archive_period.as_deref(), Duration::from_hours(1))?;
+        let location =
+            location.map_err(|allowed| invalid_option("archive", format!("{text:?}"), &allowed))?;
+        let period = parse_positive_duration(
+            "archive-period",
+            self.archive_period.as_deref(),
+            Duration::from_hours(1),
+        )?;
         let keep = self.archive_keep.unwrap_or(24);
         if keep == 0 {
             return Err(invalid_option("archive-keep", keep, "at least 1"));
         }
-        Ok(Some(archive::Options { location, log, period, keep }))
+        Ok(Some(archive::Options {
+            location,
+            log,
+            period,
+            keep,
+        }))
     }
 
     fn gateway_options(&self, node: &NodeConfig) -> Result<Option<GatewayOptions>, Error> {
-        let lease = parse_duration("egress-lease", self.egress_lease.as_deref(), Duration::from_secs(3))?;
+        let lease = parse_duration(
+            "egress-lease",
+            self.egress_lease.as_deref(),
+            Duration::from_secs(3),
+        )?;
         if !(Duration::from_secs(1)..=LEASE_MAX).contains(&lease) {
-            return Err(invalid_option("egress-lease", format!("{lease:?}"), "1s to 10m"));
+            return Err(invalid_option(
+                "egress-lease",
+                format!("{lease:?}"),
+                "1s to 10m",
+            ));
         }
-        let restart_lease =
-            parse_duration("egress-restart-lease", self.egress_restart_lease.as_deref(), Duration::from_mins(1))?;
+        let restart_lease = parse_duration(
+            "egress-restart-lease",
+            self.egress_restart_lease.as_deref(),
+            Duration::from_mins(1),
+        )?;
         if restart_lease > LEASE_MAX {
-            return Err(invalid_option("egress-restart-lease", format!("{restart_lease:?}"), "0s to 10m"));
+            return Err(invalid_option(
+                "egress-restart-lease",
+                format!("{restart_lease:?}"),
+                "0s to 10m",
+            ));
         }
         let vanish_share = self.egress_vanish_share.unwrap_or(50);
         if !(1..=100).contains(&vanish_share) {
-            return Err(invalid_option("egress-vanish-share", vanish_share, "1 to 100"));
+            return Err(invalid_option(
+                "egress-vanish-share",
+                vanish_share,
+                "1 to 100",
+            ));
         }
         let (setting, liveness) = match self.egress_gateway {
             Some(Gateway::On) => ("on", Liveness::Session),
@@ -385,25 +543,52 @@ impl Flags {
                     "off, because Antrea's agents host egress IPs in antrea mode",
                 ));
             }
-            None => return Err(invalid_option("egress-gateway", setting, "only with --kubernetes")),
+            None => {
+                return Err(invalid_option(
+                    "egress-gateway",
+                    setting,
+                    "only with --kubernetes",
+                ));
+            }
         }
-        Ok(Some(GatewayOptions { liveness, lease, restart_lease, election: node.timings.election_min, vanish_share }))
+        Ok(Some(GatewayOptions {
+            liveness,
+            lease,
+            restart_lease,
+            election: node.timings.election_min,
+            vanish_share,
+        }))
     }
 
     fn parse_initial_members(&self) -> Result<Vec<(String, String)>, Error> {
         let text = self.initial_members.as_deref().unwrap_or_default();
         let member = |item: &str| {
-            let refused = || invalid_option("initial-members", format!("{item:?}"), "NAME=HOST:PORT, comma-separated");
+            let refused = || {
+                invalid_option(
+                    "initial-members",
+                    format!("{item:?}"),
+                    "NAME=HOST:PORT, comma-separated",
+                )
+            };
             let (name, at) = item.split_once('=').ok_or_else(refused)?;
             let address = parse_option("initial-members", at, HostPort::dialable)?;
-            Ok((parse_option("initial-members", name.trim(), member_name)?, address.to_string()))
+            Ok((
+                parse_option("initial-members", name.trim(), member_name)?,
+                address.to_string(),
+            ))
         };
-        text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(member).collect()
+        text.split(',')
+            .map(str::trim)
+            .filter(|item| !item.is_empty())
+            .map(member)
+            .collect()
     }
 
     fn parse_static_hosts(&self) -> Result<Hosts, Error> {
         let hosts = self.resolve.as_deref().unwrap_or_default().parse::<Hosts>();
-        hosts.map_err(|why| Error::Config(format!("resolve: {why} ({})", option_spellings("resolve"))))
+        hosts.map_err(|why| {
+            Error::Config(format!("resolve: {why} ({})", option_spellings("resolve")))
+        })
     }
 
     fn apply_limits_and_timings(self, node: &mut NodeConfig) -> Result<(), Error> {
@@ -415,26 +600,43 @@ impl Flags {
         limits.waiting_bytes = bytes_or_default(self.waiting_bytes, limits.waiting_bytes);
         let snapshots = &mut node.snapshots;
         snapshots.entries = self.snapshot_entries.unwrap_or(snapshots.entries);
-        snapshots.log_bytes = self.snapshot_log_bytes.map_or(snapshots.log_bytes, |size| size.0);
+        snapshots.log_bytes = self
+            .snapshot_log_bytes
+            .map_or(snapshots.log_bytes, |size| size.0);
         snapshots.keep_entries = self.snapshot_keep_entries.unwrap_or(snapshots.keep_entries);
-        node.disk_watermark = self.disk_watermark.map_or(node.disk_watermark, |size| size.0);
+        node.disk_watermark = self
+            .disk_watermark
+            .map_or(node.disk_watermark, |size| size.0);
         let timings = &mut node.timings;
-        timings.heartbeat = parse_positive_duration("heartbeat", self.heartbeat.as_deref(), timings.heartbeat)?;
-        timings.election_min =
-            parse_positive_duration("election-min", self.election_min.as_deref(), timings.election_min)?;
-        timings.election_max =
-            parse_positive_duration("election-max", self.election_max.as_deref(), timings.election_max)?;
-        timings.file_check = parse_positive_duration("file-check", self.file_check.as_deref(), timings.file_check)?;
-        timings.row_check = parse_positive_duration("row-check", self.row_check.as_deref(), timings.row_check)?;
+        timings.heartbeat =
+            parse_positive_duration("heartbeat", self.heartbeat.as_deref(), timings.heartbeat)?;
+        timings.election_min = parse_positive_duration(
+            "election-min",
+            self.election_min.as_deref(),
+            timings.election_min,
+        )?;
+        timings.election_max = parse_positive_duration(
+            "election-max",
+            self.election_max.as_deref(),
+            timings.election_max,
+        )?;
+        timings.file_check =
+            parse_positive_duration("file-check", self.file_check.as_deref(), timings.file_check)?;
+        timings.row_check =
+            parse_positive_duration("row-check", self.row_check.as_deref(), timings.row_check)?;
         node.validate().map_err(|error| match error {
-            holdfast_raft::Error::Config { key, why } => Error::Config(format!("{}: {why}", key.replace('_', "-"))),
+            holdfast_raft::Error::Config { key, why } => {
+                Error::Config(format!("{}: {why}", key.replace('_', "-")))
+            }
             error => Error::Config(error.to_string()),
         })
     }
 }
 
 fn bytes_or_default(size: Option<ByteSize>, default: usize) -> usize {
-    size.map_or(default, |size| usize::try_from(size.0).unwrap_or(usize::MAX))
+    size.map_or(default, |size| {
+        usize::try_from(size.0).unwrap_or(usize::MAX)
+    })
 }
 
 /// Validates the name of a Raft member.
@@ -442,7 +644,9 @@ pub fn member_name(text: &str) -> Result<String, String> {
     if text != text.trim() || text.contains("$(") {
         return Err("a name without spaces around it, and with variables written out".to_owned());
     }
-    wire::name("", text.to_owned()).map(|name| name.to_string()).map_err(|invalid| invalid.allowed)
+    wire::name("", text.to_owned())
+        .map(|name| name.to_string())
+        .map_err(|invalid| invalid.allowed)
 }
 
 #[cfg(test)]
@@ -450,7 +654,11 @@ mod tests {
     use super::*;
 
     fn minimal_flags() -> Flags {
-        Flags { name: Some("a".into()), data_dir: Some("/data".into()), ..Flags::default() }
+        Flags {
+            name: Some("a".into()),
+            data_dir: Some("/data".into()),
+            ..Flags::default()
+        }
     }
 
     fn load_error(flags: Flags) -> String {
@@ -466,19 +674,40 @@ mod tests {
              disk-watermark = \"8MiB\"\nsnapshot-log-bytes = 16777216",
         )
         .expect("reads");
-        let flags = Flags { name: Some("flag".into()), ..Flags::default() };
+        let flags = Flags {
+            name: Some("flag".into()),
+            ..Flags::default()
+        };
         let config = flags.merge_with_file(file).into_config().expect("is right");
-        assert_eq!((config.node.name.as_str(), config.node.data_dir.to_str()), ("flag", Some("/file")));
-        assert_eq!((config.node.limits.entry_commands, config.node.timings.heartbeat.as_millis()), (7, 250));
-        assert_eq!((config.seed.policy, config.listen.as_str()), (Some(Policy::Spread), DEFAULT_LISTEN));
-        assert_eq!((config.node.disk_watermark, config.node.snapshots.log_bytes), (8 << 20, 16 << 20));
+        assert_eq!(
+            (config.node.name.as_str(), config.node.data_dir.to_str()),
+            ("flag", Some("/file"))
+        );
+        assert_eq!(
+            (
+                config.node.limits.entry_commands,
+                config.node.timings.heartbeat.as_millis()
+            ),
+            (7, 250)
+        );
+        assert_eq!(
+            (config.seed.policy, config.listen.as_str()),
+            (Some(Policy::Spread), DEFAULT_LISTEN)
+        );
+        assert_eq!(
+            (config.node.disk_watermark, config.node.snapshots.log_bytes),
+            (8 << 20, 16 << 20)
+        );
     }
 
     #[test]
     fn a_value_that_is_not_allowed_is_named_by_its_key() {
         assert!(
-            load_error(Flags { name: None, ..minimal_flags() })
-                .starts_with("name: missing: it is required (--name, HOLDFAST_NAME, ")
+            load_error(Flags {
+                name: None,
+                ..minimal_flags()
+            })
+            .starts_with("name: missing: it is required (--name, HOLDFAST_NAME, ")
         );
         let with = |change: fn(&mut Flags)| {
             let mut flags = minimal_flags();
@@ -486,29 +715,86 @@ mod tests {
             load_error(flags)
         };
         for (text, key) in [
-            (with(|flags| flags.listen = Some("here".into())), "listen: \"here\""),
-            (with(|flags| flags.listen = Some("0.0.0.0:1".into())), "advertise: missing: "),
-            (with(|flags| flags.default_capacity = Some(256)), "default-capacity: 256"),
-            (with(|flags| flags.policy = Some("random".into())), "policy: \"random\""),
-            (with(|flags| flags.initial_members = Some("a=x:1,b".into())), "initial-members: \"b\""),
-            (with(|flags| flags.resolve = Some("a=b".into())), "resolve: \"a=b\" is not allowed"),
-            (with(|flags| flags.archive = Some("gs://b".into())), "archive: \"gs://b\""),
-            (with(|flags| flags.archive_log = Some(true)), "archive: missing"),
-            (with(|flags| flags.heartbeat = Some("soon".into())), "heartbeat: \"soon\""),
-            (with(|flags| flags.status_rate = Some(ByteSize::kib(63))), "status-rate: 64512 bytes"),
-            (with(|flags| flags.status_rate = Some(ByteSize::gib(2))), "status-rate: 2147483648 bytes"),
-            (with(|flags| flags.recheck_period = Some("2m".into())), "recheck-period: 120s"),
+            (
+                with(|flags| flags.listen = Some("here".into())),
+                "listen: \"here\"",
+            ),
+            (
+                with(|flags| flags.listen = Some("0.0.0.0:1".into())),
+                "advertise: missing: ",
+            ),
+            (
+                with(|flags| flags.default_capacity = Some(256)),
+                "default-capacity: 256",
+            ),
+            (
+                with(|flags| flags.policy = Some("random".into())),
+                "policy: \"random\"",
+            ),
+            (
+                with(|flags| flags.initial_members = Some("a=x:1,b".into())),
+                "initial-members: \"b\"",
+            ),
+            (
+                with(|flags| flags.resolve = Some("a=b".into())),
+                "resolve: \"a=b\" is not allowed",
+            ),
+            (
+                with(|flags| flags.archive = Some("gs://b".into())),
+                "archive: \"gs://b\"",
+            ),
+            (
+                with(|flags| flags.archive_log = Some(true)),
+                "archive: missing",
+            ),
+            (
+                with(|flags| flags.heartbeat = Some("soon".into())),
+                "heartbeat: \"soon\"",
+            ),
+            (
+                with(|flags| flags.status_rate = Some(ByteSize::kib(63))),
+                "status-rate: 64512 bytes",
+            ),
+            (
+                with(|flags| flags.status_rate = Some(ByteSize::gib(2))),
+                "status-rate: 2147483648 bytes",
+            ),
+            (
+                with(|flags| flags.recheck_period = Some("2m".into())),
+                "recheck-period: 120s",
+            ),
             (
                 with(|flags| flags.status_rate = Some(ByteSize::mib(1))),
                 "status-rate: 1.0 MiB is not allowed: only with",
             ),
-            (with(|flags| flags.pace_tenants = Some(true)), "pace-tenants: true is not allowed: only with"),
-            (with(|flags| flags.listen = Some("10.0.0.1:1".into())), "cert-file: missing: 10.0.0.1:1 is not"),
-            (with(|flags| flags.key_file = Some("k".into())), "cert-file: missing: TLS needs"),
-            (with(|flags| flags.cert_file = Some("c".into())), "key-file: missing: TLS needs"),
-            (with(|flags| flags.roles_file = Some("r".into())), "cert-file: missing: roles-file requires TLS"),
-            (with(|flags| flags.election_min = Some("1ms".into())), "timings.election-min: "),
-            (with(|flags| flags.election_max = Some("1100ms".into())), "timings.election-max: "),
+            (
+                with(|flags| flags.pace_tenants = Some(true)),
+                "pace-tenants: true is not allowed: only with",
+            ),
+            (
+                with(|flags| flags.listen = Some("10.0.0.1:1".into())),
+                "cert-file: missing: 10.0.0.1:1 is not",
+            ),
+            (
+                with(|flags| flags.key_file = Some("k".into())),
+                "cert-file: missing: TLS needs",
+            ),
+            (
+                with(|flags| flags.cert_file = Some("c".into())),
+                "key-file: missing: TLS needs",
+            ),
+            (
+                with(|flags| flags.roles_file = Some("r".into())),
+                "cert-file: missing: roles-file requires TLS",
+            ),
+            (
+                with(|flags| flags.election_min = Some("1ms".into())),
+                "timings.election-min: ",
+            ),
+            (
+                with(|flags| flags.election_max = Some("1100ms".into())),
+                "timings.election-max: ",
+            ),
         ] {
             assert!(text.starts_with(key), "{text}");
         }
@@ -523,7 +809,9 @@ mod tests {
         }
         let watermark = |text: &str| {
             let line = ["serve", "--disk-watermark", text];
-            <Line as clap::Parser>::try_parse_from(line).ok().and_then(|line| line.flags.disk_watermark)
+            <Line as clap::Parser>::try_parse_from(line)
+                .ok()
+                .and_then(|line| line.flags.disk_watermark)
         };
         for text in ["8MiB", "8Mi", "8388608"] {
             assert_eq!(watermark(text), Some(ByteSize::mib(8)), "{text}");
@@ -535,7 +823,12 @@ mod tests {
 
     #[test]
     fn an_unknown_key_in_the_file_is_named() {
-        let error = toml::from_str::<Flags>("data_dir = \"x\"").expect_err("must be refused").to_string();
-        assert!(error.contains("data_dir") && error.contains("data-dir"), "{error}");
+        let error = toml::from_str::<Flags>("data_dir = \"x\"")
+            .expect_err("must be refused")
+            .to_string();
+        assert!(
+            error.contains("data_dir") && error.contains("data-dir"),
+            "{error}"
+        );
     }
 }

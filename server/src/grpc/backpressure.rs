@@ -27,7 +27,10 @@ pub fn stream_with_timeout<T: Send + 'static>(
                 // The client is gone.
                 Ok(Err(_)) => return,
                 Err(_) => {
-                    let why = format!("the client did not read from the stream for {} s", idle_timeout.as_secs_f64());
+                    let why = format!(
+                        "the client did not read from the stream for {} s",
+                        idle_timeout.as_secs_f64()
+                    );
                     drop(end.send(Some(Status::aborted(why))));
                     return;
                 }
@@ -56,23 +59,48 @@ mod tests {
         let permits = Arc::new(Semaphore::new(1));
         let permit = permits.clone().try_acquire_owned().expect("it is free");
         let slow = stream_with_timeout(0..5, permit, Duration::from_millis(1));
-        let permit = permits.clone().acquire_owned().await.expect("it is free again");
+        let permit = permits
+            .clone()
+            .acquire_owned()
+            .await
+            .expect("it is free again");
         let taken: Vec<Result<i32, Status>> = slow.collect().await;
-        assert!(taken.len() < 6 && taken.iter().rev().skip(1).all(Result::is_ok), "{taken:?}");
-        let ended = taken.last().expect("it ends").as_ref().expect_err("it ends with an error");
+        assert!(
+            taken.len() < 6 && taken.iter().rev().skip(1).all(Result::is_ok),
+            "{taken:?}"
+        );
+        let ended = taken
+            .last()
+            .expect("it ends")
+            .as_ref()
+            .expect_err("it ends with an error");
         assert_eq!(ended.code(), tonic::Code::Aborted);
         assert!(ended.message().contains("0.001 s"), "{ended}");
 
         let broken = (0..5).inspect(|number| assert!(*number < 2, "it breaks"));
-        let taken: Vec<_> = stream_with_timeout(broken, permit, Duration::from_mins(1)).collect().await;
+        let taken: Vec<_> = stream_with_timeout(broken, permit, Duration::from_mins(1))
+            .collect()
+            .await;
         assert_eq!(
-            taken.last().expect("it ends").as_ref().expect_err("it ends with an error").code(),
+            taken
+                .last()
+                .expect("it ends")
+                .as_ref()
+                .expect_err("it ends with an error")
+                .code(),
             tonic::Code::Internal
         );
 
-        let permit = permits.clone().acquire_owned().await.expect("it is free again");
+        let permit = permits
+            .clone()
+            .acquire_owned()
+            .await
+            .expect("it is free again");
         let quick = stream_with_timeout(0..5, permit, Duration::from_mins(1));
-        let taken: Vec<i32> = quick.map(|taken| taken.expect("it keeps up")).collect().await;
+        let taken: Vec<i32> = quick
+            .map(|taken| taken.expect("it keeps up"))
+            .collect()
+            .await;
         assert_eq!(taken, [0, 1, 2, 3, 4]);
         assert!(permits.try_acquire().is_ok());
     }

@@ -19,11 +19,15 @@ pub async fn stream_backup(
     accepts_any_version: bool,
 ) -> io::Result<impl Stream<Item = io::Result<Vec<u8>>>> {
     let backup = spawn_blocking(move || open_backup(&path, accepts_any_version)).await??;
-    Ok(stream::try_unfold(backup, |backup| async { spawn_blocking(|| read_part(backup)).await? }))
+    Ok(stream::try_unfold(backup, |backup| async {
+        spawn_blocking(|| read_part(backup)).await?
+    }))
 }
 
 fn open_backup(path: &Path, accepts_any_version: bool) -> io::Result<Backup> {
-    if !accepts_any_version && let Some(envelope) = Envelope::wrap(path).map_err(io::Error::other)? {
+    if !accepts_any_version
+        && let Some(envelope) = Envelope::wrap(path).map_err(io::Error::other)?
+    {
         info!("sending the snapshot in an envelope, because the client may be older than 0.4.0");
         return Ok(Box::new(envelope));
     }

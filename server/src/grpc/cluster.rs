@@ -10,7 +10,8 @@ use holdfast_api::tls::Credentials;
 use holdfast_api::v1;
 use holdfast_api::v1::cluster_server::Cluster as Service;
 use holdfast_raft::{
-    HeldBack, MemberChange, MemberError, MemberStatus, Phase, Role, Status as ReplicaStatus, applied_index,
+    HeldBack, MemberChange, MemberError, MemberStatus, Phase, Role, Status as ReplicaStatus,
+    applied_index,
 };
 use holdfast_statemachine::Store;
 use tokio::sync::Semaphore;
@@ -49,8 +50,17 @@ pub struct ClusterService<R> {
 }
 
 impl<R: Replica> ClusterService<R> {
-    pub fn new(replica: R, kubernetes: Option<Kubernetes>, credentials: Option<Arc<Credentials>>) -> ClusterService<R> {
-        ClusterService { replica, kubernetes, credentials, checks: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)) }
+    pub fn new(
+        replica: R,
+        kubernetes: Option<Kubernetes>,
+        credentials: Option<Arc<Credentials>>,
+    ) -> ClusterService<R> {
+        ClusterService {
+            replica,
+            kubernetes,
+            credentials,
+            checks: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)),
+        }
     }
 
     /// Changes the membership, and returns this replica's status afterwards.
@@ -70,35 +80,59 @@ impl<R: Replica> ClusterService<R> {
         };
         let object = name.map_or_else(|| "group".to_owned(), |name| format!("member {name}"));
         let audit = Audit::begin(Caller::of(extensions), call, vec![object]);
-        let removed = name.filter(|_| matches!(change, MemberChange::Remove(_))).cloned();
+        let removed = name
+            .filter(|_| matches!(change, MemberChange::Remove(_)))
+            .cloned();
         let until = request_deadline(metadata);
         if let Err(error) = self.replica.change(change, until).await {
-            if !matches!(error, MemberError::Deadline { .. } | MemberError::NotReady { .. }) {
+            if !matches!(
+                error,
+                MemberError::Deadline { .. } | MemberError::NotReady { .. }
+            ) {
                 audit.finish(["refused"], None);
             }
             return Err(status::from_member_error(&error));
         }
         // The leader has made the change, and this replica may not have it yet. It never gets its own removal.
         let is_removed = removed == Some(self.replica.status().await.name);
-        let catch_up_timeout = CATCH_UP_TIMEOUT.min(until.saturating_duration_since(Instant::now()) / 2);
-        let has_change = !is_removed && self.replica.read_index(Instant::now() + catch_up_timeout).await.is_ok();
+        let catch_up_timeout =
+            CATCH_UP_TIMEOUT.min(until.saturating_duration_since(Instant::now()) / 2);
+        let has_change = !is_removed
+            && self
+                .replica
+                .read_index(Instant::now() + catch_up_timeout)
+                .await
+                .is_ok();
         let mut status = self.replica.status().await;
         audit.finish(["done"], status.applied.filter(|_| has_change));
-        status.members.retain(|member| Some(&member.id.name) != removed.as_ref());
+        status
+            .members
+            .retain(|member| Some(&member.id.name) != removed.as_ref());
         Ok(status)
     }
 
     /// Takes a snapshot, and returns the last log index in it.
-    async fn take_snapshot(&self, call: &'static str, caller: Caller, until: Instant) -> Result<u64, Status> {
+    async fn take_snapshot(
+        &self,
+        call: &'static str,
+        caller: Caller,
+        until: Instant,
+    ) -> Result<u64, Status> {
         let audit = Audit::begin(caller, call, vec!["ledger".to_owned()]);
-        let index = self.replica.snapshot(until).await.map_err(|error| status::from_member_error(&error))?;
+        let index = self
+            .replica
+            .snapshot(until)
+            .await
+            .map_err(|error| status::from_member_error(&error))?;
         audit.finish(["done"], Some(index));
         Ok(index)
     }
 }
 
 fn parse_member_name(name: String) -> Result<String, Status> {
-    wire::name("name", name).map(|name| name.to_string()).map_err(status::invalid)
+    wire::name("name", name)
+        .map(|name| name.to_string())
+        .map_err(status::invalid)
 }
 
 fn parse_member_address(address: String) -> Result<String, Status> {
@@ -121,7 +155,8 @@ async fn run_blocking_with_permit<T: Send + 'static>(
         drop(permit);
         done
     });
-    done.await.map_err(|error| Status::internal(format!("the check failed: {error}")))
+    done.await
+        .map_err(|error| Status::internal(format!("the check failed: {error}")))
 }
 
 fn format_node_id(node: u64) -> String {
@@ -145,7 +180,11 @@ fn encode_member(member: &MemberStatus) -> v1::Member {
 fn encode_member_list(status: &ReplicaStatus) -> v1::MemberListResponse {
     let cluster_id = status.cluster.map(|id| id.to_string()).unwrap_or_default();
     let items = status.members.iter().map(encode_member).collect();
-    v1::MemberListResponse { cluster_id, items, warnings: voter_warning(status).into_iter().collect() }
+    v1::MemberListResponse {
+        cluster_id,
+        items,
+        warnings: voter_warning(status).into_iter().collect(),
+    }
 }
 
 /// As in etcd, an even number of voters is allowed. It needs a larger quorum than one voter less, and survives no more
@@ -161,8 +200,13 @@ fn voter_warning(status: &ReplicaStatus) -> Option<String> {
 /// Describes what blocks the upgrade of the cluster version.
 fn describe_upgrade_blocker(by: &HeldBack) -> String {
     match by {
-        HeldBack::Member { name, known: Some(known) } => format!("{name} supports cluster version {known}"),
-        HeldBack::Member { name, known: None } => format!("{name} does not report its supported cluster version"),
+        HeldBack::Member {
+            name,
+            known: Some(known),
+        } => format!("{name} supports cluster version {known}"),
+        HeldBack::Member { name, known: None } => {
+            format!("{name} does not report its supported cluster version")
+        }
         HeldBack::Operator { hold } => format!("an operator holds the cluster version at {hold}"),
         HeldBack::RollbackWindow { remaining } => {
             let minutes = remaining.as_secs() / 60;
@@ -189,7 +233,12 @@ fn role_name(role: Role) -> &'static str {
 /// A replica that was restarted at another address is unreachable until the membership has the new address.
 fn address_warning(status: &ReplicaStatus) -> Option<String> {
     let ReplicaStatus { name, address, .. } = status;
-    let known = &status.members.iter().find(|member| member.id.node == status.node)?.id.address;
+    let known = &status
+        .members
+        .iter()
+        .find(|member| member.id.node == status.node)?
+        .id
+        .address;
     let command = format!("`holdfast member update {name} --address {address}`");
     (known != address).then(|| {
         format!(
@@ -221,26 +270,49 @@ fn status_warnings(status: &ReplicaStatus) -> Vec<String> {
         ));
     }
     if status.ledger_broken {
-        warnings.push("this replica's ledger failed its consistency check: run `holdfast check`".to_owned());
+        warnings.push(
+            "this replica's ledger failed its consistency check: run `holdfast check`".to_owned(),
+        );
     }
     if status.rows_disputed {
-        warnings.push("the replicas' ledger rows differ, and no majority agrees: run `holdfast check`".to_owned());
+        warnings.push(
+            "the replicas' ledger rows differ, and no majority agrees: run `holdfast check`"
+                .to_owned(),
+        );
     }
-    for name in status.members.iter().filter(|member| member.diverged).map(|member| &member.id.name) {
-        warnings.push(format!("replica {name} has stopped because its ledger diverged from the majority: replace it"));
+    for name in status
+        .members
+        .iter()
+        .filter(|member| member.diverged)
+        .map(|member| &member.id.name)
+    {
+        warnings.push(format!(
+            "replica {name} has stopped because its ledger diverged from the majority: replace it"
+        ));
     }
     // One warning for the cluster is enough.
     warnings.extend(voter_warning(status).filter(|_| status.role == Role::Leader));
-    if let Some(skew) = status.clock_skew_ms.filter(|skew| skew.unsigned_abs() > SKEW_MAX_MS) {
-        let (by, direction) = (skew.unsigned_abs() / 1_000, if skew > 0 { "ahead of" } else { "behind" });
-        warnings.push(format!("this replica's clock is {by} s {direction} the ledger's"));
+    if let Some(skew) = status
+        .clock_skew_ms
+        .filter(|skew| skew.unsigned_abs() > SKEW_MAX_MS)
+    {
+        let (by, direction) = (
+            skew.unsigned_abs() / 1_000,
+            if skew > 0 { "ahead of" } else { "behind" },
+        );
+        warnings.push(format!(
+            "this replica's clock is {by} s {direction} the ledger's"
+        ));
     }
     warnings
 }
 
 /// The earliest expiry of these certificates.
 fn format_expiry(credentials: &Credentials) -> String {
-    let since = credentials.expires().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since = credentials
+        .expires()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
     time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
@@ -285,22 +357,35 @@ fn check_store(store: &Arc<Store>) -> v1::CheckResponse {
 
 #[tonic::async_trait]
 impl<R: Replica> Service for ClusterService<R> {
-    async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        let summary =
-            disk_reads::read_blocking(self.replica.store(), |store| Ok(LedgerStats::of(store).summary())).await?;
+    async fn status(
+        &self,
+        _: Request<v1::StatusRequest>,
+    ) -> Result<Response<v1::StatusResponse>, Status> {
+        let summary = disk_reads::read_blocking(self.replica.store(), |store| {
+            Ok(LedgerStats::of(store).summary())
+        })
+        .await?;
         let status = self.replica.status().await;
         let store = self.replica.store();
         // Digest, index and revision are of the same entry, so that replicas can be compared.
         let meta = store.meta();
         let mut warnings = status_warnings(&status);
-        let blocker = self.kubernetes.as_ref().and_then(|it| it.gateway.as_ref()?.failover_blocker());
+        let blocker = self
+            .kubernetes
+            .as_ref()
+            .and_then(|it| it.gateway.as_ref()?.failover_blocker());
         warnings.extend(blocker.map(|why| format!("egress IPs cannot fail over, because {why}")));
         let (ledger_time, kubernetes) = store.read(|ledger| {
-            let kubernetes = self.kubernetes.as_ref().map(|bridge| bridge.status(ledger.tables().adoption()));
+            let kubernetes = self
+                .kubernetes
+                .as_ref()
+                .map(|bridge| bridge.status(ledger.tables().adoption()));
             (ledger.tables().clock().time, kubernetes)
         });
         let history = store.history_extent();
-        let v1::MemberListResponse { cluster_id, items, .. } = encode_member_list(&status);
+        let v1::MemberListResponse {
+            cluster_id, items, ..
+        } = encode_member_list(&status);
         Ok(Response::new(v1::StatusResponse {
             cluster_id,
             name: status.name,
@@ -318,7 +403,11 @@ impl<R: Replica> Service for ClusterService<R> {
             revision: meta.history.last(),
             ledger_time: time(ledger_time),
             digest: format_digest(meta.digest),
-            history_first_revision: if history.count() == 0 { 0 } else { history.first },
+            history_first_revision: if history.count() == 0 {
+                0
+            } else {
+                history.first
+            },
             history_rows: history.count(),
             clock_skew_ms: status.clock_skew_ms.unwrap_or(0),
             free_disk_bytes: status.free_bytes,
@@ -326,20 +415,33 @@ impl<R: Replica> Service for ClusterService<R> {
                 // From the same entry as the digest.
                 in_force: meta.rules,
                 known: status.rules.known,
-                held_back: status.rules.held_back.iter().map(describe_upgrade_blocker).collect(),
+                held_back: status
+                    .rules
+                    .held_back
+                    .iter()
+                    .map(describe_upgrade_blocker)
+                    .collect(),
             }),
             warnings,
             members: items,
             kubernetes,
-            certificate_expires: self.credentials.as_ref().map(|credentials| format_expiry(credentials)),
+            certificate_expires: self
+                .credentials
+                .as_ref()
+                .map(|credentials| format_expiry(credentials)),
             lost_pod_addresses: lost_pod_addresses(&store) as u64,
             set_aside_addresses: count_set_aside_addresses(&store) as u64,
             ledger: Some(summary),
         }))
     }
 
-    async fn member_list(&self, _: Request<v1::MemberListRequest>) -> Result<Response<v1::MemberListResponse>, Status> {
-        Ok(Response::new(encode_member_list(&self.replica.status().await)))
+    async fn member_list(
+        &self,
+        _: Request<v1::MemberListRequest>,
+    ) -> Result<Response<v1::MemberListResponse>, Status> {
+        Ok(Response::new(encode_member_list(
+            &self.replica.status().await,
+        )))
     }
 
     async fn member_add(
@@ -347,8 +449,17 @@ impl<R: Replica> Service for ClusterService<R> {
         request: Request<v1::MemberAddRequest>,
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        let (name, address) = (parse_member_name(request.name)?, parse_member_address(request.address)?);
-        let status = self.change_membership(MemberChange::AddLearner(name, address), &metadata, &extensions).await?;
+        let (name, address) = (
+            parse_member_name(request.name)?,
+            parse_member_address(request.address)?,
+        );
+        let status = self
+            .change_membership(
+                MemberChange::AddLearner(name, address),
+                &metadata,
+                &extensions,
+            )
+            .await?;
         Ok(Response::new(encode_member_list(&status)))
     }
 
@@ -358,7 +469,9 @@ impl<R: Replica> Service for ClusterService<R> {
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
         let name = parse_member_name(request.name)?;
-        let status = self.change_membership(MemberChange::Promote(name), &metadata, &extensions).await?;
+        let status = self
+            .change_membership(MemberChange::Promote(name), &metadata, &extensions)
+            .await?;
         Ok(Response::new(encode_member_list(&status)))
     }
 
@@ -368,7 +481,9 @@ impl<R: Replica> Service for ClusterService<R> {
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
         let name = parse_member_name(request.name)?;
-        let status = self.change_membership(MemberChange::Remove(name), &metadata, &extensions).await?;
+        let status = self
+            .change_membership(MemberChange::Remove(name), &metadata, &extensions)
+            .await?;
         Ok(Response::new(encode_member_list(&status)))
     }
 
@@ -377,8 +492,13 @@ impl<R: Replica> Service for ClusterService<R> {
         request: Request<v1::MemberUpdateRequest>,
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        let (name, address) = (parse_member_name(request.name)?, parse_member_address(request.address)?);
-        let status = self.change_membership(MemberChange::Update(name, address), &metadata, &extensions).await?;
+        let (name, address) = (
+            parse_member_name(request.name)?,
+            parse_member_address(request.address)?,
+        );
+        let status = self
+            .change_membership(MemberChange::Update(name, address), &metadata, &extensions)
+            .await?;
         Ok(Response::new(encode_member_list(&status)))
     }
 
@@ -388,9 +508,13 @@ impl<R: Replica> Service for ClusterService<R> {
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
         let name = parse_member_name(request.name)?;
-        let address =
-            Some(request.address).filter(|address| !address.is_empty()).map(parse_member_address).transpose()?;
-        let status = self.change_membership(MemberChange::Replace(name, address), &metadata, &extensions).await?;
+        let address = Some(request.address)
+            .filter(|address| !address.is_empty())
+            .map(parse_member_address)
+            .transpose()?;
+        let status = self
+            .change_membership(MemberChange::Replace(name, address), &metadata, &extensions)
+            .await?;
         Ok(Response::new(encode_member_list(&status)))
     }
 
@@ -399,16 +523,27 @@ impl<R: Replica> Service for ClusterService<R> {
         request: Request<v1::LeaderTransferRequest>,
     ) -> Result<Response<v1::LeaderTransferResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        let to = wire::name_or_empty(request.to).within("to").map_err(status::invalid)?;
+        let to = wire::name_or_empty(request.to)
+            .within("to")
+            .map_err(status::invalid)?;
         let to = (!to.is_empty()).then(|| to.to_string());
-        let status = self.change_membership(MemberChange::Transfer(to), &metadata, &extensions).await?;
+        let status = self
+            .change_membership(MemberChange::Transfer(to), &metadata, &extensions)
+            .await?;
         let leader = status.leader.map(|leader| leader.name).unwrap_or_default();
         Ok(Response::new(v1::LeaderTransferResponse { leader }))
     }
 
-    async fn snapshot(&self, request: Request<v1::SnapshotRequest>) -> Result<Response<v1::SnapshotResponse>, Status> {
+    async fn snapshot(
+        &self,
+        request: Request<v1::SnapshotRequest>,
+    ) -> Result<Response<v1::SnapshotResponse>, Status> {
         let index = self
-            .take_snapshot("Snapshot", Caller::of(request.extensions()), request_deadline(request.metadata()))
+            .take_snapshot(
+                "Snapshot",
+                Caller::of(request.extensions()),
+                request_deadline(request.metadata()),
+            )
             .await?;
         Ok(Response::new(v1::SnapshotResponse { index }))
     }
@@ -421,28 +556,53 @@ impl<R: Replica> Service for ClusterService<R> {
     ) -> Result<Response<Self::SnapshotSaveStream>, Status> {
         let until = request_deadline(request.metadata());
         if !request.get_ref().stale {
-            self.replica.read_index(until).await.map_err(|error| status::from_read_error(&error))?;
+            self.replica
+                .read_index(until)
+                .await
+                .map_err(|error| status::from_read_error(&error))?;
         }
-        self.take_snapshot("SnapshotSave", Caller::of(request.extensions()), until).await?;
-        let path = self.replica.snapshot_file().ok_or_else(|| Status::internal("the snapshot is gone"))?;
-        let failed = |error: std::io::Error| Status::internal(format!("cannot read the snapshot: {error}"));
+        self.take_snapshot("SnapshotSave", Caller::of(request.extensions()), until)
+            .await?;
+        let path = self
+            .replica
+            .snapshot_file()
+            .ok_or_else(|| Status::internal("the snapshot is gone"))?;
+        let failed =
+            |error: std::io::Error| Status::internal(format!("cannot read the snapshot: {error}"));
 
         let accepts_any_version = request.metadata().contains_key(ANY_SNAPSHOT_HEADER);
-        let parts = stream_backup(path, accepts_any_version).await.map_err(failed)?;
-        let parts = parts.map(move |part| part.map(|data| v1::SnapshotSaveResponse { data }).map_err(failed));
+        let parts = stream_backup(path, accepts_any_version)
+            .await
+            .map_err(failed)?;
+        let parts = parts.map(move |part| {
+            part.map(|data| v1::SnapshotSaveResponse { data })
+                .map_err(failed)
+        });
         Ok(Response::new(parts.boxed()))
     }
 
-    async fn compare(&self, request: Request<v1::CompareRequest>) -> Result<Response<v1::CompareResponse>, Status> {
-        let compared = self.replica.compare(request_deadline(request.metadata())).await;
-        compared.map(Response::new).map_err(|error| status::from_read_error(&error))
+    async fn compare(
+        &self,
+        request: Request<v1::CompareRequest>,
+    ) -> Result<Response<v1::CompareResponse>, Status> {
+        let compared = self
+            .replica
+            .compare(request_deadline(request.metadata()))
+            .await;
+        compared
+            .map(Response::new)
+            .map_err(|error| status::from_read_error(&error))
     }
 
-    async fn check(&self, request: Request<v1::CheckRequest>) -> Result<Response<v1::CheckResponse>, Status> {
+    async fn check(
+        &self,
+        request: Request<v1::CheckRequest>,
+    ) -> Result<Response<v1::CheckResponse>, Status> {
         let until = request_deadline(request.metadata());
         let name = self.replica.status().await.name;
         let store = self.replica.store();
-        let checked = run_blocking_with_permit(&self.checks, until, move || check_store(&store)).await?;
+        let checked =
+            run_blocking_with_permit(&self.checks, until, move || check_store(&store)).await?;
         Ok(Response::new(v1::CheckResponse { name, ..checked }))
     }
 }
@@ -469,14 +629,23 @@ mod tests {
         while permits.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
-        let refused = run_blocking_with_permit(&permits, soon(), || ()).await.expect_err("the first is not done");
+        let refused = run_blocking_with_permit(&permits, soon(), || ())
+            .await
+            .expect_err("the first is not done");
         assert_eq!(
             (refused.code(), refused.message()),
-            (Code::ResourceExhausted, "limit reached: at most 1 check at a time")
+            (
+                Code::ResourceExhausted,
+                "limit reached: at most 1 check at a time"
+            )
         );
         // The caller is cancelled; its work continues and holds the permit.
         first.abort();
-        assert!(run_blocking_with_permit(&permits, soon(), || ()).await.is_err());
+        assert!(
+            run_blocking_with_permit(&permits, soon(), || ())
+                .await
+                .is_err()
+        );
         let second = run_blocking_with_permit(&permits, late(), || 2);
         go.send(()).expect("it waits");
         assert_eq!(second.await.expect("it is its turn"), 2);

@@ -33,8 +33,16 @@ pub(super) fn accept_connections(
     runtime: Handle,
     stop: impl Future<Output = ()>,
 ) -> impl Stream<Item = Connection> {
-    let handshakes = Handshakes { security, runtime, running: JoinSet::new() };
-    let state = (Listener::new(listener, Limits::api()), handshakes, Box::pin(stop));
+    let handshakes = Handshakes {
+        security,
+        runtime,
+        running: JoinSet::new(),
+    };
+    let state = (
+        Listener::new(listener, Limits::api()),
+        handshakes,
+        Box::pin(stop),
+    );
     let batches = unfold(Some(state), |state| async move {
         let (mut listener, mut handshakes, mut stop) = state?;
         let next = tokio::select! {
@@ -73,8 +81,11 @@ impl Handshakes {
     /// Closes the listener, and returns the connections in its backlog or in their handshakes. Their clients may have
     /// sent calls already.
     async fn close_and_drain(mut self, listener: Listener<TcpListener>) -> Vec<Connection> {
-        let mut last: Vec<_> =
-            listener.close().into_iter().filter_map(|(socket, from)| self.start_handshake(socket, from)).collect();
+        let mut last: Vec<_> = listener
+            .close()
+            .into_iter()
+            .filter_map(|(socket, from)| self.start_handshake(socket, from))
+            .collect();
         let deadline = Instant::now() + LINGER;
         while let Ok(Some(ended)) = timeout_at(deadline.into(), self.running.join_next()).await {
             last.extend(ended.ok().flatten());
@@ -83,23 +94,43 @@ impl Handshakes {
     }
 
     /// Returns the connection if it needs no handshake.
-    fn start_handshake(&mut self, socket: Socket<TcpStream>, from: SocketAddr) -> Option<Connection> {
-        let mut client = Connected { address: Some(from), certificate: None, ticket: socket.ticket().clone() };
+    fn start_handshake(
+        &mut self,
+        socket: Socket<TcpStream>,
+        from: SocketAddr,
+    ) -> Option<Connection> {
+        let mut client = Connected {
+            address: Some(from),
+            certificate: None,
+            ticket: socket.ticket().clone(),
+        };
         let Some(Security { credentials, guard }) = self.security.clone() else {
-            return Some(Connection { stream: Either::Left(socket), client, linger: None });
+            return Some(Connection {
+                stream: Either::Left(socket),
+                client,
+                linger: None,
+            });
         };
         let handshake = async move {
             let agreed = credentials.accept(socket).await;
-            let (stream, certificate) =
-                agreed.inspect_err(|error| tracing::debug!(%from, %error, "TLS handshake failed")).ok()?;
+            let (stream, certificate) = agreed
+                .inspect_err(|error| tracing::debug!(%from, %error, "TLS handshake failed"))
+                .ok()?;
             match &certificate {
                 // However many clients there are, the replicas must reach each other.
                 Some(identity) if identity.is_in(&guard.replicas) => client.ticket.exempt(),
-                Some(identity) => client.ticket.authenticate(|| identity.user.clone()).then_some(())?,
+                Some(identity) => client
+                    .ticket
+                    .authenticate(|| identity.user.clone())
+                    .then_some(())?,
                 None => {}
             }
             client.certificate = certificate;
-            Some(Connection { stream: Either::Right(Box::new(stream)), client, linger: None })
+            Some(Connection {
+                stream: Either::Right(Box::new(stream)),
+                client,
+                linger: None,
+            })
         };
         self.running.spawn_on(handshake, &self.runtime);
         None
@@ -129,13 +160,21 @@ impl tonic::transport::server::Connected for Connection {
 }
 
 impl AsyncRead for Connection {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, into)
     }
 }
 
 impl AsyncWrite for Connection {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, from: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        from: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, from)
     }
 
@@ -166,7 +205,9 @@ impl AsyncWrite for Connection {
         let mut bytes = [0; 4_096];
         while linger.as_mut().poll(cx).is_pending() {
             let mut unread = ReadBuf::new(&mut bytes);
-            if ready!(Pin::new(&mut *stream).poll_read(cx, &mut unread)).is_err() || unread.filled().is_empty() {
+            if ready!(Pin::new(&mut *stream).poll_read(cx, &mut unread)).is_err()
+                || unread.filled().is_empty()
+            {
                 break;
             }
         }
@@ -183,15 +224,27 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_in_the_listen_backlog_is_served_during_shutdown() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port on loopback");
-        let mut client = TcpStream::connect(listener.local_addr().expect("it is bound")).await.expect("it listens");
+        let listener = TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("a port on loopback");
+        let mut client = TcpStream::connect(listener.local_addr().expect("it is bound"))
+            .await
+            .expect("it listens");
         client.write_all(b"never read").await.expect("it is open");
-        let mut last: Vec<_> = accept_connections(listener, None, Handle::current(), async {}).collect().await;
+        let mut last: Vec<_> = accept_connections(listener, None, Handle::current(), async {})
+            .collect()
+            .await;
         let mut connection = last.pop().expect("the backlog is accepted");
         connection.write_all(b"answer").await.expect("it is open");
-        assert!(connection.shutdown().now_or_never().is_none(), "the client has not ended its side");
+        assert!(
+            connection.shutdown().now_or_never().is_none(),
+            "the client has not ended its side"
+        );
         let mut answer = String::new();
-        client.read_to_string(&mut answer).await.expect("it is not reset");
+        client
+            .read_to_string(&mut answer)
+            .await
+            .expect("it is not reset");
         assert_eq!(answer, "answer");
         drop(client);
         connection.shutdown().await.expect("both sides have ended");

@@ -13,7 +13,10 @@ const MARGIN: Duration = Duration::from_millis(50);
 
 /// The deadline of an RPC. An invalid `grpc-timeout` is ignored.
 pub fn request_deadline(metadata: &MetadataMap) -> Instant {
-    let asked = metadata.get("grpc-timeout").and_then(|value| value.to_str().ok()).and_then(parse_grpc_timeout);
+    let asked = metadata
+        .get("grpc-timeout")
+        .and_then(|value| value.to_str().ok())
+        .and_then(parse_grpc_timeout);
     let timeout = asked.unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_MAX);
     Instant::now() + timeout.saturating_sub((timeout / 10).min(MARGIN))
 }
@@ -43,7 +46,10 @@ mod tests {
     #[test]
     fn timeouts_are_digits_and_a_unit() {
         assert_eq!(parse_grpc_timeout("2S"), Some(Duration::from_secs(2)));
-        assert_eq!(parse_grpc_timeout("99999999H"), Some(Duration::from_hours(99_999_999)));
+        assert_eq!(
+            parse_grpc_timeout("99999999H"),
+            Some(Duration::from_hours(99_999_999))
+        );
         assert_eq!(parse_grpc_timeout("250m"), Some(Duration::from_millis(250)));
         assert_eq!(parse_grpc_timeout("7u"), Some(Duration::from_micros(7)));
         for refused in ["", "S", "1", "1s", "-1S", "123456789S", "1.5S", "1ä"] {

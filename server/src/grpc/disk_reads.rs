@@ -17,12 +17,17 @@ pub async fn read_blocking<T: Send + 'static>(
     store: Arc<Store>,
     read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, Status> {
-    let permit = READ_PERMITS.acquire().await.map_err(|closed| Status::internal(closed.to_string()))?;
+    let permit = READ_PERMITS
+        .acquire()
+        .await
+        .map_err(|closed| Status::internal(closed.to_string()))?;
     let read = tokio::task::spawn_blocking(move || {
         let read = read(&store);
         drop(permit);
         read
     });
-    let read = read.await.map_err(|error| Status::internal(format!("a read failed: {error}")))?;
+    let read = read
+        .await
+        .map_err(|error| Status::internal(format!("a read failed: {error}")))?;
     read.map_err(|error| status::from_store_error(&error))
 }

@@ -48,7 +48,10 @@ impl Limit {
     /// Waits for a permit, because most dry runs take milliseconds.
     pub async fn acquire_permit(&self, deadline: Instant) -> Result<OwnedSemaphorePermit, Status> {
         let permit = timeout_at(deadline.into(), Arc::clone(&self.0).acquire_owned()).await;
-        permit.ok().and_then(Result::ok).ok_or_else(|| status::overloaded("dry runs at a time", DRY_RUNS_MAX))
+        permit
+            .ok()
+            .and_then(Result::ok)
+            .ok_or_else(|| status::overloaded("dry runs at a time", DRY_RUNS_MAX))
     }
 }
 
@@ -64,7 +67,11 @@ pub fn serve<R: Replica>(
     let (store, now) = (replica.store(), replica.now());
     let task = tokio::spawn(async move {
         let _held = permit;
-        let mut session = Session { sender: sender.clone(), bridged, changes: 0 };
+        let mut session = Session {
+            sender: sender.clone(),
+            bridged,
+            changes: 0,
+        };
         tokio::select! {
             ended = session.run(store, now, header, requests) => ended,
             () = sender.closed() => Ok(()),
@@ -93,19 +100,29 @@ impl Session {
         header: v1::Header,
         mut requests: Streaming<v1::DryRunRequest>,
     ) -> Result<(), Status> {
-        let ledger = disk_reads::read_blocking(Arc::clone(&store), move |_| store.copy_ledger()).await?;
+        let ledger =
+            disk_reads::read_blocking(Arc::clone(&store), move |_| store.copy_ledger()).await?;
         let clock = ledger.tables().clock();
         let mut run = DryRun::new(ledger, header.index, now);
-        let header = v1::Header { revision: clock.revision, time: time(clock.time), ..header };
+        let header = v1::Header {
+            revision: clock.revision,
+            time: time(clock.time),
+            ..header
+        };
         // Work that is already due happens regardless of the client's commands, so it is not reported as their effect.
         let mut is_due = true;
         while is_due {
             (run, is_due) = run_blocking(run, |run| run.resume().is_some()).await?;
         }
-        self.send(DryRunResponse { header: Some(header), ..DryRunResponse::default() }).await?;
+        self.send(DryRunResponse {
+            header: Some(header),
+            ..DryRunResponse::default()
+        })
+        .await?;
         let mut bytes = 0;
-        while let Some(request) =
-            timeout(IDLE_TIMEOUT, requests.message()).await.map_err(|_| idle_timeout_error())??
+        while let Some(request) = timeout(IDLE_TIMEOUT, requests.message())
+            .await
+            .map_err(|_| idle_timeout_error())??
         {
             bytes += request.encoded_len();
             if bytes > BYTES_MAX {
@@ -119,16 +136,26 @@ impl Session {
         Ok(())
     }
 
-    async fn propose(&mut self, run: DryRun, mut request: v1::ProposeRequest) -> Result<DryRun, Status> {
+    async fn propose(
+        &mut self,
+        run: DryRun,
+        mut request: v1::ProposeRequest,
+    ) -> Result<DryRun, Status> {
         proposal::fill_pool_kinds(run.ledger(), &mut request);
-        let commands =
-            proposal::fit_to_cluster_version(run.ledger(), proposal::parse_commands(request).map_err(status::invalid)?);
+        let commands = proposal::fit_to_cluster_version(
+            run.ledger(),
+            proposal::parse_commands(request).map_err(status::invalid)?,
+        );
         let new = proposal::admit_commands(run.ledger(), &commands, self.bridged)?;
         let proposed = commands.clone();
         let (mut run, applied) = run_blocking(run, move |run| run.propose(proposed)).await?;
         let results = commands.iter().zip(new).zip(&applied.outcomes);
         let results = results.map(|((command, new), outcome)| {
-            proposal::add_cause(run.ledger(), outcome, answer::result(&command.action, new, outcome))
+            proposal::add_cause(
+                run.ledger(),
+                outcome,
+                answer::result(&command.action, new, outcome),
+            )
         });
         let results = results.collect();
         let mut next = Some(applied);
@@ -136,7 +163,11 @@ impl Session {
             self.send_changes(&applied.changes).await?;
             (run, next) = run_blocking(run, DryRun::resume).await?;
         }
-        self.send(DryRunResponse { results, ..DryRunResponse::default() }).await?;
+        self.send(DryRunResponse {
+            results,
+            ..DryRunResponse::default()
+        })
+        .await?;
         Ok(run)
     }
 
@@ -147,7 +178,12 @@ impl Session {
         }
         for changes in changes.chunks(ITEMS_PER_MESSAGE) {
             let changes = changes.iter().map(change::message).collect();
-            self.send(DryRunResponse { changes, more: true, ..DryRunResponse::default() }).await?;
+            self.send(DryRunResponse {
+                changes,
+                more: true,
+                ..DryRunResponse::default()
+            })
+            .await?;
         }
         Ok(())
     }
@@ -155,20 +191,37 @@ impl Session {
     async fn send_declarations(&self, run: DryRun) -> Result<DryRun, Status> {
         let (run, items) = run_blocking(run, |run| export::list_declarations(run.ledger())).await?;
         let tables = run.ledger().tables();
-        let header = v1::Header { revision: tables.clock().revision, ..v1::Header::default() };
+        let header = v1::Header {
+            revision: tables.clock().revision,
+            ..v1::Header::default()
+        };
         let follows = tables.adoption().map(|row| row.mode.to_string());
         // A final empty part ends the response, and has the header even if there is no item.
-        let parts: Vec<_> = split_into_chunks(items.into_iter(), ITEMS_PER_MESSAGE).chain([Vec::new()]).collect();
+        let parts: Vec<_> = split_into_chunks(items.into_iter(), ITEMS_PER_MESSAGE)
+            .chain([Vec::new()])
+            .collect();
         for items in parts {
             let more = !items.is_empty();
-            let part = v1::DeclarationsResponse { header: Some(header.clone()), items, follows: follows.clone() };
-            self.send(DryRunResponse { declarations: Some(part), more, ..DryRunResponse::default() }).await?;
+            let part = v1::DeclarationsResponse {
+                header: Some(header.clone()),
+                items,
+                follows: follows.clone(),
+            };
+            self.send(DryRunResponse {
+                declarations: Some(part),
+                more,
+                ..DryRunResponse::default()
+            })
+            .await?;
         }
         Ok(run)
     }
 
     async fn send(&self, response: DryRunResponse) -> Result<(), Status> {
-        self.sender.send_timeout(response, IDLE_TIMEOUT).await.map_err(|_| idle_timeout_error())
+        self.sender
+            .send_timeout(response, IDLE_TIMEOUT)
+            .await
+            .map_err(|_| idle_timeout_error())
     }
 }
 
@@ -181,13 +234,19 @@ async fn run_blocking<T: Send + 'static>(
         let done = work(&mut run);
         (run, done)
     });
-    done.await.map_err(|error| Status::internal(format!("the dry run failed: {error}")))
+    done.await
+        .map_err(|error| Status::internal(format!("the dry run failed: {error}")))
 }
 
 fn idle_timeout_error() -> Status {
-    Status::aborted(format!("the client was idle for {} s", IDLE_TIMEOUT.as_secs()))
+    Status::aborted(format!(
+        "the client was idle for {} s",
+        IDLE_TIMEOUT.as_secs()
+    ))
 }
 
 fn limit_error(limit: impl std::fmt::Display, unit: &str) -> Status {
-    status::refused(&format!("a dry run is limited to {limit} {unit}: try fewer objects at a time"))
+    status::refused(&format!(
+        "a dry run is limited to {limit} {unit}: try fewer objects at a time"
+    ))
 }

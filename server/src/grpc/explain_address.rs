@@ -15,16 +15,32 @@ use super::views::{self, Unplaced};
 use crate::wire::words::{interface_of, time};
 
 /// `text` continues a sentence that begins with the object's kind and name.
-pub fn new_explanation(kind: &str, name: &impl ToString, text: impl std::fmt::Display) -> v1::Explanation {
+pub fn new_explanation(
+    kind: &str,
+    name: &impl ToString,
+    text: impl std::fmt::Display,
+) -> v1::Explanation {
     let (kind, name) = (kind.to_owned(), name.to_string());
-    let text = if kind == "Address" { format!("{name} {text}") } else { format!("{kind} {name} {text}") };
-    v1::Explanation { kind, name, text, ..v1::Explanation::default() }
+    let text = if kind == "Address" {
+        format!("{name} {text}")
+    } else {
+        format!("{kind} {name} {text}")
+    };
+    v1::Explanation {
+        kind,
+        name,
+        text,
+        ..v1::Explanation::default()
+    }
 }
 
 /// `has been waiting since revision 7: no pool has enough IPv4 addresses; ...`.
 pub fn describe_wait(wait: Option<&v1::Wait>) -> String {
     wait.map_or("is not waiting for anything".to_owned(), |wait| {
-        format!("has been waiting since revision {}: {}", wait.since_revision, wait.text)
+        format!(
+            "has been waiting since revision {}: {}",
+            wait.since_revision, wait.text
+        )
     })
 }
 
@@ -42,9 +58,18 @@ pub fn explain_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
         explanation.text = format!("{}; {users}", explanation.text);
     }
     if explanation.addresses.is_empty() && ledger.pool_with(address).is_none() {
-        if let Some(CoolingRow { until: Some(until), former, pool, .. }) = ledger.tables().cooling().get(&address) {
-            explanation.text =
-                format!("{}; if {pool} returns, it is set aside for {former} until {}", explanation.text, time(until));
+        if let Some(CoolingRow {
+            until: Some(until),
+            former,
+            pool,
+            ..
+        }) = ledger.tables().cooling().get(&address)
+        {
+            explanation.text = format!(
+                "{}; if {pool} returns, it is set aside for {former} until {}",
+                explanation.text,
+                time(until)
+            );
         }
         if let Some(user) = ledger.users_naming(address).next() {
             explanation.text = format!("{}; {user} names it", explanation.text);
@@ -52,9 +77,11 @@ pub fn explain_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     }
     // The ledger does not allocate static IPs, so an Egress may use one regardless of its state.
     let egresses = ledger.tables().egresses().iter();
-    for (name, _) in
-        egresses.filter(|(_, row)| row.items.iter().any(|item| item.pool.is_none() && item.asked == Some(address)))
-    {
+    for (name, _) in egresses.filter(|(_, row)| {
+        row.items
+            .iter()
+            .any(|item| item.pool.is_none() && item.asked == Some(address))
+    }) {
         explanation.text = format!("{}; Egress {name} uses it as a static IP", explanation.text);
     }
     explanation
@@ -62,8 +89,10 @@ pub fn explain_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
 
 fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::Explanation {
     let held = views::encode_held_address(ledger, address, row);
-    let mut text =
-        format!("in {} is held by {} since {}, revision {}", held.pool, row.holder, held.since, held.revision);
+    let mut text = format!(
+        "in {} is held by {} since {}, revision {}",
+        held.pool, row.holder, held.since, held.revision
+    );
     if let Some(pod) = &held.pod {
         text = format!("{text}; its Pod is {pod}");
     }
@@ -86,13 +115,23 @@ fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1:
     let mut nodes = Vec::new();
     if let Holder::Egress { name } = &row.holder
         && let Some(egress) = ledger.tables().egresses().get(name)
-        && let Some(position) = egress.items.iter().position(|item| item.granted() == Some(address))
+        && let Some(position) = egress
+            .items
+            .iter()
+            .position(|item| item.granted() == Some(address))
     {
         let shown = views::encode_egress(ledger, name, egress, &mut Unplaced::default());
-        text = format!("{text}; it {}", describe_placement(ledger, &shown.addresses[position]));
+        text = format!(
+            "{text}; it {}",
+            describe_placement(ledger, &shown.addresses[position])
+        );
         nodes = node_eligibility(ledger, address);
     }
-    v1::Explanation { addresses: vec![held], nodes, ..new_explanation("Address", &address, text) }
+    v1::Explanation {
+        addresses: vec![held],
+        nodes,
+        ..new_explanation("Address", &address, text)
+    }
 }
 
 /// Names the pool that contains the address, has it in a pending spec, has retired it, or excludes it.
@@ -102,18 +141,39 @@ fn explain_free_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     let mode = tables.adoption().map_or(Mode::Standalone, |row| row.mode);
     let in_force = || tables.pools().iter().find(|(_, row)| has(&row.ranges));
     let wanted = || {
-        let mut waiting = tables.pools().iter().filter(|(_, row)| row.waiting.is_some());
-        waiting.find(|(_, row)| pool_spec::usable_in(mode, &row.wanted).is_ok_and(|ranges| has(&ranges)))
+        let mut waiting = tables
+            .pools()
+            .iter()
+            .filter(|(_, row)| row.waiting.is_some());
+        waiting.find(|(_, row)| {
+            pool_spec::usable_in(mode, &row.wanted).is_ok_and(|ranges| has(&ranges))
+        })
     };
     let retired = || tables.retired().iter().find(|(_, row)| has(&row.ranges));
-    let left_out = || tables.pools().iter().find_map(|(id, row)| Some((id, exclusion_reason(&row.wanted, address)?)));
+    let left_out = || {
+        tables
+            .pools()
+            .iter()
+            .find_map(|(id, row)| Some((id, exclusion_reason(&row.wanted, address)?)))
+    };
     let (pool, text) = if let Some((pool, _)) = in_force() {
         (pool, describe_free_address(ledger, address, pool))
     } else if let Some((pool, _)) = wanted() {
         let wait = views::encode_pool(ledger, pool).and_then(|pool| pool.waiting);
-        (pool, format!("is in no pool yet: it is in the spec of {pool}, which {}", describe_wait(wait.as_ref())))
+        (
+            pool,
+            format!(
+                "is in no pool yet: it is in the spec of {pool}, which {}",
+                describe_wait(wait.as_ref())
+            ),
+        )
     } else if let Some((pool, _)) = retired() {
-        (pool, format!("is free, but {pool} no longer allocates it, because the pool was deleted or changed"))
+        (
+            pool,
+            format!(
+                "is free, but {pool} no longer allocates it, because the pool was deleted or changed"
+            ),
+        )
     } else if let Some((pool, why)) = left_out() {
         (pool, format!("is never allocated by {pool}: {why}"))
     } else {
@@ -131,7 +191,9 @@ fn exclusion_reason(put: &PutPool, address: IpAddr) -> Option<&'static str> {
         return Some("it is the gateway");
     }
     let network = put.ranges.iter().find_map(|range| match range {
-        RangeSpec::Cidr(cidr) => pool_spec::network(cidr).filter(|network| network.contains(address)),
+        RangeSpec::Cidr(cidr) => {
+            pool_spec::network(cidr).filter(|network| network.contains(address))
+        }
         RangeSpec::StartEnd(..) => None,
     })?;
     Some(match address {
@@ -145,27 +207,53 @@ fn exclusion_reason(put: &PutPool, address: IpAddr) -> Option<&'static str> {
 fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> String {
     let last = "it is allocated to others only when no other address is free";
     let cooling = ledger.tables().cooling().get(&address);
-    if let Some(why) = ledger.withheld(address).filter(|_| !cooling.as_ref().is_some_and(CoolingRow::is_closed)) {
+    if let Some(why) = ledger
+        .withheld(address)
+        .filter(|_| !cooling.as_ref().is_some_and(CoolingRow::is_closed))
+    {
         return format!("is never allocated by {pool}: {why}");
     }
     match cooling {
-        Some(CoolingRow { until: None, former, .. }) => {
+        Some(CoolingRow {
+            until: None,
+            former,
+            ..
+        }) => {
             let why = describe_users(ledger, address).unwrap_or_default();
-            return format!("in {pool} is reserved for its previous holder, {former}, because {why}");
+            return format!(
+                "in {pool} is reserved for its previous holder, {former}, because {why}"
+            );
         }
-        Some(CoolingRow { until: Some(until), strict: true, former, .. }) => {
+        Some(CoolingRow {
+            until: Some(until),
+            strict: true,
+            former,
+            ..
+        }) => {
             let until = time(until);
             return format!(
                 "in {pool} is reserved for its previous holder, {former}, and in cool-down until {until}; \
                  `holdfast set-aside release {address}` frees it"
             );
         }
-        Some(CoolingRow { until: Some(until), former, .. }) => {
-            return format!("in {pool} is free, and in cool-down until {} after {former} held it: {last}", time(until));
+        Some(CoolingRow {
+            until: Some(until),
+            former,
+            ..
+        }) => {
+            return format!(
+                "in {pool} is free, and in cool-down until {} after {former} held it: {last}",
+                time(until)
+            );
         }
         None => {}
     }
-    let keeps = |id: &&StatefulSetId| ledger.headroom(id).iter().any(|range| range.contains(address));
+    let keeps = |id: &&StatefulSetId| {
+        ledger
+            .headroom(id)
+            .iter()
+            .any(|range| range.contains(address))
+    };
     match ledger.naming(pool).find(keeps) {
         Some(id) => format!("in {pool} is free, and is headroom of StatefulSet {id}: {last}"),
         None => format!("in {pool} is free"),
@@ -183,7 +271,9 @@ pub fn describe_users(ledger: &Ledger, address: IpAddr) -> Option<String> {
         };
         format!("it is attached to {} since {}{ends}", interface_of(&row.pod, id), time(row.stamp.at))
     });
-    let all: Vec<String> = attached.chain(describe_lost_pods(ledger, address)).collect();
+    let all: Vec<String> = attached
+        .chain(describe_lost_pods(ledger, address))
+        .collect();
     (!all.is_empty()).then(|| all.join("; "))
 }
 
@@ -191,13 +281,18 @@ pub fn describe_users(ledger: &Ledger, address: IpAddr) -> Option<String> {
 fn describe_lost_pods(ledger: &Ledger, address: IpAddr) -> Option<String> {
     let row = ledger.tables().lost().get(&address)?;
     let pod = |it: &LostPod| {
-        let node = it.node.as_ref().map_or("an unknown Node".to_owned(), |node| format!("Node {node}"));
+        let node = it
+            .node
+            .as_ref()
+            .map_or("an unknown Node".to_owned(), |node| format!("Node {node}"));
         format!("Pod {} on {node}", views::pod_name(&it.pod))
     };
     let pods = row.pods.iter().map(pod).collect::<Vec<_>>().join(" and ");
     // A deadline of 0 has passed already, and only waits for the next entry.
     let until = ledger.lost_until(address).filter(|until| *until > 0);
-    let until = until.map(|until| format!(", or at {} at the latest", time(until))).unwrap_or_default();
+    let until = until
+        .map(|until| format!(", or at {} at the latest", time(until)))
+        .unwrap_or_default();
     Some(format!(
         "{pods} may still be using it, although the Pod object is deleted; this lasts until the Node is Ready and has \
          stopped the Pod, or is deleted, out of service or fenced{until}"
@@ -209,14 +304,24 @@ pub fn describe_placement(ledger: &Ledger, it: &v1::EgressAddress) -> String {
     // The ledger has only the assignment, which the agents may not have applied yet.
     let (on, hint) = match ledger.liveness() {
         Liveness::Kubelet => ("on", ""),
-        Liveness::Session | Liveness::Both => ("assigned to", "; `holdfast egress list` shows which Node hosts it"),
+        Liveness::Session | Liveness::Both => (
+            "assigned to",
+            "; `holdfast egress list` shows which Node hosts it",
+        ),
     };
     match (it.state.as_str(), &it.node) {
         ("Static", _) => format!("is static: Holdfast does not assign it to a Node{hint}"),
         (_, Some(node)) => {
             let pinned = if it.state == "Pinned" { ", pinned" } else { "" };
-            let stays = if it.stays { format!("; {}", it.why) } else { String::new() };
-            format!("is {on} Node {node} since revision {}{pinned}{stays}{hint}", it.epoch)
+            let stays = if it.stays {
+                format!("; {}", it.why)
+            } else {
+                String::new()
+            };
+            format!(
+                "is {on} Node {node} since revision {}{pinned}{stays}{hint}",
+                it.epoch
+            )
         }
         ("Unplaced", None) => format!("has no Node: {}", it.why),
         _ => describe_wait(it.waiting.as_ref()),
@@ -225,7 +330,11 @@ pub fn describe_placement(ledger: &Ledger, it: &v1::EgressAddress) -> String {
 
 /// Whether each Node is eligible to host an egress IP, and if not, why.
 pub fn node_eligibility(ledger: &Ledger, address: IpAddr) -> Vec<v1::NodeAnswer> {
-    let there = ledger.tables().placements().get(&address).map(|row| &row.node);
+    let there = ledger
+        .tables()
+        .placements()
+        .get(&address)
+        .map(|row| &row.node);
     let nodes = ledger.explain_address(address).unwrap_or_default().nodes;
     let answer = |(node, why): (Name, Option<Ineligible>)| {
         let answer = match (why, there == Some(&node)) {
@@ -236,7 +345,10 @@ pub fn node_eligibility(ledger: &Ledger, address: IpAddr) -> Vec<v1::NodeAnswer>
             (None, false) if there.is_none() => "NotOnRing".to_owned(),
             (None, false) => "eligible".to_owned(),
         };
-        v1::NodeAnswer { node: node.to_string(), answer }
+        v1::NodeAnswer {
+            node: node.to_string(),
+            answer,
+        }
     };
     nodes.into_iter().map(answer).collect()
 }

@@ -29,23 +29,53 @@ pub fn serialize_items(rows: Vec<(Key, Row)>, as_rows: bool, cluster: &str) -> I
     }
     // Use a private ledger, so that the replica's is not blocked.
     let ledger = Ledger::from_rows(rows).expect("the rows of a ledger make one");
-    Box::new(status::list(&ledger, cluster).items.into_iter().map(|object| to_json(&object)))
+    Box::new(
+        status::list(&ledger, cluster)
+            .items
+            .into_iter()
+            .map(|object| to_json(&object)),
+    )
 }
 
 /// Every declared object.
 pub fn list_declarations(ledger: &Ledger) -> Vec<v1::Declaration> {
     let tables = ledger.tables();
-    let pools = tables.pools().iter().map(|(id, row)| (Key::Pool(id.clone()), Row::Pool(row.clone())));
+    let pools = tables
+        .pools()
+        .iter()
+        .map(|(id, row)| (Key::Pool(id.clone()), Row::Pool(row.clone())));
     let sets = tables.reservations().iter();
     let sets = sets.map(|(id, row)| (Key::Reservation(id.clone()), Row::Reservation(row.clone())));
-    let ordinals = tables.ordinals().iter().map(|(id, row)| (Key::Ordinal(id), Row::Ordinal(row)));
-    let egresses = tables.egresses().iter().map(|(name, row)| (Key::Egress(name.clone()), Row::Egress(row.clone())));
-    let nodes = tables.nodes().iter().map(|(name, row)| (Key::Node(name.clone()), Row::Node(row.clone())));
-    let all = pools.chain(sets).chain(ordinals).chain(egresses).chain(nodes);
+    let ordinals = tables
+        .ordinals()
+        .iter()
+        .map(|(id, row)| (Key::Ordinal(id), Row::Ordinal(row)));
+    let egresses = tables
+        .egresses()
+        .iter()
+        .map(|(name, row)| (Key::Egress(name.clone()), Row::Egress(row.clone())));
+    let nodes = tables
+        .nodes()
+        .iter()
+        .map(|(name, row)| (Key::Node(name.clone()), Row::Node(row.clone())));
+    let all = pools
+        .chain(sets)
+        .chain(ordinals)
+        .chain(egresses)
+        .chain(nodes);
     let declaration = |(key, row): (Key, Row)| {
         let (object, uid, source) = row.declaration(&key)?;
-        let (object, uid, source) = (Some(object.to_message()), uid.to_string(), source.to_string());
-        Some(v1::Declaration { object, uid, source, digest: declaration_digest(tables, &key, &row) })
+        let (object, uid, source) = (
+            Some(object.to_message()),
+            uid.to_string(),
+            source.to_string(),
+        );
+        Some(v1::Declaration {
+            object,
+            uid,
+            source,
+            digest: declaration_digest(tables, &key, &row),
+        })
     };
     all.filter_map(declaration).collect()
 }
@@ -57,7 +87,11 @@ fn declaration_digest(tables: &Tables, key: &Key, row: &Row) -> String {
         (_, Row::Pool(row)) => format!("{:?}", row.wanted),
         (_, Row::Reservation(row)) => format!("{:?}", row.spec),
         (Key::Egress(name), Row::Egress(row)) => {
-            let items: Vec<_> = row.items.iter().map(|item| (&item.pool, &item.asked)).collect();
+            let items: Vec<_> = row
+                .items
+                .iter()
+                .map(|item| (&item.pool, &item.asked))
+                .collect();
             format!("{:?}", (row.plural, items, tables.egress_rest(name)))
         }
         (_, Row::Node(row)) => format!("{:?}", (&row.labels, row.ready, row.capacity)),

@@ -30,14 +30,18 @@ pub fn matches_subject(event: &Event, subject: &Subject) -> bool {
 }
 
 fn is_declaration_of(event: &Event, subject: &Subject) -> bool {
-    let (Event::Put(object) | Event::Deleted(object) | Event::Waits { object, .. } | Event::Met { object, .. }) = event
+    let (Event::Put(object)
+    | Event::Deleted(object)
+    | Event::Waits { object, .. }
+    | Event::Met { object, .. }) = event
     else {
         return false;
     };
     match (object, subject) {
         (ObjectId::Pool(id), _) => subject.is_pool(id),
         (ObjectId::Reservation(id), Subject::Reservation(of, _)) => of.includes(id),
-        (ObjectId::Egress(name), Subject::Egress(of)) | (ObjectId::Node(name), Subject::Node(of)) => name == of,
+        (ObjectId::Egress(name), Subject::Egress(of))
+        | (ObjectId::Node(name), Subject::Node(of)) => name == of,
         (ObjectId::Pod(namespace, name), Subject::Pod(of, pod)) => namespace == of && name == pod,
         _ => false,
     }
@@ -57,7 +61,10 @@ fn address_of(event: &Event) -> Option<IpAddr> {
         | Event::Pinned { address, .. }
         | Event::Attached { address, .. }
         | Event::Declined { address, .. }
-        | Event::Detached { had: Some((address, _)), .. }
+        | Event::Detached {
+            had: Some((address, _)),
+            ..
+        }
         | Event::Conflict(Conflict { address, .. }) => Some(*address),
         _ => None,
     }
@@ -66,9 +73,9 @@ fn address_of(event: &Event) -> Option<IpAddr> {
 /// The current, previous and claimed holders of an event's address.
 fn holders_of(event: &Event) -> impl Iterator<Item = &Holder> {
     let (one, other) = match event {
-        Event::Granted { holder, .. } | Event::Released { holder, .. } | Event::SetAside { owner: holder, .. } => {
-            (Some(holder), None)
-        }
+        Event::Granted { holder, .. }
+        | Event::Released { holder, .. }
+        | Event::SetAside { owner: holder, .. } => (Some(holder), None),
         Event::Conflict(conflict) => (Some(&conflict.claimed_by), None),
         Event::Transferred { from, to, .. } => (Some(from), Some(to)),
         _ => (None, None),
@@ -105,14 +112,19 @@ fn pod_of(event: &Event) -> Option<&PodRef> {
         | Event::Running { pod, .. }
         | Event::Declined { pod, .. }
         | Event::Attached { pod, .. }
-        | Event::Detached { had: Some((_, pod)), .. } => Some(pod),
+        | Event::Detached {
+            had: Some((_, pod)),
+            ..
+        } => Some(pod),
         _ => None,
     }
 }
 
 fn egress_of(event: &Event) -> Option<&Name> {
     match event {
-        Event::Placed { egress, .. } | Event::Unplaced { egress, .. } | Event::Pinned { egress, .. } => Some(egress),
+        Event::Placed { egress, .. }
+        | Event::Unplaced { egress, .. }
+        | Event::Pinned { egress, .. } => Some(egress),
         _ => None,
     }
 }

@@ -59,12 +59,19 @@ impl GatewayService {
         last_seen: Arc<LastSeen>,
     ) -> (GatewayService, impl Future<Output = ()>) {
         let served = gateway.clone().ok_or(match mode {
-            Some(Mode::Antrea) => "the controller runs in antrea mode, where Antrea's agents host egress IPs",
+            Some(Mode::Antrea) => {
+                "the controller runs in antrea mode, where Antrea's agents host egress IPs"
+            }
             _ => "a replica runs without --egress-gateway",
         });
         let (sender, leading) = watch::channel(None);
         (
-            GatewayService { node: node.clone(), gateway: served, leading, last_seen },
+            GatewayService {
+                node: node.clone(),
+                gateway: served,
+                leading,
+                last_seen,
+            },
             Box::pin(run_leader_terms(node, gateway, sender)),
         )
     }
@@ -75,9 +82,16 @@ impl GatewayService {
         let routes = routes.add_service(GatewayServer::from_arc(service.clone()));
 
         let session = async move |request: axum::extract::Request| {
-            unbuffered::encode_response(service.session(unbuffered::decode_request(request, REPORT_BYTES_MAX)).await)
+            unbuffered::encode_response(
+                service
+                    .session(unbuffered::decode_request(request, REPORT_BYTES_MAX))
+                    .await,
+            )
         };
-        routes.into_axum_router().route(SESSION_PATH, post(session)).into()
+        routes
+            .into_axum_router()
+            .route(SESSION_PATH, post(session))
+            .into()
     }
 
     /// Sends a query to the term's task, and waits for its response.
@@ -86,16 +100,31 @@ impl GatewayService {
         question: impl FnOnce(oneshot::Sender<Option<T>>) -> Event,
     ) -> Result<T, Status> {
         if !self.node.read(may_serve_agents) {
-            return Err(unavailable("the gateway waits for the import of existing allocations", None));
+            return Err(unavailable(
+                "the gateway waits for the import of existing allocations",
+                None,
+            ));
         }
-        let term = self.leading.borrow().clone().ok_or_else(|| unavailable("this replica is not the leader", None))?;
+        let term = self
+            .leading
+            .borrow()
+            .clone()
+            .ok_or_else(|| unavailable("this replica is not the leader", None))?;
         let (asked, answer) = oneshot::channel();
         drop(term.send(question(asked)).await);
-        answer.await.ok().flatten().ok_or_else(|| unavailable("the new leader has not heard from all agents yet", None))
+        answer
+            .await
+            .ok()
+            .flatten()
+            .ok_or_else(|| unavailable("the new leader has not heard from all agents yet", None))
     }
 }
 
-async fn run_leader_terms(node: Node, gateway: Option<Arc<Gateway>>, leading: watch::Sender<TermSender>) {
+async fn run_leader_terms(
+    node: Node,
+    gateway: Option<Arc<Gateway>>,
+    leading: watch::Sender<TermSender>,
+) {
     let mut leadership = node.leadership();
     while let Ok(Some(term)) = leadership.wait_for(Option::is_some).await.map(|term| *term) {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
@@ -107,11 +136,16 @@ async fn run_leader_terms(node: Node, gateway: Option<Arc<Gateway>>, leading: wa
                     // Until its import ends, a restored ledger has the Egresses of its backup.
                     await_adoption(&node).await;
                     begin.send_replace(true);
-                    Term::new(node.clone(), term, gateway.clone()).run(events).await;
+                    Term::new(node.clone(), term, gateway.clone())
+                        .run(events)
+                        .await;
                 }
                 // The sessions stay in the ledger, because their leases may still run.
                 None if node.read(Ledger::liveness) != Liveness::Kubelet => {
-                    let put = PutSessions { liveness: Liveness::Kubelet, sessions: Vec::new() };
+                    let put = PutSessions {
+                        liveness: Liveness::Kubelet,
+                        sessions: Vec::new(),
+                    };
                     record(node.clone(), term, Action::PutSessions(put)).await;
                 }
                 None => {}
@@ -170,7 +204,13 @@ async fn forward_reports(
     let agent = hello.agent.clone();
     let stream = rand::random();
     let is_open = responses.downgrade();
-    term.send(Event::Opened { hello, stream, responses }).await.ok()?;
+    term.send(Event::Opened {
+        hello,
+        stream,
+        responses,
+    })
+    .await
+    .ok()?;
     loop {
         let request = tokio::select! {
             request = requests.message() => request.ok().flatten().filter(|_| is_open.strong_count() > 0),
@@ -183,29 +223,61 @@ async fn forward_reports(
             }
 
             sanitize_report(&mut report);
-            term.send(Event::Received { node: agent.node.clone(), stream, report: Some(Box::new(report)) })
-                .await
-                .ok()?;
+            term.send(Event::Received {
+                node: agent.node.clone(),
+                stream,
+                report: Some(Box::new(report)),
+            })
+            .await
+            .ok()?;
         }
     }
-    term.send(Event::Received { node: agent.node, stream, report: None }).await.ok()
+    term.send(Event::Received {
+        node: agent.node,
+        stream,
+        report: None,
+    })
+    .await
+    .ok()
 }
 
 /// Truncates a report's texts and strips control characters, because they may end up in a status.
 fn sanitize_report(report: &mut v1::NodeReport) {
-    let mut reasons: Vec<_> =
-        report.carried.iter_mut().map(|it| &mut it.obstacle).chain([&mut report.trouble]).collect();
+    let mut reasons: Vec<_> = report
+        .carried
+        .iter_mut()
+        .map(|it| &mut it.obstacle)
+        .chain([&mut report.trouble])
+        .collect();
     if let Some(health) = &mut report.health {
         health.warnings.truncate(WARNINGS_MAX);
-        health.unserved_pools.retain(|pool, _| pool.len() <= REASON_MAX && !pool.contains(char::is_control));
-        health.routed_pools.retain(|pool| pool.len() <= REASON_MAX && !pool.contains(char::is_control));
+        health
+            .unserved_pools
+            .retain(|pool, _| pool.len() <= REASON_MAX && !pool.contains(char::is_control));
+        health
+            .routed_pools
+            .retain(|pool| pool.len() <= REASON_MAX && !pool.contains(char::is_control));
         health.bgp_peers.truncate(BGP_PEERS_MAX);
-        reasons.extend(health.bgp_peers.iter_mut().flat_map(|it| [&mut it.address, &mut it.state, &mut it.error]));
-        reasons.extend(health.unserved_pools.values_mut().chain(&mut health.warnings));
+        reasons.extend(
+            health
+                .bgp_peers
+                .iter_mut()
+                .flat_map(|it| [&mut it.address, &mut it.state, &mut it.error]),
+        );
+        reasons.extend(
+            health
+                .unserved_pools
+                .values_mut()
+                .chain(&mut health.warnings),
+        );
         reasons.extend([&mut health.ipv4_fault, &mut health.ipv6_fault]);
     }
     for reason in reasons {
-        *reason = reason.chars().filter(|it| !it.is_control()).take(REASON_MAX).collect();
+        *reason = reason
+            .chars()
+            .filter(|it| !it.is_control())
+            .take(REASON_MAX)
+            .collect();
     }
 }
 
@@ -219,16 +291,27 @@ impl gateway_server::Gateway for GatewayService {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let caller = Caller::of(request.extensions());
         let mut requests = request.into_inner();
-        let hello =
-            match timeout(HELLO_TIMEOUT, requests.message()).await.unwrap_or(Ok(None))?.and_then(|it| it.request) {
-                Some(session_request::Request::Hello(agent)) => Some(agent),
-                _ => None,
-            };
+        let hello = match timeout(HELLO_TIMEOUT, requests.message())
+            .await
+            .unwrap_or(Ok(None))?
+            .and_then(|it| it.request)
+        {
+            Some(session_request::Request::Hello(agent)) => Some(agent),
+            _ => None,
+        };
 
         let agent = authorize_agent(&caller, hello.as_ref())?;
-        self.gateway.as_ref().map_err(|why| refused(why))?.note_stream();
+        self.gateway
+            .as_ref()
+            .map_err(|why| refused(why))?
+            .note_stream();
         if caller.role != Role::Node {
-            Audit::begin(caller.clone(), "Session", vec![format!("Node {}", agent.node)]).finish(["opened"], None);
+            Audit::begin(
+                caller.clone(),
+                "Session",
+                vec![format!("Node {}", agent.node)],
+            )
+            .finish(["opened"], None);
         }
 
         let (responses, unsent) = mpsc::channel(ORDERS_MAX);
@@ -238,13 +321,23 @@ impl gateway_server::Gateway for GatewayService {
             node_uid: caller.node_uid.clone(),
             is_fresh: self.leading.borrow().is_some(),
         };
-        tokio::spawn(forward_reports(self.leading.clone(), hello, requests, responses, self.last_seen.clone()));
+        tokio::spawn(forward_reports(
+            self.leading.clone(),
+            hello,
+            requests,
+            responses,
+            self.last_seen.clone(),
+        ));
 
-        let responses: Self::SessionStream = Box::pin(ReceiverStream::new(unsent).map_ok(|response| *response));
+        let responses: Self::SessionStream =
+            Box::pin(ReceiverStream::new(unsent).map_ok(|response| *response));
         Ok(Response::new(responses))
     }
 
-    async fn describe(&self, _: Request<v1::DescribeRequest>) -> Result<Response<v1::DescribeResponse>, Status> {
+    async fn describe(
+        &self,
+        _: Request<v1::DescribeRequest>,
+    ) -> Result<Response<v1::DescribeResponse>, Status> {
         let described = if self.gateway.is_ok() {
             self.query_term_task(Event::Describe).await?
         } else {
@@ -257,20 +350,38 @@ impl gateway_server::Gateway for GatewayService {
         &self,
         request: Request<v1::ExplainPodRequest>,
     ) -> Result<Response<v1::ExplainPodResponse>, Status> {
-        let v1::ExplainPodRequest { namespace, name, destination } = request.into_inner();
+        let v1::ExplainPodRequest {
+            namespace,
+            name,
+            destination,
+        } = request.into_inner();
         let refusal = |_| Invalid {
             field: "destination".to_owned(),
             value: destination.clone(),
             allowed: "an IP address".to_owned(),
         };
-        let parsed = (!destination.is_empty()).then(|| destination.parse::<IpAddr>().map_err(refusal)).transpose();
+        let parsed = (!destination.is_empty())
+            .then(|| destination.parse::<IpAddr>().map_err(refusal))
+            .transpose();
         let destination = parsed.map_err(invalid)?.map(|it| it.to_canonical());
         let selection = match &self.gateway {
-            Ok(gateway) => gateway.view.explain_pod(&namespace, &name).await.map_err(|why| unavailable(&why, None))?,
+            Ok(gateway) => gateway
+                .view
+                .explain_pod(&namespace, &name)
+                .await
+                .map_err(|why| unavailable(&why, None))?,
             Err(_) => None,
         };
-        let Some(pod) = selection else { return Ok(Response::new(v1::ExplainPodResponse::default())) };
-        let pod = self.query_term_task(|answer| Event::Explain { pod, destination, answer }).await?;
+        let Some(pod) = selection else {
+            return Ok(Response::new(v1::ExplainPodResponse::default()));
+        };
+        let pod = self
+            .query_term_task(|answer| Event::Explain {
+                pod,
+                destination,
+                answer,
+            })
+            .await?;
         Ok(Response::new(v1::ExplainPodResponse { pod: Some(pod) }))
     }
 }

@@ -36,7 +36,8 @@ impl Kubernetes {
     pub fn status(&self, adoption: Option<&AdoptionRow>) -> v1::KubernetesStatus {
         let state = self.report.state();
         let lanes = encode_lanes(&state);
-        let millis = |since: Instant| u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let millis =
+            |since: Instant| u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
         v1::KubernetesStatus {
             mode: self.mode.to_string(),
             phase: phase_name(&state.phase).to_owned(),
@@ -45,7 +46,10 @@ impl Kubernetes {
             behind_ms: state.behind_since.map(millis),
             held_back: state.held_back as u64,
             held_back_ms: state.held_back_since.map(millis),
-            last_error: state.last_error.map(|(at, why)| v1::TimedError { at: format_time(at), why }),
+            last_error: state.last_error.map(|(at, why)| v1::TimedError {
+                at: format_time(at),
+                why,
+            }),
             failures: state.failures.listed().map(encode_failure).collect(),
             failures_total: state.failures.total() as u64,
             status_writes: state.status_writes,
@@ -54,15 +58,36 @@ impl Kubernetes {
             repairs: state.repairs,
             events: state.events,
             events_dropped: state.events_dropped,
-            contested: state.contested.iter().take(LISTED_MAX).map(encode_problem).collect(),
+            contested: state
+                .contested
+                .iter()
+                .take(LISTED_MAX)
+                .map(encode_problem)
+                .collect(),
             contested_total: state.contested.len() as u64,
-            refused: state.refused.iter().take(LISTED_MAX).map(encode_problem).collect(),
+            refused: state
+                .refused
+                .iter()
+                .take(LISTED_MAX)
+                .map(encode_problem)
+                .collect(),
             refused_total: state.refused.len() as u64,
-            conflicts: adoption.into_iter().flat_map(|row| &row.conflicts).map(ToString::to_string).collect(),
+            conflicts: adoption
+                .into_iter()
+                .flat_map(|row| &row.conflicts)
+                .map(ToString::to_string)
+                .collect(),
             conflicts_total: adoption.map_or(0, |row| row.conflicts_total),
-            passed_over: state.passed_over.listed.iter().map(|(key, why)| encode_problem((key, why))).collect(),
+            passed_over: state
+                .passed_over
+                .listed
+                .iter()
+                .map(|(key, why)| encode_problem((key, why)))
+                .collect(),
             passed_over_total: state.passed_over.total,
-            reservations_not_shown: state.reservations_not_shown.filter(|_| state.phase != Phase::Following),
+            reservations_not_shown: state
+                .reservations_not_shown
+                .filter(|_| state.phase != Phase::Following),
             // A watch may report once more after its leader session ended: its report is not shown.
             watches: state
                 .watches
@@ -78,26 +103,44 @@ impl Kubernetes {
     pub fn line(&self) -> String {
         let state = self.report.state();
         match &state.phase {
-            Phase::Unfit { since, why } => format!("kubernetes: unfit since {}: {why}", format_time(*since)),
-            other => format!("kubernetes: {}", phases(phase_name(other), &encode_lanes(&state))),
+            Phase::Unfit { since, why } => {
+                format!("kubernetes: unfit since {}: {why}", format_time(*since))
+            }
+            other => format!(
+                "kubernetes: {}",
+                phases(phase_name(other), &encode_lanes(&state))
+            ),
         }
     }
 }
 
 /// A lane may report once more after its leader session ended: its report is not shown.
 fn encode_lanes(state: &State) -> Vec<v1::LaneStatus> {
-    let lanes = state.lanes.iter().filter(|_| state.phase != Phase::Following);
+    let lanes = state
+        .lanes
+        .iter()
+        .filter(|_| state.phase != Phase::Following);
     lanes
-        .map(|(lane, it)| v1::LaneStatus { name: lane.name().to_owned(), phase: phase_name(&it.phase).to_owned() })
+        .map(|(lane, it)| v1::LaneStatus {
+            name: lane.name().to_owned(),
+            phase: phase_name(&it.phase).to_owned(),
+        })
         .collect()
 }
 
 fn encode_problem((key, why): (&Key, &String)) -> v1::ObjectProblem {
-    v1::ObjectProblem { object: key.to_string(), why: why.clone() }
+    v1::ObjectProblem {
+        object: key.to_string(),
+        why: why.clone(),
+    }
 }
 
 fn encode_failure((key, (at, why)): (&Key, &(Timestamp, String))) -> v1::ObjectFailure {
-    v1::ObjectFailure { object: key.to_string(), at: format_time(*at), why: why.clone() }
+    v1::ObjectFailure {
+        object: key.to_string(),
+        at: format_time(*at),
+        why: why.clone(),
+    }
 }
 
 fn encode_watch_status((kind, watch): (&Kind, &Watch)) -> v1::WatchStatus {
@@ -114,8 +157,13 @@ fn format_time(at: Timestamp) -> String {
 }
 
 fn preflight_error(phase: &Phase) -> Option<v1::TimedError> {
-    let Phase::Unfit { since, why } = phase else { return None };
-    Some(v1::TimedError { at: format_time(*since), why: why.clone() })
+    let Phase::Unfit { since, why } = phase else {
+        return None;
+    };
+    Some(v1::TimedError {
+        at: format_time(*since),
+        why: why.clone(),
+    })
 }
 
 fn phase_name(phase: &Phase) -> &'static str {

@@ -53,13 +53,33 @@ pub struct LedgerService<R> {
 
 impl<R: Replica> LedgerService<R> {
     /// `name` is the replica's name. Watches end when `stopping` turns true.
-    pub fn new(replica: R, name: String, bridged: bool, stopping: watch::Receiver<bool>) -> LedgerService<R> {
-        let (exports, watches) = (Arc::new(Semaphore::new(EXPORTS_MAX)), Arc::new(Semaphore::new(WATCHES_MAX)));
-        LedgerService { replica, name, bridged, dry_runs: dry_run::Limit::default(), exports, watches, stopping }
+    pub fn new(
+        replica: R,
+        name: String,
+        bridged: bool,
+        stopping: watch::Receiver<bool>,
+    ) -> LedgerService<R> {
+        let (exports, watches) = (
+            Arc::new(Semaphore::new(EXPORTS_MAX)),
+            Arc::new(Semaphore::new(WATCHES_MAX)),
+        );
+        LedgerService {
+            replica,
+            name,
+            bridged,
+            dry_runs: dry_run::Limit::default(),
+            exports,
+            watches,
+            stopping,
+        }
     }
 
     /// Waits for the read index unless `stale`. Returns the header without revision and time, which the read adds.
-    async fn await_read_header(&self, metadata: &MetadataMap, stale: bool) -> Result<v1::Header, Status> {
+    async fn await_read_header(
+        &self,
+        metadata: &MetadataMap,
+        stale: bool,
+    ) -> Result<v1::Header, Status> {
         if !stale {
             self.replica
                 .read_index(request_deadline(metadata))
@@ -69,8 +89,13 @@ impl<R: Replica> LedgerService<R> {
         let staleness = self.replica.staleness().filter(|_| stale);
         Ok(v1::Header {
             index: self.replica.applied_index().unwrap_or(0),
-            stale_by_ms: staleness.map(|age| u64::try_from(age.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX)),
-            cluster_id: self.replica.cluster().map(|id| id.to_string()).unwrap_or_default(),
+            stale_by_ms: staleness
+                .map(|age| u64::try_from(age.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX)),
+            cluster_id: self
+                .replica
+                .cluster()
+                .map(|id| id.to_string())
+                .unwrap_or_default(),
             served_by: self.name.clone(),
             ..v1::Header::default()
         })
@@ -83,8 +108,13 @@ impl<R: Replica> LedgerService<R> {
         read: Option<v1::Read>,
         what: impl FnOnce(&Ledger) -> T,
     ) -> Result<(Option<v1::Header>, T), Status> {
-        let header = self.await_read_header(metadata, read.is_some_and(|read| read.stale)).await?;
-        let (header, read) = self.replica.store().read(|ledger| (stamp_header(header, ledger), what(ledger)));
+        let header = self
+            .await_read_header(metadata, read.is_some_and(|read| read.stale))
+            .await?;
+        let (header, read) = self
+            .replica
+            .store()
+            .read(|ledger| (stamp_header(header, ledger), what(ledger)));
         Ok((Some(header), read))
     }
 
@@ -95,8 +125,11 @@ impl<R: Replica> LedgerService<R> {
         read: Option<v1::Read>,
         list: impl FnOnce(&Ledger, &PageRequest) -> Result<Page<T>, Invalid>,
     ) -> Result<(Option<v1::Header>, Vec<T>, String), Status> {
-        let part = PageRequest::from_read_options(read.clone().unwrap_or_default()).map_err(status::invalid)?;
-        let (header, listed) = self.read_ledger(metadata, read, |ledger| list(ledger, &part)).await?;
+        let part = PageRequest::from_read_options(read.clone().unwrap_or_default())
+            .map_err(status::invalid)?;
+        let (header, listed) = self
+            .read_ledger(metadata, read, |ledger| list(ledger, &part))
+            .await?;
         let (items, next_page_token) = listed.map_err(status::invalid)?;
         Ok((header, items, next_page_token))
     }
@@ -109,7 +142,11 @@ impl<R: Replica> LedgerService<R> {
     }
 
     /// Streams items from a copy of the ledger, as fast as the client reads them.
-    async fn stream_export<T: Message + 'static, M: Send + 'static, I: Iterator<Item = T> + Send + 'static>(
+    async fn stream_export<
+        T: Message + 'static,
+        M: Send + 'static,
+        I: Iterator<Item = T> + Send + 'static,
+    >(
         &self,
         metadata: &MetadataMap,
         stale: bool,
@@ -119,159 +156,319 @@ impl<R: Replica> LedgerService<R> {
         let permit = Arc::clone(&self.exports).try_acquire_owned();
         let permit = permit.map_err(|_| status::overloaded("exports at a time", EXPORTS_MAX))?;
         let header = self.await_read_header(metadata, stale).await?;
-        let (header, items) = self.read_from_disk(move |store| Ok(copy(store, header))).await?;
+        let (header, items) = self
+            .read_from_disk(move |store| Ok(copy(store, header)))
+            .await?;
         let mut parts = split_into_chunks(items, ITEMS_PER_MESSAGE);
         // The first message is sent even without items: it has the header.
         let first = parts.next().unwrap_or_default();
-        let messages = std::iter::once(first).chain(parts).map(move |items| message(header.clone(), items));
-        Ok(Response::new(Box::pin(backpressure::stream_with_timeout(messages, permit, IDLE_TIMEOUT))))
+        let messages = std::iter::once(first)
+            .chain(parts)
+            .map(move |items| message(header.clone(), items));
+        Ok(Response::new(Box::pin(backpressure::stream_with_timeout(
+            messages,
+            permit,
+            IDLE_TIMEOUT,
+        ))))
     }
 }
 
 /// Sets a header's revision and time from the ledger.
 fn stamp_header(header: v1::Header, ledger: &Ledger) -> v1::Header {
     let clock = ledger.tables().clock();
-    v1::Header { revision: clock.revision, time: time(clock.time), ..header }
+    v1::Header {
+        revision: clock.revision,
+        time: time(clock.time),
+        ..header
+    }
 }
 
 #[tonic::async_trait]
 impl<R: Replica> Service for LedgerService<R> {
-    async fn propose(&self, request: Request<v1::ProposeRequest>) -> RpcResult<v1::ProposeResponse> {
+    async fn propose(
+        &self,
+        request: Request<v1::ProposeRequest>,
+    ) -> RpcResult<v1::ProposeResponse> {
         let (metadata, extensions, mut request) = request.into_parts();
         let (caller, deadline) = (Caller::of(&extensions), request_deadline(&metadata));
         let store = self.replica.store();
         store.read(|ledger| proposal::fill_pool_kinds(ledger, &mut request));
         let commands = proposal::parse_commands(request).map_err(status::invalid)?;
-        if commands.iter().any(|command| matches!(command.source, Source::Manifests(_))) {
+        if commands
+            .iter()
+            .any(|command| matches!(command.source, Source::Manifests(_)))
+        {
             proposal::await_earlier_work(&self.replica, deadline).await;
         }
-        if commands.iter().any(|command| matches!(command.action, Action::PutPool(_) | Action::Extended(_))) {
+        if commands
+            .iter()
+            .any(|command| matches!(command.action, Action::PutPool(_) | Action::Extended(_)))
+        {
             self.replica.first_version(deadline).await;
         }
         let commands = store.read(|ledger| proposal::fit_to_cluster_version(ledger, commands));
         // This replica may lag: it then reports an object as created that was there before.
         let new = store.read(|ledger| proposal::admit_commands(ledger, &commands, self.bridged))?;
-        if commands.iter().any(|command| matches!(command.action, Action::PutSettings(_))) {
+        if commands
+            .iter()
+            .any(|command| matches!(command.action, Action::PutSettings(_)))
+        {
             caller.must_be(Role::Admin, "changing settings")?;
         }
-        let actions: Vec<Action> = commands.iter().map(|command| command.action.clone()).collect();
-        let objects = actions.iter().map(answer::subject).map(|(kind, name)| format!("{kind} {name}"));
+        let actions: Vec<Action> = commands
+            .iter()
+            .map(|command| command.action.clone())
+            .collect();
+        let objects = actions
+            .iter()
+            .map(answer::subject)
+            .map(|(kind, name)| format!("{kind} {name}"));
         let audit = Audit::begin(caller, "Propose", objects.collect());
         let proposed = self.replica.propose(commands, deadline).await;
         let proposed = proposed.map_err(|error| status::from_propose_error(&error))?;
         let results = actions.iter().zip(new).zip(&proposed.outcomes);
-        let results = results.map(|((action, new), outcome)| match (outcome, answer::result(action, new, outcome)) {
-            (Ok(_), result) => result,
-            (Err(_), result) => self.replica.store().read(|ledger| proposal::add_cause(ledger, outcome, result)),
+        let results = results.map(|((action, new), outcome)| {
+            match (outcome, answer::result(action, new, outcome)) {
+                (Ok(_), result) => result,
+                (Err(_), result) => self
+                    .replica
+                    .store()
+                    .read(|ledger| proposal::add_cause(ledger, outcome, result)),
+            }
         });
         let results: Vec<_> = results.collect();
-        audit.finish(results.iter().map(|result| result.result.as_str()), Some(proposed.index));
-        let revision = results.iter().map(|result| result.revision).max().unwrap_or(0);
-        Ok(Response::new(v1::ProposeResponse { index: proposed.index, revision, results }))
+        audit.finish(
+            results.iter().map(|result| result.result.as_str()),
+            Some(proposed.index),
+        );
+        let revision = results
+            .iter()
+            .map(|result| result.revision)
+            .max()
+            .unwrap_or(0);
+        Ok(Response::new(v1::ProposeResponse {
+            index: proposed.index,
+            revision,
+            results,
+        }))
     }
 
     type DryRunStream = ResponseStream<v1::DryRunResponse>;
 
-    async fn dry_run(&self, request: Request<Streaming<v1::DryRunRequest>>) -> RpcResult<Self::DryRunStream> {
+    async fn dry_run(
+        &self,
+        request: Request<Streaming<v1::DryRunRequest>>,
+    ) -> RpcResult<Self::DryRunStream> {
         let (metadata, _, requests) = request.into_parts();
-        let permit = self.dry_runs.acquire_permit(request_deadline(&metadata)).await?;
-        self.replica.first_version(request_deadline(&metadata)).await;
+        let permit = self
+            .dry_runs
+            .acquire_permit(request_deadline(&metadata))
+            .await?;
+        self.replica
+            .first_version(request_deadline(&metadata))
+            .await;
         let header = self.await_read_header(&metadata, false).await?;
-        Ok(Response::new(Box::pin(dry_run::serve(&self.replica, self.bridged, header, requests, permit))))
+        Ok(Response::new(Box::pin(dry_run::serve(
+            &self.replica,
+            self.bridged,
+            header,
+            requests,
+            permit,
+        ))))
     }
 
-    async fn list_pools(&self, request: Request<v1::ListPoolsRequest>) -> RpcResult<v1::ListPoolsResponse> {
+    async fn list_pools(
+        &self,
+        request: Request<v1::ListPoolsRequest>,
+    ) -> RpcResult<v1::ListPoolsResponse> {
         let (metadata, _, v1::ListPoolsRequest { read, kind, name }) = request.into_parts();
-        let list = |ledger: &Ledger, part: &PageRequest| lists::list_pools(ledger, part, &kind, &name);
+        let list =
+            |ledger: &Ledger, part: &PageRequest| lists::list_pools(ledger, part, &kind, &name);
         let (header, items, next_page_token) = self.list_page(&metadata, read, list).await?;
-        Ok(Response::new(v1::ListPoolsResponse { header, items, next_page_token }))
+        Ok(Response::new(v1::ListPoolsResponse {
+            header,
+            items,
+            next_page_token,
+        }))
     }
 
-    async fn list_addresses(&self, request: Request<v1::ListAddressesRequest>) -> RpcResult<v1::ListAddressesResponse> {
+    async fn list_addresses(
+        &self,
+        request: Request<v1::ListAddressesRequest>,
+    ) -> RpcResult<v1::ListAddressesResponse> {
         let (metadata, _, v1::ListAddressesRequest { read, of }) = request.into_parts();
         let of = parse_subjects(of)?;
         let list = |ledger: &Ledger, part: &PageRequest| lists::list_addresses(ledger, part, &of);
         let (header, items, next_page_token) = self.list_page(&metadata, read, list).await?;
-        Ok(Response::new(v1::ListAddressesResponse { header, items, next_page_token }))
+        Ok(Response::new(v1::ListAddressesResponse {
+            header,
+            items,
+            next_page_token,
+        }))
     }
 
-    async fn list_set_aside(&self, request: Request<v1::ListSetAsideRequest>) -> RpcResult<v1::ListSetAsideResponse> {
+    async fn list_set_aside(
+        &self,
+        request: Request<v1::ListSetAsideRequest>,
+    ) -> RpcResult<v1::ListSetAsideResponse> {
         let (metadata, _, v1::ListSetAsideRequest { read, of }) = request.into_parts();
         let of = parse_subjects(of)?;
         let list = |ledger: &Ledger, part: &PageRequest| lists::list_set_aside(ledger, part, &of);
         let (header, items, next_page_token) = self.list_page(&metadata, read, list).await?;
-        Ok(Response::new(v1::ListSetAsideResponse { header, items, next_page_token }))
+        Ok(Response::new(v1::ListSetAsideResponse {
+            header,
+            items,
+            next_page_token,
+        }))
     }
 
     async fn list_reservations(
         &self,
         request: Request<v1::ListReservationsRequest>,
     ) -> RpcResult<v1::ListReservationsResponse> {
-        let (metadata, _, v1::ListReservationsRequest { read, namespace, name }) = request.into_parts();
-        let list = |ledger: &Ledger, part: &PageRequest| lists::list_reservations(ledger, part, &namespace, &name);
+        let (
+            metadata,
+            _,
+            v1::ListReservationsRequest {
+                read,
+                namespace,
+                name,
+            },
+        ) = request.into_parts();
+        let list = |ledger: &Ledger, part: &PageRequest| {
+            lists::list_reservations(ledger, part, &namespace, &name)
+        };
         let (header, items, next_page_token) = self.list_page(&metadata, read, list).await?;
-        Ok(Response::new(v1::ListReservationsResponse { header, items, next_page_token }))
+        Ok(Response::new(v1::ListReservationsResponse {
+            header,
+            items,
+            next_page_token,
+        }))
     }
 
-    async fn list_egresses(&self, request: Request<v1::ListEgressesRequest>) -> RpcResult<v1::ListEgressesResponse> {
+    async fn list_egresses(
+        &self,
+        request: Request<v1::ListEgressesRequest>,
+    ) -> RpcResult<v1::ListEgressesResponse> {
         let (metadata, extensions, request) = request.into_parts();
-        Caller::of(&extensions).check_node_access(Some(&*request.node).filter(|node| !node.is_empty()))?;
-        let list = |ledger: &Ledger, part: &PageRequest| Ok(lists::list_egresses(ledger, part, &request));
-        let (header, items, next_page_token) = self.list_page(&metadata, request.read.clone(), list).await?;
-        Ok(Response::new(v1::ListEgressesResponse { header, items, next_page_token }))
+        Caller::of(&extensions)
+            .check_node_access(Some(&*request.node).filter(|node| !node.is_empty()))?;
+        let list =
+            |ledger: &Ledger, part: &PageRequest| Ok(lists::list_egresses(ledger, part, &request));
+        let (header, items, next_page_token) = self
+            .list_page(&metadata, request.read.clone(), list)
+            .await?;
+        Ok(Response::new(v1::ListEgressesResponse {
+            header,
+            items,
+            next_page_token,
+        }))
     }
 
-    async fn list_nodes(&self, request: Request<v1::ListNodesRequest>) -> RpcResult<v1::ListNodesResponse> {
+    async fn list_nodes(
+        &self,
+        request: Request<v1::ListNodesRequest>,
+    ) -> RpcResult<v1::ListNodesResponse> {
         let (metadata, _, v1::ListNodesRequest { read, name }) = request.into_parts();
         let list = |ledger: &Ledger, part: &PageRequest| Ok(lists::list_nodes(ledger, part, &name));
         let (header, items, next_page_token) = self.list_page(&metadata, read, list).await?;
-        Ok(Response::new(v1::ListNodesResponse { header, items, next_page_token }))
+        Ok(Response::new(v1::ListNodesResponse {
+            header,
+            items,
+            next_page_token,
+        }))
     }
 
     async fn list_attachments(
         &self,
         request: Request<v1::ListAttachmentsRequest>,
     ) -> RpcResult<v1::ListAttachmentsResponse> {
-        let (metadata, extensions, v1::ListAttachmentsRequest { read, node }) = request.into_parts();
+        let (metadata, extensions, v1::ListAttachmentsRequest { read, node }) =
+            request.into_parts();
         Caller::of(&extensions).check_node_access(Some(&*node).filter(|node| !node.is_empty()))?;
-        let list = |ledger: &Ledger, part: &PageRequest| lists::list_attachments(ledger, part, &node);
+        let list =
+            |ledger: &Ledger, part: &PageRequest| lists::list_attachments(ledger, part, &node);
         let (header, attachments, next_page_token) = self.list_page(&metadata, read, list).await?;
-        Ok(Response::new(v1::ListAttachmentsResponse { header, attachments, next_page_token }))
+        Ok(Response::new(v1::ListAttachmentsResponse {
+            header,
+            attachments,
+            next_page_token,
+        }))
     }
 
-    async fn get_settings(&self, request: Request<v1::GetSettingsRequest>) -> RpcResult<v1::GetSettingsResponse> {
+    async fn get_settings(
+        &self,
+        request: Request<v1::GetSettingsRequest>,
+    ) -> RpcResult<v1::GetSettingsResponse> {
         let (metadata, _, request) = request.into_parts();
-        let (header, put) =
-            self.read_ledger(&metadata, request.read, |ledger| to_put_settings(ledger.tables().settings())).await?;
-        Ok(Response::new(v1::GetSettingsResponse { header, settings: put.to_message().settings }))
+        let (header, put) = self
+            .read_ledger(&metadata, request.read, |ledger| {
+                to_put_settings(ledger.tables().settings())
+            })
+            .await?;
+        Ok(Response::new(v1::GetSettingsResponse {
+            header,
+            settings: put.to_message().settings,
+        }))
     }
 
-    async fn explain(&self, request: Request<v1::ExplainRequest>) -> RpcResult<v1::ExplainResponse> {
+    async fn explain(
+        &self,
+        request: Request<v1::ExplainRequest>,
+    ) -> RpcResult<v1::ExplainResponse> {
         let (metadata, _, v1::ExplainRequest { read, what, kind }) = request.into_parts();
         let question = ExplainQuery::new(what.clone(), kind.clone()).map_err(status::invalid)?;
-        let (header, items) = self.read_ledger(&metadata, read, |ledger| question.find_explanations(ledger)).await?;
+        let (header, items) = self
+            .read_ledger(&metadata, read, |ledger| question.find_explanations(ledger))
+            .await?;
         if items.is_empty() {
             question.check_address().map_err(status::invalid)?;
-            let kind = if kind.is_empty() { "object, address or owner" } else { &kind };
+            let kind = if kind.is_empty() {
+                "object, address or owner"
+            } else {
+                &kind
+            };
             return Err(status::not_found(kind, &what));
         }
         Ok(Response::new(v1::ExplainResponse { header, items }))
     }
 
-    async fn history(&self, request: Request<v1::HistoryRequest>) -> RpcResult<v1::HistoryResponse> {
+    async fn history(
+        &self,
+        request: Request<v1::HistoryRequest>,
+    ) -> RpcResult<v1::HistoryResponse> {
         let (metadata, _, v1::HistoryRequest { read, of, at }) = request.into_parts();
-        let part = PageRequest::from_read_options(read.clone().unwrap_or_default()).map_err(status::invalid)?;
-        let of = required("of", of).and_then(|of| history::parse_subject(of).within("of")).map_err(status::invalid)?;
+        let part = PageRequest::from_read_options(read.clone().unwrap_or_default())
+            .map_err(status::invalid)?;
+        let of = required("of", of)
+            .and_then(|of| history::parse_subject(of).within("of"))
+            .map_err(status::invalid)?;
         let before = history::parse_page_token(&part).map_err(status::invalid)?;
-        let (header, clock) = self.read_ledger(&metadata, read, |ledger| ledger.tables().clock()).await?;
+        let (header, clock) = self
+            .read_ledger(&metadata, read, |ledger| ledger.tables().clock())
+            .await?;
         let at = history::parse_query_time(&at, clock.time).map_err(status::invalid)?;
-        let search = Search { at, ..Search::page(before, part.size + 1) };
-        let (found, coverage) =
-            self.read_from_disk(move |store: &Store| history::find_intervals(store, &of, search)).await?;
+        let search = Search {
+            at,
+            ..Search::page(before, part.size + 1)
+        };
+        let (found, coverage) = self
+            .read_from_disk(move |store: &Store| history::find_intervals(store, &of, search))
+            .await?;
         let (items, next_page_token) = part.fill_page(found.iter().map(history::encode_page_item));
-        let oldest_revision = if coverage.revision > clock.revision { 0 } else { coverage.revision };
+        let oldest_revision = if coverage.revision > clock.revision {
+            0
+        } else {
+            coverage.revision
+        };
         let coverage = Some(history::encode_coverage(coverage, at));
-        Ok(Response::new(v1::HistoryResponse { header, items, next_page_token, oldest_revision, coverage }))
+        Ok(Response::new(v1::HistoryResponse {
+            header,
+            items,
+            next_page_token,
+            oldest_revision,
+            coverage,
+        }))
     }
 
     type ExportStream = ResponseStream<v1::ExportResponse>;
@@ -283,20 +480,44 @@ impl<R: Replica> Service for LedgerService<R> {
             let items = export::serialize_items(copied, rows, &header.cluster_id);
             (header, items)
         };
-        let message = |header, items| v1::ExportResponse { header: Some(header), items };
-        self.stream_export(&metadata, read.is_some_and(|read| read.stale), copy, message).await
+        let message = |header, items| v1::ExportResponse {
+            header: Some(header),
+            items,
+        };
+        self.stream_export(
+            &metadata,
+            read.is_some_and(|read| read.stale),
+            copy,
+            message,
+        )
+        .await
     }
 
     type DeclarationsStream = ResponseStream<v1::DeclarationsResponse>;
 
-    async fn declarations(&self, request: Request<v1::DeclarationsRequest>) -> RpcResult<Self::DeclarationsStream> {
+    async fn declarations(
+        &self,
+        request: Request<v1::DeclarationsRequest>,
+    ) -> RpcResult<Self::DeclarationsStream> {
         let copy = |store: &Store, header: v1::Header| {
-            store.read(|ledger| (stamp_header(header, ledger), export::list_declarations(ledger).into_iter()))
+            store.read(|ledger| {
+                (
+                    stamp_header(header, ledger),
+                    export::list_declarations(ledger).into_iter(),
+                )
+            })
         };
-        let adoption = self.replica.store().read(|ledger| ledger.tables().adoption().map(|row| row.mode.to_string()));
-        let message =
-            move |header, items| v1::DeclarationsResponse { header: Some(header), items, follows: adoption.clone() };
-        self.stream_export(request.metadata(), false, copy, message).await
+        let adoption = self
+            .replica
+            .store()
+            .read(|ledger| ledger.tables().adoption().map(|row| row.mode.to_string()));
+        let message = move |header, items| v1::DeclarationsResponse {
+            header: Some(header),
+            items,
+            follows: adoption.clone(),
+        };
+        self.stream_export(request.metadata(), false, copy, message)
+            .await
     }
 
     type WatchStream = ResponseStream<v1::WatchResponse>;
@@ -308,17 +529,32 @@ impl<R: Replica> Service for LedgerService<R> {
             caller.check_node_access(None)?;
         }
         for subject in &of {
-            caller.check_node_access(if let Subject::Node(name) = subject { Some(name) } else { None })?;
+            caller.check_node_access(if let Subject::Node(name) = subject {
+                Some(name)
+            } else {
+                None
+            })?;
         }
         let permit = Arc::clone(&self.watches).try_acquire_owned();
         let permit = permit.map_err(|_| status::overloaded("watches at a time", WATCHES_MAX))?;
-        let (_, newest) = self.read_ledger(&metadata, None, |ledger| ledger.tables().clock().revision).await?;
+        let (_, newest) = self
+            .read_ledger(&metadata, None, |ledger| ledger.tables().clock().revision)
+            .await?;
         let after = request.after_revision.unwrap_or(newest);
         if after > newest {
             let allowed = format!("at most {newest}, the current revision");
-            return Err(status::invalid(Invalid::new("after_revision", after, allowed)));
+            return Err(status::invalid(Invalid::new(
+                "after_revision",
+                after,
+                allowed,
+            )));
         }
-        let feed = Feed::new(self.replica.store(), self.replica.subscribe(), self.stopping.clone(), of);
+        let feed = Feed::new(
+            self.replica.store(),
+            self.replica.subscribe(),
+            self.stopping.clone(),
+            of,
+        );
         Ok(Response::new(Box::pin(feed.start(after, permit).await?)))
     }
 }
@@ -326,7 +562,11 @@ impl<R: Replica> Service for LedgerService<R> {
 /// Parses the request field `of`.
 fn parse_subjects(of: Vec<v1::Reference>) -> Result<Vec<Subject>, Status> {
     let read = |(at, of): (usize, v1::Reference)| Subject::of(of).within(&format!("of[{at}]"));
-    of.into_iter().enumerate().map(read).collect::<Result<_, _>>().map_err(status::invalid)
+    of.into_iter()
+        .enumerate()
+        .map(read)
+        .collect::<Result<_, _>>()
+        .map_err(status::invalid)
 }
 
 /// Converts the current settings to a command that sets all of them.

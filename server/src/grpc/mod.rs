@@ -114,11 +114,26 @@ async fn serve_node(
     let last_seen = Arc::<LastSeen>::default();
     let agents = AgentService::new(node.clone(), kubernetes.clone(), last_seen.clone());
     let (housekeeping, agents) = (agents.background_task(), AgentServer::new(agents));
-    let (bridged, gateway) = kubernetes.as_ref().map(|it| (it.mode, it.gateway.clone())).unzip();
-    let threads = gateway.iter().flatten().next().map(|_| Threads::start("gateway", 1)).transpose()?;
-    let (gateway, leading) = GatewayService::new(node.clone(), bridged, gateway.flatten(), last_seen);
+    let (bridged, gateway) = kubernetes
+        .as_ref()
+        .map(|it| (it.mode, it.gateway.clone()))
+        .unzip();
+    let threads = gateway
+        .iter()
+        .flatten()
+        .next()
+        .map(|_| Threads::start("gateway", 1))
+        .transpose()?;
+    let (gateway, leading) =
+        GatewayService::new(node.clone(), bridged, gateway.flatten(), last_seen);
     // No other task may delay the renewal of leases.
-    let leading = async { if let Some(threads) = &threads { threads.run(leading).await } else { leading.await } };
+    let leading = async {
+        if let Some(threads) = &threads {
+            threads.run(leading).await
+        } else {
+            leading.await
+        }
+    };
 
     let more = |routes: Routes| gateway.add_routes(routes.add_service(peers).add_service(agents));
     // The streams of agents never end by themselves. They end with `leading`.
@@ -148,17 +163,34 @@ async fn serve_replica<R: Replica>(
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()?;
     let name = replica.status().await.name;
-    let (credentials, guard) = security.clone().map(|Security { credentials, guard }| (credentials, guard)).unzip();
-    let ledger = LedgerService::new(replica.clone(), name, kubernetes.is_some(), stopping.clone());
+    let (credentials, guard) = security
+        .clone()
+        .map(|Security { credentials, guard }| (credentials, guard))
+        .unzip();
+    let ledger = LedgerService::new(
+        replica.clone(),
+        name,
+        kubernetes.is_some(),
+        stopping.clone(),
+    );
     let cluster = ClusterService::new(replica.clone(), kubernetes, credentials);
-    let routes = Routes::new(LedgerServer::with_interceptor(ledger, SameCluster(replica.clone())))
-        .add_service(ClusterServer::with_interceptor(cluster, SameCluster(replica.clone())))
-        .add_service(health_service)
-        .add_service(reflection);
+    let routes = Routes::new(LedgerServer::with_interceptor(
+        ledger,
+        SameCluster(replica.clone()),
+    ))
+    .add_service(ClusterServer::with_interceptor(
+        cluster,
+        SameCluster(replica.clone()),
+    ))
+    .add_service(health_service)
+    .add_service(reflection);
     // The guard runs before the tracing layer, so that rejected RPCs create no spans.
     let routes = crate::traces::with_tracing(more(routes)).into_axum_router();
     let routes = Routes::from(match guard {
-        Some(guard) => routes.layer(middleware::from_fn_with_state(guard, crate::auth::authorize_request)),
+        Some(guard) => routes.layer(middleware::from_fn_with_state(
+            guard,
+            crate::auth::authorize_request,
+        )),
         None => routes.layer(middleware::from_fn(crate::auth::allow_request)),
     });
     let answering = transport::serve(routes, listener, security, await_shutdown(stopping.clone()));
@@ -192,13 +224,21 @@ async fn report_health<R: Replica>(replica: R, health: HealthReporter, stopping:
     let follow = async {
         let mut serving = false;
         loop {
-            let ready = replica.ready(Instant::now() + READY_CHECK_INTERVAL).await.is_ok();
+            let ready = replica
+                .ready(Instant::now() + READY_CHECK_INTERVAL)
+                .await
+                .is_ok();
             if ready != serving {
                 set_serving(&health, ready).await;
                 serving = ready;
             }
             // `ready` may return at once, so sleep between checks.
-            tokio::time::sleep(if serving { READY_CHECK_INTERVAL } else { READY_CHECK_INTERVAL / 10 }).await;
+            tokio::time::sleep(if serving {
+                READY_CHECK_INTERVAL
+            } else {
+                READY_CHECK_INTERVAL / 10
+            })
+            .await;
         }
     };
     tokio::select! {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1::CompareResponse;
-use holdfast_raft::{ClusterId, MemberChange, MemberError, Node, ProposeError, Proposed, ReadError, Status};
+use holdfast_raft::{
+    ClusterId, MemberChange, MemberError, Node, ProposeError, Proposed, ReadError, Status,
+};
 use holdfast_statemachine::{Command, Millis, Revision, Store};
 use tokio::sync::watch;
 
@@ -17,7 +19,11 @@ const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Replica for Node {
-    async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
+    async fn propose(
+        &self,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
         Node::propose(self, commands, deadline).await
     }
 
@@ -27,9 +33,15 @@ impl Replica for Node {
 
     async fn first_version(&self, deadline: Instant) {
         // The leader polls the members twice a second. One that is down or older holds the version back.
-        let wait = Duration::from_secs(2).min(deadline.saturating_duration_since(Instant::now()) / 2);
+        let wait =
+            Duration::from_secs(2).min(deadline.saturating_duration_since(Instant::now()) / 2);
         // Raising the version is a new cluster's first change.
-        tokio::time::timeout(wait, Node::subscribe(self).wait_for(|revision| *revision > 0)).await.ok();
+        tokio::time::timeout(
+            wait,
+            Node::subscribe(self).wait_for(|revision| *revision > 0),
+        )
+        .await
+        .ok();
     }
 
     fn staleness(&self) -> Option<Duration> {
@@ -71,21 +83,36 @@ impl Replica for Node {
     async fn snapshot(&self, deadline: Instant) -> Result<u64, MemberError> {
         let wanted = Node::applied_index(self);
         if wanted.is_none() {
-            return Err(MemberError::Refused { why: "cannot take a snapshot: no entry is applied yet".to_owned() });
+            return Err(MemberError::Refused {
+                why: "cannot take a snapshot: no entry is applied yet".to_owned(),
+            });
         }
-        let (has_room, failed) = (self.has_room_for_snapshot(), self.metrics().snapshots_failed.get());
+        let (has_room, failed) = (
+            self.has_room_for_snapshot(),
+            self.metrics().snapshots_failed.get(),
+        );
         let mut next_request = Instant::now();
         loop {
             if has_room && Instant::now() >= next_request {
-                self.take_snapshot().await.map_err(|error| MemberError::NotReady { why: error.to_string() })?;
+                self.take_snapshot()
+                    .await
+                    .map_err(|error| MemberError::NotReady {
+                        why: error.to_string(),
+                    })?;
                 next_request = Instant::now() + SNAPSHOT_RETRY_INTERVAL;
             }
-            let Status { snapshot: taken, name, .. } = Node::status(self).await;
+            let Status {
+                snapshot: taken,
+                name,
+                ..
+            } = Node::status(self).await;
             if let Some(index) = taken.filter(|_| taken >= wanted) {
                 return Ok(index);
             }
             if !has_room {
-                let why = format!("{name} has no disk space for a snapshot: free up space, or use another replica");
+                let why = format!(
+                    "{name} has no disk space for a snapshot: free up space, or use another replica"
+                );
                 return Err(MemberError::Refused { why });
             }
             if self.metrics().snapshots_failed.get() > failed {
@@ -93,7 +120,9 @@ impl Replica for Node {
                 return Err(MemberError::Refused { why });
             }
             if Instant::now() + SNAPSHOT_POLL_INTERVAL >= deadline {
-                return Err(MemberError::Deadline { why: "the snapshot is still being written".to_owned() });
+                return Err(MemberError::Deadline {
+                    why: "the snapshot is still being written".to_owned(),
+                });
             }
             tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
         }
@@ -105,7 +134,10 @@ impl Replica for Node {
 
     async fn compare(&self, deadline: Instant) -> Result<CompareResponse, ReadError> {
         let compared = Node::compare(self, deadline).await?;
-        let mut answer = CompareResponse { index: compared.index, ..CompareResponse::default() };
+        let mut answer = CompareResponse {
+            index: compared.index,
+            ..CompareResponse::default()
+        };
         for member in compared.members {
             if !member.voter {
                 answer.learners.push(member.name.clone());

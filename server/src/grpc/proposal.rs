@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
-use holdfast_statemachine::{Action, Command, Ledger, Name, Outcome, PoolId, PoolKind, Rejection, Source, rules};
+use holdfast_statemachine::{
+    Action, Command, Ledger, Name, Outcome, PoolId, PoolKind, Rejection, Source, rules,
+};
 use tonic::Status;
 
 use super::replica::Replica;
@@ -29,14 +31,26 @@ pub fn fill_pool_kinds(ledger: &Ledger, request: &mut v1::ProposeRequest) {
 /// Adapts commands to the ledger's cluster version.
 pub fn fit_to_cluster_version(ledger: &Ledger, commands: Vec<Command>) -> Vec<Command> {
     let version = ledger.tables().clock().rules;
-    commands.into_iter().map(|command| Command { action: rules::fitted(command.action, version), ..command }).collect()
+    commands
+        .into_iter()
+        .map(|command| Command {
+            action: rules::fitted(command.action, version),
+            ..command
+        })
+        .collect()
 }
 
 /// Rejects allocations before the import has begun. Returns for each command whether it declares a new object.
-pub fn admit_commands(ledger: &Ledger, commands: &[Command], bridged: bool) -> Result<Vec<bool>, Status> {
+pub fn admit_commands(
+    ledger: &Ledger,
+    commands: &[Command],
+    bridged: bool,
+) -> Result<Vec<bool>, Status> {
     if bridged
         && ledger.tables().adoption().is_none()
-        && commands.iter().any(|command| requires_import(&command.action))
+        && commands
+            .iter()
+            .any(|command| requires_import(&command.action))
     {
         // Once the import has begun, the ledger itself rejects such commands until it ends.
         return Err(status::refused(
@@ -44,7 +58,10 @@ pub fn admit_commands(ledger: &Ledger, commands: &[Command], bridged: bool) -> R
         ));
     }
     let is_new = |object| ledger.recorded(&object).is_none();
-    Ok(commands.iter().map(|command| answer::declared(&command.action).is_some_and(is_new)).collect())
+    Ok(commands
+        .iter()
+        .map(|command| answer::declared(&command.action).is_some_and(is_new))
+        .collect())
 }
 
 /// Waits until no work is left from earlier entries, for at most half the time until the deadline.
@@ -79,7 +96,11 @@ pub fn add_cause(
 pub fn parse_commands(request: v1::ProposeRequest) -> Result<Vec<Command>, Invalid> {
     let number = request.commands.len();
     if number == 0 || number > COMMANDS_MAX {
-        return Err(Invalid::new("commands", format!("{number} items"), format!("1 to {COMMANDS_MAX} items")));
+        return Err(Invalid::new(
+            "commands",
+            format!("{number} items"),
+            format!("1 to {COMMANDS_MAX} items"),
+        ));
     }
     let source = match request.source.as_str() {
         "" => Source::Api,
@@ -91,19 +112,34 @@ pub fn parse_commands(request: v1::ProposeRequest) -> Result<Vec<Command>, Inval
         return Err(Invalid::new("source", source, "api, or manifests:NAME"));
     }
     let actions: Vec<Action> = Wire::from_message(request.commands).within("commands")?;
-    let command = |action| Command { source: source.clone(), only_in_term: None, action };
+    let command = |action| Command {
+        source: source.clone(),
+        only_in_term: None,
+        action,
+    };
     Ok(actions.into_iter().map(command).collect())
 }
 
 /// `ExternalIpPool` if one of the names is only that of an ExternalIPPool, else `IpPool`.
 fn infer_pool_kind(ledger: &Ledger, names: &[String]) -> PoolKind {
-    let is =
-        |kind, name: &String| ledger.tables().pools().contains_key(&PoolId { kind, name: Name::from(name.as_str()) });
+    let is = |kind, name: &String| {
+        ledger.tables().pools().contains_key(&PoolId {
+            kind,
+            name: Name::from(name.as_str()),
+        })
+    };
     let external = |name| is(PoolKind::ExternalIpPool, name) && !is(PoolKind::IpPool, name);
-    if names.iter().any(external) { PoolKind::ExternalIpPool } else { PoolKind::IpPool }
+    if names.iter().any(external) {
+        PoolKind::ExternalIpPool
+    } else {
+        PoolKind::IpPool
+    }
 }
 
 /// Whether an action may allocate an address, or release one of a StatefulSet that is not imported yet.
 fn requires_import(action: &Action) -> bool {
-    matches!(*action.plain(), Action::Reserve(_) | Action::Grant(_) | Action::PutEgress(_) | Action::ReleaseRetained(_))
+    matches!(
+        *action.plain(),
+        Action::Reserve(_) | Action::Grant(_) | Action::PutEgress(_) | Action::ReleaseRetained(_)
+    )
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1::CompareResponse;
-use holdfast_raft::{ClusterId, MemberChange, MemberError, ProposeError, Proposed, ReadError, Status};
+use holdfast_raft::{
+    ClusterId, MemberChange, MemberError, ProposeError, Proposed, ReadError, Status,
+};
 use holdfast_statemachine::{Command, Millis, Revision, Store};
 use tokio::sync::watch;
 
@@ -54,7 +56,11 @@ pub trait Replica: Clone + Send + Sync + 'static {
     fn status(&self) -> impl Future<Output = Status> + Send;
 
     /// Changes the members or the leader.
-    fn change(&self, change: MemberChange, deadline: Instant) -> impl Future<Output = Result<(), MemberError>> + Send;
+    fn change(
+        &self,
+        change: MemberChange,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<(), MemberError>> + Send;
 
     /// Takes a snapshot of all applied entries, and returns its last log index.
     fn snapshot(&self, deadline: Instant) -> impl Future<Output = Result<u64, MemberError>> + Send;
@@ -63,5 +69,8 @@ pub trait Replica: Clone + Send + Sync + 'static {
     fn snapshot_file(&self) -> Option<PathBuf>;
 
     /// Compares the rows of all members at one entry.
-    fn compare(&self, deadline: Instant) -> impl Future<Output = Result<CompareResponse, ReadError>> + Send;
+    fn compare(
+        &self,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<CompareResponse, ReadError>> + Send;
 }

@@ -13,7 +13,10 @@ pub(super) struct SameCluster<R>(pub(super) R);
 
 impl<R: Replica> Interceptor for SameCluster<R> {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        let meant = request.metadata().get(CLUSTER_HEADER).and_then(|id| id.to_str().ok());
+        let meant = request
+            .metadata()
+            .get(CLUSTER_HEADER)
+            .and_then(|id| id.to_str().ok());
         match meant.and_then(|meant| Some((meant, self.0.cluster()?.to_string()))) {
             // The client's leader cannot be reached through this replica. Nothing was done, so it tries the next one.
             Some((meant, own)) if meant != own => Err(holdfast_api::status(

@@ -13,10 +13,18 @@ pub fn count_set_aside_addresses(store: &Store) -> usize {
     let mut after = Bound::Unbounded;
     loop {
         let last = store.read(|ledger| {
-            let batch = ledger.tables().cooling().range((after, Bound::Unbounded)).take(BATCH_ROWS);
-            batch.inspect(|(_, row)| count += usize::from(row.strict && row.until.is_some())).last()
+            let batch = ledger
+                .tables()
+                .cooling()
+                .range((after, Bound::Unbounded))
+                .take(BATCH_ROWS);
+            batch
+                .inspect(|(_, row)| count += usize::from(row.strict && row.until.is_some()))
+                .last()
         });
-        let Some((address, _)) = last else { return count };
+        let Some((address, _)) = last else {
+            return count;
+        };
         after = Bound::Excluded(address);
     }
 }

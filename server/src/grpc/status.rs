@@ -2,7 +2,8 @@
 
 pub use holdfast_api::refused;
 use holdfast_api::v1::failure::{
-    DiskFull, Expired, FateUnknown, Invalid as InvalidField, NoLeader, NotFound, Overloaded, Reason, Refused, TooOld,
+    DiskFull, Expired, FateUnknown, Invalid as InvalidField, NoLeader, NotFound, Overloaded,
+    Reason, Refused, TooOld,
 };
 use holdfast_raft::{MemberError, ProposeError, ReadError};
 use holdfast_statemachine::StoreError;
@@ -13,20 +14,43 @@ use crate::wire::Invalid;
 /// A request field is invalid.
 pub fn invalid(invalid: Invalid) -> Status {
     let text = invalid.to_string();
-    let Invalid { field, value, allowed } = invalid;
-    holdfast_api::status(Reason::Invalid(InvalidField { field, value, allowed }), text)
+    let Invalid {
+        field,
+        value,
+        allowed,
+    } = invalid;
+    holdfast_api::status(
+        Reason::Invalid(InvalidField {
+            field,
+            value,
+            allowed,
+        }),
+        text,
+    )
 }
 
 pub fn not_found(kind: &str, name: &impl ToString) -> Status {
     let name = name.to_string();
     let text = format!("no {kind} named {name}");
-    holdfast_api::status(Reason::NotFound(NotFound { kind: kind.to_owned(), name }), text)
+    holdfast_api::status(
+        Reason::NotFound(NotFound {
+            kind: kind.to_owned(),
+            name,
+        }),
+        text,
+    )
 }
 
 /// A concurrency limit of this replica is reached.
 pub fn overloaded(what: &str, limit: usize) -> Status {
-    let reason = Overloaded { what: what.to_owned(), limit: limit as u64 };
-    holdfast_api::status(Reason::Overloaded(reason), format!("limit reached: at most {limit} {what}"))
+    let reason = Overloaded {
+        what: what.to_owned(),
+        limit: limit as u64,
+    };
+    holdfast_api::status(
+        Reason::Overloaded(reason),
+        format!("limit reached: at most {limit} {what}"),
+    )
 }
 
 /// The replica cannot serve the call; another one may. Nothing was done.
@@ -37,16 +61,20 @@ pub fn unavailable(why: &(impl ToString + ?Sized), last_known: Option<String>) -
 pub fn from_propose_error(error: &ProposeError) -> Status {
     let text = error.to_string();
     let reason = match error {
-        ProposeError::Overloaded { commands, .. } => {
-            Reason::Overloaded(Overloaded { what: "waiting commands".to_owned(), limit: *commands as u64 })
-        }
+        ProposeError::Overloaded { commands, .. } => Reason::Overloaded(Overloaded {
+            what: "waiting commands".to_owned(),
+            limit: *commands as u64,
+        }),
         ProposeError::TooLarge { unit, size, max } => Reason::Invalid(InvalidField {
             field: "commands".to_owned(),
             value: format!("{size} {unit}"),
             allowed: format!("at most {max} {unit}"),
         }),
         ProposeError::DiskFull { watermark, free } => {
-            let with_room = free.iter().filter(|(_, bytes)| bytes.is_some_and(|bytes| bytes >= *watermark)).count();
+            let with_room = free
+                .iter()
+                .filter(|(_, bytes)| bytes.is_some_and(|bytes| bytes >= *watermark))
+                .count();
             Reason::DiskFull(DiskFull {
                 voters_with_room: u32::try_from(with_room).unwrap_or(u32::MAX),
                 quorum: u32::try_from(free.len() / 2 + 1).unwrap_or(u32::MAX),
@@ -54,10 +82,12 @@ pub fn from_propose_error(error: &ProposeError) -> Status {
         }
         ProposeError::Unknown { why } => Reason::FateUnknown(FateUnknown { why: why.clone() }),
         ProposeError::Deadline { .. } => Reason::Expired(Expired {}),
-        ProposeError::NotReady { .. } | ProposeError::Stopping => Reason::NoLeader(NoLeader { last_known: None }),
-        ProposeError::NotLeader { leader } => {
-            Reason::NoLeader(NoLeader { last_known: leader.map(|leader| format!("{leader:016x}")) })
+        ProposeError::NotReady { .. } | ProposeError::Stopping => {
+            Reason::NoLeader(NoLeader { last_known: None })
         }
+        ProposeError::NotLeader { leader } => Reason::NoLeader(NoLeader {
+            last_known: leader.map(|leader| format!("{leader:016x}")),
+        }),
     };
     holdfast_api::status(reason, text)
 }
@@ -65,7 +95,9 @@ pub fn from_propose_error(error: &ProposeError) -> Status {
 /// A read index error. The client may retry on another replica.
 pub fn from_read_error(error: &ReadError) -> Status {
     match error {
-        ReadError::Deadline { .. } => holdfast_api::status(Reason::Expired(Expired {}), error.to_string()),
+        ReadError::Deadline { .. } => {
+            holdfast_api::status(Reason::Expired(Expired {}), error.to_string())
+        }
         ReadError::NotReady { .. } | ReadError::Stopping => unavailable(error, None),
     }
 }
@@ -73,7 +105,10 @@ pub fn from_read_error(error: &ReadError) -> Status {
 pub fn from_member_error(error: &MemberError) -> Status {
     let text = error.to_string();
     let reason = match error {
-        MemberError::Unknown { name } => Reason::NotFound(NotFound { kind: "member".to_owned(), name: name.clone() }),
+        MemberError::Unknown { name } => Reason::NotFound(NotFound {
+            kind: "member".to_owned(),
+            name: name.clone(),
+        }),
         MemberError::Refused { why } => Reason::Refused(Refused { why: why.clone() }),
         MemberError::Rules { .. } | MemberError::NothingToReplace { .. } => {
             Reason::Refused(Refused { why: text.clone() })
@@ -87,7 +122,10 @@ pub fn from_member_error(error: &MemberError) -> Status {
 pub fn from_store_error(error: &StoreError) -> Status {
     match error {
         StoreError::TooOld { after, oldest, .. } => {
-            let reason = TooOld { asked: *after, oldest: oldest.saturating_sub(1) };
+            let reason = TooOld {
+                asked: *after,
+                oldest: oldest.saturating_sub(1),
+            };
             holdfast_api::status(Reason::TooOld(reason), error.to_string())
         }
         other => Status::internal(other.to_string()),

@@ -60,21 +60,36 @@ impl AgentThreads {
         })
     }
 
-    async fn serve(&self, routes: Routes, connections: UnboundedReceiver<Connection>) -> Result<(), Error> {
-        let routes =
-            routes.into_axum_router().layer(from_fn_with_state(self.calls.handle().clone(), dispatch_to_runtime));
-        self.connections.run(serve_connections(routes.into(), connections)).await
+    async fn serve(
+        &self,
+        routes: Routes,
+        connections: UnboundedReceiver<Connection>,
+    ) -> Result<(), Error> {
+        let routes = routes.into_axum_router().layer(from_fn_with_state(
+            self.calls.handle().clone(),
+            dispatch_to_runtime,
+        ));
+        self.connections
+            .run(serve_connections(routes.into(), connections))
+            .await
     }
 }
 
 /// Handles every call but a gateway session on this runtime.
-async fn dispatch_to_runtime(State(runtime): State<Handle>, request: Request, next: Next) -> Response {
+async fn dispatch_to_runtime(
+    State(runtime): State<Handle>,
+    request: Request,
+    next: Next,
+) -> Response {
     if request.uri().path() == SESSION_PATH {
         return next.run(request).await;
     }
     let mut call = JoinSet::new();
     call.spawn_on(next.run(request), &runtime);
-    call.join_next().await.and_then(Result::ok).unwrap_or_else(|| Status::internal("the call has failed").into_http())
+    call.join_next()
+        .await
+        .and_then(Result::ok)
+        .unwrap_or_else(|| Status::internal("the call has failed").into_http())
 }
 
 /// Runs until `stop` has resolved and all connections have ended.
@@ -84,25 +99,51 @@ pub(super) async fn serve(
     security: Option<Security>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let threads = security.as_ref().map(|_| AgentThreads::start()).transpose()?;
-    let runtime = threads.as_ref().map_or_else(Handle::current, |it| it.handshakes.handle().clone());
+    let threads = security
+        .as_ref()
+        .map(|_| AgentThreads::start())
+        .transpose()?;
+    let runtime = threads
+        .as_ref()
+        .map_or_else(Handle::current, |it| it.handshakes.handle().clone());
     // The listener bounds the number of connections.
     let ((agents, of_agents), (others, of_others)) = (unbounded_channel(), unbounded_channel());
     let sort = move |connection: Connection| {
-        drop(if connection.needs_token() { &agents } else { &others }.send(connection));
+        drop(
+            if connection.needs_token() {
+                &agents
+            } else {
+                &others
+            }
+            .send(connection),
+        );
         std::future::ready(())
     };
     let accepting = async {
-        accept_connections(listener, security, runtime, stop).for_each(sort).await;
+        accept_connections(listener, security, runtime, stop)
+            .for_each(sort)
+            .await;
         Ok(())
     };
-    let for_agents =
-        async { if let Some(threads) = &threads { threads.serve(routes.clone(), of_agents).await } else { Ok(()) } };
-    Ok(tokio::try_join!(accepting, Box::pin(serve_connections(routes.clone(), of_others)), Box::pin(for_agents))
-        .map(drop)?)
+    let for_agents = async {
+        if let Some(threads) = &threads {
+            threads.serve(routes.clone(), of_agents).await
+        } else {
+            Ok(())
+        }
+    };
+    Ok(tokio::try_join!(
+        accepting,
+        Box::pin(serve_connections(routes.clone(), of_others)),
+        Box::pin(for_agents)
+    )
+    .map(drop)?)
 }
 
-async fn serve_connections(routes: Routes, connections: UnboundedReceiver<Connection>) -> Result<(), Error> {
+async fn serve_connections(
+    routes: Routes,
+    connections: UnboundedReceiver<Connection>,
+) -> Result<(), Error> {
     let connections = UnboundedReceiverStream::new(connections).map(Ok::<_, Infallible>);
     Server::builder()
         .max_concurrent_streams(CALLS_PER_CONNECTION)

@@ -29,12 +29,19 @@ pub fn decode_request<M: Message + Default + 'static>(
     request: http::Request<Body>,
     bytes_max: usize,
 ) -> Request<Streaming<M>> {
-    let decoder = ProstDecoder::new(BufferSettings::new(RECEIVE_BUFFER_BYTES, RECEIVE_BUFFER_BYTES));
-    Request::from_http(request.map(|body| Streaming::new_request(decoder, body, None, Some(bytes_max))))
+    let decoder = ProstDecoder::new(BufferSettings::new(
+        RECEIVE_BUFFER_BYTES,
+        RECEIVE_BUFFER_BYTES,
+    ));
+    Request::from_http(
+        request.map(|body| Streaming::new_request(decoder, body, None, Some(bytes_max))),
+    )
 }
 
 /// Sends each message from an allocation of its own. The first error ends the stream.
-pub fn encode_response<M: Message + 'static>(response: Result<Response<Messages<M>>, Status>) -> http::Response<Body> {
+pub fn encode_response<M: Message + 'static>(
+    response: Result<Response<Messages<M>>, Status>,
+) -> http::Response<Body> {
     let messages = match response {
         Ok(response) => response.into_inner(),
         Err(status) => return status.into_http(),
@@ -49,19 +56,25 @@ pub fn encode_response<M: Message + 'static>(response: Result<Response<Messages<
         })
     });
 
-    let mut response = http::Response::new(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))));
-    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    let mut response =
+        http::Response::new(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     response
 }
 
 fn encode_message(message: &impl Message) -> Result<Bytes, Status> {
     let length = message.encoded_len();
-    let prefix = u32::try_from(length).map_err(|_| Status::out_of_range("the message is longer than 4 GiB"))?;
+    let prefix = u32::try_from(length)
+        .map_err(|_| Status::out_of_range("the message is longer than 4 GiB"))?;
 
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
     bytes.push(0);
     bytes.extend(prefix.to_be_bytes());
-    message.encode(&mut bytes).expect("a vector grows as needed");
+    message
+        .encode(&mut bytes)
+        .expect("a vector grows as needed");
     Ok(bytes.into())
 }
 
@@ -84,15 +97,28 @@ mod tests {
         let decoder = ProstDecoder::<String>::default();
         let status = response.status();
         let received = Streaming::new_response(decoder, response.into_body(), status, None, None);
-        received.map(|result| result.map_err(|status| status.code())).collect().await
+        received
+            .map(|result| result.map_err(|status| status.code()))
+            .collect()
+            .await
     }
 
     #[tokio::test]
     async fn tonic_reads_the_messages_and_the_first_error() {
         let texts = [String::new(), "x".repeat(100_000), "small".to_owned()];
-        assert_eq!(round_trip(texts.clone().map(Ok).into()).await, texts.map(Ok));
+        assert_eq!(
+            round_trip(texts.clone().map(Ok).into()).await,
+            texts.map(Ok)
+        );
 
-        let refused = vec![Ok("first".to_owned()), Err(Status::aborted("why")), Ok("never".to_owned())];
-        assert_eq!(round_trip(refused).await, [Ok("first".to_owned()), Err(Code::Aborted)]);
+        let refused = vec![
+            Ok("first".to_owned()),
+            Err(Status::aborted("why")),
+            Ok("never".to_owned()),
+        ];
+        assert_eq!(
+            round_trip(refused).await,
+            [Ok("first".to_owned()), Err(Code::Aborted)]
+        );
     }
 }

@@ -47,8 +47,16 @@ pub struct Waiters {
 impl Waiters {
     /// `since` has the revision at which each began to wait.
     fn new(store: &Store, kind: &'static str, since: &[Revision]) -> Waiters {
-        let longest = since.iter().min().and_then(|first| revision_age(store, *first)).unwrap_or_default();
-        Waiters { kind, count: since.len() as u64, longest }
+        let longest = since
+            .iter()
+            .min()
+            .and_then(|first| revision_age(store, *first))
+            .unwrap_or_default();
+        Waiters {
+            kind,
+            count: since.len() as u64,
+            longest,
+        }
     }
 }
 
@@ -56,7 +64,8 @@ impl LedgerStats {
     /// Collects the statistics. This may block on disk reads.
     pub fn of(store: &Store) -> LedgerStats {
         let (mut pools, mut nodes) = (Vec::new(), Vec::new());
-        let [mut of_pools, mut of_reservations, mut of_egresses]: [Vec<Revision>; 3] = Default::default();
+        let [mut of_pools, mut of_reservations, mut of_egresses]: [Vec<Revision>; 3] =
+            Default::default();
         let mut unassigned = BTreeMap::new();
         visit_in_batches(store, Tables::pools, |ledger, id, row| {
             pools.push((id.clone(), ledger.usage(id).unwrap_or_default()));
@@ -71,34 +80,58 @@ impl LedgerStats {
         visit_in_batches(store, Tables::egresses, |ledger, _, row| {
             for item in &row.items {
                 of_egresses.extend(item.waiting.as_ref().map(|(since, _)| *since));
-                if let Some(address) = item.granted().filter(|it| !ledger.tables().placements().contains_key(it)) {
-                    unassigned.entry(item.pool.clone()).or_insert((address, 0_u64)).1 += 1;
+                if let Some(address) = item
+                    .granted()
+                    .filter(|it| !ledger.tables().placements().contains_key(it))
+                {
+                    unassigned
+                        .entry(item.pool.clone())
+                        .or_insert((address, 0_u64))
+                        .1 += 1;
                 }
             }
         });
         pools.sort_by_key(|(_, usage)| std::cmp::Reverse(percent_used(usage)));
         nodes.sort_by_key(|(_, (carried, _))| std::cmp::Reverse(*carried));
-        let waiting = [("pool", of_pools), ("reservation", of_reservations), ("egress", of_egresses)];
+        let waiting = [
+            ("pool", of_pools),
+            ("reservation", of_reservations),
+            ("egress", of_egresses),
+        ];
         let waiting = waiting.map(|(kind, since)| Waiters::new(store, kind, &since));
-        LedgerStats { pools, nodes, waiting, unplaced: count_unplaced_by_reason(store, unassigned.into_values()) }
+        LedgerStats {
+            pools,
+            nodes,
+            waiting,
+            unplaced: count_unplaced_by_reason(store, unassigned.into_values()),
+        }
     }
 
     /// The summary for `holdfast status`.
     pub fn summary(&self) -> v1::LedgerSummary {
-        let nearly_full = self.pools.iter().take_while(|(_, usage)| percent_used(usage) >= HIGH_USAGE_PERCENT);
+        let nearly_full = self
+            .pools
+            .iter()
+            .take_while(|(_, usage)| percent_used(usage) >= HIGH_USAGE_PERCENT);
         let pool = |(id, usage): &(PoolId, Usage)| v1::PoolFill {
             pool: id.to_string(),
             total: count(usage.total),
             free: count(usage.free),
         };
-        let waiting = self.waiting.iter().filter(|it| it.count > 0).map(|it| v1::Waiters {
-            kind: it.kind.to_owned(),
-            count: it.count,
-            longest_seconds: it.longest.as_secs(),
-        });
+        let waiting = self
+            .waiting
+            .iter()
+            .filter(|it| it.count > 0)
+            .map(|it| v1::Waiters {
+                kind: it.kind.to_owned(),
+                count: it.count,
+                longest_seconds: it.longest.as_secs(),
+            });
         let unplaced = self.unplaced.iter().filter(|(_, count)| **count > 0);
-        let unplaced =
-            unplaced.map(|(reason, count)| v1::UnplacedCount { reason: (*reason).to_owned(), count: *count });
+        let unplaced = unplaced.map(|(reason, count)| v1::UnplacedCount {
+            reason: (*reason).to_owned(),
+            count: *count,
+        });
         v1::LedgerSummary {
             nearly_full_total: nearly_full.clone().count() as u64,
             nearly_full: nearly_full.take(NAMED_MAX).map(pool).collect(),
@@ -122,11 +155,20 @@ fn revision_age(store: &Store, revision: Revision) -> Option<Duration> {
 
 /// `pools` has, for each pool, one unassigned egress IP and the number of them. An explanation scans every Node, and is
 /// the same for all IPs of one pool (R11.1).
-fn count_unplaced_by_reason(store: &Store, pools: impl Iterator<Item = (IpAddr, u64)>) -> BTreeMap<&'static str, u64> {
-    let mut counts = BTreeMap::from(unplaced_reasons(&Explanation::default()).map(|(reason, _)| (reason, 0)));
+fn count_unplaced_by_reason(
+    store: &Store,
+    pools: impl Iterator<Item = (IpAddr, u64)>,
+) -> BTreeMap<&'static str, u64> {
+    let mut counts =
+        BTreeMap::from(unplaced_reasons(&Explanation::default()).map(|(reason, _)| (reason, 0)));
     for (address, count) in pools {
-        let explanation = store.read(|ledger| ledger.explain_address(address)).unwrap_or_default();
-        if let Some((reason, _)) = unplaced_reasons(&explanation).into_iter().find(|(_, holds)| *holds) {
+        let explanation = store
+            .read(|ledger| ledger.explain_address(address))
+            .unwrap_or_default();
+        if let Some((reason, _)) = unplaced_reasons(&explanation)
+            .into_iter()
+            .find(|(_, holds)| *holds)
+        {
             *counts.entry(reason).or_default() += count;
         }
     }
@@ -158,7 +200,10 @@ fn visit_in_batches<K: Ord + Clone, R>(
     loop {
         let last = store.read(|ledger| {
             let mut last = None;
-            for (key, row) in table(ledger.tables()).range((after.clone(), Bound::Unbounded)).take(BATCH_ROWS) {
+            for (key, row) in table(ledger.tables())
+                .range((after.clone(), Bound::Unbounded))
+                .take(BATCH_ROWS)
+            {
                 visit(ledger, key, row);
                 last = Some(key);
             }

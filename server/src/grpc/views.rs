@@ -11,8 +11,8 @@ use holdfast_statemachine::attachment::{AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{Retention, StatefulSetId};
 use holdfast_statemachine::ledger::{Block, Holding, blocks};
 use holdfast_statemachine::row::{
-    CoolingRow, EgressItemRow, EgressRow, GrantRow, Holder, NodeRow, OrdinalRow, Pending, PodRef, PoolRow,
-    ReservationRow,
+    CoolingRow, EgressItemRow, EgressRow, GrantRow, Holder, NodeRow, OrdinalRow, Pending, PodRef,
+    PoolRow, ReservationRow,
 };
 use holdfast_statemachine::scheduler::Explanation;
 use holdfast_statemachine::session::Life;
@@ -43,15 +43,23 @@ pub fn encode_set_aside(address: IpAddr, row: &CoolingRow) -> Option<v1::SetAsid
 pub fn encode_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
     let tables = ledger.tables();
     let (declared, retired) = (tables.pools().get(id), tables.retired().get(id));
-    let ranges = declared.map(|row| &row.ranges).or(retired.map(|row| &row.ranges))?;
+    let ranges = declared
+        .map(|row| &row.ranges)
+        .or(retired.map(|row| &row.ranges))?;
     let usage = ledger.usage(id).unwrap_or_default();
     let waiting = declared.and_then(|row| pool_wait(ledger, id, row));
     let mut state = match (declared, &waiting, usage.retired) {
-        (None, _, held) => format!("retired, {} still held", counted(held, "address", "addresses")),
+        (None, _, held) => format!(
+            "retired, {} still held",
+            counted(held, "address", "addresses")
+        ),
         (Some(_), Some(waiting), _) => format!("waiting: {}", waiting.text),
         (Some(_), None, 0) => "ready".to_owned(),
         (Some(_), None, held) => {
-            format!("ready; {} still held from an earlier spec", counted(held, "address", "addresses"))
+            format!(
+                "ready; {} still held from an earlier spec",
+                counted(held, "address", "addresses")
+            )
         }
     };
     if tables.pool_works().contains_key(id) {
@@ -74,7 +82,9 @@ pub fn encode_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
         retired_held: usage.retired,
         waiting,
         state,
-        namespaces: declared.map(|row| row.wanted.tenants.namespaces.to_string()).unwrap_or_default(),
+        namespaces: declared
+            .map(|row| row.wanted.tenants.namespaces.to_string())
+            .unwrap_or_default(),
         quota: declared.and_then(|row| row.wanted.tenants.quota),
         annotations: to_owned_keys(pool_annotations(tables, id)),
         withheld: ledger.list_idle(id).map(Range::brief).collect(),
@@ -82,7 +92,10 @@ pub fn encode_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
 }
 
 fn to_owned_keys(annotations: BTreeMap<&str, String>) -> BTreeMap<String, String> {
-    annotations.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+    annotations
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect()
 }
 
 // A row has the reasons of the ledger's last attempt. A new pool or a released address may have changed them, so they
@@ -90,18 +103,35 @@ fn to_owned_keys(annotations: BTreeMap<&str, String>) -> BTreeMap<String, String
 
 fn pool_wait(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> Option<v1::Wait> {
     let (since, recorded) = row.waiting.as_ref()?;
-    Some(wait(*since, &[ledger.pool_waiting(id).unwrap_or_else(|| recorded.clone())]))
+    Some(wait(
+        *since,
+        &[ledger.pool_waiting(id).unwrap_or_else(|| recorded.clone())],
+    ))
 }
 
-pub fn reservation_wait(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> Option<v1::Wait> {
+pub fn reservation_wait(
+    ledger: &Ledger,
+    id: &StatefulSetId,
+    row: &ReservationRow,
+) -> Option<v1::Wait> {
     let (since, recorded) = row.waiting.as_ref()?;
     let now = ledger.reservation_waiting(id);
     Some(wait(*since, if now.is_empty() { recorded } else { &now }))
 }
 
-fn item_wait(ledger: &Ledger, egress: &Name, position: u32, row: &EgressItemRow) -> Option<v1::Wait> {
+fn item_wait(
+    ledger: &Ledger,
+    egress: &Name,
+    position: u32,
+    row: &EgressItemRow,
+) -> Option<v1::Wait> {
     let (since, recorded) = row.waiting.as_ref()?;
-    Some(wait(*since, &[ledger.item_waiting(egress, position).unwrap_or_else(|| recorded.clone())]))
+    Some(wait(
+        *since,
+        &[ledger
+            .item_waiting(egress, position)
+            .unwrap_or_else(|| recorded.clone())],
+    ))
 }
 
 pub fn encode_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::HeldAddress {
@@ -125,7 +155,10 @@ pub fn encode_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> 
 }
 
 /// Skips the addresses that are not held.
-pub fn encode_held_addresses(ledger: &Ledger, addresses: impl IntoIterator<Item = IpAddr>) -> Vec<v1::HeldAddress> {
+pub fn encode_held_addresses(
+    ledger: &Ledger,
+    addresses: impl IntoIterator<Item = IpAddr>,
+) -> Vec<v1::HeldAddress> {
     let grants = ledger.tables().grants();
     addresses
         .into_iter()
@@ -144,9 +177,15 @@ pub fn pod_name(pod: &PodRef) -> String {
 }
 
 /// A reservation without its ordinals.
-pub fn encode_reservation(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> v1::Reservation {
+pub fn encode_reservation(
+    ledger: &Ledger,
+    id: &StatefulSetId,
+    row: &ReservationRow,
+) -> v1::Reservation {
     let holdings = ledger.holdings(id);
-    let pods = ordinal_rows(ledger, id, None).filter(|(_, row)| row.pod.is_some()).count();
+    let pods = ordinal_rows(ledger, id, None)
+        .filter(|(_, row)| row.pod.is_some())
+        .count();
     let (retained, retained_until) = count_retained_ordinals(ledger, id, row);
     let blocks = blocks(&holdings);
     let block_count = saturating_u32(blocks.len());
@@ -155,7 +194,9 @@ pub fn encode_reservation(ledger: &Ledger, id: &StatefulSetId, row: &Reservation
         namespace: id.namespace.to_string(),
         name: id.name.to_string(),
         phase: reservation_phase(row, &holdings).to_owned(),
-        remaining: row.pending.map_or(0, |pending| count_pending_ordinals(ledger, id, row, pending, &holdings)),
+        remaining: row.pending.map_or(0, |pending| {
+            count_pending_ordinals(ledger, id, row, pending, &holdings)
+        }),
         source: row.source.to_string(),
         start: spec.map(|spec| spec.start),
         replicas: spec.map(|spec| spec.replicas),
@@ -173,11 +214,22 @@ pub fn encode_reservation(ledger: &Ledger, id: &StatefulSetId, row: &Reservation
 }
 
 /// Counts the ordinals that are neither wanted nor have a Pod, and returns when the last of them expires.
-fn count_retained_ordinals(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> (u32, Option<String>) {
+fn count_retained_ordinals(
+    ledger: &Ledger,
+    id: &StatefulSetId,
+    row: &ReservationRow,
+) -> (u32, Option<String>) {
     let wanted = wanted_ordinals(row);
-    let rows = ordinal_rows(ledger, id, None).filter(|(ordinal, row)| row.pod.is_none() && !wanted.contains(ordinal));
-    let ends: Vec<Option<u64>> = rows.map(|(_, row)| row.retained.map(|retained| retained.until)).collect();
-    let last = ends.iter().copied().collect::<Option<Vec<u64>>>().and_then(|ends| ends.into_iter().max());
+    let rows = ordinal_rows(ledger, id, None)
+        .filter(|(ordinal, row)| row.pod.is_none() && !wanted.contains(ordinal));
+    let ends: Vec<Option<u64>> = rows
+        .map(|(_, row)| row.retained.map(|retained| retained.until))
+        .collect();
+    let last = ends
+        .iter()
+        .copied()
+        .collect::<Option<Vec<u64>>>()
+        .and_then(|ends| ends.into_iter().max());
     (saturating_u32(ends.len()), last.map(time))
 }
 
@@ -194,8 +246,13 @@ fn count_pending_ordinals(
     let first = holdings.partition_point(|it| it.ordinal < next);
     let mut left: BTreeSet<u32> = holdings[first..].iter().map(|it| it.ordinal).collect();
     left.extend(ordinal_rows(ledger, id, next.checked_sub(1)).map(|(ordinal, _)| ordinal));
-    let spec = row.spec.as_ref().filter(|spec| pending.plan && !spec.pools.is_empty());
-    let wanted = spec.map_or(0..0, |spec| spec.start..spec.start.saturating_add(spec.replicas));
+    let spec = row
+        .spec
+        .as_ref()
+        .filter(|spec| pending.plan && !spec.pools.is_empty());
+    let wanted = spec.map_or(0..0, |spec| {
+        spec.start..spec.start.saturating_add(spec.replicas)
+    });
     left.retain(|ordinal| !wanted.contains(ordinal));
     saturating_u32(left.len() + wanted.len())
 }
@@ -232,12 +289,17 @@ fn ordinal_rows<'a>(
         None => Bound::Included((id.clone(), 0)),
         Some(ordinal) => Bound::Excluded((id.clone(), ordinal)),
     };
-    let rows = ledger.tables().ordinals().range((first, Bound::Included((id.clone(), u32::MAX))));
+    let rows = ledger
+        .tables()
+        .ordinals()
+        .range((first, Bound::Included((id.clone(), u32::MAX))));
     rows.map(|((_, ordinal), row)| (ordinal, row))
 }
 
 fn wanted_ordinals(row: &ReservationRow) -> std::ops::Range<u32> {
-    row.spec.as_ref().map_or(0..0, |spec| spec.start..spec.start.saturating_add(spec.replicas))
+    row.spec.as_ref().map_or(0..0, |spec| {
+        spec.start..spec.start.saturating_add(spec.replicas)
+    })
 }
 
 /// Whether an ordinal is wanted, and if not, how long it keeps its addresses.
@@ -248,7 +310,10 @@ fn ordinal_state(row: Option<&OrdinalRow>, wanted: bool) -> String {
     match (row.retained, row.left, &row.pod) {
         (Some(retained), ..) => format!("retained until {}", time(retained.until)),
         (None, Some(Retention::After(millis)), Some(_)) if millis > 0 => {
-            format!("not wanted: retained until {} after its Pod is gone", retention(Retention::After(millis)))
+            format!(
+                "not wanted: retained until {} after its Pod is gone",
+                retention(Retention::After(millis))
+            )
         }
         (None, _, Some(_)) => "not wanted: retained while it has a Pod".to_owned(),
         // By the rule `retain`. Under any other rule, the next entry retains the ordinal for a time or frees it.
@@ -258,17 +323,31 @@ fn ordinal_state(row: Option<&OrdinalRow>, wanted: bool) -> String {
 
 /// Describes how long the holding ordinal retains its address. `None` if it is wanted, or if the holder is no ordinal.
 pub fn describe_retention_period(ledger: &Ledger, holder: &Holder) -> Option<String> {
-    let Holder::Ordinal { id, ordinal, .. } = holder else { return None };
+    let Holder::Ordinal { id, ordinal, .. } = holder else {
+        return None;
+    };
     let reservation = ledger.tables().reservations().get(id)?;
-    let state = ordinal_state(ledger.tables().ordinals().get(&(id.clone(), *ordinal)).as_ref(), false);
+    let state = ordinal_state(
+        ledger
+            .tables()
+            .ordinals()
+            .get(&(id.clone(), *ordinal))
+            .as_ref(),
+        false,
+    );
     (!wanted_ordinals(reservation).contains(ordinal)).then_some(state)
 }
 
 /// Counts the remaining unwanted ordinals, by how long they retain their addresses.
-pub fn count_by_retention(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> BTreeMap<String, u32> {
+pub fn count_by_retention(
+    ledger: &Ledger,
+    id: &StatefulSetId,
+    row: &ReservationRow,
+) -> BTreeMap<String, u32> {
     let wanted = wanted_ordinals(row);
     let mut kept = BTreeMap::new();
-    for (_, row) in ordinal_rows(ledger, id, None).filter(|(ordinal, _)| !wanted.contains(ordinal)) {
+    for (_, row) in ordinal_rows(ledger, id, None).filter(|(ordinal, _)| !wanted.contains(ordinal))
+    {
         *kept.entry(ordinal_state(Some(&row), false)).or_default() += 1;
     }
     kept
@@ -282,23 +361,41 @@ pub fn encode_ordinals(
     limit: usize,
 ) -> Vec<v1::Ordinal> {
     let behind = after.map_or(Some(0), |after| after.checked_add(1));
-    let Some(behind) = behind else { return Vec::new() };
+    let Some(behind) = behind else {
+        return Vec::new();
+    };
     let holdings = ledger.holdings_from(id, behind, limit);
     let wanted = wanted_ordinals(row);
     let mut listed: BTreeSet<u32> = (wanted.start.max(behind)..wanted.end).take(limit).collect();
     listed.extend(holdings.iter().map(|it| it.ordinal));
-    listed.extend(ordinal_rows(ledger, id, after).map(|(ordinal, _)| ordinal).take(limit));
+    listed.extend(
+        ordinal_rows(ledger, id, after)
+            .map(|(ordinal, _)| ordinal)
+            .take(limit),
+    );
     let one = |ordinal: u32| {
         let row = ledger.tables().ordinals().get(&(id.clone(), ordinal));
         let row = row.as_ref();
         let first = holdings.partition_point(|it| it.ordinal < ordinal);
-        let mut held: Vec<&Holding> = holdings[first..].iter().take_while(|it| it.ordinal == ordinal).collect();
+        let mut held: Vec<&Holding> = holdings[first..]
+            .iter()
+            .take_while(|it| it.ordinal == ordinal)
+            .collect();
         held.sort_by_key(|it| (Family::of(it.address), it.former, it.address));
         let wanted = wanted.contains(&ordinal);
-        let retained_until = row.and_then(|row| row.retained).map(|retained| time(retained.until));
+        let retained_until = row
+            .and_then(|row| row.retained)
+            .map(|retained| time(retained.until));
         let state = ordinal_state(row, wanted);
         let addresses = encode_held_addresses(ledger, held.into_iter().map(|it| it.address));
-        v1::Ordinal { ordinal, wanted, addresses, pod: row.and_then(bound_pod_name), state, retained_until }
+        v1::Ordinal {
+            ordinal,
+            wanted,
+            addresses,
+            pod: row.and_then(bound_pod_name),
+            state,
+            retained_until,
+        }
     };
     listed.into_iter().take(limit).map(one).collect()
 }
@@ -310,7 +407,8 @@ pub struct Unplaced(BTreeMap<Name, String>);
 impl Unplaced {
     /// `1 NotReady, 4 SelectorMismatch`.
     fn reason_for(&mut self, ledger: &Ledger, pool: &Name, address: IpAddr) -> String {
-        let count = || format_ineligible_counts(&ledger.explain_address(address).unwrap_or_default());
+        let count =
+            || format_ineligible_counts(&ledger.explain_address(address).unwrap_or_default());
         self.0.entry(pool.clone()).or_insert_with(count).clone()
     }
 }
@@ -327,11 +425,23 @@ pub fn format_ineligible_counts(nodes: &Explanation) -> String {
         (nodes.at_capacity, "AtCapacity"),
         (nodes.eligible, "NotOnRing"),
     ];
-    let counts = counts.iter().filter(|(nodes, _)| *nodes > 0).map(|(nodes, test)| format!("{nodes} {test}"));
-    if nodes.nodes.is_empty() { "no Nodes exist".to_owned() } else { counts.collect::<Vec<_>>().join(", ") }
+    let counts = counts
+        .iter()
+        .filter(|(nodes, _)| *nodes > 0)
+        .map(|(nodes, test)| format!("{nodes} {test}"));
+    if nodes.nodes.is_empty() {
+        "no Nodes exist".to_owned()
+    } else {
+        counts.collect::<Vec<_>>().join(", ")
+    }
 }
 
-pub fn encode_egress(ledger: &Ledger, name: &Name, row: &EgressRow, unplaced: &mut Unplaced) -> v1::Egress {
+pub fn encode_egress(
+    ledger: &Ledger,
+    name: &Name,
+    row: &EgressRow,
+    unplaced: &mut Unplaced,
+) -> v1::Egress {
     let items = row.items.iter().zip(0..);
     v1::Egress {
         name: name.to_string(),
@@ -357,17 +467,31 @@ fn encode_egress_address(
     let waiting = item_wait(ledger, egress, position, item);
     let (state, why) = match (&item.pool, granted, placement) {
         (None, ..) => ("Static", String::new()),
-        (_, None, _) => ("Waiting", waiting.as_ref().map(|wait| wait.text.clone()).unwrap_or_default()),
-        (Some(pool), Some(address), None) => ("Unplaced", unplaced.reason_for(ledger, pool, address)),
+        (_, None, _) => (
+            "Waiting",
+            waiting
+                .as_ref()
+                .map(|wait| wait.text.clone())
+                .unwrap_or_default(),
+        ),
+        (Some(pool), Some(address), None) => {
+            ("Unplaced", unplaced.reason_for(ledger, pool, address))
+        }
         (.., Some(row)) => (
             if row.pinned { "Pinned" } else { "Placed" },
-            if stays { NOT_MOVED_REASON.to_owned() } else { String::new() },
+            if stays {
+                NOT_MOVED_REASON.to_owned()
+            } else {
+                String::new()
+            },
         ),
     };
     v1::EgressAddress {
         pool: item.pool.to_message(),
         // A static Egress names its addresses itself: none is granted.
-        address: granted.or(item.asked.filter(|_| item.pool.is_none())).to_message(),
+        address: granted
+            .or(item.asked.filter(|_| item.pool.is_none()))
+            .to_message(),
         asked: item.asked.is_some(),
         node: placement.map(|row| row.node.to_string()),
         epoch: placement.map_or(0, |row| row.stamp.revision),
@@ -387,7 +511,12 @@ pub fn encode_node(ledger: &Ledger, name: &Name, row: &NodeRow) -> v1::Node {
         source: row.source.to_string(),
         ready: row.ready,
         drained: row.drained,
-        state: [ready, if row.drained { ",Drained" } else { "" }, if row.fenced { ",Fenced" } else { "" }].concat(),
+        state: [
+            ready,
+            if row.drained { ",Drained" } else { "" },
+            if row.fenced { ",Fenced" } else { "" },
+        ]
+        .concat(),
         carried,
         capacity,
         labels: row.labels.to_message(),
@@ -404,7 +533,11 @@ pub fn encode_attachment(id: &AttachmentId, row: &AttachmentRow) -> v1::Attachme
         network: row.network.to_string(),
         pod: pod_name(&row.pod),
         pod_uid: row.pod.uid.to_string(),
-        addresses: row.addresses.iter().map(|it| it.address.to_string()).collect(),
+        addresses: row
+            .addresses
+            .iter()
+            .map(|it| it.address.to_string())
+            .collect(),
         since: time(row.stamp.at),
     }
 }

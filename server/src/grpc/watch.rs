@@ -35,7 +35,12 @@ impl Feed {
         stopping: watch::Receiver<bool>,
         subjects: Vec<Subject>,
     ) -> Feed {
-        Feed { store, revision, stopping, subjects }
+        Feed {
+            store,
+            revision,
+            stopping,
+            subjects,
+        }
     }
 
     /// Starts the watch after a revision. The first message is sent at once, so that the client learns its position.
@@ -91,26 +96,43 @@ impl Feed {
 
     /// The messages for the changes up to `after`. If none matches, an empty message gives the client a revision to
     /// resume from; without any change, only the first time (`sent` is false).
-    fn build_messages(&self, after: Revision, changes: &[Change], sent: bool) -> Vec<v1::WatchResponse> {
+    fn build_messages(
+        &self,
+        after: Revision,
+        changes: &[Change],
+        sent: bool,
+    ) -> Vec<v1::WatchResponse> {
         let wanted = |change: &&Change| {
-            self.subjects.is_empty() || self.subjects.iter().any(|subject| matches_subject(&change.event, subject))
+            self.subjects.is_empty()
+                || self
+                    .subjects
+                    .iter()
+                    .any(|subject| matches_subject(&change.event, subject))
         };
         let wanted = changes.iter().filter(wanted).map(change::message);
         let mut messages: Vec<v1::WatchResponse> = split_into_chunks(wanted, BATCH_CHANGES)
             .map(|changes| v1::WatchResponse {
-                revision: changes.last().map_or(0, |change: &v1::Change| change.revision),
+                revision: changes
+                    .last()
+                    .map_or(0, |change: &v1::Change| change.revision),
                 changes,
             })
             .collect();
         match messages.last_mut() {
             Some(last) => last.revision = after,
             None if sent && changes.is_empty() => {}
-            None => messages.push(v1::WatchResponse { revision: after, changes: Vec::new() }),
+            None => messages.push(v1::WatchResponse {
+                revision: after,
+                changes: Vec::new(),
+            }),
         }
         messages
     }
 
     async fn read_changes(&self, after: Revision) -> Result<Vec<Change>, Status> {
-        disk_reads::read_blocking(Arc::clone(&self.store), move |store| store.changes(after, BATCH_CHANGES)).await
+        disk_reads::read_blocking(Arc::clone(&self.store), move |store| {
+            store.changes(after, BATCH_CHANGES)
+        })
+        .await
     }
 }

@@ -54,10 +54,14 @@ impl Kubeconfig {
         let client = async {
             let (mut config, proxy_url) = self.load_config().await?;
             config.default_retry = retries;
-            let proxy = Proxy::select(&config.cluster_url, proxy_url, |name| std::env::var(name).ok())?;
+            let proxy = Proxy::select(&config.cluster_url, proxy_url, |name| {
+                std::env::var(name).ok()
+            })?;
             transport::build_client(&config, proxy)
         };
-        client.await.map_err(|error: BoxError| Error::Config(format!("kubernetes: {error}")))
+        client
+            .await
+            .map_err(|error: BoxError| Error::Config(format!("kubernetes: {error}")))
     }
 
     /// The configuration, and the `proxy-url` of its cluster.
@@ -65,23 +69,45 @@ impl Kubeconfig {
         match self.read_kubeconfig().await {
             Err(error) if !self.is_given() => match Config::incluster() {
                 Ok(config) => Ok((config, None)),
-                Err(in_cluster) => {
-                    Err(format!("no usable kubeconfig ({error}), and not in a Pod ({in_cluster})").into())
-                }
+                Err(in_cluster) => Err(format!(
+                    "no usable kubeconfig ({error}), and not in a Pod ({in_cluster})"
+                )
+                .into()),
             },
             read => read,
         }
     }
 
     async fn read_kubeconfig(&self) -> Result<(Config, Option<String>), BoxError> {
-        let mut file = self.kubeconfig.as_ref().map_or_else(Read::read, Read::read_from)?;
+        let mut file = self
+            .kubeconfig
+            .as_ref()
+            .map_or_else(Read::read, Read::read_from)?;
         let name = self.context.as_ref().or(file.current_context.as_ref());
-        let context = file.contexts.iter().find(|it| Some(&it.name) == name).and_then(|it| it.context.as_ref());
-        let cluster = file.clusters.iter_mut().find(|it| Some(&it.name) == context.map(|it| &it.cluster));
+        let context = file
+            .contexts
+            .iter()
+            .find(|it| Some(&it.name) == name)
+            .and_then(|it| it.context.as_ref());
+        let cluster = file
+            .clusters
+            .iter_mut()
+            .find(|it| Some(&it.name) == context.map(|it| &it.cluster));
         // Without a `proxy-url`, kube would parse HTTPS_PROXY, and fail on it even where NO_PROXY applies.
-        let proxy_url = cluster.and_then(|it| it.cluster.as_mut()?.proxy_url.replace("http://unused".to_owned()));
-        let options = KubeConfigOptions { context: self.context.clone(), ..KubeConfigOptions::default() };
-        Ok((Config::from_custom_kubeconfig(file, &options).await?, proxy_url))
+        let proxy_url = cluster.and_then(|it| {
+            it.cluster
+                .as_mut()?
+                .proxy_url
+                .replace("http://unused".to_owned())
+        });
+        let options = KubeConfigOptions {
+            context: self.context.clone(),
+            ..KubeConfigOptions::default()
+        };
+        Ok((
+            Config::from_custom_kubeconfig(file, &options).await?,
+            proxy_url,
+        ))
     }
 
     /// Whether `--kubeconfig` or `--context` is set.

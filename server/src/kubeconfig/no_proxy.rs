@@ -11,7 +11,11 @@ use ipnet::IpNet;
 pub fn bypasses_proxy(list: &str, host: &str, port: u16) -> bool {
     let host = host.to_ascii_lowercase();
     let is_local = host == "localhost" || parse_ip(&host).is_some_and(|ip| ip.is_loopback());
-    is_local || list.to_ascii_lowercase().split(',').any(|entry| matches_entry(entry.trim(), &host, port))
+    is_local
+        || list
+            .to_ascii_lowercase()
+            .split(',')
+            .any(|entry| matches_entry(entry.trim(), &host, port))
 }
 
 fn matches_entry(entry: &str, host: &str, port: u16) -> bool {
@@ -36,12 +40,16 @@ fn matches_entry(entry: &str, host: &str, port: u16) -> bool {
 }
 
 fn is_subdomain(host: &str, domain: &str) -> bool {
-    host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'))
+    host.strip_suffix(domain)
+        .is_some_and(|rest| rest.ends_with('.'))
 }
 
 /// An IP address, with or without the brackets of a URL.
 fn parse_ip(host: &str) -> Option<IpAddr> {
-    host.trim_matches(['[', ']']).parse().ok().map(|ip: IpAddr| ip.to_canonical())
+    host.trim_matches(['[', ']'])
+        .parse()
+        .ok()
+        .map(|ip: IpAddr| ip.to_canonical())
 }
 
 #[test]
@@ -74,6 +82,10 @@ fn entries_match_as_in_go() {
         ("[2001:db8::1]:443", "[2001:db8::1]", false),
         (":6443,192.0.2.0/99,<local>", "api.example.com", false),
     ] {
-        assert_eq!(bypasses_proxy(list, host, 6443), direct, "NO_PROXY={list} for {host}");
+        assert_eq!(
+            bypasses_proxy(list, host, 6443),
+            direct,
+            "NO_PROXY={list} for {host}"
+        );
     }
 }

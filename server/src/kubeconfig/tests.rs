@@ -16,7 +16,10 @@ use kube::Client;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, copy_bidirectional};
+use tokio::io::{
+    AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader,
+    copy_bidirectional,
+};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use tokio_rustls::TlsAcceptor;
@@ -46,11 +49,14 @@ struct ApiServer {
 
 impl ApiServer {
     async fn start() -> ApiServer {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+        let made =
+            rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
         let directory = tempfile::tempdir().expect("a temporary directory");
         std::fs::write(directory.path().join("ca.crt"), made.cert.pem()).expect("writes");
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-        let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key);
+        let tls = ServerConfig::builder()
+            .with_no_client_auth()
+            .with_single_cert(vec![made.cert.der().clone()], key);
         let mut tls = tls.expect("they belong together");
         tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let tls = TlsAcceptor::from(Arc::new(tls));
@@ -62,13 +68,25 @@ impl ApiServer {
                 let is_h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
                 let (stream, service) = (TokioIo::new(stream), service_fn(respond));
                 if is_h2 {
-                    drop(http2::Builder::new(TokioExecutor::new()).serve_connection(stream, service).await);
+                    drop(
+                        http2::Builder::new(TokioExecutor::new())
+                            .serve_connection(stream, service)
+                            .await,
+                    );
                 } else {
-                    drop(http1::Builder::new().serve_connection(stream, service).await);
+                    drop(
+                        http1::Builder::new()
+                            .serve_connection(stream, service)
+                            .await,
+                    );
                 }
             }
         });
-        ApiServer { address: address.await, tls, directory }
+        ApiServer {
+            address: address.await,
+            tls,
+            directory,
+        }
     }
 
     /// A client of a kubeconfig whose cluster has these fields too.
@@ -82,7 +100,13 @@ impl ApiServer {
         });
         let path = self.directory.path().join("kubeconfig");
         std::fs::write(&path, file.to_string()).expect("writes");
-        Kubeconfig { kubeconfig: Some(path), context: Some("test".into()) }.client().await.expect("is valid")
+        Kubeconfig {
+            kubeconfig: Some(path),
+            context: Some("test".into()),
+        }
+        .client()
+        .await
+        .expect("is valid")
     }
 }
 
@@ -90,7 +114,11 @@ async fn respond(request: Request<Incoming>) -> Result<Response<Body>, Infallibl
     Ok(Response::new(if request.uri().path() == "/watch" {
         Body::from_stream(stream::pending::<Result<String, Infallible>>())
     } else {
-        Body::from(format!("{:?} {:?}", request.version(), request.headers()["authorization"]))
+        Body::from(format!(
+            "{:?} {:?}",
+            request.version(),
+            request.headers()["authorization"]
+        ))
     }))
 }
 
@@ -101,16 +129,32 @@ fn request(path: &str) -> Request<Vec<u8>> {
 }
 
 async fn get(client: &Client) -> Result<String, String> {
-    client.request_text(request("/")).await.map_err(|error| holdfast_k8s_client::cause(&error))
+    client
+        .request_text(request("/"))
+        .await
+        .map_err(|error| holdfast_k8s_client::cause(&error))
 }
 
 /// Accepts a CONNECT request, and relays it to `server`. `heads` gets the request.
-async fn tunnel(stream: impl AsyncRead + AsyncWrite + Unpin, server: SocketAddr, heads: mpsc::UnboundedSender<String>) {
+async fn tunnel(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    server: SocketAddr,
+    heads: mpsc::UnboundedSender<String>,
+) {
     let (mut stream, mut head) = (BufReader::new(stream), String::new());
     while stream.read_line(&mut head).await.expect("reads") > "\r\n".len() {}
     drop(heads.send(head));
-    stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.expect("writes");
-    drop(copy_bidirectional(&mut stream, &mut TcpStream::connect(server).await.expect("it listens")).await);
+    stream
+        .write_all(b"HTTP/1.1 200 OK\r\n\r\n")
+        .await
+        .expect("writes");
+    drop(
+        copy_bidirectional(
+            &mut stream,
+            &mut TcpStream::connect(server).await.expect("it listens"),
+        )
+        .await,
+    );
 }
 
 #[tokio::test]
@@ -118,14 +162,24 @@ async fn only_upgrades_use_http1() {
     let server = ApiServer::start().await;
     let client = server.client(json!({})).await;
     assert_eq!(get(&client).await.as_deref(), Ok(OVER_HTTP2));
-    let upgrade = Request::get("/").header("upgrade", "websocket").body(Vec::new()).expect("a request");
-    assert_eq!(client.request_text(upgrade).await.expect("an answer"), r#"HTTP/1.1 "Bearer t""#);
+    let upgrade = Request::get("/")
+        .header("upgrade", "websocket")
+        .body(Vec::new())
+        .expect("a request");
+    assert_eq!(
+        client.request_text(upgrade).await.expect("an answer"),
+        r#"HTTP/1.1 "Bearer t""#
+    );
 }
 
 #[tokio::test]
 async fn the_certificate_must_have_the_tls_server_name() {
     let server = ApiServer::start().await;
-    let error = get(&server.client(json!({"tls-server-name": "other.example"})).await).await.expect_err("it has not");
+    let error = get(&server
+        .client(json!({"tls-server-name": "other.example"}))
+        .await)
+    .await
+    .expect_err("it has not");
     assert!(error.contains("other.example"), "{error}");
 }
 
@@ -133,7 +187,11 @@ async fn the_certificate_must_have_the_tls_server_name() {
 async fn http_and_https_proxies_get_a_connect_with_credentials() {
     let server = ApiServer::start().await;
     for scheme in ["http", "https"] {
-        let (address, tls, (heads, mut seen)) = (server.address, server.tls.clone(), mpsc::unbounded_channel());
+        let (address, tls, (heads, mut seen)) = (
+            server.address,
+            server.tls.clone(),
+            mpsc::unbounded_channel(),
+        );
         let proxy = listen(move |stream| {
             let (tls, heads) = (tls.clone(), heads.clone());
             async move {
@@ -143,10 +201,15 @@ async fn http_and_https_proxies_get_a_connect_with_credentials() {
                 }
             }
         });
-        let client = server.client(json!({"proxy-url": format!("{scheme}://me:p%40ss@{}", proxy.await)})).await;
+        let client = server
+            .client(json!({"proxy-url": format!("{scheme}://me:p%40ss@{}", proxy.await)}))
+            .await;
         assert_eq!(get(&client).await.as_deref(), Ok(OVER_HTTP2));
         let head = seen.try_recv().expect("the proxy was used");
-        assert!(head.starts_with(&format!("CONNECT {address} ")) && head.contains("Basic bWU6cEBzcw=="), "{head}");
+        assert!(
+            head.starts_with(&format!("CONNECT {address} ")) && head.contains("Basic bWU6cEBzcw=="),
+            "{head}"
+        );
     }
 }
 
@@ -157,10 +220,17 @@ async fn a_socks5_proxy_gets_the_credentials_and_the_address() {
     let proxy = listen(move |mut stream| {
         let done = done.clone();
         async move {
-            let connect = [&[5, 1, 0, 1, 127, 0, 0, 1][..], &address.port().to_be_bytes()].concat();
+            let connect = [
+                &[5, 1, 0, 1, 127, 0, 0, 1][..],
+                &address.port().to_be_bytes(),
+            ]
+            .concat();
             // RFC 1928 and RFC 1929: the method, the credentials, and the destination.
-            let exchanges: [(&[u8], &[u8]); 3] =
-                [(&[5, 1, 2], &[5, 2]), (b"\x01\x02me\x02pw", &[1, 0]), (&connect, &[5, 0, 0, 1, 0, 0, 0, 0, 0, 0])];
+            let exchanges: [(&[u8], &[u8]); 3] = [
+                (&[5, 1, 2], &[5, 2]),
+                (b"\x01\x02me\x02pw", &[1, 0]),
+                (&connect, &[5, 0, 0, 1, 0, 0, 0, 0, 0, 0]),
+            ];
             for (wanted, reply) in exchanges {
                 let mut read = vec![0; wanted.len()];
                 stream.read_exact(&mut read).await.expect("reads");
@@ -168,10 +238,18 @@ async fn a_socks5_proxy_gets_the_credentials_and_the_address() {
                 stream.write_all(reply).await.expect("writes");
             }
             done.send(()).expect("the test runs");
-            drop(copy_bidirectional(&mut stream, &mut TcpStream::connect(address).await.expect("it listens")).await);
+            drop(
+                copy_bidirectional(
+                    &mut stream,
+                    &mut TcpStream::connect(address).await.expect("it listens"),
+                )
+                .await,
+            );
         }
     });
-    let client = server.client(json!({"proxy-url": format!("socks5://me:pw@{}", proxy.await)})).await;
+    let client = server
+        .client(json!({"proxy-url": format!("socks5://me:pw@{}", proxy.await)}))
+        .await;
     assert_eq!(get(&client).await.as_deref(), Ok(OVER_HTTP2));
     was_used.try_recv().expect("the proxy was used");
 }
@@ -179,9 +257,15 @@ async fn a_socks5_proxy_gets_the_credentials_and_the_address() {
 #[tokio::test]
 async fn an_error_names_the_proxy() {
     let (server, proxy) = (ApiServer::start().await, listen(|_| async {}).await);
-    let client = server.client(json!({"proxy-url": format!("http://me:secret@{proxy}")})).await;
+    let client = server
+        .client(json!({"proxy-url": format!("http://me:secret@{proxy}")}))
+        .await;
     let error = get(&client).await.expect_err("the proxy hangs up");
-    assert!(error.contains(&format!("proxy http://{proxy}/ (from proxy-url)")) && !error.contains("secret"), "{error}");
+    assert!(
+        error.contains(&format!("proxy http://{proxy}/ (from proxy-url)"))
+            && !error.contains("secret"),
+        "{error}"
+    );
 }
 
 /// The proxy keeps the TCP connection open, so only a ping can detect the failure.
@@ -200,12 +284,19 @@ async fn a_watch_on_a_silent_connection_fails_within_45_s_and_the_client_reconne
             }
         }
     });
-    let client = server.client(json!({"proxy-url": format!("http://{}", proxy.await)})).await;
-    let events = client.request_events::<Value>(request("/watch")).await.expect("is accepted");
+    let client = server
+        .client(json!({"proxy-url": format!("http://{}", proxy.await)}))
+        .await;
+    let events = client
+        .request_events::<Value>(request("/watch"))
+        .await
+        .expect("is accepted");
     let mut events = std::pin::pin!(events);
     silence.notify_waiters();
     tokio::time::pause();
-    let event = tokio::time::timeout(Duration::from_secs(45), events.next()).await.expect("it is noticed");
+    let event = tokio::time::timeout(Duration::from_secs(45), events.next())
+        .await
+        .expect("it is noticed");
     // A watch that merely ended would be resumed without a report.
     assert!(matches!(event, Some(Err(_))), "{event:?}");
     tokio::time::resume();

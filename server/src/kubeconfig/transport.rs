@@ -52,15 +52,27 @@ struct ProxyError {
 pub fn build_client(config: &Config, proxy: Option<Proxy>) -> Result<Client, BoxError> {
     let tls = config.rustls_client_config()?;
     let dialer = match proxy {
-        None => Dialer::new(tcp_connector().map_response(MaybeHttpsStream::Http).map_err(BoxError::from)),
+        None => Dialer::new(
+            tcp_connector()
+                .map_response(MaybeHttpsStream::Http)
+                .map_err(BoxError::from),
+        ),
         Some(proxy) => proxy_dialer(&proxy, tls.clone()),
     };
     let https = || {
-        let builder = HttpsConnectorBuilder::new().with_tls_config(tls.clone()).https_or_http();
-        let Some(name) = &config.tls_server_name else { return Ok(builder.enable_http1()) };
+        let builder = HttpsConnectorBuilder::new()
+            .with_tls_config(tls.clone())
+            .https_or_http();
+        let Some(name) = &config.tls_server_name else {
+            return Ok(builder.enable_http1());
+        };
         match name.clone().try_into() {
-            Ok(name) => Ok(builder.with_server_name_resolver(FixedServerNameResolver::new(name)).enable_http1()),
-            Err(_) => Err(format!("tls-server-name: {name:?} is neither a DNS name nor an IP address")),
+            Ok(name) => Ok(builder
+                .with_server_name_resolver(FixedServerNameResolver::new(name))
+                .enable_http1()),
+            Err(_) => Err(format!(
+                "tls-server-name: {name:?} is neither a DNS name nor an IP address"
+            )),
         }
     };
     let pool = |connector| {
@@ -81,12 +93,20 @@ pub fn build_client(config: &Config, proxy: Option<Proxy>) -> Result<Client, Box
     let others = pool(https()?.enable_http2().wrap_connector(dialer));
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
-        .option_layer(config.default_retry.then(|| RetryLayer::new(RetryPolicy::server_retry())))
+        .option_layer(
+            config
+                .default_retry
+                .then(|| RetryLayer::new(RetryPolicy::server_retry())),
+        )
         .option_layer(config.auth_layer()?)
         .layer(config.extra_headers_layer()?)
         .map_err(BoxError::from)
         .service_fn(move |request: Request<Body>| {
-            if request.headers().contains_key(UPGRADE) { upgrades.request(request) } else { others.request(request) }
+            if request.headers().contains_key(UPGRADE) {
+                upgrades.request(request)
+            } else {
+                others.request(request)
+            }
         });
     Ok(Client::new(service, &config.default_namespace))
 }
@@ -108,7 +128,10 @@ fn tcp_connector() -> HttpConnector {
 fn proxy_dialer(proxy: &Proxy, tls: ClientConfig) -> Dialer {
     let url = with_port(proxy.intercept.uri().clone());
     let dialer = if matches!(url.scheme_str(), Some("http" | "https")) {
-        let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
+        let https = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http()
+            .enable_http1();
         let mut tunnel = Tunnel::new(url, https.wrap_connector(tcp_connector()));
         if let Some(credentials) = proxy.intercept.basic_auth() {
             tunnel = tunnel.with_auth(credentials.clone());
@@ -119,14 +142,27 @@ fn proxy_dialer(proxy: &Proxy, tls: ClientConfig) -> Dialer {
         if let Some((user, password)) = proxy.intercept.raw_auth() {
             socks = socks.with_auth(user.to_owned(), password.to_owned());
         }
-        Dialer::new(socks.map_response(MaybeHttpsStream::Http).map_err(BoxError::from))
+        Dialer::new(
+            socks
+                .map_response(MaybeHttpsStream::Http)
+                .map_err(BoxError::from),
+        )
     };
     let proxy = proxy.to_string();
-    Dialer::new(dialer.map_request(with_port).map_err(move |source| BoxError::from(ProxyError { proxy, source })))
+    Dialer::new(
+        dialer
+            .map_request(with_port)
+            .map_err(move |source| BoxError::from(ProxyError { proxy, source })),
+    )
 }
 
 /// Without a port, hyper-util looks for a SOCKS proxy at 80, and asks any proxy for 443.
 fn with_port(url: Uri) -> Uri {
-    let (scheme, host) = (url.scheme_str().unwrap_or_default(), url.host().unwrap_or_default());
-    format!("{scheme}://{host}:{}", port_or_default(&url)).parse().unwrap_or(url)
+    let (scheme, host) = (
+        url.scheme_str().unwrap_or_default(),
+        url.host().unwrap_or_default(),
+    );
+    format!("{scheme}://{host}:{}", port_or_default(&url))
+        .parse()
+        .unwrap_or(url)
 }

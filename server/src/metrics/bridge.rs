@@ -1,6 +1,9 @@
 //! Metrics of the Kubernetes bridge: watches, work queues, status updates and rate limits.
 
-#![allow(clippy::cast_precision_loss, reason = "Prometheus keeps every number as a float")]
+#![allow(
+    clippy::cast_precision_loss,
+    reason = "Prometheus keeps every number as a float"
+)]
 
 use holdfast_bridge::metrics::Metrics;
 use holdfast_bridge::report::{Phase, State};
@@ -14,8 +17,15 @@ pub fn add_state(scrape: &mut Scrape, bridge: &State) {
     let seconds = |since: Option<Instant>| since.map_or(0.0, |since| since.elapsed().as_secs_f64());
     scrape.add_gauge("bridge_working", bridge.phase == Phase::Working);
     // A watch may report once more after its leader session has ended.
-    let watches = bridge.watches.iter().filter(|_| bridge.phase != Phase::Following);
-    scrape.add_gauges("bridge_watch_up", "kind", watches.map(|(kind, it)| (kind.name(), f64::from(it.down.is_none()))));
+    let watches = bridge
+        .watches
+        .iter()
+        .filter(|_| bridge.phase != Phase::Following);
+    scrape.add_gauges(
+        "bridge_watch_up",
+        "kind",
+        watches.map(|(kind, it)| (kind.name(), f64::from(it.down.is_none()))),
+    );
     scrape.add_gauge("bridge_unwritten", bridge.unwritten as f64);
     scrape.add_gauge("bridge_behind_seconds", seconds(bridge.behind_since));
     scrape.add_gauge("bridge_held_back", bridge.held_back as f64);
@@ -23,7 +33,10 @@ pub fn add_state(scrape: &mut Scrape, bridge: &State) {
     scrape.add_gauge("bridge_failing", bridge.failures.total() as f64);
     scrape.add_gauge("bridge_refused", bridge.refused.len() as f64);
     scrape.add_gauge("bridge_contested", bridge.contested.len() as f64);
-    scrape.add_gauge("bridge_duplicate_addresses", bridge.duplicate_addresses as f64);
+    scrape.add_gauge(
+        "bridge_duplicate_addresses",
+        bridge.duplicate_addresses as f64,
+    );
     scrape.add_counter("bridge_status_writes_total", bridge.status_writes);
     scrape.add_counter("bridge_status_bytes_total", bridge.status_bytes);
     scrape.add_counter("bridge_spec_writes_total", bridge.spec_writes);
@@ -34,8 +47,14 @@ pub fn add_state(scrape: &mut Scrape, bridge: &State) {
 
 /// Adds latencies, work queue depths and rate limit utilization.
 pub fn add_work(scrape: &mut Scrape, metrics: &Metrics) {
-    scrape.add("bridge_reconcile_duration_seconds", metrics.reconcile.clone());
-    scrape.add("bridge_status_write_duration_seconds", metrics.status_write.clone());
+    scrape.add(
+        "bridge_reconcile_duration_seconds",
+        metrics.reconcile.clone(),
+    );
+    scrape.add(
+        "bridge_status_write_duration_seconds",
+        metrics.status_write.clone(),
+    );
     scrape.add("bridge_conflicts_total", metrics.conflicts.clone());
     scrape.add("bridge_renumbered_total", metrics.renumbered.clone());
     let load = metrics.load();
@@ -63,13 +82,21 @@ mod tests {
     #[test]
     fn the_bridge_reports_its_write_lag() {
         let hour_ago = Instant::now().checked_sub(Duration::from_hours(1));
-        let bridge = State { unwritten: 3, held_back: 2, behind_since: hour_ago, ..State::default() };
+        let bridge = State {
+            unwritten: 3,
+            held_back: 2,
+            behind_since: hour_ago,
+            ..State::default()
+        };
         let mut scrape = Scrape::new();
         add_state(&mut scrape, &bridge);
         let text = scrape.encode();
         let value = |name: &str| {
-            let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-            line.and_then(|value| value.parse::<f64>().ok()).unwrap_or_else(|| panic!("{name} is not in {text}"))
+            let line = text
+                .lines()
+                .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+            line.and_then(|value| value.parse::<f64>().ok())
+                .unwrap_or_else(|| panic!("{name} is not in {text}"))
         };
         assert!((value("holdfast_bridge_unwritten") - 3.0).abs() < 0.1);
         assert!((value("holdfast_bridge_held_back") - 2.0).abs() < 0.1);

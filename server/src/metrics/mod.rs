@@ -67,10 +67,16 @@ impl MetricsServer {
         replica::add_raft_metrics(&mut scrape, self.node.metrics());
         ledger::add_ledger(&mut scrape, self.node.store());
         if let Some(credentials) = &self.credentials {
-            scrape.add_timestamp("certificate_expiry_timestamp_seconds", Some(credentials.expires()));
+            scrape.add_timestamp(
+                "certificate_expiry_timestamp_seconds",
+                Some(credentials.expires()),
+            );
         }
         if let Some(archive) = &self.archive {
-            scrape.add_timestamp("archive_last_success_timestamp_seconds", archive.last_success());
+            scrape.add_timestamp(
+                "archive_last_success_timestamp_seconds",
+                archive.last_success(),
+            );
             scrape.add_counter("archive_failures_total", archive.failures());
         }
         if let Some(kubernetes) = &self.kubernetes {
@@ -84,7 +90,9 @@ impl MetricsServer {
     }
 }
 
-async fn handle_metrics(State(observed): State<MetricsServer>) -> Result<impl IntoResponse, StatusCode> {
+async fn handle_metrics(
+    State(observed): State<MetricsServer>,
+) -> Result<impl IntoResponse, StatusCode> {
     let turn = SCRAPE_PERMIT.acquire().await;
     let status = observed.node.status().await;
     let text = tokio::task::spawn_blocking(move || {
@@ -93,14 +101,30 @@ async fn handle_metrics(State(observed): State<MetricsServer>) -> Result<impl In
         text
     });
     let text = text.await.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
-    Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text))
+    Ok((
+        [(
+            header::CONTENT_TYPE,
+            "application/openmetrics-text; version=1.0.0; charset=utf-8",
+        )],
+        text,
+    ))
 }
 
-async fn handle_readyz(State(observed): State<MetricsServer>, RawQuery(query): RawQuery) -> (StatusCode, String) {
+async fn handle_readyz(
+    State(observed): State<MetricsServer>,
+    RawQuery(query): RawQuery,
+) -> (StatusCode, String) {
     let verbose = query.is_some_and(|query| query.split(['&', '=']).any(|word| word == "verbose"));
-    Readiness::run_checks(&observed.node, observed.kubernetes.as_ref()).await.readyz_response(verbose)
+    Readiness::run_checks(&observed.node, observed.kubernetes.as_ref())
+        .await
+        .readyz_response(verbose)
 }
 
-async fn handle_readyz_check(State(observed): State<MetricsServer>, Path(name): Path<String>) -> (StatusCode, String) {
-    Readiness::run_checks(&observed.node, observed.kubernetes.as_ref()).await.check_response(&name)
+async fn handle_readyz_check(
+    State(observed): State<MetricsServer>,
+    Path(name): Path<String>,
+) -> (StatusCode, String) {
+    Readiness::run_checks(&observed.node, observed.kubernetes.as_ref())
+        .await
+        .check_response(&name)
 }

@@ -36,32 +36,49 @@ impl Readiness {
         let outside = match status.phase.clone() {
             Phase::Forming { why } | Phase::Outside { why } => Some(why),
             // A ready replica lets the disruption budget evict another one, which needs this one's vote.
-            Phase::Member => {
-                is_replacing_voter(&status).then(|| "not yet a voter in place of its predecessor".to_owned())
-            }
+            Phase::Member => is_replacing_voter(&status)
+                .then(|| "not yet a voter in place of its predecessor".to_owned()),
         };
         let is_stale = status.staleness.is_none_or(|age| age >= STALENESS_MAX);
         let mut checks = vec![
             ("member", outside),
-            ("leader-known", (!node.has_leader()).then(|| "no contact with a leader".to_owned())),
+            (
+                "leader-known",
+                (!node.has_leader()).then(|| "no contact with a leader".to_owned()),
+            ),
             (
                 "up-to-date",
-                is_stale.then(|| format!("not in sync with the leader in the last {} s", STALENESS_MAX.as_secs())),
+                is_stale.then(|| {
+                    format!(
+                        "not in sync with the leader in the last {} s",
+                        STALENESS_MAX.as_secs()
+                    )
+                }),
             ),
             ("read-index", read.err().map(|error| error.to_string())),
         ];
         if let Some(kubernetes) = kubernetes {
             checks.push((
                 MIRROR_CHECK,
-                if status.role == Role::Leader { out_of_sync_reason(&kubernetes.report.state()) } else { None },
+                if status.role == Role::Leader {
+                    out_of_sync_reason(&kubernetes.report.state())
+                } else {
+                    None
+                },
             ));
         }
-        Readiness { checks, bridge: kubernetes.map(Kubernetes::line) }
+        Readiness {
+            checks,
+            bridge: kubernetes.map(Kubernetes::line),
+        }
     }
 
     /// The `/readyz` response. It lists the checks if `verbose` is set or the replica is not ready.
     pub fn readyz_response(&self, verbose: bool) -> (StatusCode, String) {
-        let is_ready = self.checks.iter().all(|(name, failed)| failed.is_none() || *name == MIRROR_CHECK);
+        let is_ready = self
+            .checks
+            .iter()
+            .all(|(name, failed)| failed.is_none() || *name == MIRROR_CHECK);
         let mut lines: Vec<String> = Vec::new();
         if verbose || !is_ready {
             lines.extend(self.checks.iter().map(format_check));
@@ -69,7 +86,10 @@ impl Readiness {
         if verbose {
             lines.extend(self.bridge.iter().map(|bridge| format!("[i] {bridge}\n")));
         }
-        (status_code(is_ready), lines.concat() + if is_ready { "ok\n" } else { "not ready\n" })
+        (
+            status_code(is_ready),
+            lines.concat() + if is_ready { "ok\n" } else { "not ready\n" },
+        )
     }
 
     /// The `/readyz/NAME` response.
@@ -78,16 +98,28 @@ impl Readiness {
             return (status_code(check.1.is_none()), format_check(check));
         }
         let names: Vec<&str> = self.checks.iter().map(|check| check.0).collect();
-        (StatusCode::NOT_FOUND, format!("unknown check {name:?}; available checks: {}\n", names.join(", ")))
+        (
+            StatusCode::NOT_FOUND,
+            format!(
+                "unknown check {name:?}; available checks: {}\n",
+                names.join(", ")
+            ),
+        )
     }
 }
 
 fn is_replacing_voter(status: &Status) -> bool {
-    status.members.iter().any(|member| member.voter && member.id.name == status.name && member.id.node != status.node)
+    status.members.iter().any(|member| {
+        member.voter && member.id.name == status.name && member.id.node != status.node
+    })
 }
 
 fn status_code(passes: bool) -> StatusCode {
-    if passes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
+    if passes {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    }
 }
 
 fn format_check((name, failed): &Check) -> String {
@@ -103,11 +135,16 @@ fn out_of_sync_reason(bridge: &report::State) -> Option<String> {
     if bridge.phase != report::Phase::Working {
         return Some("the Kubernetes bridge has not finished its initial sync".to_owned());
     }
-    if let Some((kind, _)) = bridge.watches.iter().find(|(_, watch)| watch.down.is_some()) {
+    if let Some((kind, _)) = bridge
+        .watches
+        .iter()
+        .find(|(_, watch)| watch.down.is_some())
+    {
         return Some(format!("the {} watch is down", kind.name()));
     }
     let behind = bridge.behind_since?.elapsed();
-    (behind >= SYNC_LAG_MAX).then(|| format!("an update has been pending for {} s", behind.as_secs()))
+    (behind >= SYNC_LAG_MAX)
+        .then(|| format!("an update has been pending for {} s", behind.as_secs()))
 }
 
 #[cfg(test)]
@@ -122,10 +159,19 @@ mod tests {
         report.enter(report::Phase::Working);
         assert_eq!(out_of_sync_reason(&report.state()), None);
         report.watch_is_down(Kind::Pod, &"no route");
-        let readiness = Readiness { checks: vec![(MIRROR_CHECK, out_of_sync_reason(&report.state()))], bridge: None };
+        let readiness = Readiness {
+            checks: vec![(MIRROR_CHECK, out_of_sync_reason(&report.state()))],
+            bridge: None,
+        };
         let said = "[!] mirror-synced: the Pod watch is down\nok\n";
-        assert_eq!(readiness.readyz_response(true), (StatusCode::OK, said.to_owned()));
-        assert_eq!(readiness.check_response(MIRROR_CHECK).0, StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(
+            readiness.readyz_response(true),
+            (StatusCode::OK, said.to_owned())
+        );
+        assert_eq!(
+            readiness.check_response(MIRROR_CHECK).0,
+            StatusCode::SERVICE_UNAVAILABLE
+        );
         assert_eq!(readiness.check_response("mirror").0, StatusCode::NOT_FOUND);
     }
 }

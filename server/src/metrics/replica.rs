@@ -1,6 +1,9 @@
 //! Raft metrics: leadership, membership, log, snapshots and proposals.
 
-#![allow(clippy::cast_precision_loss, reason = "Prometheus keeps every number as a float")]
+#![allow(
+    clippy::cast_precision_loss,
+    reason = "Prometheus keeps every number as a float"
+)]
 
 use holdfast_raft::{Metrics, Phase, Role, Status};
 
@@ -11,7 +14,10 @@ pub fn add_status(scrape: &mut Scrape, status: &Status) {
     let index = |index: Option<u64>| index.unwrap_or_default() as f64;
     scrape.add_gauge("leader", status.role == Role::Leader);
     scrape.add_gauge("member", status.phase == Phase::Member);
-    scrape.add_gauge("voters", status.members.iter().filter(|member| member.voter).count() as f64);
+    scrape.add_gauge(
+        "voters",
+        status.members.iter().filter(|member| member.voter).count() as f64,
+    );
     scrape.add_gauge("term", status.term as f64);
     scrape.add_gauge("last_log_index", index(status.last_log));
     scrape.add_gauge("committed_index", index(status.committed));
@@ -24,12 +30,31 @@ pub fn add_status(scrape: &mut Scrape, status: &Status) {
     scrape.add_gauge("log_bytes", status.log_bytes as f64);
     scrape.add_gauge("free_disk_bytes", status.free_bytes as f64);
     scrape.add_gauge("disks_full", status.disks_full);
-    scrape.add_gauge("clock_skew_seconds", status.clock_skew_ms.unwrap_or_default() as f64 / 1000.0);
-    scrape.add_gauge("staleness_seconds", status.staleness.map_or(f64::INFINITY, |age| age.as_secs_f64()));
-    let diverged = status.members.iter().map(|member| (member.id.name.as_str(), f64::from(member.diverged)));
+    scrape.add_gauge(
+        "clock_skew_seconds",
+        status.clock_skew_ms.unwrap_or_default() as f64 / 1000.0,
+    );
+    scrape.add_gauge(
+        "staleness_seconds",
+        status
+            .staleness
+            .map_or(f64::INFINITY, |age| age.as_secs_f64()),
+    );
+    let diverged = status
+        .members
+        .iter()
+        .map(|member| (member.id.name.as_str(), f64::from(member.diverged)));
     scrape.add_gauges("member_diverged", "member", diverged);
-    let led = status.members.iter().filter(|_| status.role == Role::Leader);
-    let lag = led.map(|member| (member.id.name.as_str(), index(status.last_log) - index(member.matched)));
+    let led = status
+        .members
+        .iter()
+        .filter(|_| status.role == Role::Leader);
+    let lag = led.map(|member| {
+        (
+            member.id.name.as_str(),
+            index(status.last_log) - index(member.matched),
+        )
+    });
     scrape.add_gauges("member_lag_entries", "member", lag);
 }
 
@@ -41,12 +66,24 @@ pub fn add_raft_metrics(scrape: &mut Scrape, metrics: &Metrics) {
     scrape.add("proposal_duration_seconds", metrics.proposal.clone());
     scrape.add("commands_applied_total", metrics.commands_applied.clone());
     scrape.add("commands_refused_total", metrics.commands_refused.clone());
-    scrape.add("read_indexes_failed_total", metrics.read_indexes_failed.clone());
+    scrape.add(
+        "read_indexes_failed_total",
+        metrics.read_indexes_failed.clone(),
+    );
     scrape.add("log_sync_duration_seconds", metrics.log_sync.clone());
     scrape.add("apply_duration_seconds", metrics.apply.clone());
-    scrape.add("snapshot_take_duration_seconds", metrics.snapshot_take.clone());
-    scrape.add("snapshot_send_duration_seconds", metrics.snapshot_send.clone());
-    scrape.add("snapshot_install_duration_seconds", metrics.snapshot_install.clone());
+    scrape.add(
+        "snapshot_take_duration_seconds",
+        metrics.snapshot_take.clone(),
+    );
+    scrape.add(
+        "snapshot_send_duration_seconds",
+        metrics.snapshot_send.clone(),
+    );
+    scrape.add(
+        "snapshot_install_duration_seconds",
+        metrics.snapshot_install.clone(),
+    );
     scrape.add("snapshots_failed_total", metrics.snapshots_failed.clone());
     scrape.add("ledger_broken", metrics.ledger_broken.clone());
     scrape.add("rows_disputed", metrics.rows_disputed.clone());

@@ -23,8 +23,12 @@ static HELP: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
         name: String,
         help: String,
     }
-    let list: Vec<Section> = serde_saphyr::from_str(include_str!("list.yaml")).expect("the tests read the same list");
-    list.into_iter().flat_map(|section| section.metrics).map(|it| (it.name, it.help)).collect()
+    let list: Vec<Section> =
+        serde_saphyr::from_str(include_str!("list.yaml")).expect("the tests read the same list");
+    list.into_iter()
+        .flat_map(|section| section.metrics)
+        .map(|it| (it.name, it.help))
+        .collect()
 });
 
 /// A gauge family, keyed by label set.
@@ -37,7 +41,9 @@ pub struct Scrape {
 
 impl Scrape {
     pub fn new() -> Scrape {
-        Scrape { registry: Registry::with_prefix("holdfast") }
+        Scrape {
+            registry: Registry::with_prefix("holdfast"),
+        }
     }
 
     /// Adds a metric of any type. The name's suffix determines the unit.
@@ -47,7 +53,8 @@ impl Scrape {
         let name = name.trim_end_matches("_total");
         match name.rsplit_once('_') {
             Some((name, unit @ ("seconds" | "bytes" | "ratio"))) => {
-                self.registry.register_with_unit(name, help, Unit::Other(unit.to_owned()), metric);
+                self.registry
+                    .register_with_unit(name, help, Unit::Other(unit.to_owned()), metric);
             }
             _ => self.registry.register(name, help, metric),
         }
@@ -58,10 +65,17 @@ impl Scrape {
     }
 
     /// Adds a gauge for each value of one label.
-    pub fn add_gauges<'a>(&mut self, name: &str, label: &'static str, all: impl IntoIterator<Item = (&'a str, f64)>) {
+    pub fn add_gauges<'a>(
+        &mut self,
+        name: &str,
+        label: &'static str,
+        all: impl IntoIterator<Item = (&'a str, f64)>,
+    ) {
         let gauges = Gauges::default();
         for (of, value) in all {
-            gauges.get_or_create(&vec![(label, of.to_owned())]).set(value);
+            gauges
+                .get_or_create(&vec![(label, of.to_owned())])
+                .set(value);
         }
         self.add(name, gauges);
     }
@@ -72,7 +86,12 @@ impl Scrape {
 
     /// Adds a Unix timestamp, or 0 for `None`.
     pub fn add_timestamp(&mut self, name: &str, at: Option<SystemTime>) {
-        self.add_gauge(name, at.and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default().as_secs_f64());
+        self.add_gauge(
+            name,
+            at.and_then(|at| at.duration_since(UNIX_EPOCH).ok())
+                .unwrap_or_default()
+                .as_secs_f64(),
+        );
     }
 
     pub fn encode(&self) -> String {

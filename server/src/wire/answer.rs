@@ -19,18 +19,30 @@ pub fn holder(holder: &Holder) -> v1::Holder {
         ..v1::Holder::default()
     };
     match holder {
-        Holder::Ordinal { id, ordinal, former } => {
+        Holder::Ordinal {
+            id,
+            ordinal,
+            former,
+        } => {
             let namespace = Some(id.namespace.to_string());
             match id.owner() {
-                ReservationOwner::IpamClaim(claim) => v1::Holder { namespace, ..of("IPAMClaim", claim) },
-                ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
-                    v1::Holder { namespace, ordinal: Some(*ordinal), former: *former, ..of("StatefulSet", &id.name) }
-                }
+                ReservationOwner::IpamClaim(claim) => v1::Holder {
+                    namespace,
+                    ..of("IPAMClaim", claim)
+                },
+                ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => v1::Holder {
+                    namespace,
+                    ordinal: Some(*ordinal),
+                    former: *former,
+                    ..of("StatefulSet", &id.name)
+                },
             }
         }
-        Holder::Named { name, uid, source } => {
-            v1::Holder { uid: Some(uid.to_string()), source: Some(source.to_string()), ..of("Owner", name) }
-        }
+        Holder::Named { name, uid, source } => v1::Holder {
+            uid: Some(uid.to_string()),
+            source: Some(source.to_string()),
+            ..of("Owner", name)
+        },
         Holder::Pod { pod, source } => v1::Holder {
             namespace: Some(pod.namespace.to_string()),
             uid: Some(pod.uid.to_string()),
@@ -43,7 +55,11 @@ pub fn holder(holder: &Holder) -> v1::Holder {
 }
 
 fn new_reason(code: &str, text: &impl ToString) -> v1::Reason {
-    v1::Reason { code: code.to_owned(), text: text.to_string(), ..v1::Reason::default() }
+    v1::Reason {
+        code: code.to_owned(),
+        text: text.to_string(),
+        ..v1::Reason::default()
+    }
 }
 
 fn encode_pool_room(room: &PoolRoom) -> v1::Room {
@@ -59,62 +75,107 @@ fn encode_pool_room(room: &PoolRoom) -> v1::Room {
 pub fn waiting(waiting: &Waiting) -> v1::Reason {
     let reason = new_reason(waiting.code(), waiting);
     match waiting {
-        Waiting::Exhausted { tried, .. } | Waiting::NoBlock { tried, .. } => {
-            v1::Reason { tried: tried.iter().map(encode_pool_room).collect(), ..reason }
-        }
-        Waiting::AddressHeld { by, .. } | Waiting::RangeStillHeld { by, .. } => {
-            v1::Reason { holder: Some(holder(by)), ..reason }
-        }
+        Waiting::Exhausted { tried, .. } | Waiting::NoBlock { tried, .. } => v1::Reason {
+            tried: tried.iter().map(encode_pool_room).collect(),
+            ..reason
+        },
+        Waiting::AddressHeld { by, .. } | Waiting::RangeStillHeld { by, .. } => v1::Reason {
+            holder: Some(holder(by)),
+            ..reason
+        },
         _ => reason,
     }
 }
 
 /// Converts the reasons for a wait, and the revision at which it began, to a message.
 pub fn wait(since_revision: Revision, reasons: &[Waiting]) -> v1::Wait {
-    let text = reasons.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-    v1::Wait { since_revision, text, reasons: reasons.iter().map(waiting).collect() }
+    let text = reasons
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join("; ");
+    v1::Wait {
+        since_revision,
+        text,
+        reasons: reasons.iter().map(waiting).collect(),
+    }
 }
 
 fn encode_rejection(rejection: &Rejection) -> v1::Reason {
     let reason = new_reason(rejection.code(), rejection);
     match rejection {
-        Rejection::PoolExhausted { pool, needed, free, largest_free_run } => {
-            let (pool, needed, free, largest_free_run) = (pool.clone(), *needed, *free, *largest_free_run);
-            v1::Reason { tried: vec![encode_pool_room(&PoolRoom { pool, needed, free, largest_free_run })], ..reason }
+        Rejection::PoolExhausted {
+            pool,
+            needed,
+            free,
+            largest_free_run,
+        } => {
+            let (pool, needed, free, largest_free_run) =
+                (pool.clone(), *needed, *free, *largest_free_run);
+            v1::Reason {
+                tried: vec![encode_pool_room(&PoolRoom {
+                    pool,
+                    needed,
+                    free,
+                    largest_free_run,
+                })],
+                ..reason
+            }
         }
-        Rejection::AddressHeld { by, .. } | Rejection::OwnerHolds { owner: by, .. } => {
-            v1::Reason { holder: Some(holder(by)), ..reason }
-        }
+        Rejection::AddressHeld { by, .. } | Rejection::OwnerHolds { owner: by, .. } => v1::Reason {
+            holder: Some(holder(by)),
+            ..reason
+        },
         _ => reason,
     }
 }
 
 fn encode_note(note: &Note) -> v1::Reason {
     match note {
-        Note::NotHeld { held_by_uid: None, .. } => new_reason("NotHeld", &"it holds no address: nothing changed"),
-        Note::NotHeld { held_by_uid: Some(uid), .. } => {
-            new_reason("NotHeld", &format_args!("the holder has a different UID, {uid:?}: nothing changed"))
-        }
+        Note::NotHeld {
+            held_by_uid: None, ..
+        } => new_reason("NotHeld", &"it holds no address: nothing changed"),
+        Note::NotHeld {
+            held_by_uid: Some(uid),
+            ..
+        } => new_reason(
+            "NotHeld",
+            &format_args!("the holder has a different UID, {uid:?}: nothing changed"),
+        ),
         Note::WasCooling { former } => v1::Reason {
             holder: Some(holder(former)),
-            ..new_reason("WasCooling", &format_args!("{former} held it within the pool's cool-down"))
+            ..new_reason(
+                "WasCooling",
+                &format_args!("{former} held it within the pool's cool-down"),
+            )
         },
-        Note::WasHeadroom { of } => new_reason("WasHeadroom", &format_args!("it was headroom of StatefulSet {of}")),
-        Note::CapacityClamped { asked, used } => {
-            new_reason("CapacityClamped", &format_args!("capacity {asked} is outside 0 to 255: using {used}"))
-        }
+        Note::WasHeadroom { of } => new_reason(
+            "WasHeadroom",
+            &format_args!("it was headroom of StatefulSet {of}"),
+        ),
+        Note::CapacityClamped { asked, used } => new_reason(
+            "CapacityClamped",
+            &format_args!("capacity {asked} is outside 0 to 255: using {used}"),
+        ),
         Note::LeftAlone { objects } => {
             let objects = counted(*objects, "object", "objects");
-            new_reason("LeftAlone", &format_args!("{objects} changed concurrently: not deleted"))
+            new_reason(
+                "LeftAlone",
+                &format_args!("{objects} changed concurrently: not deleted"),
+            )
         }
         Note::Retired { held } => {
             let held = counted(*held, "address is", "addresses are");
-            new_reason("Retired", &format_args!("{held} still held: the pool is retired until they are freed"))
+            new_reason(
+                "Retired",
+                &format_args!("{held} still held: the pool is retired until they are freed"),
+            )
         }
         Note::Conflict(conflict) => new_reason("Conflict", conflict),
-        Note::Withheld { address, by, why } => {
-            v1::Reason { holder: Some(holder(by)), ..new_reason("Withheld", &why.kept_by(*address, by)) }
-        }
+        Note::Withheld { address, by, why } => v1::Reason {
+            holder: Some(holder(by)),
+            ..new_reason("Withheld", &why.kept_by(*address, by))
+        },
     }
 }
 
@@ -139,7 +200,11 @@ fn encode_move(it: &Move) -> v1::Move {
 }
 
 /// Converts an action's result to its message. `is_new`: the action declares a new object.
-pub fn result(action: &Action, is_new: bool, result: &Result<Outcome, Rejection>) -> v1::CommandResult {
+pub fn result(
+    action: &Action,
+    is_new: bool,
+    result: &Result<Outcome, Rejection>,
+) -> v1::CommandResult {
     let (kind, name) = subject(action);
     let mut message = match result {
         Err(rejection) => v1::CommandResult {
@@ -166,13 +231,30 @@ pub fn result(action: &Action, is_new: bool, result: &Result<Outcome, Rejection>
 /// Formats a result: `StatefulSet shop/web created: 10.2.2.100-104`, and a line for each move and each note.
 fn format_result(it: &v1::CommandResult) -> String {
     // The only kind that is not a Kubernetes kind.
-    let kind = if it.kind == "Owner" { "owner" } else { &it.kind };
-    let mut text =
-        [kind, &it.name, &it.result].iter().filter(|word| !word.is_empty()).copied().collect::<Vec<_>>().join(" ");
-    let granted = it.granted.iter().map(|granted| granted.text.as_str()).collect::<Vec<_>>().join(", ");
+    let kind = if it.kind == "Owner" {
+        "owner"
+    } else {
+        &it.kind
+    };
+    let mut text = [kind, &it.name, &it.result]
+        .iter()
+        .filter(|word| !word.is_empty())
+        .copied()
+        .collect::<Vec<_>>()
+        .join(" ");
+    let granted = it
+        .granted
+        .iter()
+        .map(|granted| granted.text.as_str())
+        .collect::<Vec<_>>()
+        .join(", ");
     let reasons = it.refusal.iter().chain(&it.waiting);
     let mut more: Vec<&str> = reasons.map(|reason| reason.text.as_str()).collect();
-    more.extend(it.refusal.as_ref().and_then(|refusal| remedy_for(&refusal.code)));
+    more.extend(
+        it.refusal
+            .as_ref()
+            .and_then(|refusal| remedy_for(&refusal.code)),
+    );
     if !granted.is_empty() {
         more.insert(0, &granted);
     }
@@ -182,10 +264,24 @@ fn format_result(it: &v1::CommandResult) -> String {
     text = escape::line(text);
     for moved in &it.moves {
         let place = |node: &Option<String>| node.clone().unwrap_or_else(|| "no Node".to_owned());
-        text = format!("{text}\n  {} {}: {} -> {}", moved.egress, moved.address, place(&moved.from), place(&moved.to));
+        text = format!(
+            "{text}\n  {} {}: {} -> {}",
+            moved.egress,
+            moved.address,
+            place(&moved.from),
+            place(&moved.to)
+        );
     }
-    let level = |note: &v1::Reason| if note.code == "Withheld" { "warning" } else { "note" };
-    it.notes.iter().fold(text, |text, note| format!("{text}\n  {}: {}", level(note), escape::line(&note.text)))
+    let level = |note: &v1::Reason| {
+        if note.code == "Withheld" {
+            "warning"
+        } else {
+            "note"
+        }
+    };
+    it.notes.iter().fold(text, |text, note| {
+        format!("{text}\n  {}: {}", level(note), escape::line(&note.text))
+    })
 }
 
 /// The remedy for a rejection whose own text has none.
@@ -199,7 +295,9 @@ fn remedy_for(code: &str) -> Option<&'static str> {
 fn result_label(action: &Action, is_new: bool, outcome: &Outcome) -> &'static str {
     let (done, not_done) = match action {
         Action::Grant(_) => ("granted", "unchanged"),
-        Action::ReleaseGrant(_) | Action::ReleaseRetained(_) | Action::ReleaseSetAside(_) => ("released", "kept"),
+        Action::ReleaseGrant(_) | Action::ReleaseRetained(_) | Action::ReleaseSetAside(_) => {
+            ("released", "kept")
+        }
         Action::DeletePool(_)
         | Action::ReleaseReservation(_)
         | Action::DeleteEgress(_)
@@ -223,10 +321,16 @@ fn result_label(action: &Action, is_new: bool, outcome: &Outcome) -> &'static st
 /// The object that an action declares.
 pub fn declared(action: &Action) -> Option<ObjectId> {
     Some(match action {
-        Action::PutPool(it) | Action::Extended(Extended::Pool { put: it, .. }) => ObjectId::Pool(it.pool.clone()),
+        Action::PutPool(it) | Action::Extended(Extended::Pool { put: it, .. }) => {
+            ObjectId::Pool(it.pool.clone())
+        }
         Action::Reserve(it) => ObjectId::Reservation(it.id.clone()),
-        Action::PutEgress(it) | Action::Extended(Extended::ZonalEgress(it)) => ObjectId::Egress(it.name.clone()),
-        Action::PutNode(it) | Action::Extended(Extended::Node { put: it, .. }) => ObjectId::Node(it.name.clone()),
+        Action::PutEgress(it) | Action::Extended(Extended::ZonalEgress(it)) => {
+            ObjectId::Egress(it.name.clone())
+        }
+        Action::PutNode(it) | Action::Extended(Extended::Node { put: it, .. }) => {
+            ObjectId::Node(it.name.clone())
+        }
         _ => return None,
     })
 }
@@ -260,8 +364,15 @@ pub fn subject(action: &Action) -> (String, String) {
         Action::Unpin(it) => of("Egress", &it.egress),
         Action::Rebalance(_) => of("", "placements"),
         Action::PutSettings(_) => of("", "settings"),
-        Action::Sweep(it) => it.gone.first().map(|gone| kind_and_name(&gone.object)).unwrap_or_default(),
+        Action::Sweep(it) => it
+            .gone
+            .first()
+            .map(|gone| kind_and_name(&gone.object))
+            .unwrap_or_default(),
         // Only the bridge and the leader propose the others.
-        _ => declared(action).as_ref().map(kind_and_name).unwrap_or_default(),
+        _ => declared(action)
+            .as_ref()
+            .map(kind_and_name)
+            .unwrap_or_default(),
     }
 }

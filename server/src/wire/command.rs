@@ -4,10 +4,11 @@ use holdfast_api::v1;
 use holdfast_k8s_objects::crds::RANGES_MAX;
 use holdfast_k8s_translate::{annotations, check_egress_limits, duration};
 use holdfast_statemachine::command::{
-    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Extended, Fence, Gone, Grant, Kubelet,
-    ObjectId, Operator, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode, PutPool, PutSettings, RangeSpec, Rebalance,
-    ReleaseGrant, ReleaseReservation, ReleaseRetained, Requirement, Reserve, ReserveSpec, Retention, Selector,
-    StatefulSetId, Subnet, Sweep, Tenants, Undrain, Unpin,
+    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Extended, Fence, Gone,
+    Grant, Kubelet, ObjectId, Operator, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode,
+    PutPool, PutSettings, RangeSpec, Rebalance, ReleaseGrant, ReleaseReservation, ReleaseRetained,
+    Requirement, Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Sweep, Tenants,
+    Undrain, Unpin,
 };
 use holdfast_statemachine::row::{Policy, PoolId, PoolKind};
 use holdfast_statemachine::{Action, Millis, Name, Range, Source};
@@ -151,24 +152,38 @@ mirrored! {
 fn encode_extended(extended: &Extended) -> v1::command::Action {
     match extended {
         Extended::Pool { put, exclude } => {
-            let exclude = exclude.iter().map(|range| format!("{}-{}", range.first(), range.last())).collect();
-            v1::command::Action::PutPool(v1::PutPool { exclude, ..put.to_message() })
+            let exclude = exclude
+                .iter()
+                .map(|range| format!("{}-{}", range.first(), range.last()))
+                .collect();
+            v1::command::Action::PutPool(v1::PutPool {
+                exclude,
+                ..put.to_message()
+            })
         }
-        Extended::Node { put, addresses } => {
-            v1::command::Action::PutNode(v1::PutNode { addresses: addresses.to_message(), ..put.to_message() })
-        }
-        Extended::ZonalEgress(put) => v1::command::Action::PutEgress(v1::PutEgress { zonal: true, ..put.to_message() }),
+        Extended::Node { put, addresses } => v1::command::Action::PutNode(v1::PutNode {
+            addresses: addresses.to_message(),
+            ..put.to_message()
+        }),
+        Extended::ZonalEgress(put) => v1::command::Action::PutEgress(v1::PutEgress {
+            zonal: true,
+            ..put.to_message()
+        }),
     }
 }
 
 fn parse_pool_with_exclusions(message: v1::PutPool) -> Result<Action, Invalid> {
     let exclude: Vec<Range> = annotations::exclude(&message.exclude.join(","))
         .map_err(|fault| Invalid::new("exclude", fault.value, fault.allowed))?;
-    Ok(Action::pool_excluding(PutPool::from_message(message)?, exclude))
+    Ok(Action::pool_excluding(
+        PutPool::from_message(message)?,
+        exclude,
+    ))
 }
 
 fn parse_node_with_addresses(mut message: v1::PutNode) -> Result<Action, Invalid> {
-    let addresses = Wire::from_message(std::mem::take(&mut message.addresses)).within("addresses")?;
+    let addresses =
+        Wire::from_message(std::mem::take(&mut message.addresses)).within("addresses")?;
     Ok(Action::node_at(PutNode::from_message(message)?, addresses))
 }
 
@@ -180,16 +195,27 @@ fn parse_egress_rest(rest: String) -> Result<Name, Invalid> {
 fn parse_namespace_selector(message: Option<v1::Selector>) -> Result<Selector, Invalid> {
     let selector = Selector::from_message(message.unwrap_or_default())?;
     // No way of writing the selector is shorter than this.
-    let (bytes, most) = (selector.to_string().replace(' ', "").len(), annotations::SELECTOR_MAX);
+    let (bytes, most) = (
+        selector.to_string().replace(' ', "").len(),
+        annotations::SELECTOR_MAX,
+    );
     if bytes > most {
-        return Err(Invalid::new("", format!("{bytes} bytes"), format!("at most {most} bytes")));
+        return Err(Invalid::new(
+            "",
+            format!("{bytes} bytes"),
+            format!("at most {most} bytes"),
+        ));
     }
     Ok(selector)
 }
 
 /// Parses the kubelet's state, which decides whether deleted Pods count as stopped. The default is `ready`.
 fn parse_kubelet_state(message: String) -> Result<Kubelet, Invalid> {
-    if message.is_empty() { Ok(Kubelet::Ready) } else { Kubelet::from_message(message) }
+    if message.is_empty() {
+        Ok(Kubelet::Ready)
+    } else {
+        Kubelet::from_message(message)
+    }
 }
 
 impl Wire for Source {
@@ -205,9 +231,15 @@ impl Wire for Source {
             "api" => return Ok(Source::Api),
             _ => {}
         }
-        let set = message.strip_prefix("manifests:").and_then(|set| name("", set.to_owned()).ok());
+        let set = message
+            .strip_prefix("manifests:")
+            .and_then(|set| name("", set.to_owned()).ok());
         set.map(Source::Manifests).ok_or_else(|| {
-            Invalid::new("", message, "kubernetes, api, or manifests:NAME with a name of 1 to 253 bytes")
+            Invalid::new(
+                "",
+                message,
+                "kubernetes, api, or manifests:NAME with a name of 1 to 253 bytes",
+            )
         })
     }
 }
@@ -216,11 +248,18 @@ impl Wire for PoolId {
     type Message = v1::Reference;
 
     fn to_message(&self) -> v1::Reference {
-        v1::Reference { kind: self.kind.to_message(), name: self.name.to_message(), ..v1::Reference::default() }
+        v1::Reference {
+            kind: self.kind.to_message(),
+            name: self.name.to_message(),
+            ..v1::Reference::default()
+        }
     }
 
     fn from_message(message: v1::Reference) -> Result<PoolId, Invalid> {
-        Ok(PoolId { kind: PoolKind::from_message(message.kind).within("kind")?, name: name("name", message.name)? })
+        Ok(PoolId {
+            kind: PoolKind::from_message(message.kind).within("kind")?,
+            name: name("name", message.name)?,
+        })
     }
 }
 
@@ -238,7 +277,10 @@ impl Wire for StatefulSetId {
 }
 
 pub(super) fn parse_namespaced_name(message: v1::Reference) -> Result<(Name, Name), Invalid> {
-    Ok((name("namespace", message.namespace)?, name("name", message.name)?))
+    Ok((
+        name("namespace", message.namespace)?,
+        name("name", message.name)?,
+    ))
 }
 
 impl Wire for ObjectId {
@@ -265,7 +307,8 @@ impl Wire for ObjectId {
             "StatefulSet" => ObjectId::Reservation(StatefulSetId::from_message(message)?),
             "Egress" => ObjectId::Egress(name("name", message.name)?),
             "Node" => ObjectId::Node(name("name", message.name)?),
-            "Pod" => parse_namespaced_name(message).map(|(namespace, name)| ObjectId::Pod(namespace, name))?,
+            "Pod" => parse_namespaced_name(message)
+                .map(|(namespace, name)| ObjectId::Pod(namespace, name))?,
             "IPPool" | "ExternalIPPool" => ObjectId::Pool(PoolId::from_message(message)?),
             _ => {
                 let allowed = "IPPool, ExternalIPPool, StatefulSet, Pod, Egress, Node";
@@ -295,7 +338,11 @@ impl Wire for PutPool {
     fn from_message(message: v1::PutPool) -> Result<PutPool, Invalid> {
         if message.ranges.len() > RANGES_MAX as usize {
             let count = format!("{} ranges", message.ranges.len());
-            return Err(Invalid::new("ranges", count, format!("at most {RANGES_MAX} ranges")));
+            return Err(Invalid::new(
+                "ranges",
+                count,
+                format!("at most {RANGES_MAX} ranges"),
+            ));
         }
         let cool_down = Some(message.cool_down).filter(|text| !text.is_empty());
         Ok(PutPool {
@@ -303,10 +350,15 @@ impl Wire for PutPool {
             uid: name_or_empty(message.uid).within("uid")?,
             ranges: Wire::from_message(message.ranges).within("ranges")?,
             subnet: Wire::from_message(message.subnet).within("subnet")?,
-            node_selector: Selector::from_message(message.node_selector.unwrap_or_default()).within("node_selector")?,
-            cool_down: cool_down.map(|text| parse_duration("cool_down", text)).transpose()?.unwrap_or_default(),
+            node_selector: Selector::from_message(message.node_selector.unwrap_or_default())
+                .within("node_selector")?,
+            cool_down: cool_down
+                .map(|text| parse_duration("cool_down", text))
+                .transpose()?
+                .unwrap_or_default(),
             strict: message.strict,
-            tenants: Tenants::from_message(message.tenants.unwrap_or_default()).within("tenants")?,
+            tenants: Tenants::from_message(message.tenants.unwrap_or_default())
+                .within("tenants")?,
         })
     }
 }
@@ -321,10 +373,15 @@ impl Wire for RangeSpec {
 
     fn to_message(&self) -> v1::RangeSpec {
         match self {
-            RangeSpec::Cidr(cidr) => v1::RangeSpec { cidr: cidr.to_message(), ..v1::RangeSpec::default() },
-            RangeSpec::StartEnd(start, end) => {
-                v1::RangeSpec { cidr: String::new(), start: start.to_message(), end: end.to_message() }
-            }
+            RangeSpec::Cidr(cidr) => v1::RangeSpec {
+                cidr: cidr.to_message(),
+                ..v1::RangeSpec::default()
+            },
+            RangeSpec::StartEnd(start, end) => v1::RangeSpec {
+                cidr: String::new(),
+                start: start.to_message(),
+                end: end.to_message(),
+            },
         }
     }
 
@@ -336,7 +393,11 @@ impl Wire for RangeSpec {
             ));
         }
         if !message.start.is_empty() || !message.end.is_empty() {
-            return Err(Invalid::new("cidr", message.cidr, "either cidr, or start and end"));
+            return Err(Invalid::new(
+                "cidr",
+                message.cidr,
+                "either cidr, or start and end",
+            ));
         }
         parse_text(message.cidr).within("cidr").map(RangeSpec::Cidr)
     }
@@ -360,17 +421,19 @@ impl Wire for Owner {
 
     fn to_message(&self) -> v1::Owner {
         match self {
-            Owner::Named { name, uid } => {
-                v1::Owner { name: name.to_message(), uid: uid.to_message(), ..v1::Owner::default() }
-            }
+            Owner::Named { name, uid } => v1::Owner {
+                name: name.to_message(),
+                uid: uid.to_message(),
+                ..v1::Owner::default()
+            },
             Owner::Pod(it) => v1::Owner {
                 namespace: it.namespace.to_message(),
                 name: it.name.to_message(),
                 uid: it.uid.to_message(),
-                stateful_set: it
-                    .ordinal
-                    .as_ref()
-                    .map(|(id, ordinal)| v1::Reference { ordinal: Some(*ordinal), ..id.to_message() }),
+                stateful_set: it.ordinal.as_ref().map(|(id, ordinal)| v1::Reference {
+                    ordinal: Some(*ordinal),
+                    ..id.to_message()
+                }),
                 container_id: it.container_id.to_message(),
                 interface: it.interface.to_message(),
                 namespace_labels: it.namespace_labels.to_message(),
@@ -379,7 +442,10 @@ impl Wire for Owner {
     }
 
     fn from_message(message: v1::Owner) -> Result<Owner, Invalid> {
-        let (name, uid) = (name("name", message.name)?, name_or_empty(message.uid).within("uid")?);
+        let (name, uid) = (
+            name("name", message.name)?,
+            name_or_empty(message.uid).within("uid")?,
+        );
         if message.namespace.is_empty() {
             return Ok(Owner::Named { name, uid });
         }
@@ -393,8 +459,13 @@ impl Wire for Owner {
             uid,
             container_id: Wire::from_message(message.container_id).within("container_id")?,
             interface: Wire::from_message(message.interface).within("interface")?,
-            ordinal: message.stateful_set.map(ordinal).transpose().within("stateful_set")?,
-            namespace_labels: Wire::from_message(message.namespace_labels).within("namespace_labels")?,
+            ordinal: message
+                .stateful_set
+                .map(ordinal)
+                .transpose()
+                .within("stateful_set")?,
+            namespace_labels: Wire::from_message(message.namespace_labels)
+                .within("namespace_labels")?,
         }))
     }
 }
@@ -404,16 +475,21 @@ impl Wire for OwnerRef {
 
     fn to_message(&self) -> v1::Reference {
         match self {
-            OwnerRef::Named(name) => {
-                v1::Reference { kind: "Owner".to_owned(), name: name.to_message(), ..v1::Reference::default() }
+            OwnerRef::Named(name) => v1::Reference {
+                kind: "Owner".to_owned(),
+                name: name.to_message(),
+                ..v1::Reference::default()
+            },
+            OwnerRef::Pod(namespace, name) => {
+                ObjectId::Pod(namespace.clone(), name.clone()).to_message()
             }
-            OwnerRef::Pod(namespace, name) => ObjectId::Pod(namespace.clone(), name.clone()).to_message(),
         }
     }
 
     fn from_message(message: v1::Reference) -> Result<OwnerRef, Invalid> {
         match message.kind.as_str() {
-            "Pod" => parse_namespaced_name(message).map(|(namespace, name)| OwnerRef::Pod(namespace, name)),
+            "Pod" => parse_namespaced_name(message)
+                .map(|(namespace, name)| OwnerRef::Pod(namespace, name)),
             "Owner" | "" => name("name", message.name).map(OwnerRef::Named),
             _ => Err(Invalid::new("kind", message.kind, "Owner, Pod")),
         }
@@ -435,14 +511,22 @@ impl Wire for PutSettings {
             rules_hold: self.rules_hold,
             lost_pod_age: self.lost_pod_age.map(duration::format),
         };
-        v1::PutSettings { settings: Some(settings), force: self.force }
+        v1::PutSettings {
+            settings: Some(settings),
+            force: self.force,
+        }
     }
 
     fn from_message(message: v1::PutSettings) -> Result<PutSettings, Invalid> {
         let settings = message.settings.unwrap_or_default();
-        let age = settings.history_age.map(|text| parse_duration("settings.history_age", text)).transpose()?;
-        let lost_pod_age =
-            settings.lost_pod_age.map(|text| parse_duration("settings.lost_pod_age", text)).transpose()?;
+        let age = settings
+            .history_age
+            .map(|text| parse_duration("settings.history_age", text))
+            .transpose()?;
+        let lost_pod_age = settings
+            .lost_pod_age
+            .map(|text| parse_duration("settings.lost_pod_age", text))
+            .transpose()?;
         Ok(PutSettings {
             policy: Wire::from_message(settings.policy).within("settings.policy")?,
             default_capacity: settings.default_capacity,
@@ -463,11 +547,13 @@ impl Wire for Sweep {
 
     /// A client sweeps one object at a time.
     fn to_message(&self) -> v1::Sweep {
-        self.gone.first().map_or_else(v1::Sweep::default, |gone| v1::Sweep {
-            object: Some(gone.object.to_message()),
-            uid: gone.uid.to_message(),
-            unchanged_since: gone.unchanged_since,
-        })
+        self.gone
+            .first()
+            .map_or_else(v1::Sweep::default, |gone| v1::Sweep {
+                object: Some(gone.object.to_message()),
+                uid: gone.uid.to_message(),
+                unchanged_since: gone.unchanged_since,
+            })
     }
 
     fn from_message(message: v1::Sweep) -> Result<Sweep, Invalid> {

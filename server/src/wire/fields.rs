@@ -60,11 +60,16 @@ impl Wire for BTreeMap<Name, Name> {
     type Message = BTreeMap<String, String>;
 
     fn to_message(&self) -> Self::Message {
-        self.iter().map(|(key, value)| (key.to_message(), value.to_message())).collect()
+        self.iter()
+            .map(|(key, value)| (key.to_message(), value.to_message()))
+            .collect()
     }
 
     fn from_message(message: Self::Message) -> Result<Self, Invalid> {
-        message.into_iter().map(|(key, value)| Ok((parse_text(key)?, parse_text(value)?))).collect()
+        message
+            .into_iter()
+            .map(|(key, value)| Ok((parse_text(key)?, parse_text(value)?)))
+            .collect()
     }
 }
 
@@ -93,8 +98,15 @@ impl<T: Wire> Wire for Vec<T> {
 }
 
 /// Parses every item of a repeated field.
-fn parse_each<M, T>(items: Vec<M>, read: impl Fn(M) -> Result<T, Invalid>) -> Result<Vec<T>, Invalid> {
-    items.into_iter().enumerate().map(|(at, item)| read(item).within(&format!("[{at}]"))).collect()
+fn parse_each<M, T>(
+    items: Vec<M>,
+    read: impl Fn(M) -> Result<T, Invalid>,
+) -> Result<Vec<T>, Invalid> {
+    items
+        .into_iter()
+        .enumerate()
+        .map(|(at, item)| read(item).within(&format!("[{at}]")))
+        .collect()
 }
 
 /// Unwraps a required field.
@@ -109,25 +121,39 @@ pub fn parse_required<T: Wire>(message: Option<T::Message>) -> Result<T, Invalid
 /// Validates a name: 1 to 253 bytes without control characters.
 pub fn name(field: &str, value: String) -> Result<Name, Invalid> {
     if value.is_empty() || value.len() > NAME_MAX || value.chars().any(char::is_control) {
-        return Err(Invalid::new(field, value, format!("1 to {NAME_MAX} bytes without control characters")));
+        return Err(Invalid::new(
+            field,
+            value,
+            format!("1 to {NAME_MAX} bytes without control characters"),
+        ));
     }
     Ok(Name::from(value))
 }
 
 /// Validates a name that may be empty, such as a UID.
 pub fn name_or_empty(value: String) -> Result<Name, Invalid> {
-    if value.is_empty() { Ok(Name::from("")) } else { name("", value) }
+    if value.is_empty() {
+        Ok(Name::from(""))
+    } else {
+        name("", value)
+    }
 }
 
 /// Validates a replica's `HOST:PORT`, which other replicas must be able to dial.
 pub fn host_and_port(field: &str, value: String) -> Result<String, Invalid> {
-    HostPort::dialable(&value).map(|it| it.to_string()).map_err(|bad| Invalid::new(field, value, bad.to_string()))
+    HostPort::dialable(&value)
+        .map(|it| it.to_string())
+        .map_err(|bad| Invalid::new(field, value, bad.to_string()))
 }
 
 /// Validates a text that is not a name: at most 1,024 bytes without control characters.
 pub fn parse_text(value: String) -> Result<Name, Invalid> {
     if value.len() > TEXT_MAX || value.chars().any(char::is_control) {
-        return Err(Invalid::new("", value, format!("at most {TEXT_MAX} bytes without control characters")));
+        return Err(Invalid::new(
+            "",
+            value,
+            format!("at most {TEXT_MAX} bytes without control characters"),
+        ));
     }
     Ok(Name::from(value))
 }
@@ -138,5 +164,6 @@ pub fn parse_texts(values: Vec<String>) -> Result<Vec<Name>, Invalid> {
 
 /// Parses an IP address.
 pub fn address(field: &str, value: &str) -> Result<IpAddr, Invalid> {
-    holdfast_statemachine::address::parse(value).map_err(|bad| Invalid::new(field, value, bad.to_string()))
+    holdfast_statemachine::address::parse(value)
+        .map_err(|bad| Invalid::new(field, value, bad.to_string()))
 }

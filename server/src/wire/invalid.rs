@@ -22,13 +22,21 @@ impl Invalid {
     pub fn new(field: &str, value: impl fmt::Display, allowed: impl Into<String>) -> Invalid {
         let mut value = value.to_string();
         value.truncate(value.floor_char_boundary(VALUE_MAX));
-        Invalid { field: field.to_owned(), value, allowed: allowed.into() }
+        Invalid {
+            field: field.to_owned(),
+            value,
+            allowed: allowed.into(),
+        }
     }
 
     /// Prefixes the field's path with `parent`, the field of the outer message that contains it.
     #[must_use]
     pub fn within(mut self, parent: &str) -> Invalid {
-        let dot = if self.field.is_empty() || self.field.starts_with('[') { "" } else { "." };
+        let dot = if self.field.is_empty() || self.field.starts_with('[') {
+            ""
+        } else {
+            "."
+        };
         self.field = format!("{parent}{dot}{}", self.field);
         self
     }

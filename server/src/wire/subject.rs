@@ -51,14 +51,14 @@ impl Subject {
                 let (namespace, name) = parse_namespaced_name(message)?;
                 Subject::Reservation(StatefulSetId::for_claim(&namespace, &name), Some(0))
             }
-            "Pod" => parse_namespaced_name(message).map(|(namespace, name)| Subject::Pod(namespace, name))?,
+            "Pod" => parse_namespaced_name(message)
+                .map(|(namespace, name)| Subject::Pod(namespace, name))?,
             "Egress" => Subject::Egress(name("name", message.name)?),
             "Node" => Subject::Node(name("name", message.name)?),
             "Owner" => Subject::Owner(name("name", message.name)?),
             "Observed" => Subject::Observed(parse_text(message.name).within("name")?),
             _ => {
-                let allowed =
-                    "Address, Pool, IPPool, ExternalIPPool, StatefulSet, IPAMClaim, Pod, Egress, Node, Owner, Observed";
+                let allowed = "Address, Pool, IPPool, ExternalIPPool, StatefulSet, IPAMClaim, Pod, Egress, Node, Owner, Observed";
                 return Err(Invalid::new("kind", message.kind, allowed));
             }
         })
@@ -72,9 +72,12 @@ impl Subject {
     /// Whether this subject matches an address's holder.
     pub fn is_holder(&self, holder: &Holder) -> bool {
         match (self, holder) {
-            (Subject::Reservation(id, which), Holder::Ordinal { id: of, ordinal, .. }) => {
-                id.includes(of) && which.is_none_or(|which| which == *ordinal)
-            }
+            (
+                Subject::Reservation(id, which),
+                Holder::Ordinal {
+                    id: of, ordinal, ..
+                },
+            ) => id.includes(of) && which.is_none_or(|which| which == *ordinal),
             (Subject::Pod(namespace, name), Holder::Pod { pod, .. }) => {
                 *namespace == pod.namespace && *name == pod.name
             }

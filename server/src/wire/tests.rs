@@ -34,7 +34,11 @@ mod any_action {
 
     fn address() -> BoxedStrategy<IpAddr> {
         let v6 = any::<u128>().prop_map(|number| Ipv6Addr::from(number | 1 << 127));
-        prop_oneof![any::<u32>().prop_map(|number| Ipv4Addr::from(number).into()), v6.prop_map(IpAddr::V6)].boxed()
+        prop_oneof![
+            any::<u32>().prop_map(|number| Ipv4Addr::from(number).into()),
+            v6.prop_map(IpAddr::V6)
+        ]
+        .boxed()
     }
 
     fn pool_kind() -> BoxedStrategy<PoolKind> {
@@ -42,11 +46,15 @@ mod any_action {
     }
 
     fn pool() -> BoxedStrategy<PoolId> {
-        (pool_kind(), name()).prop_map(|(kind, name)| PoolId { kind, name }).boxed()
+        (pool_kind(), name())
+            .prop_map(|(kind, name)| PoolId { kind, name })
+            .boxed()
     }
 
     fn set() -> BoxedStrategy<StatefulSetId> {
-        (name(), name()).prop_map(|(namespace, name)| StatefulSetId { namespace, name }).boxed()
+        (name(), name())
+            .prop_map(|(namespace, name)| StatefulSetId { namespace, name })
+            .boxed()
     }
 
     fn object() -> BoxedStrategy<ObjectId> {
@@ -76,28 +84,75 @@ mod any_action {
             (written(), written()).prop_map(|(start, end)| RangeSpec::StartEnd(start, end)),
         ];
         let subnet = (text(), any::<(u32, Option<u32>)>());
-        let subnet = subnet.prop_map(|(gateway, (prefix_length, vlan))| Subnet { gateway, prefix_length, vlan });
-        let operators = vec![Operator::In, Operator::NotIn, Operator::Exists, Operator::DoesNotExist];
+        let subnet = subnet.prop_map(|(gateway, (prefix_length, vlan))| Subnet {
+            gateway,
+            prefix_length,
+            vlan,
+        });
+        let operators = vec![
+            Operator::In,
+            Operator::NotIn,
+            Operator::Exists,
+            Operator::DoesNotExist,
+        ];
         let requirement = (text(), select(operators), vec(text(), 0..3));
-        let requirement = requirement.prop_map(|(key, operator, values)| Requirement { key, operator, values });
+        let requirement = requirement.prop_map(|(key, operator, values)| Requirement {
+            key,
+            operator,
+            values,
+        });
         let selector = (labels(), vec(requirement, 0..3));
-        let selector =
-            selector.prop_map(|(match_labels, match_expressions)| Selector { match_labels, match_expressions }).boxed();
+        let selector = selector
+            .prop_map(|(match_labels, match_expressions)| Selector {
+                match_labels,
+                match_expressions,
+            })
+            .boxed();
         let tenants = (selector.clone(), any::<Option<u32>>());
         let tenants = tenants.prop_map(|(namespaces, quota)| Tenants { namespaces, quota });
-        (pool(), uid(), vec(range, 0..3), of(subnet), selector, (millis(), any::<bool>()), tenants)
-            .prop_map(|(pool, uid, ranges, subnet, node_selector, (cool_down, strict), tenants)| {
-                Action::PutPool(PutPool { pool, uid, ranges, subnet, node_selector, cool_down, strict, tenants })
-            })
+        (
+            pool(),
+            uid(),
+            vec(range, 0..3),
+            of(subnet),
+            selector,
+            (millis(), any::<bool>()),
+            tenants,
+        )
+            .prop_map(
+                |(pool, uid, ranges, subnet, node_selector, (cool_down, strict), tenants)| {
+                    Action::PutPool(PutPool {
+                        pool,
+                        uid,
+                        ranges,
+                        subnet,
+                        node_selector,
+                        cool_down,
+                        strict,
+                        tenants,
+                    })
+                },
+            )
             .boxed()
     }
 
     fn reserve() -> BoxedStrategy<Action> {
-        let rule =
-            || prop_oneof![Just(Retention::Retain), Just(Retention::Release), millis().prop_map(Retention::After)];
+        let rule = || {
+            prop_oneof![
+                Just(Retention::Retain),
+                Just(Retention::Release),
+                millis().prop_map(Retention::After)
+            ]
+        };
         let contiguity = select(vec![Contiguity::Required, Contiguity::Preferred]);
         let rules = (contiguity, rule(), rule());
-        let spec = (any::<(u32, u32, u32, bool)>(), vec(name(), 0..3), vec(address(), 0..3), rules, labels());
+        let spec = (
+            any::<(u32, u32, u32, bool)>(),
+            vec(name(), 0..3),
+            vec(address(), 0..3),
+            rules,
+            labels(),
+        );
         let spec = spec.prop_map(|(numbers, pools, fixed, rules, namespace_labels)| {
             let (start, replicas, headroom, rolled_out) = numbers;
             let (contiguity, when_scaled, when_deleted) = rules;
@@ -114,49 +169,117 @@ mod any_action {
                 namespace_labels,
             }
         });
-        (set(), uid(), spec).prop_map(|(id, uid, spec)| Action::Reserve(Reserve { id, uid, spec })).boxed()
+        (set(), uid(), spec)
+            .prop_map(|(id, uid, spec)| Action::Reserve(Reserve { id, uid, spec }))
+            .boxed()
     }
 
     fn grant() -> BoxedStrategy<Action> {
         let named = (name(), uid()).prop_map(|(name, uid)| Owner::Named { name, uid });
-        let pod = (name(), name(), uid(), of(name()), of(name()), of((set(), any::<u32>())), labels());
-        let pod = pod.prop_map(|(namespace, name, uid, container_id, interface, ordinal, namespace_labels)| {
-            Owner::Pod(PodOwner { namespace, name, uid, container_id, interface, ordinal, namespace_labels })
-        });
-        (prop_oneof![named, pod], pool_kind(), vec(name(), 0..3), vec(address(), 0..3))
-            .prop_map(|(owner, kind, pools, addresses)| Action::Grant(Grant { owner, kind, pools, addresses }))
+        let pod = (
+            name(),
+            name(),
+            uid(),
+            of(name()),
+            of(name()),
+            of((set(), any::<u32>())),
+            labels(),
+        );
+        let pod = pod.prop_map(
+            |(namespace, name, uid, container_id, interface, ordinal, namespace_labels)| {
+                Owner::Pod(PodOwner {
+                    namespace,
+                    name,
+                    uid,
+                    container_id,
+                    interface,
+                    ordinal,
+                    namespace_labels,
+                })
+            },
+        );
+        (
+            prop_oneof![named, pod],
+            pool_kind(),
+            vec(name(), 0..3),
+            vec(address(), 0..3),
+        )
+            .prop_map(|(owner, kind, pools, addresses)| {
+                Action::Grant(Grant {
+                    owner,
+                    kind,
+                    pools,
+                    addresses,
+                })
+            })
             .boxed()
     }
 
     fn put_egress() -> BoxedStrategy<Action> {
-        let item = (of(name()), of(address())).prop_map(|(pool, address)| EgressItem { pool, address });
-        (name(), uid(), any::<(Option<i64>, bool, bool)>(), vec(item, 0..3), text())
+        let item =
+            (of(name()), of(address())).prop_map(|(pool, address)| EgressItem { pool, address });
+        (
+            name(),
+            uid(),
+            any::<(Option<i64>, bool, bool)>(),
+            vec(item, 0..3),
+            text(),
+        )
             .prop_map(|(name, uid, (created, plural, is_zonal), items, rest)| {
-                let put = PutEgress { name, uid, created, plural, items, rest };
-                if is_zonal { Action::Extended(Extended::ZonalEgress(put)) } else { Action::PutEgress(put) }
+                let put = PutEgress {
+                    name,
+                    uid,
+                    created,
+                    plural,
+                    items,
+                    rest,
+                };
+                if is_zonal {
+                    Action::Extended(Extended::ZonalEgress(put))
+                } else {
+                    Action::PutEgress(put)
+                }
             })
             .boxed()
     }
 
     fn put_settings() -> BoxedStrategy<Action> {
-        let policy = of(select(vec![Policy::Sticky, Policy::Spread, Policy::ConsistentHash]));
-        let numbers = any::<(Option<u32>, Option<u32>, Option<u32>, Option<u32>, Option<u32>)>();
-        (policy, any::<(Option<u64>, bool)>(), (of(millis()), of(millis())), numbers)
-            .prop_map(|(policy, (history_rows, force), (history_age, lost_pod_age), numbers)| {
-                let (default_capacity, max_replicas, unready_share, entry_changes, rules_hold) = numbers;
-                Action::PutSettings(PutSettings {
-                    policy,
-                    default_capacity,
-                    history_rows,
-                    history_age,
-                    max_replicas,
-                    unready_share,
-                    entry_changes,
-                    rules_hold,
-                    lost_pod_age,
-                    force,
-                })
-            })
+        let policy = of(select(vec![
+            Policy::Sticky,
+            Policy::Spread,
+            Policy::ConsistentHash,
+        ]));
+        let numbers = any::<(
+            Option<u32>,
+            Option<u32>,
+            Option<u32>,
+            Option<u32>,
+            Option<u32>,
+        )>();
+        (
+            policy,
+            any::<(Option<u64>, bool)>(),
+            (of(millis()), of(millis())),
+            numbers,
+        )
+            .prop_map(
+                |(policy, (history_rows, force), (history_age, lost_pod_age), numbers)| {
+                    let (default_capacity, max_replicas, unready_share, entry_changes, rules_hold) =
+                        numbers;
+                    Action::PutSettings(PutSettings {
+                        policy,
+                        default_capacity,
+                        history_rows,
+                        history_age,
+                        max_replicas,
+                        unready_share,
+                        entry_changes,
+                        rules_hold,
+                        lost_pod_age,
+                        force,
+                    })
+                },
+            )
             .boxed()
     }
 
@@ -167,9 +290,17 @@ mod any_action {
         ];
         let release = (owner, uid(), any::<Option<u64>>());
         let gone = (object(), uid(), any::<u64>());
-        let gone = gone.prop_map(|(object, uid, unchanged_since)| Gone { object, uid, unchanged_since });
+        let gone = gone.prop_map(|(object, uid, unchanged_since)| Gone {
+            object,
+            uid,
+            unchanged_since,
+        });
         prop_oneof![
-            release.prop_map(|(owner, uid, revision)| Action::ReleaseGrant(ReleaseGrant { owner, uid, revision })),
+            release.prop_map(|(owner, uid, revision)| Action::ReleaseGrant(ReleaseGrant {
+                owner,
+                uid,
+                revision
+            })),
             (name(), any::<bool>()).prop_map(|(node, force)| Action::Drain(Drain { node, force })),
             name().prop_map(|node| Action::Undrain(Undrain { node })),
             name().prop_map(|node| Action::Fence(Fence { node })),
@@ -180,8 +311,10 @@ mod any_action {
                 address,
                 node
             })),
-            (name(), of(address())).prop_map(|(egress, address)| Action::Unpin(Unpin { egress, address })),
-            any::<(u32, Option<u64>)>().prop_map(|(max_moves, at)| Action::Rebalance(Rebalance { max_moves, at })),
+            (name(), of(address()))
+                .prop_map(|(egress, address)| Action::Unpin(Unpin { egress, address })),
+            any::<(u32, Option<u64>)>()
+                .prop_map(|(max_moves, at)| Action::Rebalance(Rebalance { max_moves, at })),
             gone.prop_map(|gone| Action::Sweep(Sweep { gone: vec![gone] })),
         ]
         .boxed()
@@ -190,8 +323,10 @@ mod any_action {
     fn end() -> BoxedStrategy<Action> {
         prop_oneof![
             (pool(), uid()).prop_map(|(pool, uid)| Action::DeletePool(DeletePool { pool, uid })),
-            (set(), uid()).prop_map(|(id, uid)| Action::ReleaseReservation(ReleaseReservation { id, uid })),
-            (name(), uid()).prop_map(|(name, uid)| Action::DeleteEgress(DeleteEgress { name, uid })),
+            (set(), uid())
+                .prop_map(|(id, uid)| Action::ReleaseReservation(ReleaseReservation { id, uid })),
+            (name(), uid())
+                .prop_map(|(name, uid)| Action::DeleteEgress(DeleteEgress { name, uid })),
             (name(), uid()).prop_map(|(name, uid)| Action::DeleteNode(DeleteNode { name, uid })),
         ]
         .boxed()
@@ -199,11 +334,34 @@ mod any_action {
 
     pub fn strategy() -> BoxedStrategy<Action> {
         let kubelet = select(vec![Kubelet::Ready, Kubelet::Silent, Kubelet::OutOfService]);
-        let put_node = (name(), uid(), labels(), any::<(bool, Option<i64>)>(), kubelet);
+        let put_node = (
+            name(),
+            uid(),
+            labels(),
+            any::<(bool, Option<i64>)>(),
+            kubelet,
+        );
         let put_node = put_node.prop_map(|(name, uid, labels, (ready, capacity), kubelet)| {
-            Action::PutNode(PutNode { name, uid, labels, ready, capacity, kubelet })
+            Action::PutNode(PutNode {
+                name,
+                uid,
+                labels,
+                ready,
+                capacity,
+                kubelet,
+            })
         });
-        prop_oneof![put_pool(), reserve(), grant(), put_egress(), put_node, put_settings(), operation(), end()].boxed()
+        prop_oneof![
+            put_pool(),
+            reserve(),
+            grant(),
+            put_egress(),
+            put_node,
+            put_settings(),
+            operation(),
+            end()
+        ]
+        .boxed()
     }
 }
 
@@ -212,7 +370,10 @@ fn read(bytes: &[u8]) {
     if let Ok(message) = v1::Command::decode(bytes)
         && let Err(invalid) = Action::from_message(message)
     {
-        assert!(!invalid.field.is_empty() && !invalid.allowed.is_empty(), "{invalid:?}");
+        assert!(
+            !invalid.field.is_empty() && !invalid.allowed.is_empty(),
+            "{invalid:?}"
+        );
         assert!(invalid.value.len() <= VALUE_MAX);
     }
 }
@@ -244,11 +405,18 @@ proptest! {
 }
 
 fn invalid(field: &str, value: &str, allowed: &str) -> Invalid {
-    Invalid { field: field.to_owned(), value: value.to_owned(), allowed: allowed.to_owned() }
+    Invalid {
+        field: field.to_owned(),
+        value: value.to_owned(),
+        allowed: allowed.to_owned(),
+    }
 }
 
 fn refused(action: v1::command::Action) -> Invalid {
-    Action::from_message(v1::Command { action: Some(action) }).expect_err("it is not allowed")
+    Action::from_message(v1::Command {
+        action: Some(action),
+    })
+    .expect_err("it is not allowed")
 }
 
 #[test]
@@ -259,41 +427,81 @@ fn a_command_without_an_action_is_named() {
 
 #[test]
 fn an_unknown_word_is_named_by_path() {
-    let pool = v1::Reference { kind: "Pool".into(), name: "p".into(), ..v1::Reference::default() };
-    let put = v1::PutPool { pool: Some(pool), ..v1::PutPool::default() };
+    let pool = v1::Reference {
+        kind: "Pool".into(),
+        name: "p".into(),
+        ..v1::Reference::default()
+    };
+    let put = v1::PutPool {
+        pool: Some(pool),
+        ..v1::PutPool::default()
+    };
     let refused = refused(v1::command::Action::PutPool(put));
-    assert_eq!(refused, invalid("put_pool.pool.kind", "Pool", "IPPool, ExternalIPPool"));
+    assert_eq!(
+        refused,
+        invalid("put_pool.pool.kind", "Pool", "IPPool, ExternalIPPool")
+    );
 }
 
 #[test]
 fn an_address_that_does_not_parse_is_named_by_path() {
     let grant = v1::Grant {
-        owner: Some(v1::Owner { name: "vm".into(), ..v1::Owner::default() }),
+        owner: Some(v1::Owner {
+            name: "vm".into(),
+            ..v1::Owner::default()
+        }),
         kind: "IPPool".into(),
         pools: vec!["p".into()],
         addresses: vec!["10.0.0.1".into(), "10.0.0.256".into()],
     };
     let refused = refused(v1::command::Action::Grant(grant));
-    assert_eq!(refused, invalid("grant.addresses[1]", "10.0.0.256", "an IPv4 or IPv6 address"));
+    assert_eq!(
+        refused,
+        invalid(
+            "grant.addresses[1]",
+            "10.0.0.256",
+            "an IPv4 or IPv6 address"
+        )
+    );
 }
 
 #[test]
 fn a_range_is_either_a_cidr_or_start_and_end() {
-    let both = v1::RangeSpec { cidr: "10.0.0.0/24".into(), start: "10.0.0.1".into(), end: String::new() };
+    let both = v1::RangeSpec {
+        cidr: "10.0.0.0/24".into(),
+        start: "10.0.0.1".into(),
+        end: String::new(),
+    };
     let read = RangeSpec::from_message(both);
-    assert_eq!(read, Err(invalid("cidr", "10.0.0.0/24", "either cidr, or start and end")));
+    assert_eq!(
+        read,
+        Err(invalid(
+            "cidr",
+            "10.0.0.0/24",
+            "either cidr, or start and end"
+        ))
+    );
 }
 
 #[test]
 fn names_are_bounded() {
     let drain = |node: String| {
         let action = v1::command::Action::Drain(v1::Drain { node, force: false });
-        Action::from_message(v1::Command { action: Some(action) })
+        Action::from_message(v1::Command {
+            action: Some(action),
+        })
     };
     assert!(drain("n".repeat(253)).is_ok());
     for refused in ["n".repeat(254), String::new(), "a\nb".to_owned()] {
         let read = drain(refused.clone());
-        assert_eq!(read, Err(invalid("drain.node", &refused, "1 to 253 bytes without control characters")));
+        assert_eq!(
+            read,
+            Err(invalid(
+                "drain.node",
+                &refused,
+                "1 to 253 bytes without control characters"
+            ))
+        );
     }
 }
 
@@ -307,11 +515,18 @@ fn a_long_value_is_cut_at_a_character() {
 
 #[test]
 fn sources_are_known_words() {
-    for source in [Source::Kubernetes, Source::Api, Source::Manifests("dev".into())] {
+    for source in [
+        Source::Kubernetes,
+        Source::Api,
+        Source::Manifests("dev".into()),
+    ] {
         assert_eq!(Source::from_message(source.to_message()), Ok(source));
     }
     for refused in ["", "Api", "manifests", "manifests:", "kubernetes "] {
         let read = Source::from_message(refused.to_owned());
-        assert_eq!(read.map_err(|invalid| invalid.value), Err(refused.to_owned()));
+        assert_eq!(
+            read.map_err(|invalid| invalid.value),
+            Err(refused.to_owned())
+        );
     }
 }

@@ -17,7 +17,8 @@ pub const COUNT_MAX: u64 = (1 << 53) - 1;
 /// Formats `count` consecutive addresses as a range.
 pub fn run(first: IpAddr, count: u32) -> String {
     let last = address::offset(first, u128::from(count.max(1) - 1));
-    last.and_then(|last| Range::new(first, last)).map_or_else(|| first.to_string(), Range::brief)
+    last.and_then(|last| Range::new(first, last))
+        .map_or_else(|| first.to_string(), Range::brief)
 }
 
 /// Caps a number of addresses at [`COUNT_MAX`].
@@ -50,7 +51,11 @@ pub fn phases(phase: &str, lanes: &[v1::LaneStatus]) -> String {
     if lanes.iter().all(|lane| lane.phase == phase) {
         return phase.to_owned();
     }
-    lanes.iter().map(|lane| format!("{} {}", lane.name, lane.phase)).collect::<Vec<_>>().join(", ")
+    lanes
+        .iter()
+        .map(|lane| format!("{} {}", lane.name, lane.phase))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// An object's kind, and its name as `name` or `namespace/name`.
@@ -59,8 +64,20 @@ pub fn kind_and_name(object: &ObjectId) -> (String, String) {
         let (kind, name) = id.owner_kind_and_name();
         return (kind.to_owned(), name);
     }
-    let v1::Reference { kind, namespace, name, .. } = object.to_message();
-    (kind, if namespace.is_empty() { name } else { format!("{namespace}/{name}") })
+    let v1::Reference {
+        kind,
+        namespace,
+        name,
+        ..
+    } = object.to_message();
+    (
+        kind,
+        if namespace.is_empty() {
+            name
+        } else {
+            format!("{namespace}/{name}")
+        },
+    )
 }
 
 /// Abbreviates a container ID, as `crictl pods` does.
@@ -70,8 +87,17 @@ pub fn short_id(container: &str) -> String {
 
 /// Describes an attachment: `Pod shop/kafka-0 on Node a (eth0 of container 0123456789abc)`.
 pub fn interface_of(pod: &PodRef, id: &AttachmentId) -> String {
-    let AttachmentId { node, container, interface } = id;
-    format!("Pod {}/{} on Node {node} ({interface} of container {})", pod.namespace, pod.name, short_id(container))
+    let AttachmentId {
+        node,
+        container,
+        interface,
+    } = id;
+    format!(
+        "Pod {}/{} on Node {node} ({interface} of container {})",
+        pod.namespace,
+        pod.name,
+        short_id(container)
+    )
 }
 
 #[cfg(test)]
@@ -80,27 +106,44 @@ mod tests {
 
     #[test]
     fn work_queues_are_named_if_their_phases_differ() {
-        let lane = |name: &str, phase: &str| v1::LaneStatus { name: name.to_owned(), phase: phase.to_owned() };
+        let lane = |name: &str, phase: &str| v1::LaneStatus {
+            name: name.to_owned(),
+            phase: phase.to_owned(),
+        };
         let lanes = [lane("placement", "working"), lane("addresses", "listing")];
-        assert_eq!(phases("listing", &lanes), "placement working, addresses listing");
+        assert_eq!(
+            phases("listing", &lanes),
+            "placement working, addresses listing"
+        );
         assert_eq!(phases("listing", &lanes[1..]), "listing");
         assert_eq!(phases("checking", &[]), "checking");
     }
 
     #[test]
     fn consecutive_addresses_are_formatted_as_a_range() {
-        assert_eq!(run("10.0.0.1".parse().expect("an address"), 3), "10.0.0.1-3");
+        assert_eq!(
+            run("10.0.0.1".parse().expect("an address"), 3),
+            "10.0.0.1-3"
+        );
         assert_eq!(run("10.0.0.1".parse().expect("an address"), 1), "10.0.0.1");
     }
 
     #[test]
     fn a_count_is_capped_at_the_largest_exact_json_integer() {
-        assert_eq!([0, 7, 1 << 53, u128::MAX].map(count), [0, 7, COUNT_MAX, COUNT_MAX]);
+        assert_eq!(
+            [0, 7, 1 << 53, u128::MAX].map(count),
+            [0, 7, COUNT_MAX, COUNT_MAX]
+        );
     }
 
     #[test]
     fn a_retention_rule_is_formatted_as_its_annotation() {
-        let shown = [Retention::Retain, Retention::Release, Retention::After(604_800_000)].map(retention);
+        let shown = [
+            Retention::Retain,
+            Retention::Release,
+            Retention::After(604_800_000),
+        ]
+        .map(retention);
         assert_eq!(shown, ["retain", "release", "7d"]);
     }
 }

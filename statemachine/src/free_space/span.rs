@@ -46,7 +46,9 @@ struct Tail {
 /// Two spans are equal if their addresses are. Which layers were made already does not count.
 impl PartialEq for Span {
     fn eq(&self, other: &Span) -> bool {
-        let layers = |span: &Span| Pass::ALL.map(|pass| span.allocatable_in_pass(pass).runs().collect::<Vec<_>>());
+        let layers = |span: &Span| {
+            Pass::ALL.map(|pass| span.allocatable_in_pass(pass).runs().collect::<Vec<_>>())
+        };
         self.range == other.range
             && self.withheld.runs().eq(other.withheld.runs())
             && self.idle.runs().eq(other.idle.runs())
@@ -94,7 +96,9 @@ impl Span {
     }
 
     fn non_cooling(&self) -> &RunSet {
-        self.non_cooling.as_ref().unwrap_or_else(|| self.non_leaving())
+        self.non_cooling
+            .as_ref()
+            .unwrap_or_else(|| self.non_leaving())
     }
 
     /// The addresses that a pass may take.
@@ -116,7 +120,9 @@ impl Span {
         }
         let own_headroom: Vec<(u128, u128)> = if pass == Pass::Clear {
             let inside = own.tails.iter().filter(|last| self.range.contains(**last));
-            inside.filter_map(|last| self.headroom_after(number(*last))).collect()
+            inside
+                .filter_map(|last| self.headroom_after(number(*last)))
+                .collect()
         } else {
             Vec::new()
         };
@@ -126,7 +132,12 @@ impl Span {
             .filter(|address| self.range.contains(**address))
             .map(|address| number(*address))
             .filter(|x| self.non_leaving().contains(*x))
-            .filter(|x| pass == Pass::Headroom || self.headroom_owner(*x).is_none_or(|of| own.headroom_of == Some(of)))
+            .filter(|x| {
+                pass == Pass::Headroom
+                    || self
+                        .headroom_owner(*x)
+                        .is_none_or(|of| own.headroom_of == Some(of))
+            })
             .collect();
         if own_headroom.is_empty() && cooled.is_empty() {
             return Cow::Borrowed(layer);
@@ -146,7 +157,14 @@ impl Span {
         if !self.free.remove(x, x) && !self.idle.remove(x, x) {
             return false;
         }
-        for layer in [&mut self.non_leaving, &mut self.non_cooling, &mut self.clear].into_iter().flatten() {
+        for layer in [
+            &mut self.non_leaving,
+            &mut self.non_cooling,
+            &mut self.clear,
+        ]
+        .into_iter()
+        .flatten()
+        {
             layer.remove(x, x);
         }
         if let Some(last) = self.find_covering_tail(x) {
@@ -198,7 +216,9 @@ impl Span {
     pub(super) fn start_cooling(&mut self, x: u128) {
         self.cooling.insert(x, x);
         let below = self.non_leaving.as_ref().unwrap_or(&self.free);
-        self.non_cooling.get_or_insert_with(|| below.clone()).remove(x, x);
+        self.non_cooling
+            .get_or_insert_with(|| below.clone())
+            .remove(x, x);
         if let Some(layer) = &mut self.clear {
             layer.remove(x, x);
         }
@@ -248,7 +268,11 @@ impl Span {
 
     /// Like `set_withheld` for one address, in logarithmic time.
     pub(super) fn set_address_withheld(&mut self, x: u128, is_withheld: bool) -> bool {
-        let is_changed = if is_withheld { self.withheld.insert(x, x) } else { self.withheld.remove(x, x) };
+        let is_changed = if is_withheld {
+            self.withheld.insert(x, x)
+        } else {
+            self.withheld.remove(x, x)
+        };
         if is_withheld && self.free.contains(x) {
             self.hold(x);
             self.idle.insert(x, x);
@@ -272,13 +296,21 @@ impl Span {
         for (last, tail) in self.tails.iter().filter(|(_, tail)| tail.marked > 0) {
             clear.remove(last + 1, last + tail.marked);
         }
-        (self.non_leaving, self.non_cooling, self.clear) = (Some(non_leaving), Some(non_cooling), Some(clear));
+        (self.non_leaving, self.non_cooling, self.clear) =
+            (Some(non_leaving), Some(non_cooling), Some(clear));
     }
 
     pub(super) fn set_tail(&mut self, last: u128, owner: &StatefulSetId, want: u32) {
         self.clear_headroom(last);
         if want > 0 {
-            self.tails.insert(last, Tail { owner: owner.clone(), want, marked: 0 });
+            self.tails.insert(
+                last,
+                Tail {
+                    owner: owner.clone(),
+                    want,
+                    marked: 0,
+                },
+            );
             self.update_headroom(last);
         } else {
             self.tails.remove(&last);
@@ -298,7 +330,8 @@ impl Span {
     /// The tail in whose headroom an address lies. Headroom never reaches beyond an address that is held.
     fn find_covering_tail(&self, x: u128) -> Option<u128> {
         let mut before = self.tails.range(..x).rev();
-        let (last, tail) = before.find(|(last, tail)| tail.marked > 0 || !self.free.contains(**last))?;
+        let (last, tail) =
+            before.find(|(last, tail)| tail.marked > 0 || !self.free.contains(**last))?;
         (last + tail.marked >= x).then_some(*last)
     }
 
@@ -308,19 +341,29 @@ impl Span {
     }
 
     pub(super) fn is_available_after(&self, last: u128, count: u128) -> bool {
-        let own = self.tails.get(&last).map_or(0, |tail| tail.marked).min(count);
+        let own = self
+            .tails
+            .get(&last)
+            .map_or(0, |tail| tail.marked)
+            .min(count);
         let in_layer = |layer: &RunSet, from: u128, count: u128| {
             let to = from.checked_add(count);
             let run = from.checked_add(1).and_then(|next| layer.run_at(next));
             count == 0 || run.zip(to).is_some_and(|((_, end), to)| end >= to)
         };
         in_layer(self.non_cooling(), last, own)
-            && in_layer(self.allocatable_in_pass(Pass::Clear), last + own, count - own)
+            && in_layer(
+                self.allocatable_in_pass(Pass::Clear),
+                last + own,
+                count - own,
+            )
     }
 
     /// Recomputes the headroom after a tail: the addresses wanted, up to the next held one.
     fn update_headroom(&mut self, last: u128) {
-        let Some(tail) = self.tails.get(&last) else { return };
+        let Some(tail) = self.tails.get(&last) else {
+            return;
+        };
         let (before, want) = (tail.marked, u128::from(tail.want));
         let free_behind = match last.checked_add(1).and_then(|next| self.free.run_at(next)) {
             Some((first, end)) if first == last + 1 => end - last,
@@ -328,8 +371,14 @@ impl Span {
         };
         let now = want.min(free_behind);
         if now > before {
-            let below = self.non_cooling.as_ref().or(self.non_leaving.as_ref()).unwrap_or(&self.free);
-            self.clear.get_or_insert_with(|| below.clone()).remove(last + before + 1, last + now);
+            let below = self
+                .non_cooling
+                .as_ref()
+                .or(self.non_leaving.as_ref())
+                .unwrap_or(&self.free);
+            self.clear
+                .get_or_insert_with(|| below.clone())
+                .remove(last + before + 1, last + now);
         }
         self.set_headroom_len(last, now);
         if now < before {

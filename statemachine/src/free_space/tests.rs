@@ -18,7 +18,10 @@ fn range(first: &str, last: &str) -> Range {
 }
 
 fn run(first: &str, count: u32) -> Run {
-    Run { first: ip(first), count }
+    Run {
+        first: ip(first),
+        count,
+    }
 }
 
 /// One flag of each kind an address, in the order of the ranges; everything by plain scans.
@@ -49,9 +52,22 @@ impl Flags {
 
 impl Naive {
     fn new(ranges: &[Range]) -> Naive {
-        let flags = |address| Flags { address, held: false, cooling: false, headroom: false, leaving: false };
-        let all = |range: &Range| (0..range.len()).map(|i| flags(offset(range.first(), i).expect("inside"))).collect();
-        Naive { ranges: ranges.iter().map(all).collect(), tails: BTreeMap::new() }
+        let flags = |address| Flags {
+            address,
+            held: false,
+            cooling: false,
+            headroom: false,
+            leaving: false,
+        };
+        let all = |range: &Range| {
+            (0..range.len())
+                .map(|i| flags(offset(range.first(), i).expect("inside")))
+                .collect()
+        };
+        Naive {
+            ranges: ranges.iter().map(all).collect(),
+            tails: BTreeMap::new(),
+        }
     }
 
     /// Headroom is what is free behind a held tail, up to the next address that is held.
@@ -60,13 +76,20 @@ impl Naive {
             let mut left = 0;
             for flags in range {
                 flags.headroom = !flags.held && left > 0;
-                left = if flags.held { self.tails.get(&flags.address).copied().unwrap_or(0) } else { left.max(1) - 1 };
+                left = if flags.held {
+                    self.tails.get(&flags.address).copied().unwrap_or(0)
+                } else {
+                    left.max(1) - 1
+                };
             }
         }
     }
 
     fn at(&mut self, address: IpAddr) -> Option<&mut Flags> {
-        self.ranges.iter_mut().flatten().find(|flags| flags.address == address)
+        self.ranges
+            .iter_mut()
+            .flatten()
+            .find(|flags| flags.address == address)
     }
 
     fn block(&self, pass: Pass, n: usize) -> Option<IpAddr> {
@@ -77,38 +100,74 @@ impl Naive {
 
     /// R4.25
     fn longest_cooled(&self, pass: Pass, n: usize) -> Option<Vec<IpAddr>> {
-        let open = || self.ranges.iter().flatten().filter(|flags| flags.open(pass));
+        let open = || {
+            self.ranges
+                .iter()
+                .flatten()
+                .filter(|flags| flags.open(pass))
+        };
         let mut chosen: Vec<&Flags> = open().collect();
         let key = |flags: &&Flags| flags.cooling.then(|| (since(flags.address), flags.address));
         chosen.sort_by_key(key);
-        let chosen: Vec<IpAddr> = chosen.into_iter().take(n).map(|flags| flags.address).collect();
-        let in_order = open().map(|flags| flags.address).filter(|address| chosen.contains(address));
+        let chosen: Vec<IpAddr> = chosen
+            .into_iter()
+            .take(n)
+            .map(|flags| flags.address)
+            .collect();
+        let in_order = open()
+            .map(|flags| flags.address)
+            .filter(|address| chosen.contains(address));
         (chosen.len() == n).then(|| in_order.collect())
     }
 
-    fn search(&self, pass: Pass, n: usize, headroom: usize, contiguity: Contiguity) -> Option<Vec<IpAddr>> {
+    fn search(
+        &self,
+        pass: Pass,
+        n: usize,
+        headroom: usize,
+        contiguity: Contiguity,
+    ) -> Option<Vec<IpAddr>> {
         if pass >= Pass::Cooling && n == 1 {
             return self.longest_cooled(pass, n);
         }
-        let roomy = if pass == Pass::Clear { self.block(pass, n + headroom) } else { None };
+        let roomy = if pass == Pass::Clear {
+            self.block(pass, n + headroom)
+        } else {
+            None
+        };
         if let Some(first) = roomy.or_else(|| self.block(pass, n)) {
-            return Some((0..n as u128).map(|i| offset(first, i).expect("inside")).collect());
+            return Some(
+                (0..n as u128)
+                    .map(|i| offset(first, i).expect("inside"))
+                    .collect(),
+            );
         }
         if pass >= Pass::Cooling && contiguity == Contiguity::Preferred {
             return self.longest_cooled(pass, n);
         }
-        let open = self.ranges.iter().flatten().filter(|flags| flags.open(pass));
+        let open = self
+            .ranges
+            .iter()
+            .flatten()
+            .filter(|flags| flags.open(pass));
         let lowest: Vec<IpAddr> = open.take(n).map(|flags| flags.address).collect();
         (contiguity == Contiguity::Preferred && lowest.len() == n).then_some(lowest)
     }
 
     fn longest(&self, pass: Pass) -> u128 {
-        let runs = self.ranges.iter().flat_map(|range| range.split(|flags| !flags.open(pass)));
+        let runs = self
+            .ranges
+            .iter()
+            .flat_map(|range| range.split(|flags| !flags.open(pass)));
         runs.map(|run| run.len() as u128).max().unwrap_or(0)
     }
 
     fn open(&self, pass: Pass) -> u128 {
-        self.ranges.iter().flatten().filter(|flags| flags.open(pass)).count() as u128
+        self.ranges
+            .iter()
+            .flatten()
+            .filter(|flags| flags.open(pass))
+            .count() as u128
     }
 }
 
@@ -119,8 +178,11 @@ fn since(address: IpAddr) -> Millis {
 }
 
 fn listed(runs: &[Run]) -> Vec<IpAddr> {
-    let each =
-        |run: &Run| (0..u128::from(run.count)).map(|i| offset(run.first, i).expect("inside")).collect::<Vec<_>>();
+    let each = |run: &Run| {
+        (0..u128::from(run.count))
+            .map(|i| offset(run.first, i).expect("inside"))
+            .collect::<Vec<_>>()
+    };
     runs.iter().flat_map(each).collect()
 }
 
@@ -136,7 +198,11 @@ enum Step {
 }
 
 /// Addresses of the tests: 64 from here on, of which the pools leave some out.
-const FIRST: [&str; 3] = ["10.0.0.0", "2001:db8::ffff:ffff:ffff:ffe0", "255.255.255.192"];
+const FIRST: [&str; 3] = [
+    "10.0.0.0",
+    "2001:db8::ffff:ffff:ffff:ffe0",
+    "255.255.255.192",
+];
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let at = || 0u128..64;
@@ -159,24 +225,41 @@ fn ranges_of(base: IpAddr) -> Vec<Range> {
     vec![range(30, 50), range(2, 20), range(51, 63)]
 }
 
-fn do_both(space: &mut FreeSpace, naive: &mut Naive, base: IpAddr, step: &Step) -> Result<(), TestCaseError> {
+fn do_both(
+    space: &mut FreeSpace,
+    naive: &mut Naive,
+    base: IpAddr,
+    step: &Step,
+) -> Result<(), TestCaseError> {
     let address = |n: u128| offset(base, n.min(63)).expect("inside the family");
     match *step {
         Step::Hold(at) => {
             let flags = naive.at(address(at)).filter(|flags| !flags.held);
-            prop_assert_eq!(space.hold(address(at)), flags.map(|flags| flags.held = true).is_some());
+            prop_assert_eq!(
+                space.hold(address(at)),
+                flags.map(|flags| flags.held = true).is_some()
+            );
         }
         Step::Release(at) => {
             let flags = naive.at(address(at)).filter(|flags| flags.held);
-            prop_assert_eq!(space.release(address(at)), flags.map(|flags| flags.held = false).is_some());
+            prop_assert_eq!(
+                space.release(address(at)),
+                flags.map(|flags| flags.held = false).is_some()
+            );
         }
         Step::Cool(at) => {
             space.cool(address(at), since(address(at)));
-            naive.at(address(at)).into_iter().for_each(|flags| flags.cooling = true);
+            naive
+                .at(address(at))
+                .into_iter()
+                .for_each(|flags| flags.cooling = true);
         }
         Step::Uncool(at) => {
             space.end_cooling(address(at), since(address(at)));
-            naive.at(address(at)).into_iter().for_each(|flags| flags.cooling = false);
+            naive
+                .at(address(at))
+                .into_iter()
+                .for_each(|flags| flags.cooling = false);
         }
         Step::Tail(at, want) => {
             space.set_tail(address(at), &owner(at), want);
@@ -200,25 +283,68 @@ fn do_both(space: &mut FreeSpace, naive: &mut Naive, base: IpAddr, step: &Step) 
 }
 
 fn owner(n: u128) -> StatefulSetId {
-    StatefulSetId { namespace: "n".into(), name: format!("s-{n}").into() }
+    StatefulSetId {
+        namespace: "n".into(),
+        name: format!("s-{n}").into(),
+    }
 }
 
 fn compare(space: &FreeSpace, naive: &Naive) -> Result<(), TestCaseError> {
-    let held = naive.ranges.iter().flatten().filter(|flags| flags.held).count() as u128;
+    let held = naive
+        .ranges
+        .iter()
+        .flatten()
+        .filter(|flags| flags.held)
+        .count() as u128;
     prop_assert_eq!(space.used(), held);
     prop_assert_eq!(space.free(), space.total() - held);
-    let count = |what: fn(&Flags) -> bool| naive.ranges.iter().flatten().filter(|flags| what(flags)).count() as u128;
-    prop_assert_eq!(space.held_leaving(), count(|flags| flags.leaving && flags.held));
-    prop_assert_eq!((space.cooling(), space.headroom()), (count(|flags| flags.cooling), count(|flags| flags.headroom)));
+    let count = |what: fn(&Flags) -> bool| {
+        naive
+            .ranges
+            .iter()
+            .flatten()
+            .filter(|flags| what(flags))
+            .count() as u128
+    };
+    prop_assert_eq!(
+        space.held_leaving(),
+        count(|flags| flags.leaving && flags.held)
+    );
+    prop_assert_eq!(
+        (space.cooling(), space.headroom()),
+        (count(|flags| flags.cooling), count(|flags| flags.headroom))
+    );
     prop_assert_eq!(space.largest_free_run(), naive.longest(Pass::Leaving));
     for pass in Pass::ALL {
         prop_assert_eq!(space.open(pass), naive.open(pass), "{:?}", pass);
-        prop_assert_eq!(space.largest_open_run(pass), naive.longest(pass), "{:?}", pass);
-        for (n, headroom) in [(1, 0), (1, 2), (2, 0), (3, 3), (5, 0), (9, 1), (14, 30), (40, 0)] {
+        prop_assert_eq!(
+            space.largest_open_run(pass),
+            naive.longest(pass),
+            "{:?}",
+            pass
+        );
+        for (n, headroom) in [
+            (1, 0),
+            (1, 2),
+            (2, 0),
+            (3, 3),
+            (5, 0),
+            (9, 1),
+            (14, 30),
+            (40, 0),
+        ] {
             for contiguity in [Contiguity::Required, Contiguity::Preferred] {
                 let found = space.search(pass, n, headroom, contiguity, Own::default());
                 let wanted = naive.search(pass, n as usize, headroom as usize, contiguity);
-                prop_assert_eq!(found.as_deref().map(listed), wanted, "{:?} {} {} {:?}", pass, n, headroom, contiguity);
+                prop_assert_eq!(
+                    found.as_deref().map(listed),
+                    wanted,
+                    "{:?} {} {} {:?}",
+                    pass,
+                    n,
+                    headroom,
+                    contiguity
+                );
             }
         }
     }
@@ -228,10 +354,21 @@ fn compare(space: &FreeSpace, naive: &Naive) -> Result<(), TestCaseError> {
             prop_assert_eq!(space.is_free(flags.address), !flags.held);
             prop_assert_eq!(space.is_cooling(flags.address), flags.cooling);
             prop_assert_eq!(space.is_leaving(flags.address), flags.leaving);
-            prop_assert_eq!(space.headroom_owner(flags.address).is_some(), flags.headroom, "{}", flags.address);
-            let behind = range[i + 1..].iter().take_while(|flags| flags.headroom).map(|flags| flags.address).last();
+            prop_assert_eq!(
+                space.headroom_owner(flags.address).is_some(),
+                flags.headroom,
+                "{}",
+                flags.address
+            );
+            let behind = range[i + 1..]
+                .iter()
+                .take_while(|flags| flags.headroom)
+                .map(|flags| flags.address)
+                .last();
             let own = flags.held && naive.tails.contains_key(&flags.address);
-            let behind = behind.filter(|_| own).and_then(|last| Range::new(range[i + 1].address, last));
+            let behind = behind
+                .filter(|_| own)
+                .and_then(|last| Range::new(range[i + 1].address, last));
             prop_assert_eq!(space.headroom_behind(flags.address), behind);
         }
     }
@@ -272,23 +409,39 @@ fn block(space: &FreeSpace, n: u32) -> Option<Vec<Run>> {
 /// R4.13, R4.14
 #[test]
 fn first_fit_is_the_lowest_block_in_the_order_of_the_ranges() {
-    let space = free_space(&[range("10.2.2.1", "10.2.2.254")], &["10.2.2.13", "10.2.2.30"]);
+    let space = free_space(
+        &[range("10.2.2.1", "10.2.2.254")],
+        &["10.2.2.13", "10.2.2.30"],
+    );
     assert_eq!(block(&space, 15), Some(vec![run("10.2.2.14", 15)]));
 
     let space = free_space(&[range("1.1.1.10", "1.1.1.20")], &["1.1.1.12", "1.1.1.16"]);
     assert_eq!(block(&space, 5), None);
     let scattered = vec![run("1.1.1.10", 2), run("1.1.1.13", 3)];
-    assert_eq!(space.search(Pass::Clear, 5, 0, Contiguity::Preferred, Own::default()), Some(scattered));
+    assert_eq!(
+        space.search(Pass::Clear, 5, 0, Contiguity::Preferred, Own::default()),
+        Some(scattered)
+    );
 
     let two = [range("1.1.1.10", "1.1.1.20"), range("2.2.2.10", "2.2.2.30")];
     let space = free_space(&two, &["1.1.1.15", "2.2.2.15", "2.2.2.16"]);
     assert_eq!(block(&space, 10), Some(vec![run("2.2.2.17", 10)]));
 
-    let three = [range("2001::2", "2001::5"), range("2001::10", "2001::12"), range("2001::20", "2001::29")];
-    assert_eq!(block(&free_space(&three, &[]), 10), Some(vec![run("2001::20", 10)]));
+    let three = [
+        range("2001::2", "2001::5"),
+        range("2001::10", "2001::12"),
+        range("2001::20", "2001::29"),
+    ];
+    assert_eq!(
+        block(&free_space(&three, &[]), 10),
+        Some(vec![run("2001::20", 10)])
+    );
 
     let external = [range("1.1.1.1", "1.1.1.2"), range("1.1.2.10", "1.1.2.20")];
-    assert_eq!(block(&free_space(&external, &["1.1.1.1", "1.1.1.2"]), 1), Some(vec![run("1.1.2.10", 1)]));
+    assert_eq!(
+        block(&free_space(&external, &["1.1.1.1", "1.1.1.2"]), 1),
+        Some(vec![run("1.1.2.10", 1)])
+    );
 }
 
 /// R4.14
@@ -297,7 +450,10 @@ fn a_small_pool_allocates_all_or_nothing() {
     let space = free_space(&[range("10.2.2.100", "10.2.2.110")], &[]);
     assert_eq!(space.total(), 11);
     assert_eq!(block(&space, 11), Some(vec![run("10.2.2.100", 11)]));
-    assert_eq!(space.search(Pass::Cooling, 20, 0, Contiguity::Preferred, Own::default()), None);
+    assert_eq!(
+        space.search(Pass::Cooling, 20, 0, Contiguity::Preferred, Own::default()),
+        None
+    );
     assert_eq!(block(&space, 0), Some(vec![]));
 }
 
@@ -305,26 +461,41 @@ fn a_small_pool_allocates_all_or_nothing() {
 #[test]
 fn wanted_headroom_moves_a_block_only_in_the_first_pass() {
     let space = free_space(&[range("10.0.0.1", "10.0.0.20")], &["10.0.0.6"]);
-    assert_eq!(space.search(Pass::Clear, 4, 2, Contiguity::Required, Own::default()), Some(vec![run("10.0.0.7", 4)]));
+    assert_eq!(
+        space.search(Pass::Clear, 4, 2, Contiguity::Required, Own::default()),
+        Some(vec![run("10.0.0.7", 4)])
+    );
     assert_eq!(
         space.search(Pass::Headroom, 4, 2, Contiguity::Required, Own::default()),
         Some(vec![run("10.0.0.1", 4)])
     );
     // No room for the headroom: the block alone will do.
-    assert_eq!(space.search(Pass::Clear, 14, 1, Contiguity::Required, Own::default()), Some(vec![run("10.0.0.7", 14)]));
+    assert_eq!(
+        space.search(Pass::Clear, 14, 1, Contiguity::Required, Own::default()),
+        Some(vec![run("10.0.0.7", 14)])
+    );
 }
 
 /// R2.10
 #[test]
 fn touching_ranges_stay_two() {
-    let space = free_space(&[range("10.0.0.1", "10.0.0.4"), range("10.0.0.5", "10.0.0.8")], &[]);
+    let space = free_space(
+        &[range("10.0.0.1", "10.0.0.4"), range("10.0.0.5", "10.0.0.8")],
+        &[],
+    );
     assert_eq!((space.free(), space.largest_free_run()), (8, 4));
     assert_eq!(block(&space, 5), None);
     let mut space = space;
     assert!(space.hold(ip("10.0.0.2")));
     space.set_tail(ip("10.0.0.2"), &owner(0), 100);
-    assert_eq!(space.headroom_behind(ip("10.0.0.2")), Some(range("10.0.0.3", "10.0.0.4")));
-    assert_eq!(space.range_of(ip("10.0.0.5")), Some(range("10.0.0.5", "10.0.0.8")));
+    assert_eq!(
+        space.headroom_behind(ip("10.0.0.2")),
+        Some(range("10.0.0.3", "10.0.0.4"))
+    );
+    assert_eq!(
+        space.range_of(ip("10.0.0.5")),
+        Some(range("10.0.0.5", "10.0.0.8"))
+    );
 }
 
 /// R4.12
@@ -337,8 +508,15 @@ fn each_pass_takes_more() {
     let first = |pass, count| space.search(pass, count, 0, Contiguity::Required, Own::default());
     assert_eq!(first(Pass::Clear, 1), Some(vec![run("10.0.0.5", 1)]));
     assert_eq!(first(Pass::Headroom, 1), Some(vec![run("10.0.0.3", 1)]));
-    assert_eq!(first(Pass::Cooling, 1), Some(vec![run("10.0.0.3", 1)]), "one that does not cool");
-    assert_eq!((first(Pass::Cooling, 4), first(Pass::Leaving, 4)), (None, Some(vec![run("10.0.0.3", 4)])));
+    assert_eq!(
+        first(Pass::Cooling, 1),
+        Some(vec![run("10.0.0.3", 1)]),
+        "one that does not cool"
+    );
+    assert_eq!(
+        (first(Pass::Cooling, 4), first(Pass::Leaving, 4)),
+        (None, Some(vec![run("10.0.0.3", 4)]))
+    );
 }
 
 /// R4.15
@@ -351,23 +529,46 @@ fn an_owner_may_take_its_own_headroom_and_cooling_addresses() {
     space.cool(ip("10.0.0.7"), 6);
     let (tails, cooled) = ([ip("10.0.0.1")], [ip("10.0.0.7")]);
     let me = owner(0);
-    let own = Own { headroom_of: Some(&me), tails: &tails, cooled: &cooled };
+    let own = Own {
+        headroom_of: Some(&me),
+        tails: &tails,
+        cooled: &cooled,
+    };
     let first = |n| space.search(Pass::Clear, n, 0, Contiguity::Required, own);
-    assert_eq!((first(1), first(3)), (Some(vec![run("10.0.0.3", 1)]), Some(vec![run("10.0.0.7", 3)])));
+    assert_eq!(
+        (first(1), first(3)),
+        (
+            Some(vec![run("10.0.0.3", 1)]),
+            Some(vec![run("10.0.0.7", 3)])
+        )
+    );
 }
 
 /// R4.25
 #[test]
 fn the_longest_cooled_address_is_allocated_first() {
     let mut space = free_space(&[range("10.0.0.1", "10.0.0.5")], &["10.0.0.2"]);
-    for (address, since) in [("10.0.0.1", 30), ("10.0.0.3", 20), ("10.0.0.4", 10), ("10.0.0.5", 40)] {
+    for (address, since) in [
+        ("10.0.0.1", 30),
+        ("10.0.0.3", 20),
+        ("10.0.0.4", 10),
+        ("10.0.0.5", 40),
+    ] {
         space.cool(ip(address), since);
     }
     let found = |n| space.search(Pass::Cooling, n, 0, Contiguity::Preferred, Own::default());
     assert_eq!(found(1), Some(vec![run("10.0.0.4", 1)]));
     // A block is the lowest one, and what is scattered comes in the order of the addresses.
     assert_eq!(found(2), Some(vec![run("10.0.0.3", 2)]));
-    assert_eq!(found(4), Some(vec![run("10.0.0.1", 1), run("10.0.0.3", 1), run("10.0.0.4", 1), run("10.0.0.5", 1)]));
+    assert_eq!(
+        found(4),
+        Some(vec![
+            run("10.0.0.1", 1),
+            run("10.0.0.3", 1),
+            run("10.0.0.4", 1),
+            run("10.0.0.5", 1)
+        ])
+    );
     assert_eq!(found(5), None);
 }
 
@@ -377,9 +578,16 @@ fn a_closed_address_is_not_allocated() {
     let mut space = free_space(&[range("10.0.0.1", "10.0.0.3")], &["10.0.0.1"]);
     space.close(ip("10.0.0.1"));
     space.close(ip("10.0.0.2"));
-    assert_eq!((space.used(), space.closed(), space.free()), (2, 1, 1), "one that is held cannot be closed");
+    assert_eq!(
+        (space.used(), space.closed(), space.free()),
+        (2, 1, 1),
+        "one that is held cannot be closed"
+    );
     assert!(space.is_closed(ip("10.0.0.2")) && !space.is_free(ip("10.0.0.2")));
-    assert_eq!(space.search(Pass::Leaving, 2, 0, Contiguity::Preferred, Own::default()), None);
+    assert_eq!(
+        space.search(Pass::Leaving, 2, 0, Contiguity::Preferred, Own::default()),
+        None
+    );
     space.set_leaving(&[range("10.0.0.1", "10.0.0.3")]);
     assert_eq!(space.held_leaving(), 1);
     space.reopen(ip("10.0.0.1"));
@@ -389,8 +597,15 @@ fn a_closed_address_is_not_allocated() {
 
 #[test]
 fn all_of_ipv6() {
-    let mut space = free_space(&[range("::", "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")], &["::", "::2"]);
-    assert_eq!((space.total(), space.used(), space.free()), (u128::MAX, 2, u128::MAX - 2), "together the total");
+    let mut space = free_space(
+        &[range("::", "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")],
+        &["::", "::2"],
+    );
+    assert_eq!(
+        (space.total(), space.used(), space.free()),
+        (u128::MAX, 2, u128::MAX - 2),
+        "together the total"
+    );
     assert_eq!(block(&space, u32::MAX), Some(vec![run("::3", u32::MAX)]));
     assert!(space.release(ip("::")) && !space.release(ip("::")));
     assert_eq!(block(&space, 2), Some(vec![run("::", 2)]));
@@ -407,10 +622,17 @@ fn addresses_outside_the_pool_are_ignored() {
     for address in ["10.0.0.0", "10.0.0.3", "::a00:1"] {
         assert!(!space.hold(ip(address)) && !space.release(ip(address)));
         space.cool(ip(address), 5);
-        assert!(!space.is_held(ip(address)) && !space.is_free(ip(address)) && !space.is_cooling(ip(address)));
+        assert!(
+            !space.is_held(ip(address))
+                && !space.is_free(ip(address))
+                && !space.is_cooling(ip(address))
+        );
         assert_eq!(space.range_of(ip(address)), None);
     }
     let empty = FreeSpace::new(&[]);
-    assert_eq!((empty.total(), empty.free(), empty.largest_free_run()), (0, 0, 0));
+    assert_eq!(
+        (empty.total(), empty.free(), empty.largest_free_run()),
+        (0, 0, 0)
+    );
     assert_eq!(block(&empty, 1), None);
 }

@@ -36,7 +36,11 @@ struct Claim<'a> {
 
 impl Claim<'_> {
     fn holder(&self) -> Holder {
-        Holder::Ordinal { id: self.id.clone(), ordinal: self.ordinal, former: false }
+        Holder::Ordinal {
+            id: self.id.clone(),
+            ordinal: self.ordinal,
+            former: false,
+        }
     }
 
     fn is_claiming_pod(&self, holder: &Holder) -> bool {
@@ -53,7 +57,9 @@ impl Ledger {
 
     /// The mode in which the controller runs. It is `standalone` if no adoption was ever begun.
     pub(super) fn mode(&self) -> Mode {
-        self.tables().adoption().map_or(Mode::Standalone, |row| row.mode)
+        self.tables()
+            .adoption()
+            .map_or(Mode::Standalone, |row| row.mode)
     }
 
     pub(super) fn is_antrea_mode(&self) -> bool {
@@ -79,10 +85,16 @@ impl Ledger {
             Action::Adopt(Adopt::Held(_) | Adopt::Revoke(_)) if !self.is_adopting() => {
                 return Err(Rejection::NotAdopting);
             }
-            Action::Adopt(Adopt::End) if self.tables().adoption().is_none() => return Err(Rejection::NotAdopting),
+            Action::Adopt(Adopt::End) if self.tables().adoption().is_none() => {
+                return Err(Rejection::NotAdopting);
+            }
             _ => {}
         }
-        if self.is_antrea_mode() { self.check_allowed_in_antrea_mode(action) } else { Ok(()) }
+        if self.is_antrea_mode() {
+            self.check_allowed_in_antrea_mode(action)
+        } else {
+            Ok(())
+        }
     }
 
     /// R17.9, R17.10
@@ -93,12 +105,17 @@ impl Ledger {
             Action::Pin(_) => ("Pin", placed),
             Action::Unpin(_) => ("Unpin", placed),
             Action::Rebalance(_) => ("Rebalance", placed),
-            Action::PutSettings(PutSettings { policy: Some(policy), .. }) if *policy != self.policy() => {
-                ("another policy", placed)
-            }
-            Action::Grant(Grant { owner: Owner::Named { .. }, .. }) => {
-                ("a Grant to a named owner", "antrea-controller drops every entry that no Pod or StatefulSet owns")
-            }
+            Action::PutSettings(PutSettings {
+                policy: Some(policy),
+                ..
+            }) if *policy != self.policy() => ("another policy", placed),
+            Action::Grant(Grant {
+                owner: Owner::Named { .. },
+                ..
+            }) => (
+                "a Grant to a named owner",
+                "antrea-controller drops every entry that no Pod or StatefulSet owns",
+            ),
             Action::PutAgent(_)
             | Action::DeleteAgent(_)
             | Action::Attach(_)
@@ -114,7 +131,11 @@ impl Ledger {
             }
             _ => return Ok(()),
         };
-        Err(Rejection::Mode { mode: Mode::Antrea, what: what.into(), why: why.into() })
+        Err(Rejection::Mode {
+            mode: Mode::Antrea,
+            what: what.into(),
+            why: why.into(),
+        })
     }
 
     /// R16.1 to R16.5, R16.8
@@ -132,11 +153,24 @@ impl Ledger {
         if let Some(AdoptionRow { mode: recorded, .. }) = self.tables().adoption() {
             let recorded = *recorded;
             let other = recorded != mode;
-            return if other { Err(Rejection::OtherMode { recorded, asked: mode }) } else { Ok(Outcome::default()) };
+            return if other {
+                Err(Rejection::OtherMode {
+                    recorded,
+                    asked: mode,
+                })
+            } else {
+                Ok(Outcome::default())
+            };
         }
-        if mode == Mode::Antrea && !(self.tables().pools().is_empty() && self.tables().retired().is_empty()) {
+        if mode == Mode::Antrea
+            && !(self.tables().pools().is_empty() && self.tables().retired().is_empty())
+        {
             let why = "the same ranges have different allocatable addresses in this mode";
-            return Err(Rejection::Mode { mode, what: "a ledger that has pools".into(), why: why.into() });
+            return Err(Rejection::Mode {
+                mode,
+                what: "a ledger that has pools".into(),
+                why: why.into(),
+            });
         }
         if mode == Mode::Antrea {
             // No command could do this later: R22.7.
@@ -156,19 +190,29 @@ impl Ledger {
             },
         );
         if mode == Mode::Antrea {
-            self.set_settings(&Settings { policy: Policy::ConsistentHash, ..self.tables().settings().clone() });
+            self.set_settings(&Settings {
+                policy: Policy::ConsistentHash,
+                ..self.tables().settings().clone()
+            });
         }
         Ok(Outcome::default())
     }
 
     /// R16.3, R16.4
     fn end_adoption(&mut self) -> Outcome {
-        let Some(mut row) = self.tables().adoption().filter(|row| !row.complete).cloned() else {
+        let Some(mut row) = self
+            .tables()
+            .adoption()
+            .filter(|row| !row.complete)
+            .cloned()
+        else {
             return Outcome::default();
         };
         row.complete = true;
         row.others.clear();
-        row.stamp = self.emit(Event::AdoptionEnded { conflicts: row.conflicts_total });
+        row.stamp = self.emit(Event::AdoptionEnded {
+            conflicts: row.conflicts_total,
+        });
         self.put((), row);
         Outcome::default()
     }
@@ -176,7 +220,11 @@ impl Ledger {
     /// R16.9, R16.10
     fn adopt_items(&mut self, source: &Source, items: &[AdoptItem]) -> Result<Outcome, Rejection> {
         if items.len() > Adopt::ITEMS_MAX {
-            return Err(malformed("held", &items.len().to_string(), &format!("at most {} items", Adopt::ITEMS_MAX)));
+            return Err(malformed(
+                "held",
+                &items.len().to_string(),
+                &format!("at most {} items", Adopt::ITEMS_MAX),
+            ));
         }
         for item in items {
             check_item(item)?;
@@ -184,17 +232,46 @@ impl Ledger {
         let mut outcome = Outcome::default();
         for item in items {
             match item {
-                AdoptItem::Address { pool, address, by: AdoptedBy::Owner(owner) } => {
+                AdoptItem::Address {
+                    pool,
+                    address,
+                    by: AdoptedBy::Owner(owner),
+                } => {
                     let conflict = self.adopt_for_owner(source, pool, *address, owner);
                     self.record_conflict(conflict, &mut outcome);
                 }
-                AdoptItem::Address { pool, address, by: AdoptedBy::Ordinal { id, uid, ordinal, pod, pools } } => {
+                AdoptItem::Address {
+                    pool,
+                    address,
+                    by:
+                        AdoptedBy::Ordinal {
+                            id,
+                            uid,
+                            ordinal,
+                            pod,
+                            pools,
+                        },
+                } => {
                     let (address, ordinal, pod) = (*address, *ordinal, pod.as_ref());
-                    let conflict =
-                        self.adopt_for_ordinal(source, &Claim { pool, address, id, uid, ordinal, pod, pools });
+                    let conflict = self.adopt_for_ordinal(
+                        source,
+                        &Claim {
+                            pool,
+                            address,
+                            id,
+                            uid,
+                            ordinal,
+                            pod,
+                            pools,
+                        },
+                    );
                     self.record_conflict(conflict, &mut outcome);
                 }
-                AdoptItem::Egress { put, chosen, placed } => {
+                AdoptItem::Egress {
+                    put,
+                    chosen,
+                    placed,
+                } => {
                     for conflict in self.adopt_egress(source, put, chosen) {
                         self.record_conflict(Some(conflict), &mut outcome);
                     }
@@ -210,24 +287,41 @@ impl Ledger {
     /// R16.38 to R16.40
     fn revoke_addresses(&mut self, used: &[(IpAddr, Holder)]) -> Result<Outcome, Rejection> {
         if used.len() > Adopt::ITEMS_MAX {
-            return Err(malformed("revoke", &used.len().to_string(), &format!("at most {} items", Adopt::ITEMS_MAX)));
+            return Err(malformed(
+                "revoke",
+                &used.len().to_string(),
+                &format!("at most {} items", Adopt::ITEMS_MAX),
+            ));
         }
         let mut outcome = Outcome::default();
         for (address, claimed_by) in used.iter().cloned() {
             let grant = self.tables().grants().get(&address);
-            let grant =
-                grant.filter(|grant| grant.holder == claimed_by || self.is_in_effective_ranges(&grant.pool, address));
+            let grant = grant.filter(|grant| {
+                grant.holder == claimed_by || self.is_in_effective_ranges(&grant.pool, address)
+            });
             if let Some(grant) = grant {
                 self.revoke_from_holder(address, &grant.holder);
                 let why = ConflictReason::Revoked { from: grant.holder };
-                self.record_conflict(Some(Conflict { address, pool: grant.pool, claimed_by, why }), &mut outcome);
+                self.record_conflict(
+                    Some(Conflict {
+                        address,
+                        pool: grant.pool,
+                        claimed_by,
+                        why,
+                    }),
+                    &mut outcome,
+                );
             }
             if !self.may_be_in_use(address) {
                 self.clear_cooling(address);
             }
         }
-        let pools: Vec<_> =
-            self.evaluate_waiting_pools().0.into_iter().map(|(_, pool, ranges)| (pool, ranges)).collect();
+        let pools: Vec<_> = self
+            .evaluate_waiting_pools()
+            .0
+            .into_iter()
+            .map(|(_, pool, ranges)| (pool, ranges))
+            .collect();
         self.activate_ranges(&pools);
         Ok(outcome)
     }
@@ -238,12 +332,19 @@ impl Ledger {
             Holder::Egress { name } => self.remove_egress(name),
             Holder::Ordinal { id, .. } => {
                 self.release_address(address);
-                if self.tables().reservations().get(id).is_some_and(|row| row.spec.is_some()) {
+                if self
+                    .tables()
+                    .reservations()
+                    .get(id)
+                    .is_some_and(|row| row.spec.is_some())
+                {
                     self.set_reservation_waiting(id, vec![Waiting::NotAdopted]);
                 }
                 self.remove_reservation_if_empty(id);
             }
-            Holder::Named { .. } | Holder::Pod { .. } | Holder::Observed { .. } => self.release_address(address),
+            Holder::Named { .. } | Holder::Pod { .. } | Holder::Observed { .. } => {
+                self.release_address(address)
+            }
         }
     }
 
@@ -252,7 +353,8 @@ impl Ledger {
         let Some(conflict) = conflict else { return };
         let fingerprint = conflict.fingerprint();
         let row = self.tables().adoption().cloned();
-        let new = row.filter(|row| !row.conflicts.contains(&conflict) && !row.others.contains(&fingerprint));
+        let new = row
+            .filter(|row| !row.conflicts.contains(&conflict) && !row.others.contains(&fingerprint));
         if let Some(mut row) = new {
             row.stamp = self.emit(Event::Conflict(conflict.clone()));
             row.conflicts_total += 1;
@@ -278,19 +380,44 @@ impl Ledger {
     }
 
     /// R16.15 to R16.18, R16.32, R16.34
-    fn adopt_for_owner(&mut self, source: &Source, pool: &PoolId, address: IpAddr, owner: &Owner) -> Option<Conflict> {
+    fn adopt_for_owner(
+        &mut self,
+        source: &Source,
+        pool: &PoolId,
+        address: IpAddr,
+        owner: &Owner,
+    ) -> Option<Conflict> {
         let claimed_by = owner.holder(source);
-        let conflict = |why| Some(Conflict { address, pool: pool.clone(), claimed_by: owner.holder(source), why });
+        let conflict = |why| {
+            Some(Conflict {
+                address,
+                pool: pool.clone(),
+                claimed_by: owner.holder(source),
+                why,
+            })
+        };
         if let Some(why) = self.find_pool_conflict(pool, address) {
             return conflict(why);
         }
-        if let Some(by) = self.tables().grants().get(&address).map(|grant| grant.holder) {
-            let agrees = grants::is_same_owner(&by, &claimed_by) || self.is_pod_bound_to_holder(owner, &by);
-            return if agrees { None } else { conflict(ConflictReason::Held { by }) };
+        if let Some(by) = self
+            .tables()
+            .grants()
+            .get(&address)
+            .map(|grant| grant.holder)
+        {
+            let agrees =
+                grants::is_same_owner(&by, &claimed_by) || self.is_pod_bound_to_holder(owner, &by);
+            return if agrees {
+                None
+            } else {
+                conflict(ConflictReason::Held { by })
+            };
         }
         if let Owner::Pod(pod) = owner {
             if let Err(refused) = self.check_may_replace_pod(source, pod) {
-                return conflict(ConflictReason::Refused { code: refused.code().into() });
+                return conflict(ConflictReason::Refused {
+                    code: refused.code().into(),
+                });
             }
             self.release_previous_pod_grants(&pod.namespace, &pod.name, &pod.uid);
         } else if let Some((address, by)) = self.find_grant_of_other_uid(&claimed_by) {
@@ -302,27 +429,50 @@ impl Ledger {
 
     fn is_pod_bound_to_holder(&self, owner: &Owner, holder: &Holder) -> bool {
         match (owner, holder) {
-            (Owner::Pod(pod), Holder::Ordinal { id, ordinal, .. }) => {
-                self.bindings_of(&pod.uid).iter().any(|((of, n), _)| (of, n) == (id, ordinal))
-            }
+            (Owner::Pod(pod), Holder::Ordinal { id, ordinal, .. }) => self
+                .bindings_of(&pod.uid)
+                .iter()
+                .any(|((of, n), _)| (of, n) == (id, ordinal)),
             _ => false,
         }
     }
 
     fn find_grant_of_other_uid(&self, owner: &Holder) -> Option<(IpAddr, Holder)> {
-        let (address, grant) = self.owner_grants(&OwnerKey::from_holder(owner)).into_iter().next()?;
+        let (address, grant) = self
+            .owner_grants(&OwnerKey::from_holder(owner))
+            .into_iter()
+            .next()?;
         (!grants::is_same_owner(&grant.holder, owner)).then_some((address, grant.holder))
     }
 
     /// R16.19 to R16.25, R16.32, R16.33
     fn adopt_for_ordinal(&mut self, source: &Source, claim: &Claim<'_>) -> Option<Conflict> {
-        let Claim { pool, address, id, ordinal, pod, .. } = *claim;
-        let conflict = |why| Some(Conflict { address, pool: pool.clone(), claimed_by: claim.holder(), why });
+        let Claim {
+            pool,
+            address,
+            id,
+            ordinal,
+            pod,
+            ..
+        } = *claim;
+        let conflict = |why| {
+            Some(Conflict {
+                address,
+                pool: pool.clone(),
+                claimed_by: claim.holder(),
+                why,
+            })
+        };
         if let Some(why) = self.find_pool_conflict(pool, address) {
             return conflict(why);
         }
-        let bound_otherwise = pod.and_then(|pod| self.find_binding_conflict(source, pod, id, ordinal));
-        let held_by = self.tables().grants().get(&address).map(|grant| grant.holder);
+        let bound_otherwise =
+            pod.and_then(|pod| self.find_binding_conflict(source, pod, id, ordinal));
+        let held_by = self
+            .tables()
+            .grants()
+            .get(&address)
+            .map(|grant| grant.holder);
         let is_free = held_by.is_none();
         if let Some(by) = held_by {
             let is_ordinal = matches!(&by, Holder::Ordinal { id: of, ordinal: n, .. } if of == id && *n == ordinal);
@@ -330,12 +480,18 @@ impl Ledger {
                 return conflict(ConflictReason::Held { by });
             }
         }
-        let other = self.current_address(id, ordinal, Family::of(address)).filter(|_| is_free);
+        let other = self
+            .current_address(id, ordinal, Family::of(address))
+            .filter(|_| is_free);
         match (pod, &bound_otherwise, other) {
-            (None, _, Some(other)) => return conflict(ConflictReason::OrdinalHolds { address: other }),
+            (None, _, Some(other)) => {
+                return conflict(ConflictReason::OrdinalHolds { address: other });
+            }
             (Some(pod), Some(_), _) | (Some(pod), _, Some(_)) if is_free => {
                 if let Err(refused) = self.check_may_replace_pod(source, pod) {
-                    return conflict(ConflictReason::Refused { code: refused.code().into() });
+                    return conflict(ConflictReason::Refused {
+                        code: refused.code().into(),
+                    });
                 }
                 self.grant_claim_to_pod(source, pod, claim);
             }
@@ -347,7 +503,9 @@ impl Ledger {
         }
         let pod = pod.filter(|pod| self.is_bindable(source, pod, id, ordinal))?;
         let refused = self.bind_pod(source, pod, id, ordinal, claim.pools).err()?;
-        conflict(ConflictReason::Refused { code: refused.code().into() })
+        conflict(ConflictReason::Refused {
+            code: refused.code().into(),
+        })
     }
 
     /// The conflict if the Pod or its ordinal already has another binding: R16.23.
@@ -358,8 +516,9 @@ impl Ledger {
         id: &StatefulSetId,
         ordinal: u32,
     ) -> Option<ConflictReason> {
-        if let Some((of, n)) =
-            self.find_binding_by_uid(&pod.uid).filter(|_| !self.is_bindable(source, pod, id, ordinal))
+        if let Some((of, n)) = self
+            .find_binding_by_uid(&pod.uid)
+            .filter(|_| !self.is_bindable(source, pod, id, ordinal))
         {
             let elsewhere = n != ordinal || !self.is_bound_in(id, &pod.uid);
             return elsewhere.then(|| ConflictReason::PodBound { id: of, ordinal: n });
@@ -372,28 +531,63 @@ impl Ledger {
     /// Grants an address to the Pod itself, so that no one else gets it while the Pod runs: R16.24.
     fn grant_claim_to_pod(&mut self, source: &Source, pod: &PodOwner, claim: &Claim<'_>) {
         self.release_previous_pod_grants(&pod.namespace, &pod.name, &pod.uid);
-        self.grant_address(claim.address, claim.pool, Holder::Pod { pod: pod.to_pod_ref(), source: source.clone() });
+        self.grant_address(
+            claim.address,
+            claim.pool,
+            Holder::Pod {
+                pod: pod.to_pod_ref(),
+                source: source.clone(),
+            },
+        );
     }
 
     /// Grants an address to the ordinal: R16.19, R16.20.
     fn grant_claim_to_ordinal(&mut self, source: &Source, claim: &Claim<'_>) {
-        let Claim { pool, address, id, uid, ordinal, .. } = *claim;
+        let Claim {
+            pool,
+            address,
+            id,
+            uid,
+            ordinal,
+            ..
+        } = *claim;
         let stamp = self.grant_address(address, pool, claim.holder());
         match self.tables().reservations().get(id).cloned() {
             None => self.put_undeclared_reservation(source, id, uid, stamp),
             Some(row) if row.spec.is_none() && row.uid.is_empty() => {
-                self.put(id.clone(), ReservationRow { uid: uid.clone(), stamp, ..row });
+                self.put(
+                    id.clone(),
+                    ReservationRow {
+                        uid: uid.clone(),
+                        stamp,
+                        ..row
+                    },
+                );
             }
             Some(_) => {}
         }
         let key = (id.clone(), ordinal);
         if !self.tables().ordinals().contains_key(&key) {
-            self.put(key, OrdinalRow { pod: None, retained: None, stamp, left: None });
+            self.put(
+                key,
+                OrdinalRow {
+                    pod: None,
+                    retained: None,
+                    stamp,
+                    left: None,
+                },
+            );
         }
     }
 
     /// Makes the reservation of a StatefulSet that was not declared yet: R15.8, R16.20.
-    pub(super) fn put_undeclared_reservation(&mut self, source: &Source, id: &StatefulSetId, uid: &Name, stamp: Stamp) {
+    pub(super) fn put_undeclared_reservation(
+        &mut self,
+        source: &Source,
+        id: &StatefulSetId,
+        uid: &Name,
+        stamp: Stamp,
+    ) {
         let row = ReservationRow {
             source: source.clone(),
             uid: uid.clone(),
@@ -409,8 +603,14 @@ impl Ledger {
 
 fn check_item(item: &AdoptItem) -> Result<(), Rejection> {
     match item {
-        AdoptItem::Address { by: AdoptedBy::Owner(owner), .. } => grants::check_owner(owner),
-        AdoptItem::Address { by: AdoptedBy::Ordinal { pod: Some(pod), .. }, .. } => grants::check_pod(pod),
+        AdoptItem::Address {
+            by: AdoptedBy::Owner(owner),
+            ..
+        } => grants::check_owner(owner),
+        AdoptItem::Address {
+            by: AdoptedBy::Ordinal { pod: Some(pod), .. },
+            ..
+        } => grants::check_pod(pod),
         AdoptItem::Address { .. } | AdoptItem::Egress { .. } => Ok(()),
     }
 }

@@ -13,7 +13,10 @@ pub(super) const TEXT_MAX: usize = 512;
 
 /// R21.6
 pub(super) fn check_field_lengths(texts: &[(&str, &Name)]) -> Result<(), Rejection> {
-    match texts.iter().find(|(_, text)| text.is_empty() || text.len() > TEXT_MAX) {
+    match texts
+        .iter()
+        .find(|(_, text)| text.is_empty() || text.len() > TEXT_MAX)
+    {
         Some((field, text)) => Err(malformed(field, text, "1 to 512 bytes")),
         None => Ok(()),
     }
@@ -22,11 +25,17 @@ pub(super) fn check_field_lengths(texts: &[(&str, &Name)]) -> Result<(), Rejecti
 impl Ledger {
     /// R21.2, R21.3
     pub(super) fn put_agent(&mut self, put: &PutAgent) -> Result<Outcome, Rejection> {
-        let PutAgent { node, machine, boot } = put.clone();
+        let PutAgent {
+            node,
+            machine,
+            boot,
+        } = put.clone();
         check_field_lengths(&[("machine", &machine), ("boot", &boot)])?;
         match self.tables().nodes().get(&node) {
             None => return Err(unknown("Node", &node)),
-            Some(row) if row.kubelet == Kubelet::OutOfService => return Err(Rejection::OutOfService { node }),
+            Some(row) if row.kubelet == Kubelet::OutOfService => {
+                return Err(Rejection::OutOfService { node });
+            }
             Some(_) => {}
         }
         let old = self.tables().agents().get(&node);
@@ -38,8 +47,19 @@ impl Ledger {
             _ => {}
         }
         let detached = old.map(|old| old.detached.clone()).unwrap_or_default();
-        let stamp = self.emit(Event::AgentAccepted { node: node.clone(), boot: boot.clone() });
-        self.put(node, AgentRow { machine, boot, detached, stamp });
+        let stamp = self.emit(Event::AgentAccepted {
+            node: node.clone(),
+            boot: boot.clone(),
+        });
+        self.put(
+            node,
+            AgentRow {
+                machine,
+                boot,
+                detached,
+                stamp,
+            },
+        );
         Ok(Outcome::default())
     }
 
@@ -47,7 +67,9 @@ impl Ledger {
     pub(super) fn delete_agent(&mut self, delete: &DeleteAgent) -> Result<Outcome, Rejection> {
         self.require_agent(&delete.node, &delete.boot)?;
         let tables = self.tables();
-        if !tables.nodes().contains_key(&delete.node) || tables.attachments_on(&delete.node).next().is_none() {
+        if !tables.nodes().contains_key(&delete.node)
+            || tables.attachments_on(&delete.node).next().is_none()
+        {
             self.remove_agent(&delete.node);
         }
         Ok(Outcome::default())
@@ -63,13 +85,20 @@ impl Ledger {
     /// R21.4
     pub(super) fn require_agent(&self, node: &Name, boot: &Name) -> Result<&AgentRow, Rejection> {
         check_field_lengths(&[("boot", boot)])?;
-        let row = self.tables().agents().get(node).filter(|row| row.boot == *boot);
+        let row = self
+            .tables()
+            .agents()
+            .get(node)
+            .filter(|row| row.boot == *boot);
         row.ok_or_else(|| Rejection::NoAgent { node: node.clone() })
     }
 
     /// Whether a Node has an agent, or every Node if it is not known which: R19.13.
     pub(super) fn has_agent(&self, node: Option<&Name>) -> bool {
         let (agents, nodes) = (self.tables().agents(), self.tables().nodes());
-        node.map_or_else(|| nodes.keys().all(|node| agents.contains_key(node)), |node| agents.contains_key(node))
+        node.map_or_else(
+            || nodes.keys().all(|node| agents.contains_key(node)),
+            |node| agents.contains_key(node),
+        )
     }
 }

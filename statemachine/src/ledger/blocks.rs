@@ -24,7 +24,11 @@ impl Block {
             && self.first_ordinal.checked_add(self.count) == Some(holding.ordinal)
             && address::offset(self.range.last(), 1) == Some(holding.address);
         let range = Range::new(self.range.first(), holding.address).filter(|_| is_next)?;
-        Some(Block { range, count: self.count + 1, ..self.clone() })
+        Some(Block {
+            range,
+            count: self.count + 1,
+            ..self.clone()
+        })
     }
 }
 
@@ -35,7 +39,10 @@ pub fn blocks(holdings: &[Holding]) -> Vec<Block> {
     let mut blocks: Vec<Block> = Vec::new();
     for family in Family::ALL {
         let of_family = blocks.len();
-        for holding in holdings.iter().filter(|it| !it.former && Family::of(it.address) == family) {
+        for holding in holdings
+            .iter()
+            .filter(|it| !it.former && Family::of(it.address) == family)
+        {
             let latest = blocks[of_family..].last_mut();
             if let Some((latest, extended)) =
                 latest.and_then(|it| it.try_extend(holding).map(|extended| (it, extended)))
@@ -43,8 +50,14 @@ pub fn blocks(holdings: &[Holding]) -> Vec<Block> {
                 *latest = extended;
                 continue;
             }
-            let range = Range::new(holding.address, holding.address).expect("an address is a range of one");
-            blocks.push(Block { range, pool: holding.pool.clone(), first_ordinal: holding.ordinal, count: 1 });
+            let range =
+                Range::new(holding.address, holding.address).expect("an address is a range of one");
+            blocks.push(Block {
+                range,
+                pool: holding.pool.clone(),
+                first_ordinal: holding.ordinal,
+                count: 1,
+            });
         }
     }
     blocks.sort_by_key(|block| (block.first_ordinal, block.range.family()));

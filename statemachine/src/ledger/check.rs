@@ -20,8 +20,9 @@ use crate::row::{AdoptionRow, EgressItemRow, PlacementRow};
 use crate::{Family, Key, Name, rules};
 
 /// The highest address.
-const LAST: IpAddr =
-    IpAddr::V6(std::net::Ipv6Addr::new(0xffff, 0xffff, 0xffff, 0xffff, 0xffff, 0xffff, 0xffff, 0xffff));
+const LAST: IpAddr = IpAddr::V6(std::net::Ipv6Addr::new(
+    0xffff, 0xffff, 0xffff, 0xffff, 0xffff, 0xffff, 0xffff, 0xffff,
+));
 
 /// An invariant that does not hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,9 +58,15 @@ impl Ledger {
         self.check_overlap(&mut found);
         found.extend(self.check_conflicts());
         let waiting = self.list_satisfiable_waiters().into_iter();
-        found.extend(waiting.map(|what| Violation { invariant: "no pending request can be satisfied", what }));
+        found.extend(waiting.map(|what| Violation {
+            invariant: "no pending request can be satisfied",
+            what,
+        }));
         let scheduler = self.scheduler().check().into_iter();
-        found.extend(scheduler.map(|what| Violation { invariant: "the scheduler's indexes are consistent", what }));
+        found.extend(scheduler.map(|what| Violation {
+            invariant: "the scheduler's indexes are consistent",
+            what,
+        }));
         self.check_derived(&mut found);
         found
     }
@@ -67,10 +74,20 @@ impl Ledger {
     fn check_conflicts(&self) -> Option<Violation> {
         let row = self.tables().adoption()?;
         let (whole, others) = (row.conflicts.len() as u64, row.others.len() as u64);
-        let counted = if row.complete { others == 0 } else { row.conflicts_total == whole + others };
-        let what = format!("{} conflicts, {whole} stored in full and {others} as hashes", row.conflicts_total);
+        let counted = if row.complete {
+            others == 0
+        } else {
+            row.conflicts_total == whole + others
+        };
+        let what = format!(
+            "{} conflicts, {whole} stored in full and {others} as hashes",
+            row.conflicts_total
+        );
         let right = counted && whole == row.conflicts_total.min(AdoptionRow::CONFLICTS_MAX as u64);
-        (!right).then_some(Violation { invariant: "every conflict is counted once", what })
+        (!right).then_some(Violation {
+            invariant: "every conflict is counted once",
+            what,
+        })
     }
 
     fn check_grant(&self, address: IpAddr) -> Option<Violation> {
@@ -78,52 +95,86 @@ impl Ledger {
         let space = self.spaces().free_space(&grant.pool);
         let held = space.is_some_and(|space| space.is_held(address));
         let retired = self.tables().retired().get(&grant.pool);
-        let in_retired = retired.is_some_and(|row| row.ranges.iter().any(|range| range.contains(address)));
+        let in_retired =
+            retired.is_some_and(|row| row.ranges.iter().any(|range| range.contains(address)));
         let known = match &grant.holder {
-            Holder::Ordinal { id, ordinal, former: false } => {
-                self.current_address(id, *ordinal, Family::of(address)) == Some(address)
-            }
-            Holder::Ordinal { id, ordinal, former: true } => {
+            Holder::Ordinal {
+                id,
+                ordinal,
+                former: false,
+            } => self.current_address(id, *ordinal, Family::of(address)) == Some(address),
+            Holder::Ordinal {
+                id,
+                ordinal,
+                former: true,
+            } => {
                 let former = self
                     .holders()
                     .reservation_holdings(id)
                     .and_then(|held| held.superseded(Family::of(address)).get(ordinal));
                 former.is_some_and(|former| former.contains(&address))
             }
-            Holder::Named { .. } | Holder::Pod { .. } => {
-                self.holders().owner_addresses(&OwnerKey::from_holder(&grant.holder)).any(|of| of == address)
-            }
+            Holder::Named { .. } | Holder::Pod { .. } => self
+                .holders()
+                .owner_addresses(&OwnerKey::from_holder(&grant.holder))
+                .any(|of| of == address),
             Holder::Egress { .. } | Holder::Observed { .. } => true,
         };
         if known && (held || (!self.is_in_effective_ranges(&grant.pool, address) && in_retired)) {
             return None;
         }
         let what = format!("{address} of {}, held by {}", grant.pool, grant.holder);
-        Some(Violation { invariant: "every held address lies in its pool", what })
+        Some(Violation {
+            invariant: "every held address lies in its pool",
+            what,
+        })
     }
 
     /// A cooling address is free, its cool-down ends, and its pool, if it has one, keeps it from others.
     fn check_cooling(&self, address: IpAddr) -> Option<Violation> {
         let row = self.tables().cooling().get(&address)?;
         let ends = match row.until {
-            Some(until) => self.derived().deadlines.contains(&(until, Deadline::CoolDown(address))),
+            Some(until) => self
+                .derived()
+                .deadlines
+                .contains(&(until, Deadline::CoolDown(address))),
             None => self.may_be_in_use(address),
         };
-        let is_kept_in =
-            |space: &FreeSpace| if row.is_closed() { space.is_closed(address) } else { space.is_cooling(address) };
-        let kept = self.spaces().free_space_containing(address).is_none_or(is_kept_in);
+        let is_kept_in = |space: &FreeSpace| {
+            if row.is_closed() {
+                space.is_closed(address)
+            } else {
+                space.is_cooling(address)
+            }
+        };
+        let kept = self
+            .spaces()
+            .free_space_containing(address)
+            .is_none_or(is_kept_in);
         let free = !self.tables().grants().contains_key(&address);
         let what = format!("{address}: {row:?}");
-        (!(ends && kept && free)).then_some(Violation { invariant: "a cool-down is on a free address, and ends", what })
+        (!(ends && kept && free)).then_some(Violation {
+            invariant: "a cool-down is on a free address, and ends",
+            what,
+        })
     }
 
     fn check_placement(&self, address: IpAddr) -> Option<Violation> {
         let row = self.tables().placements().get(&address)?;
         let agrees = self.scheduler().placement(address) == Some((row.node.clone(), row.pinned));
-        let held = self.tables().grants().get(&address).map(|grant| grant.holder)
-            == Some(Holder::Egress { name: row.egress.clone() });
+        let held = self
+            .tables()
+            .grants()
+            .get(&address)
+            .map(|grant| grant.holder)
+            == Some(Holder::Egress {
+                name: row.egress.clone(),
+            });
         let what = format!("{address} of Egress {} on Node {}", row.egress, row.node);
-        (!agrees || !held).then_some(Violation { invariant: "an egress IP is on at most one Node", what })
+        (!agrees || !held).then_some(Violation {
+            invariant: "an egress IP is on at most one Node",
+            what,
+        })
     }
 
     /// An ordinal of a previous StatefulSet (R6.16) is not wanted, and if it has no Pod, its retention ends.
@@ -131,12 +182,19 @@ impl Ledger {
         let row = self.tables().ordinals().get(&(id.clone(), ordinal))?;
         let left = row.left?;
         // Otherwise a later entry still has to reconcile it.
-        let reservation = self.tables().reservations().get(id).filter(|row| row.pending.is_none())?;
+        let reservation = self
+            .tables()
+            .reservations()
+            .get(id)
+            .filter(|row| row.pending.is_none())?;
         let spec = reservation.spec.as_ref();
         let wanted = spec.is_some_and(|spec| spec.wanted().contains(&ordinal));
         let ends = left != Retention::Retain && (row.pod.is_some() || row.retained.is_some());
         let what = format!("ordinal {ordinal} of {id}: {row:?}");
-        (wanted || !ends).then_some(Violation { invariant: "ordinals of a previous StatefulSet expire", what })
+        (wanted || !ends).then_some(Violation {
+            invariant: "ordinals of a previous StatefulSet expire",
+            what,
+        })
     }
 
     /// R21.3, R21.5, R21.24
@@ -147,26 +205,46 @@ impl Ledger {
             None => crate::rules::keeps_agents_of_deleted_nodes(self.tables().clock().rules),
         };
         let what = format!("machine {} as Node {node}", row.machine);
-        (!in_service).then_some(Violation { invariant: "only a declared Node in service has an agent", what })
+        (!in_service).then_some(Violation {
+            invariant: "only a declared Node in service has an agent",
+            what,
+        })
     }
 
     /// R21.1, R21.12, R21.20
     fn check_attachment(&self, id: &AttachmentId) -> Option<Violation> {
         let row = self.tables().attachments().get(id)?;
-        let families: Vec<Family> = row.addresses.iter().map(|one| Family::of(one.address)).collect();
+        let families: Vec<Family> = row
+            .addresses
+            .iter()
+            .map(|one| Family::of(one.address))
+            .collect();
         if !matches!(families[..], [_] | [Family::V4, Family::V6]) {
             let what = format!("{id}: {:?}", row.addresses);
-            return Some(Violation { invariant: "an attachment has an address, and at most one of a family", what });
+            return Some(Violation {
+                invariant: "an attachment has an address, and at most one of a family",
+                what,
+            });
         }
         for address in row.addresses.iter().map(|one| one.address) {
             if let Some((other, _)) = self.find_illegal_sharer(address, id, row) {
                 let what = format!("{address} is on {other} and on {id}");
-                return Some(Violation { invariant: "an address is on one interface of one Pod", what });
+                return Some(Violation {
+                    invariant: "an address is on one interface of one Pod",
+                    what,
+                });
             }
-            let is_kept = self.tables().cooling().get(&address).is_some_and(|row| row.is_closed());
+            let is_kept = self
+                .tables()
+                .cooling()
+                .get(&address)
+                .is_some_and(|row| row.is_closed());
             if !is_kept && !self.tables().grants().contains_key(&address) {
                 let what = format!("{address} on {id}");
-                return Some(Violation { invariant: "an attached address is allocated or retained", what });
+                return Some(Violation {
+                    invariant: "an attached address is allocated or retained",
+                    what,
+                });
             }
         }
         None
@@ -179,10 +257,13 @@ impl Ledger {
         id: &AttachmentId,
         row: &AttachmentRow,
     ) -> Option<(&AttachmentId, &AttachmentRow)> {
-        let user =
-            |id: &AttachmentId, row: &AttachmentRow| (id.node.clone(), id.interface.clone(), row.pod.uid.clone());
+        let user = |id: &AttachmentId, row: &AttachmentRow| {
+            (id.node.clone(), id.interface.clone(), row.pod.uid.clone())
+        };
         // Only earlier attachments count, so that each pair is reported once.
-        let earlier = self.attachments_of(address).filter(|(other, _)| *other < id);
+        let earlier = self
+            .attachments_of(address)
+            .filter(|(other, _)| *other < id);
         let mut others = earlier.filter(|(other, theirs)| user(other, theirs) != user(id, row));
         let (first, theirs) = others.next()?;
         let may_be_migration = rules::supports_ipam_claims(self.tables().clock().rules)
@@ -199,16 +280,27 @@ impl Ledger {
     /// `used + free = total`, counted from rows.
     fn check_counts(&self, found: &mut Vec<Violation>) {
         for (pool, row) in self.tables().pools() {
-            let total = row.ranges.iter().fold(0u128, |sum, range| sum.saturating_add(range.len()));
+            let total = row
+                .ranges
+                .iter()
+                .fold(0u128, |sum, range| sum.saturating_add(range.len()));
             let total = total - self.spaces().free_space(pool).map_or(0, FreeSpace::idle);
-            let held = row.ranges.iter().flat_map(|range| self.tables().grants().keys_in(range.first()..=range.last()));
-            let cooling =
-                row.ranges.iter().flat_map(|range| self.tables().cooling().range(range.first()..=range.last()));
+            let held = row
+                .ranges
+                .iter()
+                .flat_map(|range| self.tables().grants().keys_in(range.first()..=range.last()));
+            let cooling = row
+                .ranges
+                .iter()
+                .flat_map(|range| self.tables().cooling().range(range.first()..=range.last()));
             let used = (held.count() + cooling.filter(|(_, row)| row.is_closed()).count()) as u128;
             let usage = self.usage(pool).unwrap_or_default();
             if usage.total != total || usage.used != used || usage.free != total - used {
                 let what = format!("{pool}: {usage:?}, but {used} of {total} are held");
-                found.push(Violation { invariant: "used + free = total", what });
+                found.push(Violation {
+                    invariant: "used + free = total",
+                    what,
+                });
             }
         }
     }
@@ -224,10 +316,17 @@ impl Ledger {
         }
         for (node, load) in loads {
             let default = self.tables().settings().default_capacity;
-            let capacity = self.tables().nodes().get(node).map(|row| row.capacity.unwrap_or(default));
+            let capacity = self
+                .tables()
+                .nodes()
+                .get(node)
+                .map(|row| row.capacity.unwrap_or(default));
             if capacity.is_none_or(|capacity| load > capacity) {
                 let what = format!("Node {node} hosts {load} of {capacity:?}");
-                found.push(Violation { invariant: "no Node exceeds its egress IP capacity", what });
+                found.push(Violation {
+                    invariant: "no Node exceeds its egress IP capacity",
+                    what,
+                });
             }
         }
     }
@@ -235,27 +334,48 @@ impl Ledger {
     fn check_egresses(&self, found: &mut Vec<Violation>) {
         for (name, row) in self.tables().egresses() {
             for address in row.items.iter().filter_map(EgressItemRow::granted) {
-                let holder = self.tables().grants().get(&address).map(|grant| grant.holder);
+                let holder = self
+                    .tables()
+                    .grants()
+                    .get(&address)
+                    .map(|grant| grant.holder);
                 if holder != Some(Holder::Egress { name: name.clone() }) {
-                    let what = format!("Egress {name} lists {address}, which is held by {holder:?}");
-                    found.push(Violation { invariant: "an address has at most one holder", what });
+                    let what =
+                        format!("Egress {name} lists {address}, which is held by {holder:?}");
+                    found.push(Violation {
+                        invariant: "an address has at most one holder",
+                        what,
+                    });
                 }
             }
         }
     }
 
     fn check_overlap(&self, found: &mut Vec<Violation>) {
-        let pools = self.tables().pools().iter().map(|(id, row)| (id, &row.ranges));
-        let retired = self.tables().retired().iter().map(|(id, row)| (id, &row.ranges));
-        let mut all: Vec<_> =
-            pools.chain(retired).flat_map(|(id, ranges)| ranges.iter().map(move |range| (*range, id))).collect();
+        let pools = self
+            .tables()
+            .pools()
+            .iter()
+            .map(|(id, row)| (id, &row.ranges));
+        let retired = self
+            .tables()
+            .retired()
+            .iter()
+            .map(|(id, row)| (id, &row.ranges));
+        let mut all: Vec<_> = pools
+            .chain(retired)
+            .flat_map(|(id, ranges)| ranges.iter().map(move |range| (*range, id)))
+            .collect();
         all.sort();
         for pair in all.windows(2) {
             if let [(a, of), (b, with)] = pair
                 && a.intersection(*b).is_some()
             {
                 let what = format!("{a} of {of} and {b} of {with}");
-                found.push(Violation { invariant: "no two pools overlap", what });
+                found.push(Violation {
+                    invariant: "no two pools overlap",
+                    what,
+                });
             }
         }
     }
@@ -263,7 +383,10 @@ impl Ledger {
     /// Checks that the indexes equal those rebuilt from the rows.
     fn check_derived(&self, found: &mut Vec<Violation>) {
         let mut differs = |what: String| {
-            found.push(Violation { invariant: "the indexes match the rows", what });
+            found.push(Violation {
+                invariant: "the indexes match the rows",
+                what,
+            });
         };
         let again = match Ledger::from_rows(self.tables().rows()) {
             Ok(again) => again,
@@ -276,23 +399,43 @@ impl Ledger {
             ("addresses by holder", ours.holders == theirs.holders),
             ("Pod bindings", ours.bindings == theirs.bindings),
             ("Namespace usage", ours.shares == theirs.shares),
-            ("deadlines", ours.deadlines == theirs.deadlines && ours.lost == theirs.lost),
+            (
+                "deadlines",
+                ours.deadlines == theirs.deadlines && ours.lost == theirs.lost,
+            ),
             ("attachments by address", ours.attached == theirs.attached),
-            ("Nodes by address", ours.nodes_by_address == theirs.nodes_by_address),
-            ("objects by address", ours.users_by_address == theirs.users_by_address),
-            ("Pod identities", ours.addresses_by_identity == theirs.addresses_by_identity),
+            (
+                "Nodes by address",
+                ours.nodes_by_address == theirs.nodes_by_address,
+            ),
+            (
+                "objects by address",
+                ours.users_by_address == theirs.users_by_address,
+            ),
+            (
+                "Pod identities",
+                ours.addresses_by_identity == theirs.addresses_by_identity,
+            ),
             ("pool references", ours.pool_users == theirs.pool_users),
-            ("pending work", ours.pending == theirs.pending && ours.pool_works == theirs.pool_works),
+            (
+                "pending work",
+                ours.pending == theirs.pending && ours.pool_works == theirs.pool_works,
+            ),
             ("the wait queue", ours.waiters == theirs.waiters),
             ("pins", ours.scheduler.pinned() == theirs.scheduler.pinned()),
-            ("Node liveness", self.tables().nodes().keys().all(has_same_life)),
+            (
+                "Node liveness",
+                self.tables().nodes().keys().all(has_same_life),
+            ),
         ];
         for (what, _) in differences.iter().filter(|(_, same)| !same) {
             differs((*what).to_owned());
         }
         let (unassigned, from_rows) = (ours.scheduler.unassigned(), theirs.scheduler.unassigned());
         if unassigned != from_rows {
-            differs(format!("unassigned egress IPs: {unassigned:?}, from rows {from_rows:?}"));
+            differs(format!(
+                "unassigned egress IPs: {unassigned:?}, from rows {from_rows:?}"
+            ));
         }
         for what in self.list_stale_conditions() {
             differs(format!("wake-up condition of {what}"));
@@ -302,7 +445,10 @@ impl Ledger {
             ours.scheduler.placement(**address) == Some((row.node.clone(), row.pinned))
         };
         for (address, row) in placed.filter(|placed| !right(placed)) {
-            differs(format!("placement of {address}: the rows have it on {}", row.node));
+            differs(format!(
+                "placement of {address}: the rows have it on {}",
+                row.node
+            ));
         }
     }
 
@@ -311,7 +457,9 @@ impl Ledger {
     pub fn check_part(&self, after: Option<&Key>, limit: usize) -> (Vec<Violation>, Option<Key>) {
         let tables = self.tables();
         let behind = |key: Key| after.is_none_or(|after| key > *after).then_some(key);
-        let from = |first: Option<&IpAddr>| first.map_or(Bound::Unbounded, |first| Bound::Excluded(*first));
+        let from = |first: Option<&IpAddr>| {
+            first.map_or(Bound::Unbounded, |first| Bound::Excluded(*first))
+        };
         let (grant, cooling, placement) = match after {
             Some(Key::Grant(address)) => (Some(address), None, None),
             Some(Key::Cooling(address)) => (None, Some(address), None),
@@ -329,15 +477,34 @@ impl Ledger {
         };
         // A kind of row that lies before `after` is skipped entirely.
         let skip = |of: fn(IpAddr) -> Key| after.is_some_and(|after| *after > of(LAST));
-        let grants = tables.grants().keys_in((from(grant), Bound::Unbounded)).map(Key::Grant);
-        let coolings = tables.cooling().keys_in((from(cooling), Bound::Unbounded)).map(Key::Cooling);
-        let ordinals = tables.ordinals().keys_in((ordinal, Bound::Unbounded)).map(Key::Ordinal);
-        let placements =
-            tables.placements().range((from(placement), Bound::Unbounded)).map(|(k, _)| Key::Placement(*k));
-        let agents = tables.agents().range::<Name, _>((agent, Bound::Unbounded)).map(|(k, _)| Key::Agent(k.clone()));
-        let attachments =
-            tables.attachments().range((attachment, Bound::Unbounded)).map(|(k, _)| Key::Attachment(k.clone()));
-        let after_ordinals = matches!(after, Some(Key::Placement(_) | Key::Agent(_) | Key::Attachment(_)));
+        let grants = tables
+            .grants()
+            .keys_in((from(grant), Bound::Unbounded))
+            .map(Key::Grant);
+        let coolings = tables
+            .cooling()
+            .keys_in((from(cooling), Bound::Unbounded))
+            .map(Key::Cooling);
+        let ordinals = tables
+            .ordinals()
+            .keys_in((ordinal, Bound::Unbounded))
+            .map(Key::Ordinal);
+        let placements = tables
+            .placements()
+            .range((from(placement), Bound::Unbounded))
+            .map(|(k, _)| Key::Placement(*k));
+        let agents = tables
+            .agents()
+            .range::<Name, _>((agent, Bound::Unbounded))
+            .map(|(k, _)| Key::Agent(k.clone()));
+        let attachments = tables
+            .attachments()
+            .range((attachment, Bound::Unbounded))
+            .map(|(k, _)| Key::Attachment(k.clone()));
+        let after_ordinals = matches!(
+            after,
+            Some(Key::Placement(_) | Key::Agent(_) | Key::Attachment(_))
+        );
         let after_agents = matches!(after, Some(Key::Attachment(_)));
         let keys = grants
             .take_while(|_| !skip(Key::Grant))

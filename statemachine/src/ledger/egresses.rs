@@ -27,53 +27,118 @@ const MAX_ITEMS: usize = 16;
 fn check_egress(put: &PutEgress) -> Result<(), Rejection> {
     let items = &put.items;
     if items.is_empty() || items.len() > MAX_ITEMS {
-        return Err(malformed("spec.egressIPs", &items.len().to_string(), "1 to 16 addresses or pools"));
+        return Err(malformed(
+            "spec.egressIPs",
+            &items.len().to_string(),
+            "1 to 16 addresses or pools",
+        ));
     }
     if put.rest.len() > PutEgress::REST_MAX {
         let value = format!("{} bytes", put.rest.len());
-        return Err(malformed("spec", &value, "at most 16384 bytes, excluding addresses and pools"));
+        return Err(malformed(
+            "spec",
+            &value,
+            "at most 16384 bytes, excluding addresses and pools",
+        ));
     }
     let pools: Vec<&Name> = items.iter().filter_map(|item| item.pool.as_ref()).collect();
     if !pools.is_empty() && pools.len() < items.len() {
-        return Err(malformed("spec.externalIPPools", &pools.len().to_string(), "a pool for each address, or none"));
+        return Err(malformed(
+            "spec.externalIPPools",
+            &pools.len().to_string(),
+            "a pool for each address, or none",
+        ));
     }
     if pools.iter().collect::<BTreeSet<_>>().len() < pools.len() {
         let listed: Vec<&str> = pools.iter().map(|name| &***name).collect();
-        return Err(malformed("spec.externalIPPools", &listed.join(","), "a list without duplicate pools"));
+        return Err(malformed(
+            "spec.externalIPPools",
+            &listed.join(","),
+            "a list without duplicate pools",
+        ));
     }
     let addresses: Vec<IpAddr> = items.iter().filter_map(|item| item.address).collect();
     if addresses.iter().collect::<BTreeSet<_>>().len() < addresses.len() {
         let listed: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
-        return Err(malformed("spec.egressIPs", &listed.join(","), "a list without duplicate addresses"));
+        return Err(malformed(
+            "spec.egressIPs",
+            &listed.join(","),
+            "a list without duplicate addresses",
+        ));
     }
     if pools.is_empty() && addresses.len() < items.len() {
-        return Err(malformed("spec.egressIPs", "", "an address for each item that has no pool"));
+        return Err(malformed(
+            "spec.egressIPs",
+            "",
+            "an address for each item that has no pool",
+        ));
     }
     Ok(())
 }
 
 pub(super) fn external_pool_id(name: &Name) -> PoolId {
-    PoolId { kind: PoolKind::ExternalIpPool, name: name.clone() }
+    PoolId {
+        kind: PoolKind::ExternalIpPool,
+        name: name.clone(),
+    }
 }
 
 /// The new row of an item, and whether it keeps its address: R10.5 to R10.11. The addresses in `chosen` are named, but
 /// were not requested by a user: R16.27.
-fn reconcile_item(old: Option<&EgressRow>, item: &EgressItem, chosen: &[IpAddr]) -> (EgressItemRow, bool) {
-    let was_chosen = item.pool.is_some() && item.address.is_some_and(|address| chosen.contains(&address));
-    let (of_ledger, asked) = if was_chosen { (item.address, None) } else { (None, item.address) };
-    let fresh = EgressItemRow { pool: item.pool.clone(), asked, chosen: of_ledger, waiting: None };
-    let before = old.into_iter().flat_map(|row| &row.items).find(|old| old.pool == item.pool && old.pool.is_some());
+fn reconcile_item(
+    old: Option<&EgressRow>,
+    item: &EgressItem,
+    chosen: &[IpAddr],
+) -> (EgressItemRow, bool) {
+    let was_chosen = item.pool.is_some()
+        && item
+            .address
+            .is_some_and(|address| chosen.contains(&address));
+    let (of_ledger, asked) = if was_chosen {
+        (item.address, None)
+    } else {
+        (None, item.address)
+    };
+    let fresh = EgressItemRow {
+        pool: item.pool.clone(),
+        asked,
+        chosen: of_ledger,
+        waiting: None,
+    };
+    let before = old
+        .into_iter()
+        .flat_map(|row| &row.items)
+        .find(|old| old.pool == item.pool && old.pool.is_some());
     match before {
-        Some(before) if asked.is_none_or(|a| before.chosen == Some(a)) && before.asked.is_none() => {
+        Some(before)
+            if asked.is_none_or(|a| before.chosen == Some(a)) && before.asked.is_none() =>
+        {
             (before.clone(), true)
         }
-        Some(before) if before.asked.is_some() && before.asked == item.address => (before.clone(), true),
+        Some(before) if before.asked.is_some() && before.asked == item.address => {
+            (before.clone(), true)
+        }
         // The spec no longer names the address, which is no reason to change it.
-        Some(before) if item.address.is_none() && before.asked.is_some() && before.waiting.is_none() => {
-            (EgressItemRow { asked: None, chosen: before.asked, ..before.clone() }, true)
+        Some(before)
+            if item.address.is_none() && before.asked.is_some() && before.waiting.is_none() =>
+        {
+            (
+                EgressItemRow {
+                    asked: None,
+                    chosen: before.asked,
+                    ..before.clone()
+                },
+                true,
+            )
         }
         // It keeps the revision of its first wait.
-        Some(before) => (EgressItemRow { waiting: before.waiting.clone(), ..fresh }, false),
+        Some(before) => (
+            EgressItemRow {
+                waiting: before.waiting.clone(),
+                ..fresh
+            },
+            false,
+        ),
         None => (fresh, false),
     }
 }
@@ -92,7 +157,14 @@ fn is_egress_unchanged(row: &EgressRow, rest: &Name, put: &PutEgress, chosen: &[
 
 /// An item's row before allocation. An address that another allocator chose is not granted yet.
 fn initial_item_row(item: &EgressItemRow, kept: bool) -> EgressItemRow {
-    if kept || item.pool.is_none() { item.clone() } else { EgressItemRow { chosen: None, ..item.clone() } }
+    if kept || item.pool.is_none() {
+        item.clone()
+    } else {
+        EgressItemRow {
+            chosen: None,
+            ..item.clone()
+        }
+    }
 }
 
 impl Ledger {
@@ -113,7 +185,13 @@ impl Ledger {
         } else {
             self.remove::<EgressSpread>(name);
         }
-        if let Some(row) = self.tables().egresses().get(name).filter(|_| self.now.revision == revision).cloned() {
+        if let Some(row) = self
+            .tables()
+            .egresses()
+            .get(name)
+            .filter(|_| self.now.revision == revision)
+            .cloned()
+        {
             let stamp = self.emit(Event::Put(ObjectId::Egress(name.clone())));
             self.put(name.clone(), EgressRow { stamp, ..row });
         }
@@ -121,20 +199,46 @@ impl Ledger {
     }
 
     /// Adopts an Egress: R16.26 to R16.30. Returns a conflict for each address that it cannot have.
-    pub(super) fn adopt_egress(&mut self, source: &Source, put: &PutEgress, chosen: &[IpAddr]) -> Vec<Conflict> {
+    pub(super) fn adopt_egress(
+        &mut self,
+        source: &Source,
+        put: &PutEgress,
+        chosen: &[IpAddr],
+    ) -> Vec<Conflict> {
         let conflict = |pool: &Name, address, why| {
-            let claimed_by = Holder::Egress { name: put.name.clone() };
-            Conflict { address, pool: external_pool_id(pool), claimed_by, why }
+            let claimed_by = Holder::Egress {
+                name: put.name.clone(),
+            };
+            Conflict {
+                address,
+                pool: external_pool_id(pool),
+                claimed_by,
+                why,
+            }
         };
-        let named = put.items.iter().filter_map(|item| Some((item.pool.as_ref()?, item.address?)));
+        let named = put
+            .items
+            .iter()
+            .filter_map(|item| Some((item.pool.as_ref()?, item.address?)));
         match self.declare_egress(source, put, chosen, true) {
             Ok(unmet) => {
-                let reason = |address| unmet.iter().find(|(unmet, _)| *unmet == address).map(|(_, why)| why.clone());
-                named.filter_map(|(pool, address)| Some(conflict(pool, address, reason(address)?))).collect()
+                let reason = |address| {
+                    unmet
+                        .iter()
+                        .find(|(unmet, _)| *unmet == address)
+                        .map(|(_, why)| why.clone())
+                };
+                named
+                    .filter_map(|(pool, address)| Some(conflict(pool, address, reason(address)?)))
+                    .collect()
             }
             Err(refused) => {
-                let why = ConflictReason::Refused { code: refused.code().into() };
-                named.map(|(pool, address)| conflict(pool, address, why.clone())).collect()
+                let why = ConflictReason::Refused {
+                    code: refused.code().into(),
+                };
+                named
+                    .map(|(pool, address)| conflict(pool, address, why.clone()))
+                    .collect()
             }
         }
     }
@@ -158,11 +262,17 @@ impl Ledger {
             }
         }
         let rest = self.tables().egress_rest(&put.name);
-        if old.as_ref().is_some_and(|row| is_egress_unchanged(row, &rest, put, chosen)) {
+        if old
+            .as_ref()
+            .is_some_and(|row| is_egress_unchanged(row, &rest, put, chosen))
+        {
             return Ok(Vec::new());
         }
-        let items: Vec<(EgressItemRow, bool)> =
-            put.items.iter().map(|item| reconcile_item(old.as_ref(), item, chosen)).collect();
+        let items: Vec<(EgressItemRow, bool)> = put
+            .items
+            .iter()
+            .map(|item| reconcile_item(old.as_ref(), item, chosen))
+            .collect();
         Ok(self.write_egress(source, put, old, &items, serve))
     }
 
@@ -182,7 +292,9 @@ impl Ledger {
         };
         let before = old.map(|row| row.items).unwrap_or_default();
         for item in &before {
-            let kept = items.iter().any(|(after, kept)| *kept && after.pool == item.pool);
+            let kept = items
+                .iter()
+                .any(|(after, kept)| *kept && after.pool == item.pool);
             if let Some(address) = item.granted().filter(|_| !kept) {
                 self.release_egress_ip(address);
             }
@@ -194,14 +306,24 @@ impl Ledger {
             uid: put.uid.clone(),
             created,
             plural: put.plural,
-            items: items.iter().map(|(item, kept)| initial_item_row(item, *kept)).collect(),
-            stamp: freed.filter(|freed| freed.revision > stamp.revision).unwrap_or(stamp),
+            items: items
+                .iter()
+                .map(|(item, kept)| initial_item_row(item, *kept))
+                .collect(),
+            stamp: freed
+                .filter(|freed| freed.revision > stamp.revision)
+                .unwrap_or(stamp),
         };
         self.put(put.name.clone(), row);
         if put.rest.is_empty() {
             self.remove::<EgressRest>(&put.name);
         } else {
-            self.put(put.name.clone(), EgressRest { text: put.rest.clone() });
+            self.put(
+                put.name.clone(),
+                EgressRest {
+                    text: put.rest.clone(),
+                },
+            );
         }
         let mut unmet = Vec::new();
         for (position, (item, kept)) in (0u32..).zip(items) {
@@ -223,10 +345,18 @@ impl Ledger {
     /// R10.20
     fn creation_key(&self, put: &PutEgress, stamp: Stamp) -> CreationKey {
         if let Some(seconds) = put.created {
-            CreationKey { seconds, revision: 0, name: put.name.clone() }
+            CreationKey {
+                seconds,
+                revision: 0,
+                name: put.name.clone(),
+            }
         } else {
             let seconds = i64::try_from(self.now.time / 1000).unwrap_or(i64::MAX);
-            CreationKey { seconds, revision: stamp.revision, name: put.name.clone() }
+            CreationKey {
+                seconds,
+                revision: stamp.revision,
+                name: put.name.clone(),
+            }
         }
     }
 
@@ -242,20 +372,37 @@ impl Ledger {
         match self.find_address_for_egress_item(name, &item, was_chosen) {
             Ok((pool, address)) => {
                 self.record_allocation_notes(&OwnerKey::Egress(name.clone()), &pool, address);
-                let stamp = self.grant_address(address, &pool, Holder::Egress { name: name.clone() });
+                let stamp =
+                    self.grant_address(address, &pool, Holder::Egress { name: name.clone() });
                 let chosen = item.asked.is_none().then_some(address);
                 let stamp = if item.waiting.is_some() {
                     let object = ObjectId::Egress(name.clone());
-                    self.emit(Event::Met { object, item: Some(position) })
+                    self.emit(Event::Met {
+                        object,
+                        item: Some(position),
+                    })
                 } else {
                     stamp
                 };
-                self.set_egress_item(name, position, EgressItemRow { chosen, waiting: None, ..item }, stamp);
+                self.set_egress_item(
+                    name,
+                    position,
+                    EgressItemRow {
+                        chosen,
+                        waiting: None,
+                        ..item
+                    },
+                    stamp,
+                );
                 None
             }
             Err(waiting) => {
                 let known = !matches!(waiting, Waiting::UnknownPool { .. });
-                let recorded = if was_chosen.is_some() && known { Waiting::NotAdopted } else { waiting.clone() };
+                let recorded = if was_chosen.is_some() && known {
+                    Waiting::NotAdopted
+                } else {
+                    waiting.clone()
+                };
                 self.set_egress_item_waiting(name, position, recorded);
                 Some(waiting)
             }
@@ -263,13 +410,24 @@ impl Ledger {
     }
 
     fn set_egress_item_waiting(&mut self, name: &Name, position: u32, waiting: Waiting) {
-        let Some(mut item) = self.egress_item(name, position) else { return };
+        let Some(mut item) = self.egress_item(name, position) else {
+            return;
+        };
         let previous = item.waiting.take();
-        let mut stamp = self.tables().egresses().get(name).map(|row| row.stamp).unwrap_or_default();
+        let mut stamp = self
+            .tables()
+            .egresses()
+            .get(name)
+            .map(|row| row.stamp)
+            .unwrap_or_default();
         let since = previous.as_ref().map(|(since, _)| *since);
         if previous.is_none_or(|(_, old)| old != waiting) {
             let object = ObjectId::Egress(name.clone());
-            stamp = self.emit(Event::Waits { object, item: Some(position), waiting: vec![waiting.clone()] });
+            stamp = self.emit(Event::Waits {
+                object,
+                item: Some(position),
+                waiting: vec![waiting.clone()],
+            });
         }
         let since = since.unwrap_or(stamp.revision);
         item.chosen = None;
@@ -283,15 +441,25 @@ impl Ledger {
         item: &EgressItemRow,
         was_chosen: Option<IpAddr>,
     ) -> Result<(PoolId, IpAddr), Waiting> {
-        let pool = item.pool.as_ref().map(external_pool_id).into_iter().collect::<Vec<_>>();
-        let known = pool.iter().all(|pool| self.tables().pools().contains_key(pool));
+        let pool = item
+            .pool
+            .as_ref()
+            .map(external_pool_id)
+            .into_iter()
+            .collect::<Vec<_>>();
+        let known = pool
+            .iter()
+            .all(|pool| self.tables().pools().contains_key(pool));
         let Some(first) = pool.first().filter(|_| known).cloned() else {
             return Err(Waiting::UnknownPool { pools: pool });
         };
         let owner = OwnerKey::Egress(name.clone());
         if let Some(address) = item.asked.or(was_chosen) {
             if !self.is_in_effective_ranges(&first, address) {
-                return Err(Waiting::AddressOutside { address, pools: pool });
+                return Err(Waiting::AddressOutside {
+                    address,
+                    pools: pool,
+                });
             }
             if let Some(by) = self.blocking_holder(address, &owner) {
                 return Err(Waiting::AddressHeld { address, by });
@@ -305,26 +473,41 @@ impl Ledger {
             return Err(Waiting::NotAdopted);
         }
 
-        let claimant = Claimant { holder: &Holder::Egress { name: name.clone() }, tenant: None, identity: None };
+        let claimant = Claimant {
+            holder: &Holder::Egress { name: name.clone() },
+            tenant: None,
+            identity: None,
+        };
         if let Some(returning) = self.find_returning_address(claimant, &pool, None) {
             return Ok(returning);
         }
 
-        let request =
-            AllocationRequest { owner: &owner, pools: &pool, count: 1, headroom: 0, contiguity: Contiguity::Preferred };
+        let request = AllocationRequest {
+            owner: &owner,
+            pools: &pool,
+            count: 1,
+            headroom: 0,
+            contiguity: Contiguity::Preferred,
+        };
         if let Some((pool, addresses)) = self.find_free_addresses(&request) {
             let address = addresses.first().copied();
-            address.map(|address| (pool.clone(), address)).ok_or(Waiting::UnknownPool { pools: vec![pool] })
+            address
+                .map(|address| (pool.clone(), address))
+                .ok_or(Waiting::UnknownPool { pools: vec![pool] })
         } else {
             let family = self.family_of(&first).unwrap_or(crate::Family::V4);
-            Err(Waiting::Exhausted { family, tried: self.free_space_by_pool(&pool, 1) })
+            Err(Waiting::Exhausted {
+                family,
+                tried: self.free_space_by_pool(&pool, 1),
+            })
         }
     }
 
     /// The preconditions of a pending item.
     pub(super) fn egress_item_conditions(&self, name: &Name, position: u32) -> Vec<Condition> {
         let item = self.egress_item(name, position);
-        let Some((pool, asked)) = item.and_then(|item| Some((external_pool_id(item.pool.as_ref()?), item.asked)))
+        let Some((pool, asked)) =
+            item.and_then(|item| Some((external_pool_id(item.pool.as_ref()?), item.asked)))
         else {
             return vec![Condition::Never];
         };
@@ -333,16 +516,29 @@ impl Ledger {
         }
         // The Egress can get its own closed address at once: R4.23, R4.24.
         let space = self.spaces().free_space(&pool);
-        let mut kept = self.holders().cooling_addresses_of(&OwnerKey::Egress(name.clone())).into_iter();
-        if kept.any(|own| asked.is_none_or(|asked| asked == own) && space.is_some_and(|space| space.is_closed(own))) {
+        let mut kept = self
+            .holders()
+            .cooling_addresses_of(&OwnerKey::Egress(name.clone()))
+            .into_iter();
+        if kept.any(|own| {
+            asked.is_none_or(|asked| asked == own)
+                && space.is_some_and(|space| space.is_closed(own))
+        }) {
             return Vec::new();
         }
         let pools = vec![pool];
         match asked {
-            Some(address) => {
-                Vec::from_iter(self.requested_address_condition(&OwnerKey::Egress(name.clone()), &pools, address))
-            }
-            None => vec![Condition::Room { pools, count: 1, in_one_run: false, namespace: None }],
+            Some(address) => Vec::from_iter(self.requested_address_condition(
+                &OwnerKey::Egress(name.clone()),
+                &pools,
+                address,
+            )),
+            None => vec![Condition::Room {
+                pools,
+                count: 1,
+                in_one_run: false,
+                namespace: None,
+            }],
         }
     }
 
@@ -353,7 +549,11 @@ impl Ledger {
         if recorded == Waiting::Queued {
             return Some(recorded);
         }
-        Some(self.find_address_for_egress_item(name, &item, None).err().unwrap_or(recorded))
+        Some(
+            self.find_address_for_egress_item(name, &item, None)
+                .err()
+                .unwrap_or(recorded),
+        )
     }
 
     pub(super) fn egress_item(&self, name: &Name, position: u32) -> Option<EgressItemRow> {
@@ -362,8 +562,13 @@ impl Ledger {
     }
 
     fn set_egress_item(&mut self, name: &Name, position: u32, item: EgressItemRow, stamp: Stamp) {
-        let Some(mut row) = self.tables().egresses().get(name).cloned() else { return };
-        if let Some(slot) = usize::try_from(position).ok().and_then(|at| row.items.get_mut(at)) {
+        let Some(mut row) = self.tables().egresses().get(name).cloned() else {
+            return;
+        };
+        if let Some(slot) = usize::try_from(position)
+            .ok()
+            .and_then(|at| row.items.get_mut(at))
+        {
             *slot = item;
         }
         row.stamp = stamp;
@@ -378,8 +583,16 @@ impl Ledger {
 
     /// Reconciles an Egress's items with a pool that changed or was deleted: R10.15 to R10.17.
     pub(super) fn reconcile_egress_with_pool(&mut self, name: &Name, pool: &PoolId) {
-        let items = self.tables().egresses().get(name).map(|row| row.items.clone()).unwrap_or_default();
-        for (position, item) in (0u32..).zip(items).filter(|(_, item)| item.pool.as_ref() == Some(&pool.name)) {
+        let items = self
+            .tables()
+            .egresses()
+            .get(name)
+            .map(|row| row.items.clone())
+            .unwrap_or_default();
+        for (position, item) in (0u32..)
+            .zip(items)
+            .filter(|(_, item)| item.pool.as_ref() == Some(&pool.name))
+        {
             match item.granted() {
                 Some(address) if self.is_in_effective_ranges(pool, address) => continue,
                 Some(address) => {
@@ -395,17 +608,39 @@ impl Ledger {
 
     fn clear_chosen_address(&mut self, name: &Name, position: u32) {
         if let Some(item) = self.egress_item(name, position) {
-            let stamp = self.tables().egresses().get(name).map(|row| row.stamp).unwrap_or_default();
-            self.set_egress_item(name, position, EgressItemRow { chosen: None, ..item }, stamp);
+            let stamp = self
+                .tables()
+                .egresses()
+                .get(name)
+                .map(|row| row.stamp)
+                .unwrap_or_default();
+            self.set_egress_item(
+                name,
+                position,
+                EgressItemRow {
+                    chosen: None,
+                    ..item
+                },
+                stamp,
+            );
         }
     }
 
     /// R10.18
-    pub(super) fn delete_egress(&mut self, source: &Source, delete: &DeleteEgress) -> Result<Outcome, Rejection> {
-        let Some(row) = self.tables().egresses().get(&delete.name) else { return Ok(not_held_outcome(None, None)) };
+    pub(super) fn delete_egress(
+        &mut self,
+        source: &Source,
+        delete: &DeleteEgress,
+    ) -> Result<Outcome, Rejection> {
+        let Some(row) = self.tables().egresses().get(&delete.name) else {
+            return Ok(not_held_outcome(None, None));
+        };
         check_same_source("Egress", &delete.name, &row.source, source)?;
         if row.uid != delete.uid {
-            return Ok(not_held_outcome(Some(row.uid.clone()), Some(row.stamp.revision)));
+            return Ok(not_held_outcome(
+                Some(row.uid.clone()),
+                Some(row.stamp.revision),
+            ));
         }
         self.remove_egress(&delete.name);
         Ok(Outcome::default())
@@ -414,7 +649,9 @@ impl Ledger {
     /// Deletes an Egress, and frees its addresses: R10.18, R15.3.
     pub(super) fn remove_egress(&mut self, name: &Name) {
         self.emit(Event::Deleted(ObjectId::Egress(name.clone())));
-        let Some(row) = self.remove::<EgressRow>(name) else { return };
+        let Some(row) = self.remove::<EgressRow>(name) else {
+            return;
+        };
         self.remove::<EgressRest>(name);
         self.remove::<EgressSpread>(name);
         for item in &row.items {

@@ -19,7 +19,9 @@ fn check_bounds(put: &PutExclusions) -> Result<(), Rejection> {
     for (node, pools) in &put.nodes {
         check_node_name("node", node)?;
         check_at_most("pools", pools.len(), PutExclusions::POOLS_MAX, "pools")?;
-        pools.iter().try_for_each(|pool| check_at_most("pool", pool.len(), POOL_NAME_MAX, "bytes"))?;
+        pools
+            .iter()
+            .try_for_each(|pool| check_at_most("pool", pool.len(), POOL_NAME_MAX, "bytes"))?;
     }
     Ok(())
 }
@@ -28,7 +30,10 @@ impl Ledger {
     /// The ExternalIPPools for which each Node is not eligible, by the name of the Node. Neither need be declared
     /// (R23.5), and the rows are listed even while they do not count (R23.8).
     pub fn exclusions(&self) -> impl Iterator<Item = (&Name, &BTreeSet<Name>)> {
-        self.tables().exclusions().iter().map(|(node, row)| (node, &row.pools))
+        self.tables()
+            .exclusions()
+            .iter()
+            .map(|(node, row)| (node, &row.pools))
     }
 
     /// R23.6
@@ -41,14 +46,25 @@ impl Ledger {
     }
 
     fn set_exclusions(&mut self, node: Name, pools: BTreeSet<Name>) {
-        if self.tables().exclusions().get(&node).map_or(pools.is_empty(), |row| row.pools == pools) {
+        if self
+            .tables()
+            .exclusions()
+            .get(&node)
+            .map_or(pools.is_empty(), |row| row.pools == pools)
+        {
             return;
         }
-        self.node_causes.insert(node.clone(), self.now.cause.clone());
+        self.node_causes
+            .insert(node.clone(), self.now.cause.clone());
         if pools.is_empty() {
             self.remove::<ExclusionRow>(&node);
         } else {
-            self.put(node.clone(), ExclusionRow { pools: pools.clone() });
+            self.put(
+                node.clone(),
+                ExclusionRow {
+                    pools: pools.clone(),
+                },
+            );
         }
         self.emit(Event::Excluded { node, pools });
     }

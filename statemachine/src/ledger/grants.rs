@@ -31,12 +31,19 @@ pub(super) fn check_owner(owner: &Owner) -> Result<(), Rejection> {
 }
 
 pub(super) fn check_pod(pod: &PodOwner) -> Result<(), Rejection> {
-    if pod.uid.is_empty() { Err(malformed("owner.pod.uid", "", "the Pod's UID")) } else { Ok(()) }
+    if pod.uid.is_empty() {
+        Err(malformed("owner.pod.uid", "", "the Pod's UID"))
+    } else {
+        Ok(())
+    }
 }
 
 fn check_grant(grant: &Grant) -> Result<(), Rejection> {
     check_owner(&grant.owner)?;
-    if let Owner::Pod(PodOwner { ordinal: Some(_), .. }) = grant.owner {
+    if let Owner::Pod(PodOwner {
+        ordinal: Some(_), ..
+    }) = grant.owner
+    {
         return Ok(());
     }
     if grant.pools.is_empty() {
@@ -49,13 +56,24 @@ fn check_grant(grant: &Grant) -> Result<(), Rejection> {
 pub(super) fn check_request_limits(pools: &[Name], addresses: &[IpAddr]) -> Result<(), Rejection> {
     if pools.len() > ReserveSpec::POOLS_MAX {
         let allowed = format!("at most {} pools", ReserveSpec::POOLS_MAX);
-        return Err(malformed("pools", &format!("{} pools", pools.len()), &allowed));
+        return Err(malformed(
+            "pools",
+            &format!("{} pools", pools.len()),
+            &allowed,
+        ));
     }
     for family in Family::ALL {
-        let asked: Vec<String> =
-            addresses.iter().filter(|a| Family::of(**a) == family).map(IpAddr::to_string).collect();
+        let asked: Vec<String> = addresses
+            .iter()
+            .filter(|a| Family::of(**a) == family)
+            .map(IpAddr::to_string)
+            .collect();
         if asked.len() > 1 {
-            return Err(malformed("addresses", &asked.join(","), "at most one address of each family"));
+            return Err(malformed(
+                "addresses",
+                &asked.join(","),
+                "at most one address of each family",
+            ));
         }
     }
     Ok(())
@@ -78,29 +96,47 @@ pub(super) fn is_same_owner(a: &Holder, b: &Holder) -> bool {
 
 impl Ledger {
     /// R9.1 to R9.14. A Pod with an ordinal is bound: R7.1, R7.2, R7.5.
-    pub(super) fn grant_to_owner(&mut self, source: &Source, grant: &Grant) -> Result<Outcome, Rejection> {
+    pub(super) fn grant_to_owner(
+        &mut self,
+        source: &Source,
+        grant: &Grant,
+    ) -> Result<Outcome, Rejection> {
         check_grant(grant)?;
         if let Owner::Pod(pod) = &grant.owner {
-            if let Some(at) = pod.ordinal.as_ref().filter(|(id, ordinal)| self.is_bindable(source, pod, id, *ordinal)) {
+            if let Some(at) = pod
+                .ordinal
+                .as_ref()
+                .filter(|(id, ordinal)| self.is_bindable(source, pod, id, *ordinal))
+            {
                 self.take_over_and_bind(source, pod, at, &grant.pools)?;
                 return Ok(Outcome::default());
             }
             if let Some((id, ordinal)) = self.find_binding_by_uid(&pod.uid) {
-                return Ok(Outcome { granted: self.grants_used_by_pod(&id, ordinal), ..Outcome::default() });
+                return Ok(Outcome {
+                    granted: self.grants_used_by_pod(&id, ordinal),
+                    ..Outcome::default()
+                });
             }
         }
         let pools = self.resolve_pools(grant.kind, &grant.pools)?;
         let new = grant.owner.holder(source);
-        let claimant = Claimant { holder: &new, tenant: Tenant::from_owner(&grant.owner), identity: None };
+        let claimant = Claimant {
+            holder: &new,
+            tenant: Tenant::from_owner(&grant.owner),
+            identity: None,
+        };
         let held = self.owner_grants(&OwnerKey::from_holder(&new));
         if held.is_empty() {
             return self.allocate_for_new_owner(claimant, &pools, &grant.addresses);
         }
-        let same_uid =
-            uid_and_source(&held[0].1.holder).map(|(uid, _)| uid) == uid_and_source(&new).map(|(uid, _)| uid);
+        let same_uid = uid_and_source(&held[0].1.holder).map(|(uid, _)| uid)
+            == uid_and_source(&new).map(|(uid, _)| uid);
         if !same_uid {
             let owner = grant.owner.reference();
-            for (_, recorded) in held.iter().filter_map(|(_, row)| uid_and_source(&row.holder)) {
+            for (_, recorded) in held
+                .iter()
+                .filter_map(|(_, row)| uid_and_source(&row.holder))
+            {
                 check_may_release("owner", &owner, recorded, source)?;
             }
         }
@@ -116,13 +152,23 @@ impl Ledger {
         for (address, _) in &held {
             self.transfer_address(*address, new.clone());
         }
-        Ok(granted_outcome(&self.owner_grants(&OwnerKey::from_holder(&new))))
+        Ok(granted_outcome(
+            &self.owner_grants(&OwnerKey::from_holder(&new)),
+        ))
     }
 
     /// The addresses that an owner holds, ascending.
     pub(super) fn owner_grants(&self, owner: &OwnerKey) -> Vec<(IpAddr, GrantRow)> {
-        let row = |address: IpAddr| self.tables().grants().get(&address).map(|row| (address, row));
-        self.holders().owner_addresses(owner).filter_map(row).collect()
+        let row = |address: IpAddr| {
+            self.tables()
+                .grants()
+                .get(&address)
+                .map(|row| (address, row))
+        };
+        self.holders()
+            .owner_addresses(owner)
+            .filter_map(row)
+            .collect()
     }
 
     /// The addresses that a Pod of this name holds outside reservations, ascending.
@@ -138,38 +184,69 @@ impl Ledger {
         asked: &[IpAddr],
     ) -> Result<(), Rejection> {
         let fits = |(address, row): &(IpAddr, GrantRow)| {
-            let by_name = asked.iter().find(|other| Family::of(**other) == Family::of(*address));
+            let by_name = asked
+                .iter()
+                .find(|other| Family::of(**other) == Family::of(*address));
             pools.contains(&row.pool)
                 && self.is_in_effective_ranges(&row.pool, *address)
                 && by_name.is_none_or(|other| other == address)
         };
         // One that fits is enough for its family: R9.11.
-        let fitting: BTreeSet<Family> =
-            held.iter().filter(|one| fits(one)).map(|(address, _)| Family::of(*address)).collect();
-        let wrong = held.iter().find(|(address, _)| !fitting.contains(&Family::of(*address)));
+        let fitting: BTreeSet<Family> = held
+            .iter()
+            .filter(|one| fits(one))
+            .map(|(address, _)| Family::of(*address))
+            .collect();
+        let wrong = held
+            .iter()
+            .find(|(address, _)| !fitting.contains(&Family::of(*address)));
         let missing = pools.iter().any(|pool| {
             let family = self.family_of(pool);
-            !held.iter().any(|(address, _)| Some(Family::of(*address)) == family)
+            !held
+                .iter()
+                .any(|(address, _)| Some(Family::of(*address)) == family)
         });
-        match (wrong.or(held.first().filter(|_| missing)), wrong.is_some() || missing) {
-            (Some((address, row)), true) => {
-                Err(Rejection::OwnerHolds { owner: row.holder.clone(), address: *address, pool: row.pool.clone() })
-            }
+        match (
+            wrong.or(held.first().filter(|_| missing)),
+            wrong.is_some() || missing,
+        ) {
+            (Some((address, row)), true) => Err(Rejection::OwnerHolds {
+                owner: row.holder.clone(),
+                address: *address,
+                pool: row.pool.clone(),
+            }),
             _ => Ok(()),
         }
     }
 
     /// R9.6
-    pub(super) fn resolve_pools(&self, kind: PoolKind, names: &[Name]) -> Result<Vec<PoolId>, Rejection> {
-        let pools: Vec<PoolId> = names.iter().map(|name| PoolId { kind, name: name.clone() }).collect();
-        match pools.iter().find(|pool| !self.tables().pools().contains_key(*pool)) {
+    pub(super) fn resolve_pools(
+        &self,
+        kind: PoolKind,
+        names: &[Name],
+    ) -> Result<Vec<PoolId>, Rejection> {
+        let pools: Vec<PoolId> = names
+            .iter()
+            .map(|name| PoolId {
+                kind,
+                name: name.clone(),
+            })
+            .collect();
+        match pools
+            .iter()
+            .find(|pool| !self.tables().pools().contains_key(*pool))
+        {
             Some(missing) => Err(unknown(kind.name(), &missing.name)),
             None => Ok(pools),
         }
     }
 
     pub(super) fn pools_of_family(&self, pools: &[PoolId], family: Family) -> Vec<PoolId> {
-        pools.iter().filter(|pool| self.family_of(pool) == Some(family)).cloned().collect()
+        pools
+            .iter()
+            .filter(|pool| self.family_of(pool) == Some(family))
+            .cloned()
+            .collect()
     }
 
     /// Grants one address of each family of the pools, or nothing: R9.1, R9.2, R20.10.
@@ -179,33 +256,56 @@ impl Ledger {
         pools: &[PoolId],
         asked: &[IpAddr],
     ) -> Result<Outcome, Rejection> {
-        let Claimant { holder: new, tenant, .. } = claimant;
+        let Claimant {
+            holder: new,
+            tenant,
+            ..
+        } = claimant;
         let owner = OwnerKey::from_holder(new);
         let mut chosen: Vec<(PoolId, IpAddr)> = Vec::new();
         for family in Family::ALL {
             let of_family = self.pools_of_family(pools, family);
             let by_name = asked.iter().find(|address| Family::of(**address) == family);
-            if let Some(returning) = self.find_returning_address(claimant, &of_family, by_name.copied()) {
+            if let Some(returning) =
+                self.find_returning_address(claimant, &of_family, by_name.copied())
+            {
                 chosen.push(returning);
             } else if let Some(address) = by_name {
-                let giving = if of_family.is_empty() { pools } else { &of_family };
+                let giving = if of_family.is_empty() {
+                    pools
+                } else {
+                    &of_family
+                };
                 let pool = self.check_requested_address(&owner, giving, *address)?;
-                if let Some(barred) = tenant.and_then(|tenant| self.find_tenant_denial(&pool, tenant, 1)) {
+                if let Some(barred) =
+                    tenant.and_then(|tenant| self.find_tenant_denial(&pool, tenant, 1))
+                {
                     return Err(Rejection::Barred(barred));
                 }
                 chosen.push((pool, *address));
             } else if !of_family.is_empty() {
-                let open = match tenant.map(|tenant| self.partition_pools_by_access(&of_family, tenant, 1)) {
+                let open = match tenant
+                    .map(|tenant| self.partition_pools_by_access(&of_family, tenant, 1))
+                {
                     None => of_family,
-                    Some((open, barred)) => match barred.into_iter().next().filter(|_| open.is_empty()) {
-                        Some(first) => return Err(Rejection::Barred(first)),
-                        None => open,
-                    },
+                    Some((open, barred)) => {
+                        match barred.into_iter().next().filter(|_| open.is_empty()) {
+                            Some(first) => return Err(Rejection::Barred(first)),
+                            None => open,
+                        }
+                    }
                 };
                 let contiguity = Contiguity::Preferred;
-                let request = AllocationRequest { owner: &owner, pools: &open, count: 1, headroom: 0, contiguity };
-                let found =
-                    self.find_free_addresses(&request).and_then(|(pool, addresses)| Some((pool, *addresses.first()?)));
+                let request = AllocationRequest {
+                    owner: &owner,
+                    pools: &open,
+                    count: 1,
+                    headroom: 0,
+                    contiguity,
+                };
+                let found = self
+                    .find_free_addresses(&request)
+                    .and_then(|(pool, addresses)| Some((pool, *addresses.first()?)));
                 chosen.push(found.ok_or_else(|| self.exhausted_rejection(&open))?);
             }
         }
@@ -215,7 +315,9 @@ impl Ledger {
         }
         for (pool, address) in chosen {
             let stamp = self.grant_address(address, &pool, new.clone());
-            outcome.granted.push(Granted::single(pool, address, None, stamp.revision));
+            outcome
+                .granted
+                .push(Granted::single(pool, address, None, stamp.revision));
         }
         Ok(outcome)
     }
@@ -228,7 +330,10 @@ impl Ledger {
         address: IpAddr,
     ) -> Result<PoolId, Rejection> {
         let Some(pool) = self.find_pool_containing(pools, address) else {
-            return Err(Rejection::AddressOutside { address, pools: pools.to_vec() });
+            return Err(Rejection::AddressOutside {
+                address,
+                pools: pools.to_vec(),
+            });
         };
         if let Some(by) = self.blocking_holder(address, owner) {
             return Err(Rejection::AddressHeld { address, by });
@@ -240,7 +345,12 @@ impl Ledger {
     }
 
     /// Releases the addresses outside reservations of a Pod with this name but another UID.
-    pub(super) fn release_previous_pod_grants(&mut self, namespace: &Name, name: &Name, uid: &Name) {
+    pub(super) fn release_previous_pod_grants(
+        &mut self,
+        namespace: &Name,
+        name: &Name,
+        uid: &Name,
+    ) {
         for (address, row) in self.pod_grants(namespace, name) {
             if uid_and_source(&row.holder).is_some_and(|(held_by, _)| held_by != uid) {
                 self.release_address(address);
@@ -262,7 +372,11 @@ impl Ledger {
     }
 
     /// R7.9 to R7.12 for a Pod that is bound, and R9.15 to R9.17 for all others.
-    pub(super) fn release_grant(&mut self, source: &Source, release: &ReleaseGrant) -> Result<Outcome, Rejection> {
+    pub(super) fn release_grant(
+        &mut self,
+        source: &Source,
+        release: &ReleaseGrant,
+    ) -> Result<Outcome, Rejection> {
         let (owner, bound) = match &release.owner {
             OwnerRef::Named(name) => (OwnerKey::Named(name.clone()), None),
             OwnerRef::Pod(namespace, name) => {
@@ -271,8 +385,9 @@ impl Ledger {
             }
         };
         let held = self.owner_grants(&owner);
-        let outside =
-            held.iter().any(|(_, row)| uid_and_source(&row.holder).is_some_and(|(uid, _)| *uid == release.uid));
+        let outside = held.iter().any(|(_, row)| {
+            uid_and_source(&row.holder).is_some_and(|(uid, _)| *uid == release.uid)
+        });
         if let Some(key) = bound
             && let Some(row) = self.tables().ordinals().get(&key)
             && let Some(pod) = &row.pod
@@ -287,7 +402,10 @@ impl Ledger {
                     uid_and_source(&row.holder).is_some_and(|(uid, _)| *uid == release.uid)
                 };
                 let own: Vec<(IpAddr, GrantRow)> = held.iter().filter(own).cloned().collect();
-                for (_, recorded) in own.iter().filter_map(|(_, row)| uid_and_source(&row.holder)) {
+                for (_, recorded) in own
+                    .iter()
+                    .filter_map(|(_, row)| uid_and_source(&row.holder))
+                {
                     check_may_release("owner", &release.owner, recorded, source)?;
                 }
                 self.unbind_pod(&release.uid);
@@ -295,16 +413,30 @@ impl Ledger {
                 return Ok(Outcome::default());
             }
             if !outside {
-                return Ok(not_held_outcome(Some(pod.pod.uid.clone()), Some(row.stamp.revision)));
+                return Ok(not_held_outcome(
+                    Some(pod.pod.uid.clone()),
+                    Some(row.stamp.revision),
+                ));
             }
         }
-        let Some((_, first)) = held.first() else { return Ok(not_held_outcome(None, None)) };
-        let Some((uid, recorded)) = uid_and_source(&first.holder) else { return Ok(not_held_outcome(None, None)) };
+        let Some((_, first)) = held.first() else {
+            return Ok(not_held_outcome(None, None));
+        };
+        let Some((uid, recorded)) = uid_and_source(&first.holder) else {
+            return Ok(not_held_outcome(None, None));
+        };
         check_may_release("owner", &release.owner, recorded, source)?;
-        let meant = |(_, row): &&(IpAddr, GrantRow)| release.revision.is_none_or(|asked| row.stamp.revision == asked);
+        let meant = |(_, row): &&(IpAddr, GrantRow)| {
+            release
+                .revision
+                .is_none_or(|asked| row.stamp.revision == asked)
+        };
         let meant: Vec<(IpAddr, GrantRow)> = held.iter().filter(meant).cloned().collect();
         if !outside || meant.is_empty() {
-            return Ok(not_held_outcome(Some(uid.clone()), Some(first.stamp.revision)));
+            return Ok(not_held_outcome(
+                Some(uid.clone()),
+                Some(first.stamp.revision),
+            ));
         }
         self.release_all(&meant);
         Ok(Outcome::default())
@@ -318,7 +450,11 @@ impl Ledger {
 }
 
 fn granted_outcome(held: &[(IpAddr, GrantRow)]) -> Outcome {
-    let run =
-        |(address, row): &(IpAddr, GrantRow)| Granted::single(row.pool.clone(), *address, None, row.stamp.revision);
-    Outcome { granted: held.iter().map(run).collect(), ..Outcome::default() }
+    let run = |(address, row): &(IpAddr, GrantRow)| {
+        Granted::single(row.pool.clone(), *address, None, row.stamp.revision)
+    };
+    Outcome {
+        granted: held.iter().map(run).collect(),
+        ..Outcome::default()
+    }
 }

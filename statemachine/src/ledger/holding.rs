@@ -18,23 +18,56 @@ impl Ledger {
     }
 
     /// Makes `holder` the only holder of an address, and ends its cool-down: R4.1, R4.7.
-    pub(super) fn grant_address(&mut self, address: IpAddr, pool: &PoolId, holder: Holder) -> Stamp {
+    pub(super) fn grant_address(
+        &mut self,
+        address: IpAddr,
+        pool: &PoolId,
+        holder: Holder,
+    ) -> Stamp {
         self.clear_cooling(address);
-        let stamp = self.emit(Event::Granted { address, pool: pool.clone(), holder: holder.clone() });
+        let stamp = self.emit(Event::Granted {
+            address,
+            pool: pool.clone(),
+            holder: holder.clone(),
+        });
         if let Holder::Egress { name } = &holder {
             self.stamp_egress(name, stamp);
         }
-        self.put(address, GrantRow { pool: pool.clone(), holder, stamp });
+        self.put(
+            address,
+            GrantRow {
+                pool: pool.clone(),
+                holder,
+                stamp,
+            },
+        );
         self.stamp_pool_use(pool, address, stamp);
         stamp
     }
 
     pub(super) fn transfer_address(&mut self, address: IpAddr, to: Holder) {
-        let Some(GrantRow { pool, holder: from, .. }) = self.tables().grants().get(&address) else { return };
+        let Some(GrantRow {
+            pool, holder: from, ..
+        }) = self.tables().grants().get(&address)
+        else {
+            return;
+        };
         self.remove::<IdentityRow>(&address);
-        let stamp = self.emit(Event::Transferred { address, pool: pool.clone(), from, to: to.clone() });
+        let stamp = self.emit(Event::Transferred {
+            address,
+            pool: pool.clone(),
+            from,
+            to: to.clone(),
+        });
         self.stamp_pool_use(&pool, address, stamp);
-        self.put(address, GrantRow { pool, holder: to, stamp });
+        self.put(
+            address,
+            GrantRow {
+                pool,
+                holder: to,
+                stamp,
+            },
+        );
     }
 
     /// Frees an address, and sets it aside if its Pod has an identity: R27.13.
@@ -48,16 +81,26 @@ impl Ledger {
 
     /// Deletes the grant of an address, which then cools, is kept, or is free: R4.2 to R4.5, R4.21, R19.9, R27.14.
     pub(super) fn free_address(&mut self, address: IpAddr) {
-        let Some(GrantRow { pool, holder, .. }) = self.tables().grants().get(&address) else { return };
+        let Some(GrantRow { pool, holder, .. }) = self.tables().grants().get(&address) else {
+            return;
+        };
         let is_usable = self.is_in_effective_ranges(&pool, address);
-        let retired = self.tables().retired().get(&pool).filter(|row| row.ranges.iter().any(|r| r.contains(address)));
+        let retired = self
+            .tables()
+            .retired()
+            .get(&pool)
+            .filter(|row| row.ranges.iter().any(|r| r.contains(address)));
         let is_retired = !is_usable && retired.is_some();
 
         let cool_down = match (&holder, is_usable) {
             // The Egress gets its IP back if its pool is deleted and recreated: R27.14.
             (Holder::Egress { .. }, false) if self.returns_addresses() => RETURN_PERIOD,
             (Holder::Observed { .. }, _) | (Holder::Egress { .. }, false) => 0,
-            (_, true) => self.tables().pools().get(&pool).map_or(0, |row| row.wanted.cool_down),
+            (_, true) => self
+                .tables()
+                .pools()
+                .get(&pool)
+                .map_or(0, |row| row.wanted.cool_down),
             (_, false) => retired.map_or(0, |row| row.cool_down),
         };
 
@@ -65,11 +108,20 @@ impl Ledger {
         let is_kept = self.may_be_in_use(address);
         let since = self.now.time;
         let until = (cool_down > 0 && !is_kept).then(|| since.saturating_add(cool_down));
-        let strict =
-            until.is_some() && is_usable && self.tables().pools().get(&pool).is_some_and(|row| row.wanted.strict);
+        let strict = until.is_some()
+            && is_usable
+            && self
+                .tables()
+                .pools()
+                .get(&pool)
+                .is_some_and(|row| row.wanted.strict);
 
-        let stamp =
-            self.emit(Event::Released { address, pool: pool.clone(), holder: holder.clone(), cooling_until: until });
+        let stamp = self.emit(Event::Released {
+            address,
+            pool: pool.clone(),
+            holder: holder.clone(),
+            cooling_until: until,
+        });
         self.stamp_pool_use(&pool, address, stamp);
         if let Holder::Egress { name } = &holder {
             self.stamp_egress(name, stamp);
@@ -78,7 +130,16 @@ impl Ledger {
         self.remove::<GrantRow>(&address);
         self.remove::<IdentityRow>(&address);
         if is_kept || until.is_some() {
-            self.put(address, CoolingRow { since, until, strict, former: holder, pool: pool.clone() });
+            self.put(
+                address,
+                CoolingRow {
+                    since,
+                    until,
+                    strict,
+                    former: holder,
+                    pool: pool.clone(),
+                },
+            );
         }
 
         if is_retired {
@@ -92,7 +153,10 @@ impl Ledger {
         if held == 0 {
             self.remove_retired_pool(pool);
         } else if let Some(row) = self.tables().retired().get(pool).cloned() {
-            let stamp = self.emit(Event::Retired { pool: pool.clone(), held });
+            let stamp = self.emit(Event::Retired {
+                pool: pool.clone(),
+                held,
+            });
             self.put(pool.clone(), RetiredRow { stamp, ..row });
         }
     }
@@ -100,7 +164,10 @@ impl Ledger {
     /// Removes a retired pool that has no allocated address left: R3.30.
     fn remove_retired_pool(&mut self, pool: &PoolId) {
         if let Some(row) = self.remove::<RetiredRow>(pool) {
-            self.emit(Event::Retired { pool: pool.clone(), held: 0 });
+            self.emit(Event::Retired {
+                pool: pool.clone(),
+                held: 0,
+            });
             self.clear_cooling_outside_pools(&row.ranges);
         }
     }
@@ -111,8 +178,18 @@ impl Ledger {
         if held == 0 {
             return self.remove_retired_pool(pool);
         }
-        let stamp = self.emit(Event::Retired { pool: pool.clone(), held });
-        self.put(pool.clone(), RetiredRow { ranges, cool_down, stamp });
+        let stamp = self.emit(Event::Retired {
+            pool: pool.clone(),
+            held,
+        });
+        self.put(
+            pool.clone(),
+            RetiredRow {
+                ranges,
+                cool_down,
+                stamp,
+            },
+        );
     }
 
     /// Ends the cooling of addresses in these ranges that no pool has any more: R4.8, R19.11, R27.14.
@@ -123,8 +200,12 @@ impl Ledger {
 
         for range in ranges {
             let cooling = self.tables().cooling().range(range.first()..=range.last());
-            let for_a_time = cooling.filter(|(_, row)| row.until.is_some()).map(|(address, _)| address);
-            let stray: Vec<IpAddr> = for_a_time.filter(|address| !self.spaces().is_in_any_pool(*address)).collect();
+            let for_a_time = cooling
+                .filter(|(_, row)| row.until.is_some())
+                .map(|(address, _)| address);
+            let stray: Vec<IpAddr> = for_a_time
+                .filter(|address| !self.spaces().is_in_any_pool(*address))
+                .collect();
             for address in stray {
                 self.clear_cooling(address);
             }
@@ -140,7 +221,14 @@ impl Ledger {
         let stamp = self.emit(Event::Cooled { address });
         match self.tables().cooling().get(&address) {
             Some(row) if self.may_be_in_use(address) => {
-                self.put(address, CoolingRow { until: None, strict: false, ..row });
+                self.put(
+                    address,
+                    CoolingRow {
+                        until: None,
+                        strict: false,
+                        ..row
+                    },
+                );
             }
             _ => self.clear_cooling(address),
         }

@@ -19,23 +19,34 @@ impl Ledger {
     pub fn recorded(&self, object: &ObjectId) -> Option<(Source, Name)> {
         let tables = self.tables();
         match object {
-            ObjectId::Pool(id) => tables.pools().get(id).map(|row| (row.source.clone(), row.wanted.uid.clone())),
+            ObjectId::Pool(id) => tables
+                .pools()
+                .get(id)
+                .map(|row| (row.source.clone(), row.wanted.uid.clone())),
             ObjectId::Reservation(id) => tables
                 .reservations()
                 .get(id)
                 .filter(|row| row.spec.is_some() || tables.is_adopted(id))
                 .map(|row| (row.source.clone(), row.uid.clone())),
-            ObjectId::Egress(name) => tables.egresses().get(name).map(|row| (row.source.clone(), row.uid.clone())),
-            ObjectId::Node(name) => tables.nodes().get(name).map(|row| (row.source.clone(), row.uid.clone())),
+            ObjectId::Egress(name) => tables
+                .egresses()
+                .get(name)
+                .map(|row| (row.source.clone(), row.uid.clone())),
+            ObjectId::Node(name) => tables
+                .nodes()
+                .get(name)
+                .map(|row| (row.source.clone(), row.uid.clone())),
             ObjectId::Pod(namespace, name) => {
                 let bound = self.find_binding_by_name(namespace, name);
                 if let Some(bound) = bound.and_then(|at| tables.ordinals().get(&at)?.pod) {
                     return Some((bound.source, bound.pod.uid));
                 }
-                self.pod_grants(namespace, name).into_iter().find_map(|(_, row)| match row.holder {
-                    Holder::Pod { pod, source } => Some((source, pod.uid)),
-                    _ => None,
-                })
+                self.pod_grants(namespace, name)
+                    .into_iter()
+                    .find_map(|(_, row)| match row.holder {
+                        Holder::Pod { pod, source } => Some((source, pod.uid)),
+                        _ => None,
+                    })
             }
         }
     }
@@ -48,7 +59,9 @@ impl Ledger {
             return self.granted_to_pod(namespace, name, uid);
         }
         let of = |family| {
-            bindings.iter().filter_map(move |((id, ordinal), _)| self.address_used_by_pod(id, *ordinal, family))
+            bindings.iter().filter_map(move |((id, ordinal), _)| {
+                self.address_used_by_pod(id, *ordinal, family)
+            })
         };
         Family::ALL.into_iter().flat_map(of).collect()
     }
@@ -56,7 +69,11 @@ impl Ledger {
     /// The addresses that the Pod of this name and UID holds outside reservations, ascending.
     pub fn granted_to_pod(&self, namespace: &Name, name: &Name, uid: &Name) -> Vec<IpAddr> {
         let own = |(_, row): &(IpAddr, GrantRow)| matches!(&row.holder, Holder::Pod { pod, .. } if pod.uid == *uid);
-        self.pod_grants(namespace, name).into_iter().filter(own).map(|(address, _)| address).collect()
+        self.pod_grants(namespace, name)
+            .into_iter()
+            .filter(own)
+            .map(|(address, _)| address)
+            .collect()
     }
 
     /// Whether the Pod of this UID is bound to an ordinal.
@@ -66,20 +83,27 @@ impl Ledger {
 
     /// The addresses that a named owner holds, ascending.
     pub fn addresses_of_owner(&self, name: &Name) -> Vec<IpAddr> {
-        self.holders().owner_addresses(&OwnerKey::Named(name.clone())).collect()
+        self.holders()
+            .owner_addresses(&OwnerKey::Named(name.clone()))
+            .collect()
     }
 
     /// The grants of the named owners whose names begin with this text.
     pub fn grants_of_owners<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = GrantRow> + 'a {
-        let from = self.holders().owner_addresses_from(OwnerKey::Named(prefix.into()));
-        let held =
-            from.take_while(move |(owner, _)| matches!(owner, OwnerKey::Named(name) if name.starts_with(prefix)));
+        let from = self
+            .holders()
+            .owner_addresses_from(OwnerKey::Named(prefix.into()));
+        let held = from.take_while(
+            move |(owner, _)| matches!(owner, OwnerKey::Named(name) if name.starts_with(prefix)),
+        );
         held.filter_map(|(_, address)| self.tables().grants().get(&address))
     }
 
     /// The grants of Pods outside reservations.
     pub fn grants_of_pods(&self) -> impl Iterator<Item = GrantRow> + '_ {
-        let held = self.holders().owner_addresses_from(OwnerKey::Pod(Name::default(), Name::default()));
+        let held = self
+            .holders()
+            .owner_addresses_from(OwnerKey::Pod(Name::default(), Name::default()));
         held.filter_map(|(_, address)| self.tables().grants().get(&address))
     }
 
@@ -105,10 +129,13 @@ impl Ledger {
 
     /// The reservations whose specs name a pool, by id.
     pub fn naming(&self, pool: &PoolId) -> impl Iterator<Item = &StatefulSetId> {
-        self.derived().pool_users.users(pool).filter_map(|user| match user {
-            PoolUser::Reservation(id) => Some(id),
-            PoolUser::Egress(_) => None,
-        })
+        self.derived()
+            .pool_users
+            .users(pool)
+            .filter_map(|user| match user {
+                PoolUser::Reservation(id) => Some(id),
+                PoolUser::Egress(_) => None,
+            })
     }
 
     /// The StatefulSet and the ordinal to which a Pod of this name is bound, with the addresses of the ordinal.
@@ -118,7 +145,11 @@ impl Ledger {
         Some((id, held))
     }
 
-    fn pools_by_address_of_ordinal(&self, id: &StatefulSetId, ordinal: u32) -> BTreeMap<IpAddr, Name> {
+    fn pools_by_address_of_ordinal(
+        &self,
+        id: &StatefulSetId,
+        ordinal: u32,
+    ) -> BTreeMap<IpAddr, Name> {
         let addresses = self.addresses_of_ordinal(id, ordinal).into_iter();
         let pool = |address| Some((address, self.tables().grants().get(&address)?.pool.name));
         addresses.filter_map(pool).collect()

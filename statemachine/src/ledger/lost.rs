@@ -16,16 +16,32 @@ use crate::{Name, rules};
 impl Ledger {
     /// Records a lost Pod on each address that it may still run with: R19.1, R19.3, R19.12 to R19.14.
     pub(super) fn handle_lost_pod(&mut self, command: &LosePod) -> Result<Outcome, Rejection> {
-        if command.node.as_ref().is_some_and(|node| node.is_empty() || node.len() > 253) {
-            return Err(malformed("node", command.node.as_deref().unwrap_or_default(), "1 to 253 bytes"));
+        if command
+            .node
+            .as_ref()
+            .is_some_and(|node| node.is_empty() || node.len() > 253)
+        {
+            return Err(malformed(
+                "node",
+                command.node.as_deref().unwrap_or_default(),
+                "1 to 253 bytes",
+            ));
         }
 
         // In mode `antrea`, Antrea's controller releases the addresses of such Pods: R19.12.
-        if self.mode() == Mode::Antrea || self.is_termination_reported_by_agents(command.node.as_ref()) {
+        if self.mode() == Mode::Antrea
+            || self.is_termination_reported_by_agents(command.node.as_ref())
+        {
             return Ok(Outcome::default());
         }
 
-        let LosePod { namespace, name, uid, node, grace } = command.clone();
+        let LosePod {
+            namespace,
+            name,
+            uid,
+            node,
+            grace,
+        } = command.clone();
         let since = self.now.time;
         let until = since.saturating_add(self.tables().settings().lost_pod_age);
 
@@ -36,12 +52,27 @@ impl Ledger {
         addresses.dedup();
         if rules::keeps_pod_lost_until_own_attach(self.now.rules) {
             // The Pod's own attachment keeps the address, and shows exactly when its use ends: R19.14.
-            addresses.retain(|address| self.attachments_of(*address).all(|(_, row)| row.pod.uid != uid));
+            addresses.retain(|address| {
+                self.attachments_of(*address)
+                    .all(|(_, row)| row.pod.uid != uid)
+            });
         }
 
         // A Pod that counts as terminated already needs no record: R19.3, R19.6.
-        let pod = PodRef { namespace, name, uid, container_id: None, interface: None };
-        let lost = LostPod { pod, node, grace, since, until };
+        let pod = PodRef {
+            namespace,
+            name,
+            uid,
+            container_id: None,
+            interface: None,
+        };
+        let lost = LostPod {
+            pod,
+            node,
+            grace,
+            since,
+            until,
+        };
         if self.derived().lost.termination_time(self.tables(), &lost) > since {
             for address in addresses {
                 self.record_lost_pod(address, &lost);
@@ -62,7 +93,12 @@ impl Ledger {
 
     /// Adds a lost Pod to the record of an address, unless it is there: R19.2, R19.5.
     fn record_lost_pod(&mut self, address: IpAddr, lost: &LostPod) {
-        let mut pods = self.tables().lost().get(&address).map(|row| row.pods.clone()).unwrap_or_default();
+        let mut pods = self
+            .tables()
+            .lost()
+            .get(&address)
+            .map(|row| row.pods.clone())
+            .unwrap_or_default();
         if pods.iter().any(|other| other.pod.uid == lost.pod.uid) {
             return;
         }
@@ -72,21 +108,34 @@ impl Ledger {
             // The merged Pod must last as long as any of them would, on whichever Node: R19.5, R19.7.
             let grace = pods.iter().map(|pod| pod.grace).max().unwrap_or_default();
             let until = pods.iter().map(|pod| pod.until).max().unwrap_or_default();
-            pods = vec![LostPod { node: None, grace, until, ..lost.clone() }];
+            pods = vec![LostPod {
+                node: None,
+                grace,
+                until,
+                ..lost.clone()
+            }];
         }
 
-        self.emit(Event::PodLost { address, pod: lost.pod.clone(), node: lost.node.clone() });
+        self.emit(Event::PodLost {
+            address,
+            pod: lost.pod.clone(),
+            node: lost.node.clone(),
+        });
         self.put(address, LostRow { pods });
     }
 
     /// Whether a Pod may run with an address, so that it is kept when it is freed: R19.9.
     pub(super) fn may_be_in_use(&self, address: IpAddr) -> bool {
-        self.tables().lost().contains_key(&address) || self.derived().attached_to(address).next().is_some()
+        self.tables().lost().contains_key(&address)
+            || self.derived().attached_to(address).next().is_some()
     }
 
     /// The row of an address that is still retained, although no Pod can be running with it.
     pub(super) fn find_unneeded_retention(&self, address: IpAddr) -> Option<CoolingRow> {
-        self.tables().cooling().get(&address).filter(|row| row.until.is_none() && !self.may_be_in_use(address))
+        self.tables()
+            .cooling()
+            .get(&address)
+            .filter(|row| row.until.is_none() && !self.may_be_in_use(address))
     }
 
     /// R19.8
@@ -102,16 +151,30 @@ impl Ledger {
 
         // The address may have moved to another pool while it was kept, so its present pool decides: R19.11.
         let pool = self.spaces().pool_containing(address).cloned();
-        let spec = pool.as_ref().and_then(|pool| self.tables().pools().get(pool)).map(|row| &row.wanted);
+        let spec = pool
+            .as_ref()
+            .and_then(|pool| self.tables().pools().get(pool))
+            .map(|row| &row.wanted);
         let cool_down = spec.map_or(0, |spec| spec.cool_down);
         let strict = spec.is_some_and(|spec| spec.strict);
         let since = self.now.time;
         let until = (kept.is_some() && cool_down > 0).then(|| since.saturating_add(cool_down));
 
-        let stamp = self.emit(Event::PodsEnded { address, cooling_until: until });
+        let stamp = self.emit(Event::PodsEnded {
+            address,
+            cooling_until: until,
+        });
         if let Some(row) = kept {
             match until {
-                Some(_) => self.put(address, CoolingRow { since, until, strict, ..row }),
+                Some(_) => self.put(
+                    address,
+                    CoolingRow {
+                        since,
+                        until,
+                        strict,
+                        ..row
+                    },
+                ),
                 None => self.clear_cooling(address),
             }
         }
@@ -123,7 +186,9 @@ impl Ledger {
     /// Records that nothing runs on a Node: R12.15, R12.16.
     pub(super) fn fence_node(&mut self, fence: &Fence) -> Result<Outcome, Rejection> {
         let node = &fence.node;
-        let Some(row) = self.tables().nodes().get(node).cloned() else { return Err(unknown("Node", node)) };
+        let Some(row) = self.tables().nodes().get(node).cloned() else {
+            return Err(unknown("Node", node));
+        };
 
         // A ready kubelet shows that the Node is neither powered off nor isolated: R12.16.
         if row.kubelet == Kubelet::Ready {
@@ -132,7 +197,14 @@ impl Ledger {
 
         if !row.fenced {
             let stamp = self.emit(Event::Fenced { node: node.clone() });
-            self.put(node.clone(), NodeRow { fenced: true, stamp, ..row });
+            self.put(
+                node.clone(),
+                NodeRow {
+                    fenced: true,
+                    stamp,
+                    ..row
+                },
+            );
         }
 
         // The attachments of a Node without an agent end: R21.5, R21.18.

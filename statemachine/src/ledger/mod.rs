@@ -123,8 +123,21 @@ struct EntryContext {
 
 impl Default for EntryContext {
     fn default() -> EntryContext {
-        let Clock { revision, time, placements, rules } = Clock::default();
-        EntryContext { revision, index: 0, time, placements, rules, cause: Cause::Deadline, budget_used: 0 }
+        let Clock {
+            revision,
+            time,
+            placements,
+            rules,
+        } = Clock::default();
+        EntryContext {
+            revision,
+            index: 0,
+            time,
+            placements,
+            rules,
+            cause: Cause::Deadline,
+            budget_used: 0,
+        }
     }
 }
 
@@ -160,14 +173,27 @@ impl Ledger {
     /// The ledger that has these rows. All that is derived from rows is recomputed.
     pub fn from_rows(rows: impl IntoIterator<Item = (Key, Row)>) -> Result<Ledger, BadRow> {
         let mut ledger = Ledger::new();
-        let restored = rows.into_iter().try_for_each(|(key, row)| ledger.state.restore_row(key, row));
-        restored.map_err(|key| BadRow { key, why: "its value is of another kind".to_owned() })?;
+        let restored = rows
+            .into_iter()
+            .try_for_each(|(key, row)| ledger.state.restore_row(key, row));
+        restored.map_err(|key| BadRow {
+            key,
+            why: "its value is of another kind".to_owned(),
+        })?;
         for pool in ledger.spaces().pools_with_retired_addresses() {
             let retired = ledger.tables().retired().get(pool);
-            let in_retired =
-                |address: &IpAddr| retired.is_some_and(|row| row.ranges.iter().any(|r| r.contains(*address)));
-            if let Some(address) = ledger.spaces().retired_addresses(pool).find(|address| !in_retired(address)) {
-                return Err(BadRow { key: Key::Grant(address), why: format!("{pool} has no such address") });
+            let in_retired = |address: &IpAddr| {
+                retired.is_some_and(|row| row.ranges.iter().any(|r| r.contains(*address)))
+            };
+            if let Some(address) = ledger
+                .spaces()
+                .retired_addresses(pool)
+                .find(|address| !in_retired(address))
+            {
+                return Err(BadRow {
+                    key: Key::Grant(address),
+                    why: format!("{pool} has no such address"),
+                });
             }
         }
         ledger.begin_entry(0, 0);
@@ -191,10 +217,18 @@ impl Ledger {
             self.state.commit();
         }
         self.finish_entry();
-        let (touched, fresh) = (self.state.take_touched_keys(), self.state.take_created_keys());
+        let (touched, fresh) = (
+            self.state.take_touched_keys(),
+            self.state.take_created_keys(),
+        );
         #[cfg(debug_assertions)]
         self.assert_touched_rows_valid(&touched);
-        Applied { outcomes, changes: std::mem::take(&mut self.changes), touched, fresh }
+        Applied {
+            outcomes,
+            changes: std::mem::take(&mut self.changes),
+            touched,
+            fresh,
+        }
     }
 
     /// All rows, for reading.
@@ -214,18 +248,46 @@ impl Ledger {
     /// Begins an entry where the one before it ended: R1.6, R1.7.
     fn begin_entry(&mut self, index: u64, proposed_at: Millis) {
         let clock = self.tables().clock();
-        let Clock { revision, time, placements, rules } = clock;
-        let farthest = if clock == Clock::default() { Millis::MAX } else { time.saturating_add(TIME_STEP_MAX) };
+        let Clock {
+            revision,
+            time,
+            placements,
+            rules,
+        } = clock;
+        let farthest = if clock == Clock::default() {
+            Millis::MAX
+        } else {
+            time.saturating_add(TIME_STEP_MAX)
+        };
         let time = time.max(proposed_at.min(farthest));
-        self.now = EntryContext { revision, index, time, placements, rules, cause: Cause::Deadline, budget_used: 0 };
+        self.now = EntryContext {
+            revision,
+            index,
+            time,
+            placements,
+            rules,
+            cause: Cause::Deadline,
+            budget_used: 0,
+        };
         self.node_causes.clear();
     }
 
     /// Ends an entry: places egress IPs (R11.17, R11.30) and stores the clock (R15.11).
     fn finish_entry(&mut self) {
         self.place_at_entry_end();
-        let EntryContext { revision, time, placements, rules, .. } = self.now;
-        let clock = Clock { revision, time, placements, rules };
+        let EntryContext {
+            revision,
+            time,
+            placements,
+            rules,
+            ..
+        } = self.now;
+        let clock = Clock {
+            revision,
+            time,
+            placements,
+            rules,
+        };
         if clock != self.tables().clock() {
             self.put((), clock);
         }
@@ -237,7 +299,11 @@ impl Ledger {
     /// R1.8, R1.9, R18.8
     fn process_due_deadlines(&mut self) {
         while self.has_budget() {
-            let first = self.derived().deadlines.first().filter(|(time, _)| *time <= self.now.time);
+            let first = self
+                .derived()
+                .deadlines
+                .first()
+                .filter(|(time, _)| *time <= self.now.time);
             let Some((_, deadline)) = first else { break };
             self.now.cause = Cause::Deadline;
             match deadline {
@@ -275,7 +341,8 @@ impl Ledger {
             return Err(Rejection::StaleTerm { meant, term });
         }
         rules::gate(&command.action, self.now.rules)?;
-        let (mark, before, changes) = (self.state.savepoint(), self.now.clone(), self.changes.len());
+        let (mark, before, changes) =
+            (self.state.savepoint(), self.now.clone(), self.changes.len());
         self.address_notes.clear();
         self.now.cause = command_cause(command);
         let mut outcome = match self.dispatch_action(&command.source, &command.action) {
@@ -331,8 +398,12 @@ impl Ledger {
             Action::PutSessions(put) => self.put_sessions(put),
             Action::PutWitnesses(put) => self.put_witnesses(put),
             Action::PutExclusions(put) => self.put_exclusions(put),
-            Action::Extended(Extended::Pool { put, exclude }) => self.put_pool_with_exclusions(source, put, exclude),
-            Action::Extended(Extended::Node { put, addresses }) => self.put_node_with_addresses(source, put, addresses),
+            Action::Extended(Extended::Pool { put, exclude }) => {
+                self.put_pool_with_exclusions(source, put, exclude)
+            }
+            Action::Extended(Extended::Node { put, addresses }) => {
+                self.put_node_with_addresses(source, put, addresses)
+            }
             Action::Extended(Extended::ZonalEgress(put)) => self.put_egress(source, put, true),
             Action::Decline(decline) => self.handle_address_conflict(decline),
             Action::SetAside(items) => self.set_addresses_aside(items),
@@ -349,8 +420,14 @@ impl Ledger {
     fn run_pending_work(&mut self) {
         while self.has_budget() {
             let (derived, left_alone) = (self.derived(), &self.deferred_work);
-            let reservation = derived.pending.iter().find(|(_, id)| !left_alone.reservations.contains(id));
-            let pool = derived.pool_works.iter().find(|(_, pool)| !left_alone.pools.contains(pool));
+            let reservation = derived
+                .pending
+                .iter()
+                .find(|(_, id)| !left_alone.reservations.contains(id));
+            let pool = derived
+                .pool_works
+                .iter()
+                .find(|(_, pool)| !left_alone.pools.contains(pool));
             if let Some((_, id)) = reservation.cloned() {
                 self.continue_work(&id);
             } else if let Some((_, pool)) = pool.cloned() {
@@ -365,9 +442,24 @@ impl Ledger {
     fn emit(&mut self, event: Event) -> Stamp {
         self.now.revision += 1;
         self.now.budget_used += 1;
-        let EntryContext { revision, index, time, .. } = self.now;
-        self.changes.push(Change { revision, index, at: time, cause: self.now.cause.clone(), event });
-        Stamp { revision, index, at: time }
+        let EntryContext {
+            revision,
+            index,
+            time,
+            ..
+        } = self.now;
+        self.changes.push(Change {
+            revision,
+            index,
+            at: time,
+            cause: self.now.cause.clone(),
+            event,
+        });
+        Stamp {
+            revision,
+            index,
+            at: time,
+        }
     }
 
     fn policy(&self) -> Policy {
@@ -391,7 +483,9 @@ impl Ledger {
     }
 
     fn find_binding_by_name(&self, namespace: &str, name: &str) -> Option<Ordinal> {
-        self.derived().bindings.by_name(self.tables(), namespace, name)
+        self.derived()
+            .bindings
+            .by_name(self.tables(), namespace, name)
     }
 
     fn waiters(&self) -> &Waiters {

@@ -20,8 +20,14 @@ impl Ledger {
     pub fn reservations_of(&self, id: &StatefulSetId) -> Vec<StatefulSetId> {
         let all = self.tables().reservations();
         let on_networks = all.range(id.on_network("")..).map(|(other, _)| other);
-        let on_networks = on_networks.take_while(|other| id.network().is_none() && id.includes(other));
-        all.contains_key(id).then_some(id).into_iter().chain(on_networks).cloned().collect()
+        let on_networks =
+            on_networks.take_while(|other| id.network().is_none() && id.includes(other));
+        all.contains_key(id)
+            .then_some(id)
+            .into_iter()
+            .chain(on_networks)
+            .cloned()
+            .collect()
     }
 
     /// Whether the Pod of this UID is bound to an ordinal of this reservation.
@@ -41,12 +47,27 @@ impl Ledger {
     }
 
     /// Whether a Pod is bound nowhere, or may be bound to this ordinal as well: R24.2.
-    pub(super) fn is_bindable(&self, source: &Source, pod: &PodOwner, id: &StatefulSetId, ordinal: u32) -> bool {
-        self.bindings_of(&pod.uid).iter().all(|((other, at), bound)| {
-            let is_sibling = other != id && other.namespace == id.namespace && other.set_name() == id.set_name();
-            let is_same = bound.pod.namespace == pod.namespace && bound.pod.name == pod.name && bound.source == *source;
-            rules::reserves_by_network(self.now.rules) && is_sibling && *at == ordinal && is_same
-        })
+    pub(super) fn is_bindable(
+        &self,
+        source: &Source,
+        pod: &PodOwner,
+        id: &StatefulSetId,
+        ordinal: u32,
+    ) -> bool {
+        self.bindings_of(&pod.uid)
+            .iter()
+            .all(|((other, at), bound)| {
+                let is_sibling = other != id
+                    && other.namespace == id.namespace
+                    && other.set_name() == id.set_name();
+                let is_same = bound.pod.namespace == pod.namespace
+                    && bound.pod.name == pod.name
+                    && bound.source == *source;
+                rules::reserves_by_network(self.now.rules)
+                    && is_sibling
+                    && *at == ordinal
+                    && is_same
+            })
     }
 
     /// The bindings whose addresses an interface may get: R24.4, R24.5.
@@ -65,17 +86,33 @@ impl Ledger {
         }
         // Multus numbers its interfaces differently if it is configured with additional default networks.
         all.retain(|((id, ordinal), _)| {
-            let has_one = || self.addresses_of_ordinal(id, *ordinal).iter().any(|it| attach.addresses.contains(it));
+            let has_one = || {
+                self.addresses_of_ordinal(id, *ordinal)
+                    .iter()
+                    .any(|it| attach.addresses.contains(it))
+            };
             id.network().is_none()
-                || (attach.id.interface != DEFAULT_INTERFACE && (attach.addresses.is_empty() || has_one()))
+                || (attach.id.interface != DEFAULT_INTERFACE
+                    && (attach.addresses.is_empty() || has_one()))
         });
         all
     }
 
     /// Whether these items are adopted although no adoption is in progress: R24.6.
     pub(super) fn can_adopt_outside_adoption(&self, items: &[AdoptItem]) -> bool {
-        let of_pod = |item: &AdoptItem| matches!(item, AdoptItem::Address { by: AdoptedBy::Owner(Owner::Pod(_)), .. });
-        let is_standalone = self.tables().adoption().is_some_and(|row| row.mode == Mode::Standalone);
+        let of_pod = |item: &AdoptItem| {
+            matches!(
+                item,
+                AdoptItem::Address {
+                    by: AdoptedBy::Owner(Owner::Pod(_)),
+                    ..
+                }
+            )
+        };
+        let is_standalone = self
+            .tables()
+            .adoption()
+            .is_some_and(|row| row.mode == Mode::Standalone);
         rules::reserves_by_network(self.now.rules) && is_standalone && items.iter().all(of_pod)
     }
 
@@ -88,32 +125,64 @@ impl Ledger {
         pools: &[Name],
     ) -> Result<(), Rejection> {
         let (id, ordinal) = (&at.0, at.1);
-        let is_empty = self.returns_addresses() && self.addresses_of_ordinal(id, ordinal).is_empty();
-        let is_first =
-            is_empty || (rules::reserves_by_network(self.now.rules) && !self.tables().ordinals().contains_key(at));
-        let held = if is_first { self.pod_grants(&pod.namespace, &pod.name) } else { Vec::new() };
+        let is_empty =
+            self.returns_addresses() && self.addresses_of_ordinal(id, ordinal).is_empty();
+        let is_first = is_empty
+            || (rules::reserves_by_network(self.now.rules)
+                && !self.tables().ordinals().contains_key(at));
+        let held = if is_first {
+            self.pod_grants(&pod.namespace, &pod.name)
+        } else {
+            Vec::new()
+        };
         let mut has_taken = false;
         for family in Family::ALL {
             let candidates = held.iter().filter_map(|(address, row)| {
-                let Holder::Pod { pod: by, source: asked } = &row.holder else { return None };
-                let spec = self.tables().reservations().get(id).and_then(|row| row.spec.as_ref());
+                let Holder::Pod {
+                    pod: by,
+                    source: asked,
+                } = &row.holder
+                else {
+                    return None;
+                };
+                let spec = self
+                    .tables()
+                    .reservations()
+                    .get(id)
+                    .and_then(|row| row.spec.as_ref());
                 let fits = Family::of(*address) == family
                     && (&by.uid, asked) == (&pod.uid, source)
                     && row.pool.kind == PoolKind::IpPool
                     && pools.contains(&row.pool.name)
                     && self.is_in_effective_ranges(&row.pool, *address)
-                    && spec.and_then(|spec| spec.fixed_for(ordinal, family)).is_none_or(|fixed| fixed == *address)
-                    && (id.network().is_none() || by.interface.as_deref() != Some(DEFAULT_INTERFACE));
+                    && spec
+                        .and_then(|spec| spec.fixed_for(ordinal, family))
+                        .is_none_or(|fixed| fixed == *address)
+                    && (id.network().is_none()
+                        || by.interface.as_deref() != Some(DEFAULT_INTERFACE));
                 fits.then_some((by.interface != pod.interface, &by.interface, *address))
             });
             if let Some((.., address)) = candidates.min() {
                 self.supersede_current_address(id, ordinal, family);
-                self.transfer_address(address, Holder::Ordinal { id: id.clone(), ordinal, former: false });
+                self.transfer_address(
+                    address,
+                    Holder::Ordinal {
+                        id: id.clone(),
+                        ordinal,
+                        former: false,
+                    },
+                );
                 has_taken = true;
             }
         }
         self.bind_pod(source, pod, id, ordinal, pools)?;
-        if has_taken && self.tables().reservations().get(id).is_some_and(|row| row.spec.is_some()) {
+        if has_taken
+            && self
+                .tables()
+                .reservations()
+                .get(id)
+                .is_some_and(|row| row.spec.is_some())
+        {
             self.reconcile_reservation(id, None);
         }
         Ok(())

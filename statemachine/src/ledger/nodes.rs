@@ -7,7 +7,9 @@ use std::net::IpAddr;
 use super::Ledger;
 use super::rejections::{check_same_source, malformed, not_held_outcome, unknown};
 use crate::change::{Cause, Event, MoveReason};
-use crate::command::{CAPACITY_MAX, DeleteNode, Drain, Kubelet, Pin, PutNode, Rebalance, Undrain, Unpin};
+use crate::command::{
+    CAPACITY_MAX, DeleteNode, Drain, Kubelet, Pin, PutNode, Rebalance, Undrain, Unpin,
+};
 use crate::object::{ObjectId, Source};
 use crate::outcome::{Move, Note, Outcome, Rejection};
 use crate::row::{NodeAddresses, NodeRow, PlacementRow};
@@ -58,7 +60,11 @@ struct EntryCauses {
 
 impl Ledger {
     /// R11.3, R11.39, R11.41
-    pub(super) fn put_node(&mut self, source: &Source, put: &PutNode) -> Result<Outcome, Rejection> {
+    pub(super) fn put_node(
+        &mut self,
+        source: &Source,
+        put: &PutNode,
+    ) -> Result<Outcome, Rejection> {
         check_node_name("metadata.name", &put.name)?;
         let old = self.tables().nodes().get(&put.name).cloned();
         if let Some(row) = &old {
@@ -73,7 +79,8 @@ impl Ledger {
         let mut row = build_node_row(source, put, old.as_ref(), self.now.time);
         if old.as_ref() != Some(&row) {
             row.stamp = self.emit(Event::Put(ObjectId::Node(put.name.clone())));
-            self.node_causes.insert(put.name.clone(), self.now.cause.clone());
+            self.node_causes
+                .insert(put.name.clone(), self.now.cause.clone());
             self.put(put.name.clone(), row);
         }
         if put.kubelet == Kubelet::OutOfService || old.is_none_or(|old| old.uid != put.uid) {
@@ -83,14 +90,24 @@ impl Ledger {
     }
 
     /// R11.40, R21.24
-    pub(super) fn delete_node(&mut self, source: &Source, delete: &DeleteNode) -> Result<Outcome, Rejection> {
-        let Some(row) = self.tables().nodes().get(&delete.name) else { return Ok(not_held_outcome(None, None)) };
+    pub(super) fn delete_node(
+        &mut self,
+        source: &Source,
+        delete: &DeleteNode,
+    ) -> Result<Outcome, Rejection> {
+        let Some(row) = self.tables().nodes().get(&delete.name) else {
+            return Ok(not_held_outcome(None, None));
+        };
         check_same_source("Node", &delete.name, &row.source, source)?;
         if row.uid != delete.uid {
-            return Ok(not_held_outcome(Some(row.uid.clone()), Some(row.stamp.revision)));
+            return Ok(not_held_outcome(
+                Some(row.uid.clone()),
+                Some(row.stamp.revision),
+            ));
         }
         self.emit(Event::Deleted(ObjectId::Node(delete.name.clone())));
-        self.node_causes.insert(delete.name.clone(), self.now.cause.clone());
+        self.node_causes
+            .insert(delete.name.clone(), self.now.cause.clone());
         self.remove::<NodeRow>(&delete.name);
         self.remove::<NodeAddresses>(&delete.name);
         let has_attachments = self.tables().attachments_on(&delete.name).next().is_some();
@@ -129,7 +146,10 @@ impl Ledger {
             return self.count_unplaced_by_change(drained);
         }
         let are_left = |ledger: &Ledger, _| {
-            carried.iter().filter(|address| !ledger.tables().placements().contains_key(address)).count()
+            carried
+                .iter()
+                .filter(|address| !ledger.tables().placements().contains_key(address))
+                .count()
         };
         self.simulate_and_count(drained, are_left)
     }
@@ -168,7 +188,10 @@ impl Ledger {
     }
 
     fn set_drained(&mut self, node: &Name, mut row: NodeRow, drained: bool) {
-        row.stamp = self.emit(Event::Drained { node: node.clone(), drained });
+        row.stamp = self.emit(Event::Drained {
+            node: node.clone(),
+            drained,
+        });
         row.drained = drained;
         self.put(node.clone(), row);
     }
@@ -177,13 +200,28 @@ impl Ledger {
     fn place_and_report_moves(&mut self) -> Outcome {
         let most = self.max_placements_per_pass();
         let decisions = self.state.scheduler_mut().place(most);
-        Outcome { moves: self.record_decisions(decisions, false, None), ..Outcome::default() }
+        Outcome {
+            moves: self.record_decisions(decisions, false, None),
+            ..Outcome::default()
+        }
     }
 
     /// The address of an Egress that a command means: R12.4.
-    fn resolve_egress_ip(&self, egress: &Name, address: Option<IpAddr>) -> Result<IpAddr, Rejection> {
-        let row = self.tables().egresses().get(egress).ok_or_else(|| unknown("Egress", egress))?;
-        let granted: Vec<IpAddr> = row.items.iter().filter_map(crate::row::EgressItemRow::granted).collect();
+    fn resolve_egress_ip(
+        &self,
+        egress: &Name,
+        address: Option<IpAddr>,
+    ) -> Result<IpAddr, Rejection> {
+        let row = self
+            .tables()
+            .egresses()
+            .get(egress)
+            .ok_or_else(|| unknown("Egress", egress))?;
+        let granted: Vec<IpAddr> = row
+            .items
+            .iter()
+            .filter_map(crate::row::EgressItemRow::granted)
+            .collect();
         match (address, granted.as_slice()) {
             (Some(address), granted) if granted.contains(&address) => Ok(address),
             (Some(address), _) => Err(unknown("address", &address.to_string())),
@@ -191,7 +229,11 @@ impl Ledger {
             (None, []) => Err(unknown("address", egress)),
             (None, several) => {
                 let several: Vec<String> = several.iter().map(IpAddr::to_string).collect();
-                Err(malformed("address", "", &format!("one of {}", several.join(", "))))
+                Err(malformed(
+                    "address",
+                    "",
+                    &format!("one of {}", several.join(", ")),
+                ))
             }
         }
     }
@@ -199,7 +241,10 @@ impl Ledger {
     /// R11.34
     fn refuse_under_consistent_hash(&self, what: &str) -> Result<(), Rejection> {
         match self.policy() {
-            Policy::ConsistentHash => Err(Rejection::Policy { policy: Policy::ConsistentHash, what: what.into() }),
+            Policy::ConsistentHash => Err(Rejection::Policy {
+                policy: Policy::ConsistentHash,
+                what: what.into(),
+            }),
             Policy::Sticky | Policy::Spread => Ok(()),
         }
     }
@@ -212,7 +257,11 @@ impl Ledger {
             return Err(unknown("Node", &pin.node));
         }
         let decided = self.state.scheduler_mut().pin(address, &pin.node);
-        let decision = decided.map_err(|why| Rejection::Ineligible { node: pin.node.clone(), address, why })?;
+        let decision = decided.map_err(|why| Rejection::Ineligible {
+            node: pin.node.clone(),
+            address,
+            why,
+        })?;
         let before = self.now.revision;
         let moves = self.record_decisions(decision.into_iter().collect(), true, None);
         if moves.is_empty() {
@@ -221,7 +270,10 @@ impl Ledger {
         if self.now.revision != before {
             self.run_placement_pass();
         }
-        Ok(Outcome { moves, ..Outcome::default() })
+        Ok(Outcome {
+            moves,
+            ..Outcome::default()
+        })
     }
 
     /// Puts an adopted address on the Node on which the API says it is: R16.31.
@@ -234,7 +286,14 @@ impl Ledger {
             return;
         }
         if let Ok(Some(decision)) = self.state.scheduler_mut().pin(address, node) {
-            self.record_decisions(vec![Decision { why: MoveReason::Homeless, ..decision }], false, None);
+            self.record_decisions(
+                vec![Decision {
+                    why: MoveReason::Homeless,
+                    ..decision
+                }],
+                false,
+                None,
+            );
         }
     }
 
@@ -247,12 +306,18 @@ impl Ledger {
 
     /// Pins an address or unpins it. The placement keeps its stamp: R15.7.
     pub(super) fn set_pinned(&mut self, address: IpAddr, pinned: bool) {
-        let Some(mut row) = self.tables().placements().get(&address).cloned() else { return };
+        let Some(mut row) = self.tables().placements().get(&address).cloned() else {
+            return;
+        };
         if row.pinned == pinned {
             return;
         }
         row.pinned = pinned;
-        let stamp = self.emit(Event::Pinned { address, egress: row.egress.clone(), pinned });
+        let stamp = self.emit(Event::Pinned {
+            address,
+            egress: row.egress.clone(),
+            pinned,
+        });
         self.stamp_placement_change(&row.egress, stamp);
         self.put(address, row);
     }
@@ -261,7 +326,11 @@ impl Ledger {
     pub(super) fn rebalance(&mut self, rebalance: &Rebalance) -> Result<Outcome, Rejection> {
         if !(1..=MAX_MOVES).contains(&rebalance.max_moves) {
             let allowed = format!("1 to {MAX_MOVES}");
-            return Err(malformed("maxMoves", &rebalance.max_moves.to_string(), &allowed));
+            return Err(malformed(
+                "maxMoves",
+                &rebalance.max_moves.to_string(),
+                &allowed,
+            ));
         }
         self.refuse_under_consistent_hash("Rebalance")?;
         let changed = self.now.placements;
@@ -282,16 +351,28 @@ impl Ledger {
         if !moves.is_empty() {
             self.run_placement_pass();
         }
-        Ok(Outcome { moves, ..Outcome::default() })
+        Ok(Outcome {
+            moves,
+            ..Outcome::default()
+        })
     }
 
     /// The placed addresses of zonal Egresses, the one that was placed last first. Of two in one zone, that is the one
     /// that an outage has displaced, and its Pods keep it when it returns.
     fn zonal_ips_newest_first(&self) -> Vec<IpAddr> {
         let tables = self.tables();
-        let zonal = tables.placements().iter().filter(|(_, row)| tables.egress_spreads().contains_key(&row.egress));
-        let by_age: BTreeSet<_> = zonal.map(|(address, row)| (row.stamp.revision, *address)).collect();
-        by_age.into_iter().rev().map(|(_, address)| address).collect()
+        let zonal = tables
+            .placements()
+            .iter()
+            .filter(|(_, row)| tables.egress_spreads().contains_key(&row.egress));
+        let by_age: BTreeSet<_> = zonal
+            .map(|(address, row)| (row.stamp.revision, *address))
+            .collect();
+        by_age
+            .into_iter()
+            .rev()
+            .map(|(_, address)| address)
+            .collect()
     }
 
     /// A placement pass that is part of the current command: R11.19, R11.22.
@@ -330,12 +411,21 @@ impl Ledger {
             return;
         }
         // Without a change there should be no decision. If there is one all the same, it must not get lost.
-        let last = self.changes.last().map_or(Cause::Deadline, |change| change.cause.clone());
-        let granted = self.changes.iter().filter_map(|change| match &change.event {
-            Event::Granted { address, .. } => Some((*address, change.cause.clone())),
-            _ => None,
-        });
-        let causes = EntryCauses { granted: granted.collect(), last };
+        let last = self
+            .changes
+            .last()
+            .map_or(Cause::Deadline, |change| change.cause.clone());
+        let granted = self
+            .changes
+            .iter()
+            .filter_map(|change| match &change.event {
+                Event::Granted { address, .. } => Some((*address, change.cause.clone())),
+                _ => None,
+            });
+        let causes = EntryCauses {
+            granted: granted.collect(),
+            last,
+        };
         let cause = self.now.cause.clone();
         self.record_decisions(decisions, false, Some(&causes));
         self.now.cause = cause;
@@ -343,19 +433,36 @@ impl Ledger {
 
     /// How many addresses lost their Node and have none now. Only the entry's changes from this position on count.
     fn count_unplaced_since(&self, change: usize) -> usize {
-        let unplaced = self.changes[change..].iter().filter_map(|change| match &change.event {
-            Event::Unplaced { address, .. } => Some(*address),
-            _ => None,
-        });
+        let unplaced = self.changes[change..]
+            .iter()
+            .filter_map(|change| match &change.event {
+                Event::Unplaced { address, .. } => Some(*address),
+                _ => None,
+            });
         let unplaced: BTreeSet<IpAddr> = unplaced.collect();
-        unplaced.into_iter().filter(|address| !self.tables().placements().contains_key(address)).count()
+        unplaced
+            .into_iter()
+            .filter(|address| !self.tables().placements().contains_key(address))
+            .count()
     }
 
     /// Records the scheduler's decisions. With `causes`, each change's cause follows R11.23 and R11.42; otherwise it is
     /// the current command.
-    fn record_decisions(&mut self, decisions: Vec<Decision>, pinned: bool, causes: Option<&EntryCauses>) -> Vec<Move> {
+    fn record_decisions(
+        &mut self,
+        decisions: Vec<Decision>,
+        pinned: bool,
+        causes: Option<&EntryCauses>,
+    ) -> Vec<Move> {
         let mut moves = Vec::with_capacity(decisions.len());
-        for Decision { ip: address, egress, from, to, why } in decisions {
+        for Decision {
+            ip: address,
+            egress,
+            from,
+            to,
+            why,
+        } in decisions
+        {
             if let Some(causes) = causes {
                 let own = match &from {
                     Some(node) => self.node_causes.get(node),
@@ -364,24 +471,46 @@ impl Ledger {
                 self.now.cause = own.unwrap_or(&causes.last).clone();
             }
             if let Some(node) = &to {
-                let placed =
-                    Event::Placed { address, egress: egress.clone(), from: from.clone(), to: node.clone(), why };
+                let placed = Event::Placed {
+                    address,
+                    egress: egress.clone(),
+                    from: from.clone(),
+                    to: node.clone(),
+                    why,
+                };
                 let stamp = self.emit(placed);
-                let row = PlacementRow { egress: egress.clone(), node: node.clone(), pinned, stamp };
+                let row = PlacementRow {
+                    egress: egress.clone(),
+                    node: node.clone(),
+                    pinned,
+                    stamp,
+                };
                 self.put(address, row);
                 self.stamp_placement_change(&egress, stamp);
             } else {
                 self.unplace(address, why);
             }
-            moves.push(Move { egress, address, from, to });
+            moves.push(Move {
+                egress,
+                address,
+                from,
+                to,
+            });
         }
         moves
     }
 
     /// Ends the placement of an address, if it has one.
     pub(super) fn unplace(&mut self, address: IpAddr, why: MoveReason) {
-        let Some(row) = self.remove::<PlacementRow>(&address) else { return };
-        let stamp = self.emit(Event::Unplaced { address, egress: row.egress.clone(), from: row.node, why });
+        let Some(row) = self.remove::<PlacementRow>(&address) else {
+            return;
+        };
+        let stamp = self.emit(Event::Unplaced {
+            address,
+            egress: row.egress.clone(),
+            from: row.node,
+            why,
+        });
         self.stamp_placement_change(&row.egress, stamp);
     }
 

@@ -22,57 +22,118 @@ impl Ledger {
     ///
     /// The Pods of the ordinals in `rebound` are unbound right before the command, so all entries for these ordinals
     /// are included.
-    pub fn unobserved(&self, pool: &Name, list: &[Observed], rebound: &BTreeSet<(StatefulSetId, u32)>) -> Observe {
-        let id = PoolId { kind: PoolKind::IpPool, name: pool.clone() };
+    pub fn unobserved(
+        &self,
+        pool: &Name,
+        list: &[Observed],
+        rebound: &BTreeSet<(StatefulSetId, u32)>,
+    ) -> Observe {
+        let id = PoolId {
+            kind: PoolKind::IpPool,
+            name: pool.clone(),
+        };
         let entries = index_by_address(list);
-        let held_by = |address| match self.tables().grants().get(&address).map(|grant| grant.holder) {
+        let held_by = |address| match self
+            .tables()
+            .grants()
+            .get(&address)
+            .map(|grant| grant.holder)
+        {
             Some(Holder::Ordinal { id, ordinal, .. }) => Some((id, ordinal)),
             _ => None,
         };
         let is_rebound = |entry: &Observed| {
-            let concerned = entry.ordinal.clone().into_iter().chain(held_by(entry.address));
-            !rebound.is_empty() && concerned.into_iter().any(|ordinal| rebound.contains(&ordinal))
+            let concerned = entry
+                .ordinal
+                .clone()
+                .into_iter()
+                .chain(held_by(entry.address));
+            !rebound.is_empty()
+                && concerned
+                    .into_iter()
+                    .any(|ordinal| rebound.contains(&ordinal))
         };
         let differs = |entry: &&&Observed| {
             let is_live = self.is_in_effective_ranges(&id, entry.address);
-            is_live && (is_rebound(entry) || self.new_holder_for_observed(&id, entry, &entries).is_some())
+            is_live
+                && (is_rebound(entry)
+                    || self.new_holder_for_observed(&id, entry, &entries).is_some())
         };
-        let changed: BTreeSet<IpAddr> =
-            entries.values().filter(differs).take(OBSERVE_ENTRIES_MAX).map(|entry| entry.address).collect();
-        let ordinals: BTreeSet<_> = changed.iter().filter_map(|address| entries[address].ordinal.as_ref()).collect();
+        let changed: BTreeSet<IpAddr> = entries
+            .values()
+            .filter(differs)
+            .take(OBSERVE_ENTRIES_MAX)
+            .map(|entry| entry.address)
+            .collect();
+        let ordinals: BTreeSet<_> = changed
+            .iter()
+            .filter_map(|address| entries[address].ordinal.as_ref())
+            .collect();
         let is_named = |entry: &&&Observed| {
-            changed.contains(&entry.address) || entry.ordinal.as_ref().is_some_and(|it| ordinals.contains(it))
+            changed.contains(&entry.address)
+                || entry
+                    .ordinal
+                    .as_ref()
+                    .is_some_and(|it| ordinals.contains(it))
         };
-        let gone = self.observed_addresses(&id).filter(|address| !entries.contains_key(address));
+        let gone = self
+            .observed_addresses(&id)
+            .filter(|address| !entries.contains_key(address));
         Observe {
             pool: pool.clone(),
-            entries: entries.values().filter(is_named).map(|entry| (*entry).clone()).collect(),
+            entries: entries
+                .values()
+                .filter(is_named)
+                .map(|entry| (*entry).clone())
+                .collect(),
             gone: gone.take(OBSERVE_ENTRIES_MAX).collect(),
         }
     }
 
     pub(super) fn apply_observation(&mut self, observe: &Observe) -> Result<Outcome, Rejection> {
-        let pool = PoolId { kind: PoolKind::IpPool, name: observe.pool.clone() };
-        if !self.tables().pools().contains_key(&pool) && self.spaces().count_retired_addresses(&pool) == 0 {
-            return Err(Rejection::Unknown { kind: "IPPool".into(), name: pool.name });
+        let pool = PoolId {
+            kind: PoolKind::IpPool,
+            name: observe.pool.clone(),
+        };
+        if !self.tables().pools().contains_key(&pool)
+            && self.spaces().count_retired_addresses(&pool) == 0
+        {
+            return Err(Rejection::Unknown {
+                kind: "IPPool".into(),
+                name: pool.name,
+            });
         }
         let entries = index_by_address(&observe.entries);
-        let live: Vec<&Observed> =
-            entries.values().copied().filter(|entry| self.is_in_effective_ranges(&pool, entry.address)).collect();
+        let live: Vec<&Observed> = entries
+            .values()
+            .copied()
+            .filter(|entry| self.is_in_effective_ranges(&pool, entry.address))
+            .collect();
         let mut concerned: BTreeSet<StatefulSetId> = BTreeSet::new();
         let begun = self.now.revision;
         let goes_on = |ledger: &Ledger| ledger.has_budget() || ledger.now.revision == begun;
         let mut left = false;
         for entry in live {
-            let Some(to) = self.new_holder_for_observed(&pool, entry, &entries) else { continue };
+            let Some(to) = self.new_holder_for_observed(&pool, entry, &entries) else {
+                continue;
+            };
             left = !goes_on(self);
             if left {
                 break;
             }
             self.record_observed_holder(&pool, entry.address, to, &mut concerned);
         }
-        let gone: BTreeSet<IpAddr> = observe.gone.iter().copied().filter(|it| !entries.contains_key(it)).collect();
-        for address in gone.into_iter().filter(|it| self.is_observed(&pool, *it)).collect::<Vec<_>>() {
+        let gone: BTreeSet<IpAddr> = observe
+            .gone
+            .iter()
+            .copied()
+            .filter(|it| !entries.contains_key(it))
+            .collect();
+        for address in gone
+            .into_iter()
+            .filter(|it| self.is_observed(&pool, *it))
+            .collect::<Vec<_>>()
+        {
             left = left || !goes_on(self);
             if left {
                 break;
@@ -80,12 +141,24 @@ impl Ledger {
             self.release_address(address);
         }
         for id in concerned {
-            if self.tables().reservations().get(&id).is_some_and(|row| row.spec.is_some()) {
+            if self
+                .tables()
+                .reservations()
+                .get(&id)
+                .is_some_and(|row| row.spec.is_some())
+            {
                 self.reconcile_reservation(&id, None);
             }
         }
-        let waiting = if left { vec![Waiting::Queued] } else { Vec::new() };
-        Ok(Outcome { waiting, ..Outcome::default() })
+        let waiting = if left {
+            vec![Waiting::Queued]
+        } else {
+            Vec::new()
+        };
+        Ok(Outcome {
+            waiting,
+            ..Outcome::default()
+        })
     }
 
     /// `None` if the current holder keeps the address.
@@ -95,17 +168,28 @@ impl Ledger {
         entry: &Observed,
         entries: &BTreeMap<IpAddr, &Observed>,
     ) -> Option<Holder> {
-        let held_by = self.tables().grants().get(&entry.address).map(|grant| grant.holder);
+        let held_by = self
+            .tables()
+            .grants()
+            .get(&entry.address)
+            .map(|grant| grant.holder);
         match &held_by {
             Some(holder) if entry_matches_holder(entry, holder) => return None,
             Some(Holder::Ordinal { id, ordinal, .. }) if self.has_pod(id, *ordinal) => return None,
             None | Some(Holder::Ordinal { .. } | Holder::Observed { .. }) => {}
             Some(_) => return None,
         }
-        let taken = self.should_ordinal_take_observed(pool, entry, |address| entries.get(&address).copied());
+        let taken = self
+            .should_ordinal_take_observed(pool, entry, |address| entries.get(&address).copied());
         let to = match entry.ordinal.as_ref().filter(|_| taken) {
-            Some((id, ordinal)) => Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former: false },
-            None => Holder::Observed { owner: entry.owner.clone() },
+            Some((id, ordinal)) => Holder::Ordinal {
+                id: id.clone(),
+                ordinal: *ordinal,
+                former: false,
+            },
+            None => Holder::Observed {
+                owner: entry.owner.clone(),
+            },
         };
         (held_by.as_ref() != Some(&to)).then_some(to)
     }
@@ -122,7 +206,11 @@ impl Ledger {
             self.supersede_current_address(id, *ordinal, Family::of(address));
             concerned.insert(id.clone());
         }
-        let from = self.tables().grants().get(&address).map(|grant| grant.holder);
+        let from = self
+            .tables()
+            .grants()
+            .get(&address)
+            .map(|grant| grant.holder);
         if let Some(Holder::Ordinal { id, .. }) = &from {
             concerned.insert(id.clone());
         }
@@ -139,38 +227,77 @@ impl Ledger {
         entry: &Observed,
         entry_of: impl Fn(IpAddr) -> Option<&'a Observed>,
     ) -> bool {
-        let Some((id, ordinal)) = &entry.ordinal else { return false };
-        let spec = self.tables().reservations().get(id).and_then(|row| row.spec.as_ref());
-        let Some(spec) = spec.filter(|spec| spec.wanted().contains(ordinal) && spec.pools.contains(&pool.name)) else {
+        let Some((id, ordinal)) = &entry.ordinal else {
+            return false;
+        };
+        let spec = self
+            .tables()
+            .reservations()
+            .get(id)
+            .and_then(|row| row.spec.as_ref());
+        let Some(spec) =
+            spec.filter(|spec| spec.wanted().contains(ordinal) && spec.pools.contains(&pool.name))
+        else {
             return false;
         };
         let family = Family::of(entry.address);
-        let mut fixed = spec.fixed.iter().filter(|address| Family::of(**address) == family);
-        if fixed.clone().next().is_some() && fixed.nth((ordinal - spec.start) as usize) != Some(&entry.address) {
+        let mut fixed = spec
+            .fixed
+            .iter()
+            .filter(|address| Family::of(**address) == family);
+        if fixed.clone().next().is_some()
+            && fixed.nth((ordinal - spec.start) as usize) != Some(&entry.address)
+        {
             return false;
         }
-        let current = self.holders().reservation_holdings(id).and_then(|held| held.current(family).get(*ordinal));
+        let current = self
+            .holders()
+            .reservation_holdings(id)
+            .and_then(|held| held.current(family).get(*ordinal));
         current.is_none_or(|current| {
-            let of_pool = self.tables().grants().get(&current).is_some_and(|grant| grant.pool == *pool);
+            let of_pool = self
+                .tables()
+                .grants()
+                .get(&current)
+                .is_some_and(|grant| grant.pool == *pool);
             of_pool && entry_of(current).is_none_or(|other| other.ordinal != entry.ordinal)
         })
     }
 
     /// The addresses of a pool that others hold.
     fn observed_addresses<'a>(&'a self, pool: &'a PoolId) -> impl Iterator<Item = IpAddr> + 'a {
-        let in_force = self.tables().pools().get(pool).into_iter().flat_map(|row| &row.ranges);
-        let retired = self.tables().retired().get(pool).into_iter().flat_map(|row| &row.ranges);
+        let in_force = self
+            .tables()
+            .pools()
+            .get(pool)
+            .into_iter()
+            .flat_map(|row| &row.ranges);
+        let retired = self
+            .tables()
+            .retired()
+            .get(pool)
+            .into_iter()
+            .flat_map(|row| &row.ranges);
         let ranges = in_force.chain(retired);
-        let inside = ranges.flat_map(|range| self.tables().grants().range(range.first()..=range.last()));
-        inside.filter(|(_, grant)| is_observed_in(pool, grant)).map(|(address, _)| address)
+        let inside =
+            ranges.flat_map(|range| self.tables().grants().range(range.first()..=range.last()));
+        inside
+            .filter(|(_, grant)| is_observed_in(pool, grant))
+            .map(|(address, _)| address)
     }
 
     fn is_observed(&self, pool: &PoolId, address: IpAddr) -> bool {
-        self.tables().grants().get(&address).is_some_and(|grant| is_observed_in(pool, &grant))
+        self.tables()
+            .grants()
+            .get(&address)
+            .is_some_and(|grant| is_observed_in(pool, &grant))
     }
 
     pub(super) fn has_pod(&self, id: &StatefulSetId, ordinal: u32) -> bool {
-        self.tables().ordinals().get(&(id.clone(), ordinal)).is_some_and(|row| row.pod.is_some())
+        self.tables()
+            .ordinals()
+            .get(&(id.clone(), ordinal))
+            .is_some_and(|row| row.pod.is_some())
     }
 }
 

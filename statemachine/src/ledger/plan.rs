@@ -45,7 +45,11 @@ pub struct Needed {
 }
 
 fn fixed_addresses(spec: &ReserveSpec, family: Family) -> Vec<IpAddr> {
-    spec.fixed.iter().copied().filter(|address| Family::of(*address) == family).collect()
+    spec.fixed
+        .iter()
+        .copied()
+        .filter(|address| Family::of(*address) == family)
+        .collect()
 }
 
 /// One family of one reservation, while it is planned.
@@ -70,7 +74,12 @@ impl FamilyPlan<'_> {
 impl Ledger {
     /// Computes the allocations and the pending reasons: R5.15, R5.19, R5.27. Returns at least the first `most` new
     /// addresses.
-    pub(super) fn plan_reservation(&self, id: &StatefulSetId, spec: &ReserveSpec, most: usize) -> Plan {
+    pub(super) fn plan_reservation(
+        &self,
+        id: &StatefulSetId,
+        spec: &ReserveSpec,
+        most: usize,
+    ) -> Plan {
         let mut plan = Plan::default();
         if spec.pools.is_empty() {
             return plan;
@@ -78,18 +87,25 @@ impl Ledger {
         let empty = Holdings::default();
         let holdings = self.holders().reservation_holdings(id).unwrap_or(&empty);
         let mut families = self.family_plans(holdings, spec, &mut plan);
-        plan.restored.sort_by_key(|(ordinal, address)| (*ordinal, Family::of(*address)));
-        let unknown: Vec<PoolId> =
-            spec.named_pools().into_iter().filter(|pool| !self.tables().pools().contains_key(pool)).collect();
+        plan.restored
+            .sort_by_key(|(ordinal, address)| (*ordinal, Family::of(*address)));
+        let unknown: Vec<PoolId> = spec
+            .named_pools()
+            .into_iter()
+            .filter(|pool| !self.tables().pools().contains_key(pool))
+            .collect();
         if !unknown.is_empty() {
             plan.waiting.push(Waiting::UnknownPool { pools: unknown });
             return plan;
         }
         let (served, missing) = Self::allocatable_ordinals(spec, &families);
         if self.is_adopting() {
-            let needs = families.iter().any(|family| !self.ordinals_needing_address(family, &served).is_empty());
+            let needs = families
+                .iter()
+                .any(|family| !self.ordinals_needing_address(family, &served).is_empty());
             plan.waiting.extend(needs.then_some(Waiting::NotAdopted));
-            plan.waiting.extend(Self::find_fixed_address_without_pool(spec, &families));
+            plan.waiting
+                .extend(Self::find_fixed_address_without_pool(spec, &families));
             plan.waiting.extend(missing);
             return plan;
         }
@@ -106,8 +122,10 @@ impl Ledger {
             }
         }
         // By ordinal (R5.24), so that an entry that stops in between leaves at most one with one family alone.
-        plan.allocations.sort_by_key(|(ordinal, _, address)| (*ordinal, Family::of(*address)));
-        plan.waiting.extend(Self::find_fixed_address_without_pool(spec, &families));
+        plan.allocations
+            .sort_by_key(|(ordinal, _, address)| (*ordinal, Family::of(*address)));
+        plan.waiting
+            .extend(Self::find_fixed_address_without_pool(spec, &families));
         if !plan.waiting.is_empty() {
             plan.allocations.clear();
             plan.needed_count = 0;
@@ -117,22 +135,46 @@ impl Ledger {
     }
 
     /// The addresses that the reservation lacks, available or not.
-    pub(super) fn list_needed_addresses(&self, id: &StatefulSetId, spec: &ReserveSpec) -> Vec<Needed> {
+    pub(super) fn list_needed_addresses(
+        &self,
+        id: &StatefulSetId,
+        spec: &ReserveSpec,
+    ) -> Vec<Needed> {
         let (empty, mut restored) = (Holdings::default(), Plan::default());
-        let families =
-            self.family_plans(self.holders().reservation_holdings(id).unwrap_or(&empty), spec, &mut restored);
+        let families = self.family_plans(
+            self.holders().reservation_holdings(id).unwrap_or(&empty),
+            spec,
+            &mut restored,
+        );
         let (served, _) = Self::allocatable_ordinals(spec, &families);
         let need = |family: FamilyPlan<'_>| {
             let ordinals = self.ordinals_needing_address(&family, &served);
-            let fixed = ordinals.iter().filter_map(|ordinal| family.fixed_address_for(*ordinal)).collect();
-            Needed { family: family.family, ordinals, pools: family.pools, fixed }
+            let fixed = ordinals
+                .iter()
+                .filter_map(|ordinal| family.fixed_address_for(*ordinal))
+                .collect();
+            Needed {
+                family: family.family,
+                ordinals,
+                pools: family.pools,
+                fixed,
+            }
         };
-        families.into_iter().map(need).filter(|needed| !needed.ordinals.is_empty()).collect()
+        families
+            .into_iter()
+            .map(need)
+            .filter(|needed| !needed.ordinals.is_empty())
+            .collect()
     }
 
     /// One plan per family of the named pools. Valid superseded addresses replace invalid current ones, and are added
     /// to `plan.restored`: R5.11, R5.13.
-    fn family_plans<'a>(&self, holdings: &'a Holdings, spec: &'a ReserveSpec, plan: &mut Plan) -> Vec<FamilyPlan<'a>> {
+    fn family_plans<'a>(
+        &self,
+        holdings: &'a Holdings,
+        spec: &'a ReserveSpec,
+        plan: &mut Plan,
+    ) -> Vec<FamilyPlan<'a>> {
         let mut families = Vec::new();
         for family in Family::ALL {
             let of_family = |pool: &PoolId| self.family_of(pool) == Some(family);
@@ -141,16 +183,30 @@ impl Ledger {
                 continue;
             }
             let fixed = fixed_addresses(spec, family);
-            let existing = if fixed.is_empty() { self.find_existing_block(holdings, family, &pools) } else { None };
+            let existing = if fixed.is_empty() {
+                self.find_existing_block(holdings, family, &pools)
+            } else {
+                None
+            };
             let current = Cow::Borrowed(holdings.current(family));
-            let mut part = FamilyPlan { spec, family, pools, fixed, current, existing_block: existing };
+            let mut part = FamilyPlan {
+                spec,
+                family,
+                pools,
+                fixed,
+                current,
+                existing_block: existing,
+            };
             for (ordinal, addresses) in holdings.superseded(family) {
                 let existing = part.current.get(*ordinal);
-                if existing.is_some_and(|address| self.is_valid_for_ordinal(&part, *ordinal, address)) {
+                if existing
+                    .is_some_and(|address| self.is_valid_for_ordinal(&part, *ordinal, address))
+                {
                     continue;
                 }
-                if let Some(address) =
-                    addresses.iter().find(|address| self.is_valid_for_ordinal(&part, *ordinal, **address))
+                if let Some(address) = addresses
+                    .iter()
+                    .find(|address| self.is_valid_for_ordinal(&part, *ordinal, **address))
                 {
                     plan.restored.push((*ordinal, *address));
                     part.current.to_mut().insert(*ordinal, *address);
@@ -169,10 +225,24 @@ impl Ledger {
         served: &std::ops::Range<u32>,
     ) -> Vec<(u32, PoolId, IpAddr)> {
         let mut given = Vec::new();
-        for address in self.holders().cooling_addresses_of(&OwnerKey::Reservation(id.clone())) {
-            let row = self.tables().cooling().get(&address).filter(CoolingRow::is_closed);
-            let Some(Holder::Ordinal { ordinal, .. }) = &row.map(|row| row.former) else { continue };
-            let Some(part) = families.iter_mut().find(|part| part.family == Family::of(address)) else { continue };
+        for address in self
+            .holders()
+            .cooling_addresses_of(&OwnerKey::Reservation(id.clone()))
+        {
+            let row = self
+                .tables()
+                .cooling()
+                .get(&address)
+                .filter(CoolingRow::is_closed);
+            let Some(Holder::Ordinal { ordinal, .. }) = &row.map(|row| row.former) else {
+                continue;
+            };
+            let Some(part) = families
+                .iter_mut()
+                .find(|part| part.family == Family::of(address))
+            else {
+                continue;
+            };
             let existing = part.current.get(*ordinal);
             let needs = served.contains(ordinal)
                 && existing.is_none_or(|held| !self.is_valid_for_ordinal(part, *ordinal, held));
@@ -194,8 +264,15 @@ impl Ledger {
     }
 
     /// The reservation's addresses of a family, if they are one block (R4.9) of one of these pools.
-    fn find_existing_block(&self, holdings: &Holdings, family: Family, pools: &[PoolId]) -> Option<(PoolId, Block)> {
-        let block = holdings.single_block(family).filter(|_| holdings.superseded(family).is_empty())?;
+    fn find_existing_block(
+        &self,
+        holdings: &Holdings,
+        family: Family,
+        pools: &[PoolId],
+    ) -> Option<(PoolId, Block)> {
+        let block = holdings
+            .single_block(family)
+            .filter(|_| holdings.superseded(family).is_empty())?;
         let pool = &self.tables().grants().get(&block.first)?.pool;
         let range = self.spaces().free_space(pool)?.range_of(block.first)?;
         (range.contains(block.last) && pools.contains(pool)).then(|| (pool.clone(), block))
@@ -203,15 +280,18 @@ impl Ledger {
 
     /// R5.10
     fn is_valid_for_ordinal(&self, part: &FamilyPlan<'_>, ordinal: u32, address: IpAddr) -> bool {
-        let stays = self
-            .pool_of(address)
-            .is_some_and(|pool| part.pools.contains(&pool) && self.is_in_effective_ranges(&pool, address));
+        let stays = self.pool_of(address).is_some_and(|pool| {
+            part.pools.contains(&pool) && self.is_in_effective_ranges(&pool, address)
+        });
         let bound_to = !part.fixed.is_empty() && part.spec.wanted().contains(&ordinal);
         stays && (!bound_to || part.fixed_address_for(ordinal) == Some(address))
     }
 
     /// The wanted ordinals that can get addresses, and the pending reasons of the others: R5.16, R5.17.
-    fn allocatable_ordinals(spec: &ReserveSpec, families: &[FamilyPlan<'_>]) -> (std::ops::Range<u32>, Vec<Waiting>) {
+    fn allocatable_ordinals(
+        spec: &ReserveSpec,
+        families: &[FamilyPlan<'_>],
+    ) -> (std::ops::Range<u32>, Vec<Waiting>) {
         let wanted = spec.wanted();
         let mut end = wanted.end;
         let mut missing = Vec::new();
@@ -220,7 +300,11 @@ impl Ledger {
             let first_ordinal = spec.start.saturating_add(listed);
             if first_ordinal < wanted.end {
                 let count = wanted.end - first_ordinal;
-                missing.push(Waiting::FixedAddressMissing { family: part.family, first_ordinal, count });
+                missing.push(Waiting::FixedAddressMissing {
+                    family: part.family,
+                    first_ordinal,
+                    count,
+                });
                 end = end.min(first_ordinal);
             }
         }
@@ -228,22 +312,41 @@ impl Ledger {
     }
 
     /// The ordinals among `served` that need an address of the family: R5.14.
-    fn ordinals_needing_address(&self, part: &FamilyPlan<'_>, served: &std::ops::Range<u32>) -> Vec<u32> {
+    fn ordinals_needing_address(
+        &self,
+        part: &FamilyPlan<'_>,
+        served: &std::ops::Range<u32>,
+    ) -> Vec<u32> {
         if let Some((_, block)) = &part.existing_block {
             let stands = block.first_ordinal..=block.last_ordinal;
-            return served.clone().filter(|ordinal| !stands.contains(ordinal)).collect();
+            return served
+                .clone()
+                .filter(|ordinal| !stands.contains(ordinal))
+                .collect();
         }
         let right = |ordinal: &u32| {
-            part.current.get(*ordinal).is_some_and(|address| self.is_valid_for_ordinal(part, *ordinal, address))
+            part.current
+                .get(*ordinal)
+                .is_some_and(|address| self.is_valid_for_ordinal(part, *ordinal, address))
         };
         served.clone().filter(|ordinal| !right(ordinal)).collect()
     }
 
     /// The first fixed address of a family of which no pool is named: R5.18.
-    fn find_fixed_address_without_pool(spec: &ReserveSpec, families: &[FamilyPlan<'_>]) -> Option<Waiting> {
-        let has_pool = |address: &&IpAddr| families.iter().any(|part| part.family == Family::of(**address));
+    fn find_fixed_address_without_pool(
+        spec: &ReserveSpec,
+        families: &[FamilyPlan<'_>],
+    ) -> Option<Waiting> {
+        let has_pool = |address: &&IpAddr| {
+            families
+                .iter()
+                .any(|part| part.family == Family::of(**address))
+        };
         let address = *spec.fixed.iter().find(|address| !has_pool(address))?;
-        (spec.replicas > 0).then(|| Waiting::AddressOutside { address, pools: Vec::new() })
+        (spec.replicas > 0).then(|| Waiting::AddressOutside {
+            address,
+            pools: Vec::new(),
+        })
     }
 
     /// Finds an address for each of these ordinals, or all pending reasons: R5.21 to R5.23, R20.7, R20.8.
@@ -257,7 +360,10 @@ impl Ledger {
         if needs.is_empty() {
             return Ok(Vec::new());
         }
-        let tenant = Tenant { namespace: &id.namespace, labels: &part.spec.namespace_labels };
+        let tenant = Tenant {
+            namespace: &id.namespace,
+            labels: &part.spec.namespace_labels,
+        };
         if !part.fixed.is_empty() {
             return self.plan_fixed_allocations(id, part, tenant, needs);
         }
@@ -276,7 +382,9 @@ impl Ledger {
         }
         let named = pools.clone();
         if let Some((_, last)) = right.last_key_value()
-            && let Some(at) = pools.iter().position(|pool| self.is_in_effective_ranges(pool, *last))
+            && let Some(at) = pools
+                .iter()
+                .position(|pool| self.is_in_effective_ranges(pool, *last))
         {
             let pool = pools.remove(at);
             pools.insert(0, pool);
@@ -296,7 +404,10 @@ impl Ledger {
                 .collect());
         }
         let no_room = (!named.is_empty()).then(|| self.no_room_reason(part.family, &named, count));
-        Err(no_room.into_iter().chain(barred.into_iter().map(Waiting::Barred)).collect())
+        Err(no_room
+            .into_iter()
+            .chain(barred.into_iter().map(Waiting::Barred))
+            .collect())
     }
 
     /// R5.20, R20.9
@@ -311,9 +422,14 @@ impl Ledger {
         let mut given = Vec::new();
         for ordinal in needs {
             // Each has one: ordinals beyond the list are not served.
-            let Some(address) = part.fixed_address_for(*ordinal) else { continue };
+            let Some(address) = part.fixed_address_for(*ordinal) else {
+                continue;
+            };
             let Some(pool) = self.find_pool_containing(&part.pools, address) else {
-                return Err(vec![Waiting::AddressOutside { address, pools: part.pools.clone() }]);
+                return Err(vec![Waiting::AddressOutside {
+                    address,
+                    pools: part.pools.clone(),
+                }]);
             };
             if let Some(by) = self.blocking_holder(address, &owner) {
                 return Err(vec![Waiting::AddressHeld { address, by }]);
@@ -323,12 +439,21 @@ impl Ledger {
             }
             given.push((*ordinal, pool.clone(), address));
         }
-        let of =
-            |pool: &PoolId| u32::try_from(given.iter().filter(|(_, of, _)| of == pool).count()).unwrap_or(u32::MAX);
-        let asked = part.pools.iter().map(|pool| (pool, of(pool))).filter(|(_, count)| *count > 0);
+        let of = |pool: &PoolId| {
+            u32::try_from(given.iter().filter(|(_, of, _)| of == pool).count()).unwrap_or(u32::MAX)
+        };
+        let asked = part
+            .pools
+            .iter()
+            .map(|pool| (pool, of(pool)))
+            .filter(|(_, count)| *count > 0);
         let barred = asked.filter_map(|(pool, count)| self.find_tenant_denial(pool, tenant, count));
         let barred: Vec<Waiting> = barred.map(Waiting::Barred).collect();
-        if barred.is_empty() { Ok(given) } else { Err(barred) }
+        if barred.is_empty() {
+            Ok(given)
+        } else {
+            Err(barred)
+        }
     }
 
     /// The first `most` addresses of `extend_block_by_scan`, without checking each one. `None` if this fast path does
@@ -340,14 +465,19 @@ impl Ledger {
         needs: &[u32],
         most: usize,
     ) -> Option<Vec<(u32, PoolId, IpAddr)>> {
-        let (pool, block) = part.existing_block.as_ref().filter(|(pool, _)| open.contains(pool))?;
+        let (pool, block) = part
+            .existing_block
+            .as_ref()
+            .filter(|(pool, _)| open.contains(pool))?;
         let (first, last) = (*needs.first()?, *needs.last()?);
-        let in_step = Some(first) == block.last_ordinal.checked_add(1) && (last - first) as usize + 1 == needs.len();
+        let in_step = Some(first) == block.last_ordinal.checked_add(1)
+            && (last - first) as usize + 1 == needs.len();
         let space = self.spaces().free_space(pool).filter(|_| in_step)?;
         if !space.is_open_behind(block.last, needs.len() as u128) {
             return None;
         }
-        let address = |(ordinal, n): (&u32, u128)| Some((*ordinal, pool.clone(), offset(block.last, n)?));
+        let address =
+            |(ordinal, n): (&u32, u128)| Some((*ordinal, pool.clone(), offset(block.last, n)?));
         needs.iter().zip(1u128..).take(most).map(address).collect()
     }
 
@@ -360,12 +490,18 @@ impl Ledger {
         needs: &[u32],
     ) -> Option<Vec<(u32, PoolId, IpAddr)>> {
         let (first, last_ordinal, last) = as_contiguous_block(right)?;
-        let in_step = needs.iter().zip(1u32..).all(|(ordinal, n)| Some(*ordinal) == last_ordinal.checked_add(n));
+        let in_step = needs
+            .iter()
+            .zip(1u32..)
+            .all(|(ordinal, n)| Some(*ordinal) == last_ordinal.checked_add(n));
         if !in_step {
             return None;
         }
         let pool = self.pool_of(first)?;
-        let space = self.spaces().free_space(&pool).filter(|_| open.contains(&pool))?;
+        let space = self
+            .spaces()
+            .free_space(&pool)
+            .filter(|_| open.contains(&pool))?;
         let range = space.range_of(first).filter(|range| range.contains(last))?;
         let mut given = Vec::new();
         for (ordinal, n) in needs.iter().zip(1u128..) {
@@ -392,29 +528,47 @@ impl Ledger {
     /// the last pass of a search takes any free address (R4.12).
     pub(super) fn reservation_conditions(&self, id: &StatefulSetId) -> Vec<Condition> {
         let row = self.tables().reservations().get(id);
-        let Some((spec, (_, recorded))) = row.and_then(|row| row.spec.as_ref().zip(row.waiting.as_ref())) else {
+        let Some((spec, (_, recorded))) =
+            row.and_then(|row| row.spec.as_ref().zip(row.waiting.as_ref()))
+        else {
             return vec![Condition::Never];
         };
         let (empty, mut restored) = (Holdings::default(), Plan::default());
-        let mut families =
-            self.family_plans(self.holders().reservation_holdings(id).unwrap_or(&empty), spec, &mut restored);
-        let unknown =
-            spec.pools.is_empty() || spec.named_pools().iter().any(|pool| !self.tables().pools().contains_key(pool));
+        let mut families = self.family_plans(
+            self.holders().reservation_holdings(id).unwrap_or(&empty),
+            spec,
+            &mut restored,
+        );
+        let unknown = spec.pools.is_empty()
+            || spec
+                .named_pools()
+                .iter()
+                .any(|pool| !self.tables().pools().contains_key(pool));
         if unknown || Self::find_fixed_address_without_pool(spec, &families).is_some() {
             return vec![Condition::Never];
         }
         let (served, _) = Self::allocatable_ordinals(spec, &families);
         let mut conditions = Vec::new();
-        let mut needs_anything = !self.return_closed_addresses_to_ordinals(id, &mut families, &served).is_empty();
+        let mut needs_anything = !self
+            .return_closed_addresses_to_ordinals(id, &mut families, &served)
+            .is_empty();
         for part in &families {
             let needs = self.ordinals_needing_address(part, &served);
             needs_anything |= !needs.is_empty();
             if !part.fixed.is_empty() {
-                let fixed = needs.iter().filter_map(|ordinal| part.fixed_address_for(*ordinal));
-                conditions.extend(self.fixed_address_conditions(id, part, &fixed.collect::<Vec<_>>()));
+                let fixed = needs
+                    .iter()
+                    .filter_map(|ordinal| part.fixed_address_for(*ordinal));
+                conditions.extend(self.fixed_address_conditions(
+                    id,
+                    part,
+                    &fixed.collect::<Vec<_>>(),
+                ));
             } else if !needs.is_empty() {
-                let selected =
-                    part.pools.iter().filter(|pool| self.pool_selects_namespace(pool, &spec.namespace_labels));
+                let selected = part
+                    .pools
+                    .iter()
+                    .filter(|pool| self.pool_selects_namespace(pool, &spec.namespace_labels));
                 conditions.push(Condition::Room {
                     pools: selected.cloned().collect(),
                     count: needs.len() as u128,
@@ -423,7 +577,9 @@ impl Ledger {
                 });
             }
         }
-        let waits_for_more = recorded.iter().any(|waiting| !matches!(waiting, Waiting::FixedAddressMissing { .. }));
+        let waits_for_more = recorded
+            .iter()
+            .any(|waiting| !matches!(waiting, Waiting::FixedAddressMissing { .. }));
         if !needs_anything && !waits_for_more {
             return vec![Condition::Never];
         }
@@ -431,30 +587,57 @@ impl Ledger {
     }
 
     /// The preconditions for the fixed addresses of one family: each is free, and within the Namespace's quota.
-    fn fixed_address_conditions(&self, id: &StatefulSetId, part: &FamilyPlan<'_>, fixed: &[IpAddr]) -> Vec<Condition> {
+    fn fixed_address_conditions(
+        &self,
+        id: &StatefulSetId,
+        part: &FamilyPlan<'_>,
+        fixed: &[IpAddr],
+    ) -> Vec<Condition> {
         let mut counts: BTreeMap<&PoolId, u128> = BTreeMap::new();
-        for pool in fixed.iter().filter_map(|address| self.find_pool_containing(&part.pools, *address)) {
+        for pool in fixed
+            .iter()
+            .filter_map(|address| self.find_pool_containing(&part.pools, *address))
+        {
             *counts.entry(pool).or_default() += 1;
         }
         let share = |(pool, count): (&PoolId, u128)| {
             let (pool, namespace) = (pool.clone(), id.namespace.clone());
             let is_selected = self.pool_selects_namespace(&pool, &part.spec.namespace_labels);
-            if is_selected { Condition::Share { pool, namespace, count } } else { Condition::Never }
+            if is_selected {
+                Condition::Share {
+                    pool,
+                    namespace,
+                    count,
+                }
+            } else {
+                Condition::Never
+            }
         };
         let owner = OwnerKey::Reservation(id.clone());
-        let address = |address: &IpAddr| self.requested_address_condition(&owner, &part.pools, *address);
-        fixed.iter().filter_map(address).chain(counts.into_iter().map(share)).collect()
+        let address =
+            |address: &IpAddr| self.requested_address_condition(&owner, &part.pools, *address);
+        fixed
+            .iter()
+            .filter_map(address)
+            .chain(counts.into_iter().map(share))
+            .collect()
     }
 
     /// The current pending reasons of a reservation, which can differ from the recorded ones (R8.9). Empty if it is not
     /// pending.
     pub fn reservation_waiting(&self, id: &StatefulSetId) -> Vec<Waiting> {
-        let Some(row) = self.tables().reservations().get(id) else { return Vec::new() };
+        let Some(row) = self.tables().reservations().get(id) else {
+            return Vec::new();
+        };
         match (&row.spec, &row.waiting) {
             (_, None) => Vec::new(),
             (Some(spec), Some((_, recorded))) if !recorded.contains(&Waiting::Queued) => {
                 let now = self.plan_reservation(id, spec, 0).waiting;
-                if now.is_empty() { recorded.clone() } else { now }
+                if now.is_empty() {
+                    recorded.clone()
+                } else {
+                    now
+                }
             }
             (_, Some((_, recorded))) => recorded.clone(),
         }
@@ -466,8 +649,9 @@ impl Ledger {
 fn as_contiguous_block(current: &BTreeMap<u32, IpAddr>) -> Option<(IpAddr, u32, IpAddr)> {
     let (&first_ordinal, &first) = current.first_key_value()?;
     let (&last_ordinal, &last) = current.last_key_value()?;
-    let in_step =
-        current.iter().all(|(ordinal, address)| Some(*address) == offset(first, u128::from(ordinal - first_ordinal)));
+    let in_step = current.iter().all(|(ordinal, address)| {
+        Some(*address) == offset(first, u128::from(ordinal - first_ordinal))
+    });
     let whole = current.len() as u64 == u64::from(last_ordinal - first_ordinal) + 1;
     (in_step && whole).then_some((first, last_ordinal, last))
 }

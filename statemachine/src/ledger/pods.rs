@@ -29,8 +29,18 @@ impl Ledger {
         let elsewhere = |ledger: &Ledger| ledger.find_binding_by_name(&pod.namespace, &pod.name);
         for at in [Some(key.clone()), elsewhere(self)].iter().flatten() {
             let bound = self.tables().ordinals().get(at).and_then(|row| row.pod);
-            if let Some(BoundPod { pod, source: recorded, .. }) = bound {
-                check_may_release("Pod", &OwnerRef::Pod(pod.namespace, pod.name), &recorded, source)?;
+            if let Some(BoundPod {
+                pod,
+                source: recorded,
+                ..
+            }) = bound
+            {
+                check_may_release(
+                    "Pod",
+                    &OwnerRef::Pod(pod.namespace, pod.name),
+                    &recorded,
+                    source,
+                )?;
             }
         }
         self.release_previous_pod_grants(&pod.namespace, &pod.name, &pod.uid);
@@ -40,24 +50,49 @@ impl Ledger {
             self.unbind_pod(&former.pod.uid);
         }
         let pod = pod.to_pod_ref();
-        let stamp = self.emit(Event::Bound { id: id.clone(), ordinal, pod: pod.clone() });
+        let stamp = self.emit(Event::Bound {
+            id: id.clone(),
+            ordinal,
+            pod: pod.clone(),
+        });
         self.stamp_ordinal_pools(id, ordinal, stamp);
         if !self.tables().reservations().contains_key(id) {
             self.put_undeclared_reservation(source, id, &Name::from(""), stamp);
         }
         let former = self.tables().ordinals().get(&key);
-        let (retained, left) = former.map(|row| (row.retained, row.left)).unwrap_or_default();
-        let bound = BoundPod { pod, pools: pools.to_vec(), source: source.clone() };
-        self.put(key, OrdinalRow { pod: Some(bound), retained, stamp, left });
+        let (retained, left) = former
+            .map(|row| (row.retained, row.left))
+            .unwrap_or_default();
+        let bound = BoundPod {
+            pod,
+            pools: pools.to_vec(),
+            source: source.clone(),
+        };
+        self.put(
+            key,
+            OrdinalRow {
+                pod: Some(bound),
+                retained,
+                stamp,
+                left,
+            },
+        );
         self.on_binding_changed(id, ordinal);
         Ok(())
     }
 
     /// Rejects a source that may not release the addresses outside reservations of a Pod with this name but another
     /// UID.
-    pub(super) fn check_may_replace_pod(&self, source: &Source, pod: &PodOwner) -> Result<(), Rejection> {
+    pub(super) fn check_may_replace_pod(
+        &self,
+        source: &Source,
+        pod: &PodOwner,
+    ) -> Result<(), Rejection> {
         for (_, row) in self.pod_grants(&pod.namespace, &pod.name) {
-            if let Holder::Pod { pod: former, source: recorded } = &row.holder
+            if let Holder::Pod {
+                pod: former,
+                source: recorded,
+            } = &row.holder
                 && former.uid != pod.uid
             {
                 let owner = OwnerRef::Pod(pod.namespace.clone(), pod.name.clone());
@@ -78,12 +113,20 @@ impl Ledger {
     /// Ends the binding of an ordinal, if it has one.
     pub(super) fn unbind_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
         let key = (id.clone(), ordinal);
-        let Some(mut row) = self.tables().ordinals().get(&key) else { return };
-        let Some(BoundPod { pod, .. }) = row.pod.take() else { return };
+        let Some(mut row) = self.tables().ordinals().get(&key) else {
+            return;
+        };
+        let Some(BoundPod { pod, .. }) = row.pod.take() else {
+            return;
+        };
         if !self.reported_addresses(&key, &pod.uid).is_empty() {
             self.remove::<RunningRow>(&key);
         }
-        row.stamp = self.emit(Event::Unbound { id: id.clone(), ordinal, pod });
+        row.stamp = self.emit(Event::Unbound {
+            id: id.clone(),
+            ordinal,
+            pod,
+        });
         self.stamp_ordinal_pools(id, ordinal, row.stamp);
         self.put(key, row);
     }
@@ -104,14 +147,20 @@ impl Ledger {
                 && let Some(grant) = self.tables().grants().get(&address)
             {
                 let revision = grant.stamp.revision;
-                Granted::single(grant.pool, address, Some(ordinal), revision).append_to_runs(&mut granted);
+                Granted::single(grant.pool, address, Some(ordinal), revision)
+                    .append_to_runs(&mut granted);
             }
         }
         granted
     }
 
     /// The address of a family that the Pod bound to an ordinal uses: R7.8, R25.9.
-    pub(super) fn address_used_by_pod(&self, id: &StatefulSetId, ordinal: u32, family: Family) -> Option<IpAddr> {
+    pub(super) fn address_used_by_pod(
+        &self,
+        id: &StatefulSetId,
+        ordinal: u32,
+        family: Family,
+    ) -> Option<IpAddr> {
         let at = (id.clone(), ordinal);
         let row = self.tables().ordinals().get(&at)?;
         let BoundPod { pod, pools, .. } = row.pod.as_ref()?;
@@ -119,33 +168,64 @@ impl Ledger {
         let current = holdings.current(family).get(ordinal);
         let former = holdings.superseded(family).get(&ordinal);
         let reported = self.reported_addresses(&at, &pod.uid);
-        if let Some(address) = current.iter().chain(former.into_iter().flatten()).find(|it| reported.contains(it)) {
+        if let Some(address) = current
+            .iter()
+            .chain(former.into_iter().flatten())
+            .find(|it| reported.contains(it))
+        {
             return Some(*address);
         }
         let names = |address: &IpAddr| {
-            self.tables().grants().get(address).is_some_and(|grant| pools.contains(&grant.pool.name))
+            self.tables()
+                .grants()
+                .get(address)
+                .is_some_and(|grant| pools.contains(&grant.pool.name))
         };
-        let since = |address: &IpAddr| self.tables().grants().get(address).map(|grant| grant.stamp.revision);
+        let since = |address: &IpAddr| {
+            self.tables()
+                .grants()
+                .get(address)
+                .map(|grant| grant.stamp.revision)
+        };
         let after_it_was_bound = |address: &&IpAddr| since(address) > Some(row.stamp.revision);
         // The Pod started with the address that was current when it was bound. Superseding stamps a grant, so that
         // address has the earliest stamp after the binding.
-        let bound_to = former.into_iter().flatten().filter(|address| names(address)).filter(after_it_was_bound);
+        let bound_to = former
+            .into_iter()
+            .flatten()
+            .filter(|address| names(address))
+            .filter(after_it_was_bound);
         if let Some(address) = bound_to.min_by_key(|address| since(address)) {
             return Some(*address);
         }
-        current.filter(names).or_else(|| former.into_iter().flatten().copied().find(names)).or(current)
+        current
+            .filter(names)
+            .or_else(|| former.into_iter().flatten().copied().find(names))
+            .or(current)
     }
 
     /// The Pod that uses an address of an ordinal, if one does.
     pub fn pod_using(&self, address: IpAddr) -> Option<PodRef> {
-        let Holder::Ordinal { id, ordinal, .. } = &self.tables().grants().get(&address)?.holder else { return None };
-        let pod = self.tables().ordinals().get(&(id.clone(), *ordinal))?.pod?.pod;
-        (self.address_used_by_pod(id, *ordinal, Family::of(address)) == Some(address)).then_some(pod)
+        let Holder::Ordinal { id, ordinal, .. } = &self.tables().grants().get(&address)?.holder
+        else {
+            return None;
+        };
+        let pod = self
+            .tables()
+            .ordinals()
+            .get(&(id.clone(), *ordinal))?
+            .pod?
+            .pod;
+        (self.address_used_by_pod(id, *ordinal, Family::of(address)) == Some(address))
+            .then_some(pod)
     }
 
     /// The current and superseded addresses of one ordinal, ascending.
     pub fn addresses_of_ordinal(&self, id: &StatefulSetId, ordinal: u32) -> Vec<IpAddr> {
-        let held = self.holders().reservation_holdings(id).map(|held| held.ordinal_addresses(ordinal));
+        let held = self
+            .holders()
+            .reservation_holdings(id)
+            .map(|held| held.ordinal_addresses(ordinal));
         held.into_iter().flatten().collect()
     }
 }

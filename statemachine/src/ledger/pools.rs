@@ -21,7 +21,11 @@ pub(super) type ReadyPools = Vec<(Revision, PoolId, Vec<Range>)>;
 
 impl Ledger {
     /// R2.16, R3.1 to R3.9, R3.32
-    pub(super) fn put_pool(&mut self, source: &Source, put: &PutPool) -> Result<Outcome, Rejection> {
+    pub(super) fn put_pool(
+        &mut self,
+        source: &Source,
+        put: &PutPool,
+    ) -> Result<Outcome, Rejection> {
         let ranges = pool_spec::usable_in(self.mode(), put)?;
         if put.pool.name.is_empty() || put.pool.name.len() > 253 {
             return Err(malformed("metadata.name", &put.pool.name, "1 to 253 bytes"));
@@ -51,7 +55,13 @@ impl Ledger {
         waiting: Option<(Revision, Waiting)>,
     ) {
         let stamp = self.emit(Event::Put(ObjectId::Pool(put.pool.clone())));
-        let row = PoolRow { source: source.clone(), wanted: put.clone(), ranges, waiting, stamp };
+        let row = PoolRow {
+            source: source.clone(),
+            wanted: put.clone(),
+            ranges,
+            waiting,
+            stamp,
+        };
         self.put(put.pool.clone(), row);
         self.put(put.pool.clone(), PoolUse { stamp });
     }
@@ -70,7 +80,9 @@ impl Ledger {
         if let [_, _, ..] = pools {
             let mut left = false;
             for (pool, ranges) in pools {
-                let Some(row) = self.tables().pools().get(pool) else { continue };
+                let Some(row) = self.tables().pools().get(pool) else {
+                    continue;
+                };
                 let kept = intersect_ranges(&row.ranges, ranges);
                 let cool_down = row.wanted.cool_down;
                 left |= self.set_ranges(pool, &kept, cool_down);
@@ -81,7 +93,11 @@ impl Ledger {
         }
         for (pool, ranges) in pools {
             self.set_pool_waiting(pool, None);
-            let cool_down = self.tables().pools().get(pool).map_or(0, |row| row.wanted.cool_down);
+            let cool_down = self
+                .tables()
+                .pools()
+                .get(pool)
+                .map_or(0, |row| row.wanted.cool_down);
             self.set_ranges(pool, ranges, cool_down);
         }
     }
@@ -89,12 +105,28 @@ impl Ledger {
     /// Replaces a pool's effective ranges: R3.15 to R3.18. Addresses held outside them get `cool_down` on release.
     /// Returns whether there are any.
     fn set_ranges(&mut self, pool: &PoolId, ranges: &[Range], cool_down: u64) -> bool {
-        let Some(row) = self.tables().pools().get(pool).filter(|row| row.ranges != ranges).cloned() else {
+        let Some(row) = self
+            .tables()
+            .pools()
+            .get(pool)
+            .filter(|row| row.ranges != ranges)
+            .cloned()
+        else {
             return false;
         };
-        let gone: Vec<Range> = row.ranges.iter().flat_map(|range| range.without_all(ranges)).collect();
+        let gone: Vec<Range> = row
+            .ranges
+            .iter()
+            .flat_map(|range| range.without_all(ranges))
+            .collect();
         let left = self.is_any_held(pool, &gone);
-        self.put(pool.clone(), PoolRow { ranges: ranges.to_vec(), ..row.clone() });
+        self.put(
+            pool.clone(),
+            PoolRow {
+                ranges: ranges.to_vec(),
+                ..row.clone()
+            },
+        );
         self.update_retired_ranges(pool, if left { &gone } else { &[] }, ranges, cool_down);
         self.clear_cooling_outside_pools(&row.ranges);
         if left {
@@ -104,22 +136,32 @@ impl Ledger {
     }
 
     fn find_range_blocker(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
-        self.find_pool_overlap(pool, ranges).or_else(|| self.find_held_range_blocker(pool, ranges))
+        self.find_pool_overlap(pool, ranges)
+            .or_else(|| self.find_held_range_blocker(pool, ranges))
     }
 
     /// The first range that overlaps with another pool: R3.4, R3.5. O(ranges x log of all ranges).
     fn find_pool_overlap(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
         let spaces = self.spaces();
         ranges.iter().find_map(|range| {
-            let (with, theirs) =
-                if let Some(with) = spaces.pools_overlapping(*range).filter(|other| *other != pool).min() {
-                    (with, &self.tables().pools().get(with)?.ranges)
-                } else {
-                    let with = spaces.retired_pools_overlapping(*range).filter(|other| *other != pool).min()?;
-                    (with, &self.tables().retired().get(with)?.ranges)
-                };
+            let (with, theirs) = if let Some(with) = spaces
+                .pools_overlapping(*range)
+                .filter(|other| *other != pool)
+                .min()
+            {
+                (with, &self.tables().pools().get(with)?.ranges)
+            } else {
+                let with = spaces
+                    .retired_pools_overlapping(*range)
+                    .filter(|other| *other != pool)
+                    .min()?;
+                (with, &self.tables().retired().get(with)?.ranges)
+            };
             let common = theirs.iter().find_map(|other| range.intersection(*other))?;
-            Some(Waiting::PoolOverlap { range: common, with: with.clone() })
+            Some(Waiting::PoolOverlap {
+                range: common,
+                with: with.clone(),
+            })
         })
     }
 
@@ -128,7 +170,11 @@ impl Ledger {
         let kept: BTreeSet<IpAddr> = self.held_addresses_outside(pool, ranges).collect();
         let address = *kept.first()?;
         let by = self.tables().grants().get(&address)?.holder;
-        Some(Waiting::RangeStillHeld { address, by, held: kept.len() as u64 })
+        Some(Waiting::RangeStillHeld {
+            address,
+            by,
+            held: kept.len() as u64,
+        })
     }
 
     /// Like `find_held_range_blocker`, for queries of a waiting pool. It is cheaper, because an IPPool has the count
@@ -140,7 +186,11 @@ impl Ledger {
         let address = self.held_addresses_outside(pool, ranges).next()?;
         let by = self.tables().grants().get(&address)?.holder;
         let held = self.spaces().free_space(pool)?.held_leaving();
-        Some(Waiting::RangeStillHeld { address, by, held: u64::try_from(held).unwrap_or(u64::MAX) })
+        Some(Waiting::RangeStillHeld {
+            address,
+            by,
+            held: u64::try_from(held).unwrap_or(u64::MAX),
+        })
     }
 
     /// Held addresses that lie in the ranges in effect of a pool and not in these. Those that the ledger chose for
@@ -150,19 +200,35 @@ impl Ledger {
         pool: &'a PoolId,
         ranges: &'a [Range],
     ) -> impl Iterator<Item = IpAddr> + 'a {
-        let in_force = self.tables().pools().get(pool).map(|row| row.ranges.as_slice()).unwrap_or_default();
+        let in_force = self
+            .tables()
+            .pools()
+            .get(pool)
+            .map(|row| row.ranges.as_slice())
+            .unwrap_or_default();
         let dropped = in_force.iter().flat_map(|range| range.without_all(ranges));
-        let held = dropped.flat_map(|range| self.tables().grants().range(range.first()..=range.last()));
+        let held =
+            dropped.flat_map(|range| self.tables().grants().range(range.first()..=range.last()));
         held.filter(|(_, grant)| grant.pool == *pool)
             .map(|(address, _)| address)
             .filter(|a| !self.is_auto_allocated_egress_ip(*a))
     }
 
     fn is_auto_allocated_egress_ip(&self, address: IpAddr) -> bool {
-        let Some(Holder::Egress { name }) = self.tables().grants().get(&address).map(|grant| grant.holder) else {
+        let Some(Holder::Egress { name }) = self
+            .tables()
+            .grants()
+            .get(&address)
+            .map(|grant| grant.holder)
+        else {
             return false;
         };
-        let items = self.tables().egresses().get(&name).map(|row| row.items.as_slice()).unwrap_or_default();
+        let items = self
+            .tables()
+            .egresses()
+            .get(&name)
+            .map(|row| row.items.as_slice())
+            .unwrap_or_default();
         items.iter().any(|item| item.chosen == Some(address))
     }
 
@@ -171,21 +237,29 @@ impl Ledger {
     pub(super) fn evaluate_waiting_pools(&self) -> (ReadyPools, Vec<(Revision, Option<IpAddr>)>) {
         let wanted = |(since, pool): (Revision, &PoolId)| {
             let row = self.tables().pools().get(pool)?;
-            Some((since, pool.clone(), pool_spec::usable_in(self.mode(), &row.wanted).ok()?))
+            Some((
+                since,
+                pool.clone(),
+                pool_spec::usable_in(self.mode(), &row.wanted).ok()?,
+            ))
         };
         let mut together: ReadyPools = self.waiters().pools().filter_map(wanted).collect();
         let mut kept_by = Vec::new();
         let mut before = usize::MAX;
         while together.len() < before {
             before = together.len();
-            let mut members: BTreeSet<PoolId> = together.iter().map(|(_, pool, _)| pool.clone()).collect();
+            let mut members: BTreeSet<PoolId> =
+                together.iter().map(|(_, pool, _)| pool.clone()).collect();
             let mut claimed = BTreeMap::new();
             together.retain(|(since, pool, ranges)| {
                 let kept = self.held_addresses_outside(pool, ranges).next();
                 let others = |other: &PoolId| other != pool && !members.contains(other);
                 let taken = ranges.iter().any(|range| {
                     self.spaces().pools_overlapping(*range).any(others)
-                        || self.spaces().retired_pools_overlapping(*range).any(|other| other != pool)
+                        || self
+                            .spaces()
+                            .retired_pools_overlapping(*range)
+                            .any(|other| other != pool)
                         || overlaps_claimed(&claimed, *range)
                 });
                 let stays = kept.is_none() && !taken;
@@ -201,8 +275,9 @@ impl Ledger {
         if together.is_empty() {
             // A pool may have been dropped because of a candidate before it that was dropped later.
             let wanted = self.waiters().pools().filter_map(wanted);
-            let alone =
-                |(_, pool, ranges): &(Revision, PoolId, Vec<Range>)| self.find_range_blocker(pool, ranges).is_none();
+            let alone = |(_, pool, ranges): &(Revision, PoolId, Vec<Range>)| {
+                self.find_range_blocker(pool, ranges).is_none()
+            };
             together.extend(wanted.into_iter().find(alone));
         }
         (together, kept_by)
@@ -213,13 +288,17 @@ impl Ledger {
         let row = self.tables().pools().get(pool)?;
         let (_, recorded) = row.waiting.as_ref()?;
         let ranges = pool_spec::usable_in(self.mode(), &row.wanted).ok()?;
-        let blocker = self.find_pool_overlap(pool, &ranges).or_else(|| self.describe_held_range_blocker(pool, &ranges));
+        let blocker = self
+            .find_pool_overlap(pool, &ranges)
+            .or_else(|| self.describe_held_range_blocker(pool, &ranges));
         Some(blocker.unwrap_or_else(|| recorded.clone()))
     }
 
     /// Records or clears the pending reason of a pool: R3.8, R3.9.
     fn set_pool_waiting(&mut self, pool: &PoolId, blocker: Option<Waiting>) {
-        let Some(mut row) = self.tables().pools().get(pool).cloned() else { return };
+        let Some(mut row) = self.tables().pools().get(pool).cloned() else {
+            return;
+        };
         let object = ObjectId::Pool(pool.clone());
         match (&row.waiting, blocker) {
             (None, None) => return,
@@ -230,7 +309,11 @@ impl Ledger {
             }
             (old, Some(new)) => {
                 let since = old.as_ref().map(|(since, _)| *since);
-                row.stamp = self.emit(Event::Waits { object, item: None, waiting: vec![new.clone()] });
+                row.stamp = self.emit(Event::Waits {
+                    object,
+                    item: None,
+                    waiting: vec![new.clone()],
+                });
                 row.waiting = Some((since.unwrap_or(row.stamp.revision), new));
             }
         }
@@ -240,18 +323,37 @@ impl Ledger {
     }
 
     /// R3.25 to R3.29, R3.31
-    pub(super) fn delete_pool(&mut self, source: &Source, delete: &DeletePool) -> Result<Outcome, Rejection> {
-        let Some(row) = self.tables().pools().get(&delete.pool) else { return Ok(not_held_outcome(None, None)) };
-        check_same_source(delete.pool.kind.name(), &delete.pool.name, &row.source, source)?;
+    pub(super) fn delete_pool(
+        &mut self,
+        source: &Source,
+        delete: &DeletePool,
+    ) -> Result<Outcome, Rejection> {
+        let Some(row) = self.tables().pools().get(&delete.pool) else {
+            return Ok(not_held_outcome(None, None));
+        };
+        check_same_source(
+            delete.pool.kind.name(),
+            &delete.pool.name,
+            &row.source,
+            source,
+        )?;
         if row.wanted.uid != delete.uid {
-            return Ok(not_held_outcome(Some(row.wanted.uid.clone()), Some(row.stamp.revision)));
+            return Ok(not_held_outcome(
+                Some(row.wanted.uid.clone()),
+                Some(row.stamp.revision),
+            ));
         }
         self.emit(Event::Deleted(ObjectId::Pool(delete.pool.clone())));
         if let Some(row) = self.remove::<PoolRow>(&delete.pool) {
             self.remove::<PoolUse>(&delete.pool);
             self.remove::<PoolExclusions>(&delete.pool);
             let held = self.is_any_held(&delete.pool, &row.ranges);
-            self.update_retired_ranges(&delete.pool, if held { &row.ranges } else { &[] }, &[], row.wanted.cool_down);
+            self.update_retired_ranges(
+                &delete.pool,
+                if held { &row.ranges } else { &[] },
+                &[],
+                row.wanted.cool_down,
+            );
             self.clear_cooling_outside_pools(&row.ranges);
         }
         self.begin_pool_work(&delete.pool);
@@ -273,13 +375,27 @@ impl Ledger {
     }
 
     /// Adds the ranges `more` to the retired row of a pool, and takes those that are in effect out of it: R3.15, R3.16.
-    fn update_retired_ranges(&mut self, pool: &PoolId, more: &[Range], in_force: &[Range], cool_down: u64) {
+    fn update_retired_ranges(
+        &mut self,
+        pool: &PoolId,
+        more: &[Range],
+        in_force: &[Range],
+        cool_down: u64,
+    ) {
         let old = self.tables().retired().get(pool).cloned();
-        let before = old.as_ref().map(|row| row.ranges.as_slice()).unwrap_or_default();
-        let mut ranges: Vec<Range> = before.iter().flat_map(|range| range.without_all(in_force)).collect();
+        let before = old
+            .as_ref()
+            .map(|row| row.ranges.as_slice())
+            .unwrap_or_default();
+        let mut ranges: Vec<Range> = before
+            .iter()
+            .flat_map(|range| range.without_all(in_force))
+            .collect();
         ranges.extend_from_slice(more);
         if ranges != before {
-            let cool_down = old.filter(|_| more.is_empty()).map_or(cool_down, |row| row.cool_down);
+            let cool_down = old
+                .filter(|_| more.is_empty())
+                .map_or(cool_down, |row| row.cool_down);
             self.put_retired_pool(pool, ranges, cool_down);
         }
     }
@@ -300,8 +416,16 @@ impl Ledger {
 
     /// Begins work on a pool: R18.26, R18.28. R18.27
     fn begin_pool_work(&mut self, pool: &PoolId) {
-        if let Some(next) = self.derived().pool_users.first_user_from(pool, Bound::Unbounded) {
-            let since = self.tables().pool_works().get(pool).map_or(self.now.revision, |row| row.since);
+        if let Some(next) = self
+            .derived()
+            .pool_users
+            .first_user_from(pool, Bound::Unbounded)
+        {
+            let since = self
+                .tables()
+                .pool_works()
+                .get(pool)
+                .map_or(self.now.revision, |row| row.since);
             self.put(pool.clone(), PoolWork { since, next });
         }
     }
@@ -310,23 +434,47 @@ impl Ledger {
     fn wait_revisions_of(&self, user: &PoolUser) -> Vec<Revision> {
         match user {
             PoolUser::Reservation(id) => {
-                let waiting = self.tables().reservations().get(id).and_then(|row| row.waiting.as_ref());
+                let waiting = self
+                    .tables()
+                    .reservations()
+                    .get(id)
+                    .and_then(|row| row.waiting.as_ref());
                 waiting.map(|(since, _)| *since).into_iter().collect()
             }
             PoolUser::Egress(created) => {
-                let items = self.tables().egresses().get(&created.name).into_iter().flat_map(|row| &row.items);
-                items.filter_map(|item| item.waiting.as_ref()).map(|(since, _)| *since).collect()
+                let items = self
+                    .tables()
+                    .egresses()
+                    .get(&created.name)
+                    .into_iter()
+                    .flat_map(|row| &row.items);
+                items
+                    .filter_map(|item| item.waiting.as_ref())
+                    .map(|(since, _)| *since)
+                    .collect()
             }
         }
     }
 
     /// Reconciles the users of a pool, as far as the budget allows: R18.26, R18.29.
     pub(super) fn continue_pool_work(&mut self, pool: &PoolId) {
-        let Some(work) = self.tables().pool_works().get(pool).cloned() else { return };
+        let Some(work) = self.tables().pool_works().get(pool).cloned() else {
+            return;
+        };
         let mut from = Bound::Included(work.next);
-        while let Some(next) = self.derived().pool_users.first_user_from(pool, from.as_ref()) {
+        while let Some(next) = self
+            .derived()
+            .pool_users
+            .first_user_from(pool, from.as_ref())
+        {
             if !self.has_budget() {
-                self.put(pool.clone(), PoolWork { since: work.since, next });
+                self.put(
+                    pool.clone(),
+                    PoolWork {
+                        since: work.since,
+                        next,
+                    },
+                );
                 return;
             }
             match &next {
@@ -344,7 +492,10 @@ impl Ledger {
 }
 
 fn intersect_ranges(ranges: &[Range], others: &[Range]) -> Vec<Range> {
-    ranges.iter().flat_map(|range| others.iter().filter_map(|other| range.intersection(*other))).collect()
+    ranges
+        .iter()
+        .flat_map(|range| others.iter().filter_map(|other| range.intersection(*other)))
+        .collect()
 }
 
 /// Whether a range overlaps with any of these disjoint ones, which are listed by their first address.
@@ -355,7 +506,9 @@ fn overlaps_claimed(claimed: &BTreeMap<IpAddr, Range>, range: Range) -> bool {
 
 /// Refuses another gateway or prefix length for an IPPool: R2.17.
 fn check_immutable_fields(old: &PutPool, new: &PutPool) -> Result<(), Rejection> {
-    let (PoolKind::IpPool, Some(old_subnet), Some(new_subnet)) = (new.pool.kind, &old.subnet, &new.subnet) else {
+    let (PoolKind::IpPool, Some(old_subnet), Some(new_subnet)) =
+        (new.pool.kind, &old.subnet, &new.subnet)
+    else {
         return Ok(());
     };
     let refuse = |field: &str, held: String, asked: String| Rejection::Immutable {
@@ -365,11 +518,17 @@ fn check_immutable_fields(old: &PutPool, new: &PutPool) -> Result<(), Rejection>
         asked: asked.into(),
     };
     if pool_spec::gateway(old) != pool_spec::gateway(new) {
-        let (held, asked) = (old_subnet.gateway.to_string(), new_subnet.gateway.to_string());
+        let (held, asked) = (
+            old_subnet.gateway.to_string(),
+            new_subnet.gateway.to_string(),
+        );
         return Err(refuse("spec.subnetInfo.gateway", held, asked));
     }
     if old_subnet.prefix_length != new_subnet.prefix_length {
-        let (held, asked) = (old_subnet.prefix_length.to_string(), new_subnet.prefix_length.to_string());
+        let (held, asked) = (
+            old_subnet.prefix_length.to_string(),
+            new_subnet.prefix_length.to_string(),
+        );
         return Err(refuse("spec.subnetInfo.prefixLength", held, asked));
     }
     Ok(())

@@ -16,8 +16,18 @@ impl Ledger {
         let mark = self.state.savepoint();
         self.begin_entry(index + 1, 0);
         self.deferred_work = DeferredWork {
-            reservations: self.derived().pending.iter().map(|(_, id)| id.clone()).collect(),
-            pools: self.derived().pool_works.iter().map(|(_, pool)| pool.clone()).collect(),
+            reservations: self
+                .derived()
+                .pending
+                .iter()
+                .map(|(_, id)| id.clone())
+                .collect(),
+            pools: self
+                .derived()
+                .pool_works
+                .iter()
+                .map(|(_, pool)| pool.clone())
+                .collect(),
         };
         let term = command.only_in_term.unwrap_or_default();
         let outcome = self.apply_command(term, command);

@@ -21,12 +21,31 @@ const MAX_ORDINAL: u64 = 1 << 31;
 /// R5.5
 fn check_lengths(spec: &ReserveSpec) -> Result<(), Rejection> {
     for (field, length, most, what) in [
-        ("ipam.antrea.io/ippools", spec.pools.len(), ReserveSpec::POOLS_MAX, "pools"),
-        ("ipam.antrea.io/pod-ips", spec.fixed.len(), ReserveSpec::FIXED_MAX, "addresses"),
-        ("metadata.labels", spec.namespace_labels.len(), ReserveSpec::LABELS_MAX, "labels of the Namespace"),
+        (
+            "ipam.antrea.io/ippools",
+            spec.pools.len(),
+            ReserveSpec::POOLS_MAX,
+            "pools",
+        ),
+        (
+            "ipam.antrea.io/pod-ips",
+            spec.fixed.len(),
+            ReserveSpec::FIXED_MAX,
+            "addresses",
+        ),
+        (
+            "metadata.labels",
+            spec.namespace_labels.len(),
+            ReserveSpec::LABELS_MAX,
+            "labels of the Namespace",
+        ),
     ] {
         if length > most {
-            return Err(malformed(field, &format!("{length} {what}"), &format!("at most {most} {what}")));
+            return Err(malformed(
+                field,
+                &format!("{length} {what}"),
+                &format!("at most {most} {what}"),
+            ));
         }
     }
     Ok(())
@@ -35,36 +54,69 @@ fn check_lengths(spec: &ReserveSpec) -> Result<(), Rejection> {
 /// R5.5, R17.8
 fn check_spec(mode: Mode, spec: &ReserveSpec) -> Result<(), Rejection> {
     if u64::from(spec.start) + u64::from(spec.replicas) > MAX_ORDINAL {
-        return Err(malformed("spec.ordinals.start", &spec.start.to_string(), "start + replicas at most 2147483648"));
+        return Err(malformed(
+            "spec.ordinals.start",
+            &spec.start.to_string(),
+            "start + replicas at most 2147483648",
+        ));
     }
     if spec.headroom > ReserveSpec::HEADROOM_MAX {
-        return Err(malformed("holdfast.dev/headroom", &spec.headroom.to_string(), "at most 65536"));
+        return Err(malformed(
+            "holdfast.dev/headroom",
+            &spec.headroom.to_string(),
+            "at most 65536",
+        ));
     }
     check_lengths(spec)?;
     let pools: BTreeSet<&Name> = spec.pools.iter().collect();
     if pools.len() < spec.pools.len() {
-        return Err(malformed("ipam.antrea.io/ippools", &spec.pools.join(","), "a list without duplicate pools"));
+        return Err(malformed(
+            "ipam.antrea.io/ippools",
+            &spec.pools.join(","),
+            "a list without duplicate pools",
+        ));
     }
     let fixed: BTreeSet<&IpAddr> = spec.fixed.iter().collect();
     if fixed.len() < spec.fixed.len() {
         let listed: Vec<String> = spec.fixed.iter().map(IpAddr::to_string).collect();
-        return Err(malformed("ipam.antrea.io/pod-ips", &listed.join(","), "a list without duplicate addresses"));
+        return Err(malformed(
+            "ipam.antrea.io/pod-ips",
+            &listed.join(","),
+            "a list without duplicate addresses",
+        ));
     }
-    let of = |family| spec.fixed.iter().filter(move |address| Family::of(**address) == family).count();
+    let of = |family| {
+        spec.fixed
+            .iter()
+            .filter(move |address| Family::of(**address) == family)
+            .count()
+    };
     if mode == Mode::Antrea && Family::ALL.into_iter().any(|family| of(family) > 1) {
         let listed: Vec<String> = spec.fixed.iter().map(IpAddr::to_string).collect();
         let allowed = "at most one address of each family, because antrea-agent rejects more";
-        return Err(malformed("ipam.antrea.io/pod-ips", &listed.join(","), allowed));
+        return Err(malformed(
+            "ipam.antrea.io/pod-ips",
+            &listed.join(","),
+            allowed,
+        ));
     }
     if spec.when_deleted == Retention::Retain {
-        return Err(malformed("holdfast.dev/when-deleted", "retain", "release, or a duration"));
+        return Err(malformed(
+            "holdfast.dev/when-deleted",
+            "retain",
+            "release, or a duration",
+        ));
     }
     Ok(())
 }
 
 impl Ledger {
     /// R5.7 to R5.9, R1.15, R6.15, R6.17, R6.18, R18.24
-    pub(super) fn reserve(&mut self, source: &Source, reserve: &Reserve) -> Result<Outcome, Rejection> {
+    pub(super) fn reserve(
+        &mut self,
+        source: &Source,
+        reserve: &Reserve,
+    ) -> Result<Outcome, Rejection> {
         let Reserve { id, uid, spec } = reserve;
         let old = self.tables().reservations().get(id).cloned();
         self.check_replicas(spec, old.as_ref())?;
@@ -80,7 +132,9 @@ impl Ledger {
         if old.is_none() {
             self.check_namespace_reservation_limit(id)?;
         }
-        let taken_over = old.as_ref().filter(|row| row.uid != *uid && !row.uid.is_empty());
+        let taken_over = old
+            .as_ref()
+            .filter(|row| row.uid != *uid && !row.uid.is_empty());
         let left = taken_over.map(|row| retention_when_deleted(self.mode(), row));
         let stamp = self.emit(Event::Put(ObjectId::Reservation(id.clone())));
         let row = ReservationRow {
@@ -100,24 +154,39 @@ impl Ledger {
     }
 
     /// Refuses more replicas than the settings allow, unless as many are recorded already: R5.6.
-    fn check_replicas(&self, spec: &ReserveSpec, old: Option<&ReservationRow>) -> Result<(), Rejection> {
+    fn check_replicas(
+        &self,
+        spec: &ReserveSpec,
+        old: Option<&ReservationRow>,
+    ) -> Result<(), Rejection> {
         let most = self.tables().settings().max_replicas;
-        let recorded = old.and_then(|row| row.spec.as_ref()).map_or(0, |spec| spec.replicas);
+        let recorded = old
+            .and_then(|row| row.spec.as_ref())
+            .map_or(0, |spec| spec.replicas);
         if spec.replicas > most && spec.replicas > recorded {
             let allowed = format!("at most {most} (the setting maxReplicas)");
-            return Err(malformed("spec.replicas", &spec.replicas.to_string(), &allowed));
+            return Err(malformed(
+                "spec.replicas",
+                &spec.replicas.to_string(),
+                &allowed,
+            ));
         }
         Ok(())
     }
 
     /// Refuses another reservation in a Namespace that has as many as it may: R5.31.
     fn check_namespace_reservation_limit(&self, id: &StatefulSetId) -> Result<(), Rejection> {
-        let first = StatefulSetId { namespace: id.namespace.clone(), name: Name::default() };
+        let first = StatefulSetId {
+            namespace: id.namespace.clone(),
+            name: Name::default(),
+        };
         let mut of_namespace = self.tables().reservations().range(first..);
         let last = of_namespace.nth(ReserveSpec::PER_NAMESPACE_MAX - 1);
         if last.is_some_and(|(last, _)| last.namespace == id.namespace) {
             let most = ReserveSpec::PER_NAMESPACE_MAX;
-            let allowed = format!("a Namespace with fewer than {most} StatefulSets that hold or request addresses");
+            let allowed = format!(
+                "a Namespace with fewer than {most} StatefulSets that hold or request addresses"
+            );
             return Err(malformed("metadata.namespace", &id.namespace, &allowed));
         }
         Ok(())
@@ -149,19 +218,34 @@ impl Ledger {
     }
 
     /// Releases the adopted addresses of a StatefulSet that was deleted before it was declared: R16.35.
-    fn release_undeclared(&mut self, source: &Source, release: &ReleaseReservation, row: &ReservationRow) -> Outcome {
+    fn release_undeclared(
+        &mut self,
+        source: &Source,
+        release: &ReleaseReservation,
+        row: &ReservationRow,
+    ) -> Outcome {
         if row.source != *source || row.uid != release.uid || row.uid.is_empty() {
             return not_held_outcome(None, None);
         }
         let before = self.now.revision;
         self.reconcile_releases_only(&release.id);
-        let is_pending = self.tables().reservations().get(&release.id).is_some_and(|row| row.pending.is_some());
-        if self.now.revision == before && !is_pending { not_held_outcome(None, None) } else { Outcome::default() }
+        let is_pending = self
+            .tables()
+            .reservations()
+            .get(&release.id)
+            .is_some_and(|row| row.pending.is_some());
+        if self.now.revision == before && !is_pending {
+            not_held_outcome(None, None)
+        } else {
+            Outcome::default()
+        }
     }
 
     /// Records or clears the pending reasons of a reservation: R5.28, R5.29.
     pub(super) fn set_reservation_waiting(&mut self, id: &StatefulSetId, waiting: Vec<Waiting>) {
-        let Some(mut row) = self.tables().reservations().get(id).cloned() else { return };
+        let Some(mut row) = self.tables().reservations().get(id).cloned() else {
+            return;
+        };
         let object = ObjectId::Reservation(id.clone());
         match (&row.waiting, waiting.is_empty()) {
             (None, true) => return,
@@ -172,7 +256,11 @@ impl Ledger {
             (Some((_, old)), false) if *old == waiting => return,
             (recorded, false) => {
                 let since = recorded.as_ref().map(|(since, _)| *since);
-                row.stamp = self.emit(Event::Waits { object, item: None, waiting: waiting.clone() });
+                row.stamp = self.emit(Event::Waits {
+                    object,
+                    item: None,
+                    waiting: waiting.clone(),
+                });
                 row.waiting = Some((since.unwrap_or(row.stamp.revision), waiting));
             }
         }

@@ -20,7 +20,11 @@ fn check_identity(identity: &PodIdentity) -> Result<(), Rejection> {
 
 impl Ledger {
     /// R27.12
-    pub(super) fn attach_retained(&mut self, source: &Source, command: &AttachRetained) -> Result<Outcome, Rejection> {
+    pub(super) fn attach_retained(
+        &mut self,
+        source: &Source,
+        command: &AttachRetained,
+    ) -> Result<Outcome, Rejection> {
         let AttachRetained { attach, identity } = command;
         check_identity(identity)?;
 
@@ -41,7 +45,10 @@ impl Ledger {
         identity.iter().try_for_each(check_identity)?;
 
         if !self.has_identity(pod, identity.as_ref()) {
-            self.emit(Event::Put(ObjectId::Pod(pod.namespace.clone(), pod.name.clone())));
+            self.emit(Event::Put(ObjectId::Pod(
+                pod.namespace.clone(),
+                pod.name.clone(),
+            )));
             self.set_identity(pod, identity.as_ref());
         }
         Ok(Outcome::default())
@@ -50,13 +57,22 @@ impl Ledger {
     /// Whether every address that a Pod holds outside reservations has this identity, or none for `None`.
     pub fn has_identity(&self, pod: &PodRef, identity: Option<&PodIdentity>) -> bool {
         let addresses = self.granted_to_pod(&pod.namespace, &pod.name, &pod.uid);
-        addresses.iter().all(|address| self.tables().identities().get(address).map(|row| &row.identity) == identity)
+        addresses.iter().all(|address| {
+            self.tables()
+                .identities()
+                .get(address)
+                .map(|row| &row.identity)
+                == identity
+        })
     }
 
     fn set_identity(&mut self, pod: &PodRef, identity: Option<&PodIdentity>) {
         for address in self.granted_to_pod(&pod.namespace, &pod.name, &pod.uid) {
             match identity {
-                Some(identity) => self.put(address, IdentityRow::new(pod.namespace.clone(), identity.clone())),
+                Some(identity) => self.put(
+                    address,
+                    IdentityRow::new(pod.namespace.clone(), identity.clone()),
+                ),
                 None => _ = self.remove::<IdentityRow>(&address),
             }
         }
@@ -64,11 +80,16 @@ impl Ledger {
 
     /// The holder of the lowest address that another Pod holds under an identity.
     fn find_other_pod_with_identity(&self, pod: &PodRef, identity: &PodIdentity) -> Option<PodRef> {
-        let addresses = self.derived().addresses_by_identity.get(&(pod.namespace.clone(), identity.name.clone()))?;
-        addresses.iter().find_map(|address| match self.tables().grants().get(address)?.holder {
-            Holder::Pod { pod: other, .. } if other.uid != pod.uid => Some(other),
-            _ => None,
-        })
+        let addresses = self
+            .derived()
+            .addresses_by_identity
+            .get(&(pod.namespace.clone(), identity.name.clone()))?;
+        addresses.iter().find_map(
+            |address| match self.tables().grants().get(address)?.holder {
+                Holder::Pod { pod: other, .. } if other.uid != pod.uid => Some(other),
+                _ => None,
+            },
+        )
     }
 
     /// How a held address is set aside at its release, if its Pod has an identity: R27.13.
@@ -76,9 +97,14 @@ impl Ledger {
         let row = self.tables().identities().get(&address)?;
         let GrantRow { pool, holder, .. } = self.tables().grants().get(&address)?;
 
-        let cool_down = self.tables().pools().get(&pool).map_or(0, |row| row.wanted.cool_down);
+        let cool_down = self
+            .tables()
+            .pools()
+            .get(&pool)
+            .map_or(0, |row| row.wanted.cool_down);
         Some(
-            SetAside::new(address, pool, row.successor_of(&holder)).strictly_for(row.identity.retention.max(cool_down)),
+            SetAside::new(address, pool, row.successor_of(&holder))
+                .strictly_for(row.identity.retention.max(cool_down)),
         )
     }
 }

@@ -34,7 +34,11 @@ fn effective_retention(mode: Mode, row: &ReservationRow) -> Retention {
 
 /// In `antrea` mode no address outlives its StatefulSet: R17.7.
 pub(super) fn retention_when_deleted(mode: Mode, row: &ReservationRow) -> Retention {
-    if mode == Mode::Antrea { Retention::Release } else { row.when_deleted }
+    if mode == Mode::Antrea {
+        Retention::Release
+    } else {
+        row.when_deleted
+    }
 }
 
 impl Ledger {
@@ -47,9 +51,16 @@ impl Ledger {
         leaves: Option<Retention>,
     ) -> Option<OrdinalPlan> {
         let reservation = self.tables().reservations().get(id)?;
-        let is_wanted = reservation.spec.as_ref().is_some_and(|spec| spec.wanted().contains(&ordinal));
+        let is_wanted = reservation
+            .spec
+            .as_ref()
+            .is_some_and(|spec| spec.wanted().contains(&ordinal));
         let Some(row) = self.tables().ordinals().get(&(id.clone(), ordinal)) else {
-            let action = if is_wanted { RetentionAction::Keep(None) } else { RetentionAction::Free };
+            let action = if is_wanted {
+                RetentionAction::Keep(None)
+            } else {
+                RetentionAction::Free
+            };
             return Some(OrdinalPlan { left: None, action });
         };
         let left = if is_wanted { None } else { row.left.or(leaves) };
@@ -72,8 +83,15 @@ impl Ledger {
     }
 
     /// Whether the spec fixes another address for an ordinal than its current one: R6.27.
-    fn has_other_fixed_address(&self, id: &StatefulSetId, ordinal: u32, row: &ReservationRow) -> bool {
-        let Some(spec) = row.spec.as_ref().filter(|spec| spec.rolled_out) else { return false };
+    fn has_other_fixed_address(
+        &self,
+        id: &StatefulSetId,
+        ordinal: u32,
+        row: &ReservationRow,
+    ) -> bool {
+        let Some(spec) = row.spec.as_ref().filter(|spec| spec.rolled_out) else {
+            return false;
+        };
         Family::ALL.into_iter().any(|family| {
             let fixed = spec.fixed_for(ordinal, family);
             let current = fixed.and_then(|_| self.current_address(id, ordinal, family));

@@ -23,10 +23,14 @@ pub(super) struct Claimant<'a> {
 
 /// Whether an address was set aside for another interface than the one that needs an address: R27.2.
 fn is_for_other_interface(former: &Holder, claimant: &Holder) -> bool {
-    let Holder::Pod { pod, .. } = claimant else { return false };
+    let Holder::Pod { pod, .. } = claimant else {
+        return false;
+    };
     match former {
         Holder::Pod { pod: previous, .. } => previous.interface != pod.interface,
-        Holder::Ordinal { id, .. } => id.network().is_some() == (pod.interface.as_deref() == Some(DEFAULT_INTERFACE)),
+        Holder::Ordinal { id, .. } => {
+            id.network().is_some() == (pod.interface.as_deref() == Some(DEFAULT_INTERFACE))
+        }
         Holder::Named { .. } | Holder::Egress { .. } | Holder::Observed { .. } => false,
     }
 }
@@ -58,9 +62,17 @@ impl Ledger {
     }
 
     /// Grants each ordinal in need the address that it gets back: R27.5. Returns `false` if the budget ran out first.
-    pub(super) fn return_addresses_to_ordinals(&mut self, id: &StatefulSetId, spec: &ReserveSpec) -> bool {
+    pub(super) fn return_addresses_to_ordinals(
+        &mut self,
+        id: &StatefulSetId,
+        spec: &ReserveSpec,
+    ) -> bool {
         let owner = OwnerKey::Reservation(id.clone());
-        let knows_pools = || spec.named_pools().iter().all(|pool| self.tables().pools().contains_key(pool));
+        let knows_pools = || {
+            spec.named_pools()
+                .iter()
+                .all(|pool| self.tables().pools().contains_key(pool))
+        };
         if !self.returns_addresses() || self.is_adopting() || !knows_pools() {
             return true;
         }
@@ -75,15 +87,31 @@ impl Ledger {
             return true;
         }
 
-        let tenant = Some(Tenant { namespace: &id.namespace, labels: &spec.namespace_labels });
+        let tenant = Some(Tenant {
+            namespace: &id.namespace,
+            labels: &spec.namespace_labels,
+        });
         let mut needs = self.list_needed_addresses(id, spec);
         needs.retain(|needed| needed.fixed.is_empty());
 
         for (ordinal, candidates) in by_ordinal {
-            let holder = Holder::Ordinal { id: id.clone(), ordinal, former: false };
-            for needed in needs.iter().filter(|needed| needed.ordinals.binary_search(&ordinal).is_ok()) {
-                let claimant = Claimant { holder: &holder, tenant, identity: None };
-                let Some((pool, address)) = self.choose_returning_address(claimant, &needed.pools, &candidates) else {
+            let holder = Holder::Ordinal {
+                id: id.clone(),
+                ordinal,
+                former: false,
+            };
+            for needed in needs
+                .iter()
+                .filter(|needed| needed.ordinals.binary_search(&ordinal).is_ok())
+            {
+                let claimant = Claimant {
+                    holder: &holder,
+                    tenant,
+                    identity: None,
+                };
+                let Some((pool, address)) =
+                    self.choose_returning_address(claimant, &needed.pools, &candidates)
+                else {
                     continue;
                 };
                 if !self.has_budget() {
@@ -107,23 +135,40 @@ impl Ledger {
         let qualified = candidates.iter().filter_map(|(address, row)| {
             let pool = self.find_pool_containing(pools, *address)?;
             let space = self.spaces().free_space(pool)?;
-            let is_open = || claimant.tenant.is_none_or(|tenant| self.find_tenant_denial(pool, tenant, 1).is_none());
+            let is_open = || {
+                claimant
+                    .tenant
+                    .is_none_or(|tenant| self.find_tenant_denial(pool, tenant, 1).is_none())
+            };
             // A closed address counts against the quota already.
-            let qualifies = row.is_closed() || (space.is_free(*address) && !space.is_leaving(*address) && is_open());
+            let qualifies = row.is_closed()
+                || (space.is_free(*address) && !space.is_leaving(*address) && is_open());
 
-            let rank = (is_for_other_interface(&row.former, claimant.holder), !row.is_closed(), Reverse(row.since));
+            let rank = (
+                is_for_other_interface(&row.former, claimant.holder),
+                !row.is_closed(),
+                Reverse(row.since),
+            );
             qualifies.then_some((rank, *address, pool))
         });
-        qualified.min().map(|(_, address, pool)| (pool.clone(), address))
+        qualified
+            .min()
+            .map(|(_, address, pool)| (pool.clone(), address))
     }
 
     fn list_set_aside_for(&self, owner: &OwnerKey) -> Vec<(IpAddr, CoolingRow)> {
         let addresses = self.holders().cooling_addresses_of(owner).into_iter();
-        addresses.filter_map(|address| Some((address, self.tables().cooling().get(&address)?))).collect()
+        addresses
+            .filter_map(|address| Some((address, self.tables().cooling().get(&address)?)))
+            .collect()
     }
 
     /// The addresses that are set aside for a Pod's name or identity, and for the ordinal of its name: R27.3, R27.4.
-    fn list_set_aside_for_pod(&self, pod: &PodRef, identity: Option<&Name>) -> Vec<(IpAddr, CoolingRow)> {
+    fn list_set_aside_for_pod(
+        &self,
+        pod: &PodRef,
+        identity: Option<&Name>,
+    ) -> Vec<(IpAddr, CoolingRow)> {
         let name = identity.unwrap_or(&pod.name);
         let mut all = self.list_set_aside_for(&OwnerKey::Pod(pod.namespace.clone(), name.clone()));
         if identity.is_none() {
@@ -131,7 +176,10 @@ impl Ledger {
         }
 
         if let Some((set, _)) = pod.name.rsplit_once('-') {
-            let set = StatefulSetId { namespace: pod.namespace.clone(), name: set.into() };
+            let set = StatefulSetId {
+                namespace: pod.namespace.clone(),
+                name: set.into(),
+            };
             let rows = self
                 .holders()
                 .cooling_addresses_of_set(&set)
@@ -142,7 +190,10 @@ impl Ledger {
         }
 
         // The Pod would wait for itself.
-        all.retain(|(address, _)| self.attachments_of(*address).all(|(_, row)| row.pod.uid != pod.uid));
+        all.retain(|(address, _)| {
+            self.attachments_of(*address)
+                .all(|(_, row)| row.pod.uid != pod.uid)
+        });
         all
     }
 }

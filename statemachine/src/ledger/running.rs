@@ -15,19 +15,44 @@ use crate::{Name, rules};
 
 impl Ledger {
     /// Handles a `Grant`, and records the addresses that a StatefulSet's Pod runs with: R25.8, R25.10, R25.11.
-    pub(super) fn grant_and_record_running(&mut self, source: &Source, grant: &Grant) -> Result<Outcome, Rejection> {
-        let counts = !grant.addresses.is_empty() && rules::avoids_conflicts(self.now.rules) && !self.is_antrea_mode();
-        let (Owner::Pod(owner @ PodOwner { ordinal: Some(named), uid, .. }), true) = (&grant.owner, counts) else {
+    pub(super) fn grant_and_record_running(
+        &mut self,
+        source: &Source,
+        grant: &Grant,
+    ) -> Result<Outcome, Rejection> {
+        let counts = !grant.addresses.is_empty()
+            && rules::avoids_conflicts(self.now.rules)
+            && !self.is_antrea_mode();
+        let (
+            Owner::Pod(
+                owner @ PodOwner {
+                    ordinal: Some(named),
+                    uid,
+                    ..
+                },
+            ),
+            true,
+        ) = (&grant.owner, counts)
+        else {
             return self.grant_to_owner(source, grant);
         };
-        let bound = self.preferred_binding(owner).filter(|_| !self.is_bindable(source, owner, &named.0, named.1));
-        if bound.as_ref().and_then(|at| self.binding(at)).is_some_and(|binding| binding.source != *source) {
+        let bound = self
+            .preferred_binding(owner)
+            .filter(|_| !self.is_bindable(source, owner, &named.0, named.1));
+        if bound
+            .as_ref()
+            .and_then(|at| self.binding(at))
+            .is_some_and(|binding| binding.source != *source)
+        {
             return self.grant_to_owner(source, grant);
         }
         check_request_limits(&[], &grant.addresses)?;
         let was_bound = bound.is_some();
         let at = bound.unwrap_or_else(|| named.clone());
-        let row = RunningRow { uid: uid.clone(), addresses: grant.addresses.clone() };
+        let row = RunningRow {
+            uid: uid.clone(),
+            addresses: grant.addresses.clone(),
+        };
         let differs = self.tables().running().get(&at) != Some(&row);
         // This comes first, because binding releases the superseded addresses that the Pod does not seem to use.
         if differs {
@@ -37,16 +62,35 @@ impl Ledger {
         let BoundPod { pod, pools, .. } = self.binding(&at).expect("the Pod is bound");
         let ((id, ordinal), is_news) = (at, was_bound && differs);
         if is_news {
-            self.emit(Event::Running { id: id.clone(), ordinal, pod, addresses: grant.addresses.clone() });
+            self.emit(Event::Running {
+                id: id.clone(),
+                ordinal,
+                pod,
+                addresses: grant.addresses.clone(),
+            });
         }
         let mut is_granted = false;
         for &address in &grant.addresses {
             if let Some(pool) = self.pool_for_running_address(&pools, address) {
-                self.grant_address(address, &pool, Holder::Ordinal { id: id.clone(), ordinal, former: true });
+                self.grant_address(
+                    address,
+                    &pool,
+                    Holder::Ordinal {
+                        id: id.clone(),
+                        ordinal,
+                        former: true,
+                    },
+                );
                 is_granted = true;
             }
         }
-        if is_granted && self.tables().reservations().get(&id).is_some_and(|row| row.spec.is_some()) {
+        if is_granted
+            && self
+                .tables()
+                .reservations()
+                .get(&id)
+                .is_some_and(|row| row.spec.is_some())
+        {
             self.reconcile_reservation(&id, None);
         } else if is_granted || is_news {
             self.on_binding_changed(&id, ordinal);
@@ -65,12 +109,17 @@ impl Ledger {
         let cooling = self.tables().cooling().get(&address);
         let is_declined = cooling.is_some_and(|row| matches!(row.former, Holder::Observed { .. }));
         let is_named = pool.kind == PoolKind::IpPool && named.contains(&pool.name);
-        (is_named && !is_declined && !self.spaces().free_space(pool)?.is_held(address)).then(|| pool.clone())
+        (is_named && !is_declined && !self.spaces().free_space(pool)?.is_held(address))
+            .then(|| pool.clone())
     }
 
     /// Empty unless the report is from the Pod with this UID.
     pub(super) fn reported_addresses(&self, at: &Ordinal, uid: &Name) -> &[IpAddr] {
-        let row = self.tables().running().get(at).filter(|row| row.uid == *uid);
+        let row = self
+            .tables()
+            .running()
+            .get(at)
+            .filter(|row| row.uid == *uid);
         row.map(|row| row.addresses.as_slice()).unwrap_or_default()
     }
 }

@@ -30,14 +30,18 @@ pub(super) struct AllocationRequest<'a> {
 
 impl Ledger {
     /// The addresses to grant, ascending, and their pool.
-    pub(super) fn find_free_addresses(&self, request: &AllocationRequest<'_>) -> Option<(PoolId, Vec<IpAddr>)> {
+    pub(super) fn find_free_addresses(
+        &self,
+        request: &AllocationRequest<'_>,
+    ) -> Option<(PoolId, Vec<IpAddr>)> {
         #[cfg(feature = "next-rules")]
         let last_first: Vec<PoolId> = request.pools.iter().rev().cloned().collect();
         #[cfg(feature = "next-rules")]
         let request = &match request.owner {
-            OwnerKey::Named(_) if rules::last_pool_first(self.now.rules) => {
-                AllocationRequest { pools: &last_first, ..request.clone() }
-            }
+            OwnerKey::Named(_) if rules::last_pool_first(self.now.rules) => AllocationRequest {
+                pools: &last_first,
+                ..request.clone()
+            },
             _ => request.clone(),
         };
         let cooled = self.holders().cooling_addresses_of(request.owner);
@@ -48,13 +52,27 @@ impl Ledger {
             OwnerKey::Reservation(id) => Some(id),
             _ => None,
         };
-        let tails = headroom_of.map(|id| self.spaces().tails_of(id)).unwrap_or_default();
-        let own = Own { headroom_of, tails: &tails, cooled: &cooled };
+        let tails = headroom_of
+            .map(|id| self.spaces().tails_of(id))
+            .unwrap_or_default();
+        let own = Own {
+            headroom_of,
+            tails: &tails,
+            cooled: &cooled,
+        };
         for pass in Pass::ALL {
-            let headroom = if pass == Pass::Clear { request.headroom } else { 0 };
+            let headroom = if pass == Pass::Clear {
+                request.headroom
+            } else {
+                0
+            };
             for pool in request.pools {
-                let Some(space) = self.spaces().free_space(pool) else { continue };
-                if let Some(runs) = space.search(pass, request.count, headroom, request.contiguity, own) {
+                let Some(space) = self.spaces().free_space(pool) else {
+                    continue;
+                };
+                if let Some(runs) =
+                    space.search(pass, request.count, headroom, request.contiguity, own)
+                {
                     return Some((pool.clone(), expand_runs(&runs)));
                 }
             }
@@ -73,10 +91,13 @@ impl Ledger {
         }
         // A Pod could not start with an address that another attachment still has: R21.22.
         let is_pod = matches!(request.owner, OwnerKey::Pod(..));
-        let is_blocked = |address: &IpAddr| is_pod && self.derived().attached_to(*address).next().is_some();
+        let is_blocked =
+            |address: &IpAddr| is_pod && self.derived().attached_to(*address).next().is_some();
         request.pools.iter().find_map(|pool| {
             let space = self.spaces().free_space(pool)?;
-            let address = cooled.iter().find(|address| space.is_closed(**address) && !is_blocked(address))?;
+            let address = cooled
+                .iter()
+                .find(|address| space.is_closed(**address) && !is_blocked(address))?;
             Some((pool.clone(), vec![*address]))
         })
     }
@@ -86,14 +107,26 @@ impl Ledger {
         if let Some(grant) = self.tables().grants().get(&address) {
             return Some(grant.holder);
         }
-        let row = self.tables().cooling().get(&address).filter(CoolingRow::is_closed)?;
-        let is_own = !matches!(owner, OwnerKey::Reservation(_)) && OwnerKey::from_holder(&row.former) == *owner;
+        let row = self
+            .tables()
+            .cooling()
+            .get(&address)
+            .filter(CoolingRow::is_closed)?;
+        let is_own = !matches!(owner, OwnerKey::Reservation(_))
+            && OwnerKey::from_holder(&row.former) == *owner;
         (!is_own).then_some(row.former)
     }
 
     /// Notes if an address that is about to be granted is cooling or in another's headroom: R4.17, R4.20.
-    pub(super) fn record_allocation_notes(&mut self, owner: &OwnerKey, pool: &PoolId, address: IpAddr) {
-        let Some(space) = self.spaces().free_space(pool) else { return };
+    pub(super) fn record_allocation_notes(
+        &mut self,
+        owner: &OwnerKey,
+        pool: &PoolId,
+        address: IpAddr,
+    ) {
+        let Some(space) = self.spaces().free_space(pool) else {
+            return;
+        };
         let mut notes = Vec::new();
         if space.is_cooling(address)
             && let Some(row) = self.tables().cooling().get(&address)
@@ -106,11 +139,18 @@ impl Ledger {
         {
             notes.push(Note::WasHeadroom { of: of.clone() });
         }
-        self.address_notes.extend(notes.into_iter().map(|note| (owner.clone(), address, note)));
+        self.address_notes
+            .extend(notes.into_iter().map(|note| (owner.clone(), address, note)));
     }
 
-    pub(super) fn find_pool_containing<'a>(&self, pools: &'a [PoolId], address: IpAddr) -> Option<&'a PoolId> {
-        pools.iter().find(|pool| self.is_in_effective_ranges(pool, address))
+    pub(super) fn find_pool_containing<'a>(
+        &self,
+        pools: &'a [PoolId],
+        address: IpAddr,
+    ) -> Option<&'a PoolId> {
+        pools
+            .iter()
+            .find(|pool| self.is_in_effective_ranges(pool, address))
     }
 
     /// The family of a known pool: R3.10.

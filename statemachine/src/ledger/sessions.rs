@@ -64,10 +64,15 @@ impl Ledger {
             return;
         }
         let is_new = old.is_none();
-        self.node_causes.insert(node.clone(), self.now.cause.clone());
+        self.node_causes
+            .insert(node.clone(), self.now.cause.clone());
         let event = if let Some(session) = session {
             self.put(node.clone(), session.clone());
-            if is_new { Event::SessionBegun { node, session } } else { Event::SessionChanged { node, session } }
+            if is_new {
+                Event::SessionBegun { node, session }
+            } else {
+                Event::SessionChanged { node, session }
+            }
         } else {
             self.remove::<Session>(&node);
             Event::SessionEnded { node }

@@ -25,7 +25,12 @@ impl Ledger {
                 continue;
             }
 
-            match self.tables().grants().get(&item.address).map(|grant| grant.holder) {
+            match self
+                .tables()
+                .grants()
+                .get(&item.address)
+                .map(|grant| grant.holder)
+            {
                 Some(Holder::Egress { name }) => self.remove_egress(&name),
                 Some(_) => self.free_address(item.address),
                 None => {}
@@ -40,7 +45,12 @@ impl Ledger {
         }
 
         for id in reservations {
-            if self.tables().reservations().get(id).is_some_and(|row| row.spec.is_some()) {
+            if self
+                .tables()
+                .reservations()
+                .get(id)
+                .is_some_and(|row| row.spec.is_some())
+            {
                 self.reconcile_reservation(id, None);
             } else {
                 self.remove_reservation_if_empty(id);
@@ -51,25 +61,55 @@ impl Ledger {
 
     /// Whether a `SetAside` would act on this item, and not skip it: R27.6.
     pub fn can_set_aside(&self, item: &SetAside) -> bool {
-        let holder = self.tables().grants().get(&item.address).map(|grant| grant.holder);
+        let holder = self
+            .tables()
+            .grants()
+            .get(&item.address)
+            .map(|grant| grant.holder);
         let holder = holder.or_else(|| Some(self.tables().cooling().get(&item.address)?.former));
 
-        (holder.is_none() || holder == item.from) && (item.strict || !self.may_be_in_use(item.address))
+        (holder.is_none() || holder == item.from)
+            && (item.strict || !self.may_be_in_use(item.address))
     }
 
     /// The addresses whose previous holder has this owner's name, ascending.
     pub fn list_addresses_set_aside_for(&self, owner: &Holder) -> Vec<IpAddr> {
-        self.holders().cooling_addresses_of(&OwnerKey::from_holder(owner)).into_iter().collect()
+        self.holders()
+            .cooling_addresses_of(&OwnerKey::from_holder(owner))
+            .into_iter()
+            .collect()
     }
 
     /// Sets aside an address that nobody holds: R27.7.
     pub(super) fn record_set_aside(&mut self, item: &SetAside) {
-        let SetAside { address, pool, owner, duration, strict, .. } = item.clone();
+        let SetAside {
+            address,
+            pool,
+            owner,
+            duration,
+            strict,
+            ..
+        } = item.clone();
         let since = self.now.time;
         let until = since.saturating_add(duration);
 
-        let stamp = self.emit(Event::SetAside { address, pool: pool.clone(), owner: owner.clone(), until, strict });
-        self.put(address, CoolingRow { since, until: Some(until), strict, former: owner, pool });
+        let stamp = self.emit(Event::SetAside {
+            address,
+            pool: pool.clone(),
+            owner: owner.clone(),
+            until,
+            strict,
+        });
+        self.put(
+            address,
+            CoolingRow {
+                since,
+                until: Some(until),
+                strict,
+                former: owner,
+                pool,
+            },
+        );
         if let Some(pool) = self.spaces().pool_containing(address).cloned() {
             self.stamp_pool_use(&pool, address, stamp);
         }
@@ -81,10 +121,19 @@ impl Ledger {
 
         let before = self.now.revision;
         for address in addresses {
-            if self.tables().cooling().get(address).is_some_and(|row| row.until.is_some()) {
+            if self
+                .tables()
+                .cooling()
+                .get(address)
+                .is_some_and(|row| row.until.is_some())
+            {
                 self.end_cool_down(*address);
             }
         }
-        Ok(if self.now.revision == before { not_held_outcome(None, None) } else { Outcome::default() })
+        Ok(if self.now.revision == before {
+            not_held_outcome(None, None)
+        } else {
+            Outcome::default()
+        })
     }
 }

@@ -16,12 +16,19 @@ impl Ledger {
     /// R13.1 to R13.6
     pub(super) fn put_settings(&mut self, put: &PutSettings) -> Result<Outcome, Rejection> {
         let bounded = |field: &str, value: Option<u64>, least: u64, most: u64| match value {
-            Some(value) if value < least || value > most => {
-                Err(malformed(field, &value.to_string(), &format!("{least} to {most}")))
-            }
+            Some(value) if value < least || value > most => Err(malformed(
+                field,
+                &value.to_string(),
+                &format!("{least} to {most}"),
+            )),
             _ => Ok(()),
         };
-        bounded("defaultCapacity", put.default_capacity.map(u64::from), 0, 255)?;
+        bounded(
+            "defaultCapacity",
+            put.default_capacity.map(u64::from),
+            0,
+            255,
+        )?;
         bounded("historyRows", put.history_rows, 1_000, 100_000_000)?;
         bounded("historyAge", put.history_age, 60_000, u64::MAX)?;
         bounded("maxReplicas", put.max_replicas.map(u64::from), 1, 100_000)?;
@@ -43,10 +50,17 @@ impl Ledger {
         if settings == *old {
             return Ok(Outcome::default());
         }
-        let left = if put.force { 0 } else { self.count_unplaced_by_change(|ledger| ledger.set_settings(&settings)) };
+        let left = if put.force {
+            0
+        } else {
+            self.count_unplaced_by_change(|ledger| ledger.set_settings(&settings))
+        };
         if left > 0 {
             let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-            return Err(Rejection::WouldUnplace { left: count(left), placed: count(self.tables().placements().len()) });
+            return Err(Rejection::WouldUnplace {
+                left: count(left),
+                placed: count(self.tables().placements().len()),
+            });
         }
         self.set_settings(&settings);
         self.run_placement_pass();
@@ -55,15 +69,29 @@ impl Ledger {
 
     /// R13.8, R13.9
     pub(super) fn raise_rules(&mut self, raise: &RaiseRules) -> Result<Outcome, Rejection> {
-        let (from, to, hold) = (self.now.rules, raise.to, self.tables().settings().rules_hold);
+        let (from, to, hold) = (
+            self.now.rules,
+            raise.to,
+            self.tables().settings().rules_hold,
+        );
         if to > from {
             if hold != 0 && to > hold {
-                return Err(Rejection::NotYet { what: "RaiseRules".into(), needs: to, in_force: from });
+                return Err(Rejection::NotYet {
+                    what: "RaiseRules".into(),
+                    needs: to,
+                    in_force: from,
+                });
             }
             self.emit(Event::Rules { from, to });
             self.now.rules = to;
             // The indexes must see the new cluster version before the next command, not only at the end of the entry.
-            self.put((), Clock { rules: to, ..self.tables().clock() });
+            self.put(
+                (),
+                Clock {
+                    rules: to,
+                    ..self.tables().clock()
+                },
+            );
         }
         Ok(Outcome::default())
     }
@@ -76,8 +104,13 @@ impl Ledger {
         }
         self.emit(Event::Settings);
         // R11.35
-        let ends_pins = settings.policy == Policy::ConsistentHash && old.policy != Policy::ConsistentHash;
-        let pinned = if ends_pins { self.scheduler().pinned() } else { Vec::new() };
+        let ends_pins =
+            settings.policy == Policy::ConsistentHash && old.policy != Policy::ConsistentHash;
+        let pinned = if ends_pins {
+            self.scheduler().pinned()
+        } else {
+            Vec::new()
+        };
         self.put((), settings.clone());
         for address in pinned {
             self.set_pinned(address, false);

@@ -62,7 +62,11 @@ impl State {
 
     /// Writes a row without an undo record. The error is its key, if the row is of another kind.
     pub(super) fn restore_row(&mut self, mut key: Key, row: Row) -> Result<(), Key> {
-        with_row!((&mut key, row), |k, r| drop(self.write_row(k, r)), return Err(key));
+        with_row!(
+            (&mut key, row),
+            |k, r| drop(self.write_row(k, r)),
+            return Err(key)
+        );
         Ok(())
     }
 
@@ -73,9 +77,13 @@ impl State {
     /// Rolls the rows and the indexes back to a savepoint.
     pub(super) fn roll_back(&mut self, to: Savepoint) {
         while self.journal.len() > to.0 {
-            let Some((key, old)) = self.journal.pop() else { return };
+            let Some((key, old)) = self.journal.pop() else {
+                return;
+            };
             match old {
-                Some(row) => self.restore_row(key, row).expect("a row is noted under its own key"),
+                Some(row) => self
+                    .restore_row(key, row)
+                    .expect("a row is noted under its own key"),
                 None => with_key!(key, |k, R| self.discard_row::<R>(&k)),
             }
         }
@@ -110,7 +118,13 @@ impl State {
     fn write_row<R: Derive>(&mut self, key: &mut R::Key, mut row: R) -> Option<R> {
         row.intern_names(key, &self.tables);
         let old = R::set(&mut self.tables, key, Some(&row));
-        R::update_indexes(&mut self.derived, &self.tables, key, old.as_ref(), Some(&row));
+        R::update_indexes(
+            &mut self.derived,
+            &self.tables,
+            key,
+            old.as_ref(),
+            Some(&row),
+        );
         old
     }
 

@@ -18,31 +18,53 @@ impl<'a> Tenant<'a> {
     pub(super) fn from_owner(owner: &'a Owner) -> Option<Tenant<'a>> {
         match owner {
             Owner::Named { .. } => None,
-            Owner::Pod(pod) => Some(Tenant { namespace: &pod.namespace, labels: &pod.namespace_labels }),
+            Owner::Pod(pod) => Some(Tenant {
+                namespace: &pod.namespace,
+                labels: &pod.namespace_labels,
+            }),
         }
     }
 }
 
 impl Ledger {
     pub(super) fn pool_selects_namespace(&self, pool: &PoolId, labels: &Labels) -> bool {
-        self.tenant_policy(pool).is_some_and(|tenants| tenants.namespaces.matches(labels))
+        self.tenant_policy(pool)
+            .is_some_and(|tenants| tenants.namespaces.matches(labels))
     }
 
     fn tenant_policy(&self, pool: &PoolId) -> Option<&Tenants> {
-        self.tables().pools().get(pool).map(|row| &row.wanted.tenants)
+        self.tables()
+            .pools()
+            .get(pool)
+            .map(|row| &row.wanted.tenants)
     }
 
     /// Why a pool denies a Namespace `needed` addresses, if it does: R20.2, R20.8.
-    pub(super) fn find_tenant_denial(&self, pool: &PoolId, tenant: Tenant<'_>, needed: u32) -> Option<Barred> {
+    pub(super) fn find_tenant_denial(
+        &self,
+        pool: &PoolId,
+        tenant: Tenant<'_>,
+        needed: u32,
+    ) -> Option<Barred> {
         let tenants = self.tenant_policy(pool)?;
         let (pool, namespace) = (pool.clone(), tenant.namespace.clone());
         if !tenants.namespaces.matches(tenant.labels) {
-            return Some(Barred::NotForNamespace { pool, namespace, selector: tenants.namespaces.to_string().into() });
+            return Some(Barred::NotForNamespace {
+                pool,
+                namespace,
+                selector: tenants.namespaces.to_string().into(),
+            });
         }
         let quota = tenants.quota?;
         let held = self.derived().shares.held(&pool, &namespace);
         let is_over = self.derived().shares.remaining_quota(&pool, &namespace) < needed.into();
-        is_over.then_some(Barred::OverQuota { pool, namespace, quota, held, needed })
+        is_over.then_some(Barred::OverQuota {
+            pool,
+            namespace,
+            quota,
+            held,
+            needed,
+        })
     }
 
     /// The pools that allow a Namespace `needed` addresses, and why the others do not.

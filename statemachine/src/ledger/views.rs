@@ -48,7 +48,10 @@ impl Ledger {
         let retired = self.spaces().count_retired_addresses(pool);
         let Some(space) = self.spaces().free_space(pool) else {
             let there = self.tables().pools().contains_key(pool) || retired > 0;
-            return there.then_some(Usage { retired, ..Usage::default() });
+            return there.then_some(Usage {
+                retired,
+                ..Usage::default()
+            });
         };
         Some(Usage {
             total: space.total(),
@@ -80,14 +83,23 @@ impl Ledger {
 
     /// The addresses of at most `most` ordinals from `first` on.
     pub fn holdings_from(&self, id: &StatefulSetId, first: u32, most: usize) -> Vec<Holding> {
-        let Some(held) = self.holders().reservation_holdings(id) else { return Vec::new() };
+        let Some(held) = self.holders().reservation_holdings(id) else {
+            return Vec::new();
+        };
         let mut holdings = Vec::new();
         for ordinal in held.ordinals_from(first, most) {
             for address in held.ordinal_addresses(ordinal) {
-                let Some(grant) = self.tables().grants().get(&address) else { continue };
+                let Some(grant) = self.tables().grants().get(&address) else {
+                    continue;
+                };
                 let current = held.current(Family::of(address)).get(ordinal);
                 let former = current != Some(address);
-                holdings.push(Holding { ordinal, address, pool: grant.pool, former });
+                holdings.push(Holding {
+                    ordinal,
+                    address,
+                    pool: grant.pool,
+                    former,
+                });
             }
         }
         holdings
@@ -95,13 +107,21 @@ impl Ledger {
 
     /// The headroom of a reservation, IPv4 first.
     pub fn headroom(&self, id: &StatefulSetId) -> Vec<Range> {
-        Family::ALL.iter().filter_map(|family| self.spaces().headroom(id, *family)).collect()
+        Family::ALL
+            .iter()
+            .filter_map(|family| self.spaces().headroom(id, *family))
+            .collect()
     }
 
     /// The addresses that a reservation lacks, by family.
     pub fn missing(&self, id: &StatefulSetId) -> Vec<Needed> {
-        let spec = self.tables().reservations().get(id).and_then(|row| row.spec.as_ref());
-        spec.map(|spec| self.list_needed_addresses(id, spec)).unwrap_or_default()
+        let spec = self
+            .tables()
+            .reservations()
+            .get(id)
+            .and_then(|row| row.spec.as_ref());
+        spec.map(|spec| self.list_needed_addresses(id, spec))
+            .unwrap_or_default()
     }
 
     /// The free space of each of these pools, for a request of `needed` addresses.
@@ -129,6 +149,8 @@ impl Ledger {
 
     /// How many egress IPs a Node hosts, and its capacity. `None` if the Node is not declared.
     pub fn load(&self, node: &Name) -> Option<(u32, u32)> {
-        self.scheduler().capacity(node).map(|capacity| (self.scheduler().load(node), capacity))
+        self.scheduler()
+            .capacity(node)
+            .map(|capacity| (self.scheduler().load(node), capacity))
     }
 }

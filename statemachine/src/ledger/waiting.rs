@@ -19,7 +19,9 @@ impl Ledger {
         }
         let pools_since = together.first().map(|(since, ..)| *since);
         loop {
-            let due = self.waiters().first_due(self.spaces(), &self.derived().shares);
+            let due = self
+                .waiters()
+                .first_due(self.spaces(), &self.derived().shares);
             match (due, pools_since) {
                 (Some(since), pools) if pools.is_none_or(|pools| since < pools) => {
                     if self.retry_waiter(since) {
@@ -27,7 +29,10 @@ impl Ledger {
                     }
                 }
                 (_, Some(_)) => {
-                    let pools = together.into_iter().map(|(_, pool, ranges)| (pool, ranges)).collect::<Vec<_>>();
+                    let pools = together
+                        .into_iter()
+                        .map(|(_, pool, ranges)| (pool, ranges))
+                        .collect::<Vec<_>>();
                     self.activate_ranges(&pools);
                     return true;
                 }
@@ -41,7 +46,9 @@ impl Ledger {
 
     /// Retries a reservation or an Egress item: R8.2. Returns whether it proceeded.
     fn retry_waiter(&mut self, since: Revision) -> bool {
-        let Some(waiter) = self.waiters().get(since).cloned() else { return false };
+        let Some(waiter) = self.waiters().get(since).cloned() else {
+            return false;
+        };
         if self.park_if_blocked(since, &waiter) {
             return false;
         }
@@ -60,7 +67,9 @@ impl Ledger {
         let changed = self.now.budget_used > spent;
         debug_assert!(changed, "a waiter that can go on changes something");
         if !changed {
-            self.state.waiters_mut().checked(since, vec![Condition::Never], Vec::new());
+            self.state
+                .waiters_mut()
+                .checked(since, vec![Condition::Never], Vec::new());
         }
         changed
     }
@@ -74,7 +83,10 @@ impl Ledger {
             Some(conditions) => conditions.to_vec(),
             None => self.waiter_conditions(waiter),
         };
-        let unmet = conditions.iter().find(|condition| !self.is_condition_met(condition)).cloned();
+        let unmet = conditions
+            .iter()
+            .find(|condition| !self.is_condition_met(condition))
+            .cloned();
         if let Some(unmet) = &unmet {
             let watches = unmet.wake_triggers(self.spaces(), &self.derived().shares);
             self.state.waiters_mut().checked(since, conditions, watches);
@@ -96,11 +108,17 @@ impl Ledger {
         match waiter {
             Waiter::Pool(_) => false,
             Waiter::Reservation(id) => {
-                let waiting = self.tables().reservations().get(id).and_then(|row| row.waiting.as_ref());
+                let waiting = self
+                    .tables()
+                    .reservations()
+                    .get(id)
+                    .and_then(|row| row.waiting.as_ref());
                 waiting.is_some_and(|(_, waiting)| waiting.iter().any(is_turn))
             }
             Waiter::Item(egress, position) => {
-                let waiting = self.egress_item(egress, *position).and_then(|item| item.waiting);
+                let waiting = self
+                    .egress_item(egress, *position)
+                    .and_then(|item| item.waiting);
                 waiting.is_some_and(|(_, waiting)| is_turn(&waiting))
             }
         }
@@ -121,7 +139,10 @@ impl Ledger {
     /// R8.2, R8.3, R8.4
     fn can_proceed(&self, waiter: &Waiter) -> bool {
         self.is_only_deferred(waiter)
-            || self.waiter_conditions(waiter).iter().all(|condition| self.is_condition_met(condition))
+            || self
+                .waiter_conditions(waiter)
+                .iter()
+                .all(|condition| self.is_condition_met(condition))
     }
 
     /// Whether an entry without commands would do anything, deadlines left aside.
@@ -129,7 +150,8 @@ impl Ledger {
         let waits = |(_, waiter): (Revision, &Waiter)| self.can_proceed(waiter);
         !self.derived().pending.is_empty()
             || !self.derived().pool_works.is_empty()
-            || (!self.is_adopting() && (self.waiters().all().any(waits) || !self.evaluate_waiting_pools().0.is_empty()))
+            || (!self.is_adopting()
+                && (self.waiters().all().any(waits) || !self.evaluate_waiting_pools().0.is_empty()))
     }
 
     /// Waiters that could be met. There are none between entries, unless the last entry left work.
@@ -137,15 +159,22 @@ impl Ledger {
         if self.is_adopting() || self.has_unfinished_work {
             return Vec::new();
         }
-        let can = self.waiters().all().filter(|(_, waiter)| self.can_proceed(waiter));
+        let can = self
+            .waiters()
+            .all()
+            .filter(|(_, waiter)| self.can_proceed(waiter));
         let mut unmet: Vec<String> = can
-            .map(|(since, waiter)| format!("{waiter:?}, waiting since revision {since}, can be satisfied"))
+            .map(|(since, waiter)| {
+                format!("{waiter:?}, waiting since revision {since}, can be satisfied")
+            })
             .collect();
         unmet.extend(
             self.evaluate_waiting_pools()
                 .0
                 .iter()
-                .map(|(since, pool, _)| format!("{pool}, waiting since revision {since}, can take effect")),
+                .map(|(since, pool, _)| {
+                    format!("{pool}, waiting since revision {since}, can take effect")
+                }),
         );
         unmet
     }
@@ -156,6 +185,10 @@ impl Ledger {
             let noted = self.waiters().conditions(*since);
             noted.is_some_and(|noted| *noted != *self.waiter_conditions(waiter))
         };
-        self.waiters().all().filter(stale).map(|(since, waiter)| format!("{waiter:?}, waiting since {since}")).collect()
+        self.waiters()
+            .all()
+            .filter(stale)
+            .map(|(since, waiter)| format!("{waiter:?}, waiting since {since}"))
+            .collect()
     }
 }

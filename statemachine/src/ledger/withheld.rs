@@ -25,17 +25,27 @@ const WITHHELD_NOTES_MAX: usize = 16;
 impl Ledger {
     /// Why an address is withheld from new holders: R25.1. It may still have a current holder.
     pub fn withheld(&self, address: IpAddr) -> Option<Withheld> {
-        self.derived().find_withheld(self.tables(), self.spaces().pool_containing(address)?, address)
+        self.derived().find_withheld(
+            self.tables(),
+            self.spaces().pool_containing(address)?,
+            address,
+        )
     }
 
     /// The withheld addresses of a pool that nobody holds, ascending. They do not count in its usage.
     pub fn list_idle(&self, pool: &PoolId) -> impl Iterator<Item = Range> + '_ {
-        self.spaces().free_space(pool).into_iter().flat_map(FreeSpace::list_idle)
+        self.spaces()
+            .free_space(pool)
+            .into_iter()
+            .flat_map(FreeSpace::list_idle)
     }
 
     /// The withheld addresses of a pool, held or not, ascending.
     pub fn list_withheld(&self, pool: &PoolId) -> impl Iterator<Item = Range> + '_ {
-        self.spaces().free_space(pool).into_iter().flat_map(FreeSpace::withheld)
+        self.spaces()
+            .free_space(pool)
+            .into_iter()
+            .flat_map(FreeSpace::withheld)
     }
 
     /// Why an address is withheld from an owner. An object that names it on that owner's behalf is no reason: R25.17.
@@ -45,42 +55,62 @@ impl Ledger {
 
     fn find_withheld_from(&self, address: IpAddr, owner: &OwnerKey) -> Option<Withheld> {
         match self.withheld(address)? {
-            Withheld::NamedBy(_) => self.find_refusing_user(address, owner).cloned().map(Withheld::NamedBy),
+            Withheld::NamedBy(_) => self
+                .find_refusing_user(address, owner)
+                .cloned()
+                .map(Withheld::NamedBy),
             why => Some(why),
         }
     }
 
     /// The objects that name an address, in order: R25.16.
     pub fn users_naming(&self, address: IpAddr) -> impl Iterator<Item = &AddressUser> {
-        self.derived().users_by_address.get(&address).into_iter().flatten()
+        self.derived()
+            .users_by_address
+            .get(&address)
+            .into_iter()
+            .flatten()
     }
 
     /// Why an owner cannot have an address that [`Ledger::blocking_holder`] leaves to it: R25.3, R25.4, R25.17.
-    pub(super) fn why_request_is_withheld(&self, address: IpAddr, owner: &OwnerKey) -> Option<Withheld> {
+    pub(super) fn why_request_is_withheld(
+        &self,
+        address: IpAddr,
+        owner: &OwnerKey,
+    ) -> Option<Withheld> {
         let space = self.spaces().free_space_containing(address)?;
-        let is_refused = space.is_withheld(address) && !space.is_closed(address) && !self.is_adopting();
+        let is_refused =
+            space.is_withheld(address) && !space.is_closed(address) && !self.is_adopting();
         is_refused.then(|| self.find_withheld_from(address, owner))?
     }
 
     /// The first object that names an address, and not on behalf of this owner: R25.17.
     fn find_refusing_user(&self, address: IpAddr, owner: &OwnerKey) -> Option<&AddressUser> {
         let claim = match owner {
-            OwnerKey::Reservation(id) => {
-                id.claim_name().map(|claim| AddressUser::new(UserKind::IpamClaim, id.namespace.clone(), claim.into()))
-            }
+            OwnerKey::Reservation(id) => id.claim_name().map(|claim| {
+                AddressUser::new(UserKind::IpamClaim, id.namespace.clone(), claim.into())
+            }),
             _ => None,
         };
 
         let admits = |user: &AddressUser| match (user.kind, owner) {
             // The ledger holds the IPs that Antrea allocated to a Service under its name.
-            (UserKind::Service, _) => matches!(owner, OwnerKey::Named(name) if *name == user.to_string()),
+            (UserKind::Service, _) => {
+                matches!(owner, OwnerKey::Named(name) if *name == user.to_string())
+            }
             (UserKind::CiliumPolicy, _) => {
                 matches!(owner, OwnerKey::Egress(name) if matches!(EgressOwner::parse(name), EgressOwner::CiliumPolicy(_)))
             }
             // Of several claims that name one address, the first to request it gets it.
-            (UserKind::IpamClaim, _) => self.users_naming(address).any(|other| Some(other) == claim.as_ref()),
-            (UserKind::VmPod, OwnerKey::Pod(namespace, name)) => (namespace, name) == (&user.namespace, &user.name),
-            (UserKind::VmPod, _) => claim.as_ref().is_some_and(|claim| claim.namespace == user.namespace),
+            (UserKind::IpamClaim, _) => self
+                .users_naming(address)
+                .any(|other| Some(other) == claim.as_ref()),
+            (UserKind::VmPod, OwnerKey::Pod(namespace, name)) => {
+                (namespace, name) == (&user.namespace, &user.name)
+            }
+            (UserKind::VmPod, _) => claim
+                .as_ref()
+                .is_some_and(|claim| claim.namespace == user.namespace),
         };
         self.users_naming(address).find(|user| !admits(user))
     }
@@ -92,23 +122,41 @@ impl Ledger {
         pools: &[PoolId],
         address: IpAddr,
     ) -> Option<Condition> {
-        let space = self.find_pool_containing(pools, address).and_then(|pool| self.spaces().free_space(pool));
+        let space = self
+            .find_pool_containing(pools, address)
+            .and_then(|pool| self.spaces().free_space(pool));
         let is_admitted = self.users_naming(address).next().is_some()
             && space.is_some_and(|space| !space.is_held(address))
             && self.find_withheld_from(address, owner).is_none();
 
-        (!is_admitted).then(|| Condition::Address { pools: pools.to_vec(), address })
+        (!is_admitted).then(|| Condition::Address {
+            pools: pools.to_vec(),
+            address,
+        })
     }
 
     /// R25.16
     pub(super) fn withhold(&mut self, withhold: &Withhold) -> Result<Outcome, Rejection> {
         let Withhold { user, addresses } = withhold;
-        check_at_most("addresses", addresses.len(), Withhold::ADDRESSES_MAX, "addresses")?;
-        if self.tables().named_addresses().get(user).map_or(addresses.is_empty(), |row| row.addresses == *addresses) {
+        check_at_most(
+            "addresses",
+            addresses.len(),
+            Withhold::ADDRESSES_MAX,
+            "addresses",
+        )?;
+        if self
+            .tables()
+            .named_addresses()
+            .get(user)
+            .map_or(addresses.is_empty(), |row| row.addresses == *addresses)
+        {
             return Ok(Outcome::default());
         }
 
-        self.emit(Event::Withheld { user: user.clone(), addresses: addresses.clone() });
+        self.emit(Event::Withheld {
+            user: user.clone(),
+            addresses: addresses.clone(),
+        });
         if addresses.is_empty() {
             self.remove::<NamedAddresses>(user);
         } else {
@@ -122,25 +170,44 @@ impl Ledger {
         let tables = self.tables();
         let addresses: BTreeSet<IpAddr> = match action {
             Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) => {
-                let held =
-                    self.list_withheld(&put.pool).flat_map(|range| tables.grants().range(range.first()..=range.last()));
-                let held = held.filter(|(address, grant)| self.withheld_from(*address, &grant.holder).is_some());
-                held.map(|(address, _)| address).take(WITHHELD_NOTES_MAX).collect()
+                let held = self
+                    .list_withheld(&put.pool)
+                    .flat_map(|range| tables.grants().range(range.first()..=range.last()));
+                let held = held.filter(|(address, grant)| {
+                    self.withheld_from(*address, &grant.holder).is_some()
+                });
+                held.map(|(address, _)| address)
+                    .take(WITHHELD_NOTES_MAX)
+                    .collect()
             }
-            Action::PutNode(put) | Action::Extended(Extended::Node { put, .. }) => {
-                tables.node_addresses().get(&put.name).into_iter().flat_map(|row| &row.addresses).copied().collect()
-            }
-            Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some(_), .. }), addresses, .. }) => {
-                addresses.iter().copied().collect()
-            }
+            Action::PutNode(put) | Action::Extended(Extended::Node { put, .. }) => tables
+                .node_addresses()
+                .get(&put.name)
+                .into_iter()
+                .flat_map(|row| &row.addresses)
+                .copied()
+                .collect(),
+            Action::Grant(Grant {
+                owner:
+                    Owner::Pod(PodOwner {
+                        ordinal: Some(_), ..
+                    }),
+                addresses,
+                ..
+            }) => addresses.iter().copied().collect(),
             Action::Withhold(withhold) => withhold.addresses.iter().copied().collect(),
             _ => BTreeSet::new(),
         };
         let held = |address| {
             let holder = tables.grants().get(&address)?.holder;
-            self.withheld_from(address, &holder).map(|why| (address, holder, why))
+            self.withheld_from(address, &holder)
+                .map(|why| (address, holder, why))
         };
-        addresses.into_iter().filter_map(held).take(WITHHELD_NOTES_MAX).collect()
+        addresses
+            .into_iter()
+            .filter_map(held)
+            .take(WITHHELD_NOTES_MAX)
+            .collect()
     }
 
     #[doc(hidden)]
@@ -159,15 +226,31 @@ impl Ledger {
         check_at_most("exclude", exclude.len(), Extended::EXCLUDE_MAX, "ranges")?;
         let revision = self.now.revision;
         let outcome = self.put_pool(source, put)?;
-        if self.tables().pool_exclusions().get(&put.pool).map_or(exclude.is_empty(), |row| row.ranges == exclude) {
+        if self
+            .tables()
+            .pool_exclusions()
+            .get(&put.pool)
+            .map_or(exclude.is_empty(), |row| row.ranges == exclude)
+        {
             return Ok(outcome);
         }
         if exclude.is_empty() {
             self.remove::<PoolExclusions>(&put.pool);
         } else {
-            self.put(put.pool.clone(), PoolExclusions { ranges: exclude.to_vec() });
+            self.put(
+                put.pool.clone(),
+                PoolExclusions {
+                    ranges: exclude.to_vec(),
+                },
+            );
         }
-        if let Some(row) = self.tables().pools().get(&put.pool).filter(|_| self.now.revision == revision).cloned() {
+        if let Some(row) = self
+            .tables()
+            .pools()
+            .get(&put.pool)
+            .filter(|_| self.now.revision == revision)
+            .cloned()
+        {
             self.record_pool(source, put, row.ranges, row.waiting);
         }
         Ok(outcome)
@@ -180,20 +263,42 @@ impl Ledger {
         put: &PutNode,
         addresses: &[IpAddr],
     ) -> Result<Outcome, Rejection> {
-        check_at_most("addresses", addresses.len(), Extended::ADDRESSES_MAX, "addresses")?;
+        check_at_most(
+            "addresses",
+            addresses.len(),
+            Extended::ADDRESSES_MAX,
+            "addresses",
+        )?;
         let (name, revision) = (&put.name, self.now.revision);
         let outcome = self.put_node(source, put)?;
-        if self.tables().node_addresses().get(name).map_or(addresses.is_empty(), |row| row.addresses == addresses) {
+        if self
+            .tables()
+            .node_addresses()
+            .get(name)
+            .map_or(addresses.is_empty(), |row| row.addresses == addresses)
+        {
             return Ok(outcome);
         }
         if addresses.is_empty() {
             self.remove::<NodeAddresses>(name);
         } else {
-            self.put(name.clone(), NodeAddresses { addresses: addresses.to_vec() });
+            self.put(
+                name.clone(),
+                NodeAddresses {
+                    addresses: addresses.to_vec(),
+                },
+            );
         }
-        if let Some(row) = self.tables().nodes().get(name).filter(|_| self.now.revision == revision).cloned() {
+        if let Some(row) = self
+            .tables()
+            .nodes()
+            .get(name)
+            .filter(|_| self.now.revision == revision)
+            .cloned()
+        {
             let stamp = self.emit(Event::Put(ObjectId::Node(name.clone())));
-            self.node_causes.insert(name.clone(), self.now.cause.clone());
+            self.node_causes
+                .insert(name.clone(), self.now.cause.clone());
             self.put(name.clone(), NodeRow { stamp, ..row });
         }
         Ok(outcome)

@@ -12,10 +12,19 @@ use crate::witness::{WitnessSet, Witnesses};
 fn check_bounds(put: &Witnesses) -> Result<(), Rejection> {
     check_at_most("sets", put.sets.len(), Witnesses::SETS_MAX, "sets")?;
     for set in &put.sets {
-        check_at_most("members", set.members.len(), WitnessSet::MEMBERS_MAX, "members")?;
+        check_at_most(
+            "members",
+            set.members.len(),
+            WitnessSet::MEMBERS_MAX,
+            "members",
+        )?;
         for member in &set.members {
             check_node_name("node", &member.node)?;
-            for (field, text) in [("nodeUID", &member.node_uid), ("machine", &member.machine), ("boot", &member.boot)] {
+            for (field, text) in [
+                ("nodeUID", &member.node_uid),
+                ("machine", &member.machine),
+                ("boot", &member.boot),
+            ] {
                 check_at_most(field, text.len(), TEXT_MAX, "bytes")?;
             }
         }
@@ -34,7 +43,9 @@ impl Ledger {
         check_bounds(put)?;
         if self.witnesses() != Some(put) {
             let members = put.sets.last().into_iter().flat_map(|set| &set.members);
-            self.emit(Event::Witnesses { nodes: members.map(|member| member.node.clone()).collect() });
+            self.emit(Event::Witnesses {
+                nodes: members.map(|member| member.node.clone()).collect(),
+            });
             self.put((), put.clone());
         }
         Ok(Outcome::default())

@@ -26,7 +26,11 @@ impl Ledger {
     /// Starts to grant the missing addresses and release the unneeded ones: R18.12. `left` is the retention for a
     /// previous StatefulSet's unwanted ordinals (R6.16). Returns `false` if no budget was left, so that nothing was
     /// done: R18.7.
-    pub(super) fn reconcile_reservation(&mut self, id: &StatefulSetId, left: Option<Retention>) -> bool {
+    pub(super) fn reconcile_reservation(
+        &mut self,
+        id: &StatefulSetId,
+        left: Option<Retention>,
+    ) -> bool {
         self.begin_work(id, true, left)
     }
 
@@ -37,16 +41,33 @@ impl Ledger {
 
     /// Merges unfinished work with the new work: R18.15.
     fn begin_work(&mut self, id: &StatefulSetId, plan: bool, left: Option<Retention>) -> bool {
-        let Some(row) = self.tables().reservations().get(id) else { return false };
+        let Some(row) = self.tables().reservations().get(id) else {
+            return false;
+        };
         let pending = match row.pending {
-            Some(old) => Pending { plan: old.plan || plan, next: 0, left: old.left.or(left), ..old },
-            None => Pending { since: self.now.revision, plan, next: 0, left },
+            Some(old) => Pending {
+                plan: old.plan || plan,
+                next: 0,
+                left: old.left.or(left),
+                ..old
+            },
+            None => Pending {
+                since: self.now.revision,
+                plan,
+                next: 0,
+                left,
+            },
         };
         self.run_reservation_work(id, pending)
     }
 
     pub(super) fn continue_work(&mut self, id: &StatefulSetId) {
-        if let Some(pending) = self.tables().reservations().get(id).and_then(|row| row.pending) {
+        if let Some(pending) = self
+            .tables()
+            .reservations()
+            .get(id)
+            .and_then(|row| row.pending)
+        {
             self.run_reservation_work(id, pending);
         }
     }
@@ -60,7 +81,11 @@ impl Ledger {
         }
 
         let mut waiting = None;
-        let spec = self.tables().reservations().get(id).and_then(|row| row.spec.clone());
+        let spec = self
+            .tables()
+            .reservations()
+            .get(id)
+            .and_then(|row| row.spec.clone());
         if let Some(spec) = spec
             && pending.plan
         {
@@ -100,7 +125,12 @@ impl Ledger {
     }
 
     fn set_pending_work(&mut self, id: &StatefulSetId, pending: Option<Pending>) {
-        let row = self.tables().reservations().get(id).filter(|row| row.pending != pending).cloned();
+        let row = self
+            .tables()
+            .reservations()
+            .get(id)
+            .filter(|row| row.pending != pending)
+            .cloned();
         if let Some(row) = row {
             self.put(id.clone(), ReservationRow { pending, ..row });
         }
@@ -113,7 +143,14 @@ impl Ledger {
                 return false;
             }
             self.supersede_current_address(id, ordinal, Family::of(address));
-            self.transfer_address(address, Holder::Ordinal { id: id.clone(), ordinal, former: false });
+            self.transfer_address(
+                address,
+                Holder::Ordinal {
+                    id: id.clone(),
+                    ordinal,
+                    former: false,
+                },
+            );
         }
 
         if !plan.allocations.is_empty() && !self.has_budget() {
@@ -130,14 +167,22 @@ impl Ledger {
         // Demoting an address and allocating its replacement are one step: R18.17.
         for (ordinal, pool, address) in &plan.allocations[..affordable] {
             self.supersede_current_address(id, *ordinal, Family::of(*address));
-            let holder = Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former: false };
+            let holder = Holder::Ordinal {
+                id: id.clone(),
+                ordinal: *ordinal,
+                former: false,
+            };
             self.grant_address(*address, pool, holder);
         }
         affordable == plan.needed_count
     }
 
     /// Counts up to the grant that uses the last of the entry's budget.
-    fn count_grants_within_budget(&self, id: &StatefulSetId, given: &[(u32, PoolId, IpAddr)]) -> usize {
+    fn count_grants_within_budget(
+        &self,
+        id: &StatefulSetId,
+        given: &[(u32, PoolId, IpAddr)],
+    ) -> usize {
         let budget = self.entry_budget();
         let held = self.holders().reservation_holdings(id);
 
@@ -147,7 +192,8 @@ impl Ledger {
                 return count;
             }
             // Demoting the ordinal's current address is a second change.
-            let supersedes = held.is_some_and(|held| held.current(Family::of(*address)).get(*ordinal).is_some());
+            let supersedes =
+                held.is_some_and(|held| held.current(Family::of(*address)).get(*ordinal).is_some());
             spent += 1 + u64::from(supersedes);
         }
         given.len()
@@ -156,12 +202,16 @@ impl Ledger {
     /// Reconciles the ordinals from `pending.next` on, in order and within the budget: R6.3, R18.22. Returns the
     /// remaining work.
     fn reconcile_ordinals(&mut self, id: &StatefulSetId, pending: &Pending) -> Option<Pending> {
-        let most = usize::try_from(self.budget_left().saturating_mul(ORDINALS_PER_BUDGET_UNIT)).unwrap_or(usize::MAX);
+        let most = usize::try_from(self.budget_left().saturating_mul(ORDINALS_PER_BUDGET_UNIT))
+            .unwrap_or(usize::MAX);
         let mut looked_at = 0;
         // The budget cannot last for more than `most`. The one after those is where the next entry begins.
         for ordinal in self.ordinals_from(id, pending.next, most.saturating_add(1)) {
             if !self.has_budget() {
-                return Some(Pending { next: ordinal, ..*pending });
+                return Some(Pending {
+                    next: ordinal,
+                    ..*pending
+                });
             }
             self.reconcile_ordinal(id, ordinal, pending.left);
             looked_at += 1;
@@ -173,11 +223,24 @@ impl Ledger {
     /// Applies [`Ledger::plan_retention`]. Setting `left` must not change the row's stamp: `address_used_by_pod` compares
     /// it with the revisions of grants to find the address that a Pod started with.
     fn reconcile_ordinal(&mut self, id: &StatefulSetId, ordinal: u32, leaves: Option<Retention>) {
-        let Some(plan) = self.plan_retention(id, ordinal, leaves) else { return };
+        let Some(plan) = self.plan_retention(id, ordinal, leaves) else {
+            return;
+        };
         let key = (id.clone(), ordinal);
-        if let Some(row) = self.tables().ordinals().get(&key).filter(|row| row.left != plan.left) {
+        if let Some(row) = self
+            .tables()
+            .ordinals()
+            .get(&key)
+            .filter(|row| row.left != plan.left)
+        {
             self.now.budget_used += 1;
-            self.put(key, OrdinalRow { left: plan.left, ..row });
+            self.put(
+                key,
+                OrdinalRow {
+                    left: plan.left,
+                    ..row
+                },
+            );
         }
         match plan.action {
             RetentionAction::Free => self.free_ordinal(id, ordinal),
@@ -186,33 +249,70 @@ impl Ledger {
     }
 
     /// R5.12, R5.25
-    pub(super) fn supersede_current_address(&mut self, id: &StatefulSetId, ordinal: u32, family: Family) {
+    pub(super) fn supersede_current_address(
+        &mut self,
+        id: &StatefulSetId,
+        ordinal: u32,
+        family: Family,
+    ) {
         if let Some(address) = self.current_address(id, ordinal, family) {
-            self.transfer_address(address, Holder::Ordinal { id: id.clone(), ordinal, former: true });
+            self.transfer_address(
+                address,
+                Holder::Ordinal {
+                    id: id.clone(),
+                    ordinal,
+                    former: true,
+                },
+            );
         }
     }
 
-    pub(super) fn current_address(&self, id: &StatefulSetId, ordinal: u32, family: Family) -> Option<IpAddr> {
-        self.holders().reservation_holdings(id)?.current(family).get(ordinal)
+    pub(super) fn current_address(
+        &self,
+        id: &StatefulSetId,
+        ordinal: u32,
+        family: Family,
+    ) -> Option<IpAddr> {
+        self.holders()
+            .reservation_holdings(id)?
+            .current(family)
+            .get(ordinal)
     }
 
     /// Reconciles an ordinal whose Pod was bound or unbound: R7.4, R18.6.
     pub(super) fn on_binding_changed(&mut self, id: &StatefulSetId, ordinal: u32) {
         self.release_superseded_addresses(id);
-        let pending = self.tables().reservations().get(id).and_then(|row| row.pending);
-        let leaves = pending.filter(|pending| pending.next <= ordinal).and_then(|pending| pending.left);
+        let pending = self
+            .tables()
+            .reservations()
+            .get(id)
+            .and_then(|row| row.pending);
+        let leaves = pending
+            .filter(|pending| pending.next <= ordinal)
+            .and_then(|pending| pending.left);
         self.reconcile_ordinal(id, ordinal, leaves);
         self.remove_reservation_if_empty(id);
     }
 
     fn ordinals_with_rows(&self, id: &StatefulSetId, first: u32) -> impl Iterator<Item = u32> {
-        self.tables().ordinals().keys_in((id.clone(), first)..=(id.clone(), u32::MAX)).map(|(_, ordinal)| ordinal)
+        self.tables()
+            .ordinals()
+            .keys_in((id.clone(), first)..=(id.clone(), u32::MAX))
+            .map(|(_, ordinal)| ordinal)
     }
 
     /// The ordinals from `first` on that have an address or a row, at most `most` of them.
-    pub(super) fn ordinals_from(&self, id: &StatefulSetId, first: u32, most: usize) -> BTreeSet<u32> {
-        let mut ordinals =
-            self.holders().reservation_holdings(id).map(|held| held.ordinals_from(first, most)).unwrap_or_default();
+    pub(super) fn ordinals_from(
+        &self,
+        id: &StatefulSetId,
+        first: u32,
+        most: usize,
+    ) -> BTreeSet<u32> {
+        let mut ordinals = self
+            .holders()
+            .reservation_holdings(id)
+            .map(|held| held.ordinals_from(first, most))
+            .unwrap_or_default();
         ordinals.extend(self.ordinals_with_rows(id, first).take(most));
         ordinals.into_iter().take(most).collect()
     }
@@ -223,8 +323,14 @@ impl Ledger {
 
     /// R6.14, R18.25
     pub(super) fn remove_reservation_if_empty(&mut self, id: &StatefulSetId) {
-        let ended = self.tables().reservations().get(id).is_some_and(|row| row.spec.is_none());
-        if ended && self.holders().reservation_holdings(id).is_none() && self.ordinals_with_rows(id, 0).next().is_none()
+        let ended = self
+            .tables()
+            .reservations()
+            .get(id)
+            .is_some_and(|row| row.spec.is_none());
+        if ended
+            && self.holders().reservation_holdings(id).is_none()
+            && self.ordinals_with_rows(id, 0).next().is_none()
         {
             self.remove::<ReservationRow>(id);
         }
@@ -232,15 +338,28 @@ impl Ledger {
 
     /// Releases the superseded addresses of each family and pool in which no Pod uses any: R6.1, R6.2.
     fn release_superseded_addresses(&mut self, id: &StatefulSetId) {
-        let Some(row) = self.tables().reservations().get(id) else { return };
-        let rolls_out = row.spec.as_ref().is_some_and(|spec| !spec.rolled_out && !spec.pools.is_empty());
-        let Some(holdings) = self.holders().reservation_holdings(id).filter(|_| !rolls_out) else { return };
+        let Some(row) = self.tables().reservations().get(id) else {
+            return;
+        };
+        let rolls_out = row
+            .spec
+            .as_ref()
+            .is_some_and(|spec| !spec.rolled_out && !spec.pools.is_empty());
+        let Some(holdings) = self
+            .holders()
+            .reservation_holdings(id)
+            .filter(|_| !rolls_out)
+        else {
+            return;
+        };
         let mut groups: BTreeMap<(Family, PoolId), (bool, BTreeSet<IpAddr>)> = BTreeMap::new();
         for family in Family::ALL {
             for (ordinal, addresses) in holdings.superseded(family) {
                 let used = self.address_used_by_pod(id, *ordinal, family);
                 for address in addresses {
-                    let Some(grant) = self.tables().grants().get(address) else { continue };
+                    let Some(grant) = self.tables().grants().get(address) else {
+                        continue;
+                    };
                     let group = groups.entry((family, grant.pool)).or_default();
                     group.0 |= used == Some(*address);
                     group.1.insert(*address);
@@ -256,17 +375,36 @@ impl Ledger {
 
     fn set_retention(&mut self, id: &StatefulSetId, ordinal: u32, retained: Option<Retained>) {
         let key = (id.clone(), ordinal);
-        if let Some(row) = self.tables().ordinals().get(&key).filter(|row| row.retained != retained) {
+        if let Some(row) = self
+            .tables()
+            .ordinals()
+            .get(&key)
+            .filter(|row| row.retained != retained)
+        {
             let until = retained.map(|retained| retained.until);
-            let stamp = self.emit(Event::Retained { id: id.clone(), ordinal, until });
-            self.put(key, OrdinalRow { retained, stamp, ..row });
+            let stamp = self.emit(Event::Retained {
+                id: id.clone(),
+                ordinal,
+                until,
+            });
+            self.put(
+                key,
+                OrdinalRow {
+                    retained,
+                    stamp,
+                    ..row
+                },
+            );
         }
     }
 
     /// R6.10
     pub(super) fn free_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
-        let addresses =
-            self.holders().reservation_holdings(id).map(|held| held.ordinal_addresses(ordinal)).unwrap_or_default();
+        let addresses = self
+            .holders()
+            .reservation_holdings(id)
+            .map(|held| held.ordinal_addresses(ordinal))
+            .unwrap_or_default();
         for address in addresses {
             self.release_address(address);
         }
@@ -278,7 +416,11 @@ impl Ledger {
     /// R6.11, R6.12
     pub(super) fn end_retention(&mut self, id: &StatefulSetId, ordinal: u32) {
         self.now.cause = Cause::Deadline;
-        let spec = self.tables().reservations().get(id).and_then(|row| row.spec.as_ref());
+        let spec = self
+            .tables()
+            .reservations()
+            .get(id)
+            .and_then(|row| row.spec.as_ref());
         if spec.is_some_and(|spec| spec.wanted().contains(&ordinal)) {
             self.set_retention(id, ordinal, None);
         } else {

@@ -24,7 +24,13 @@ pub struct PackedMap<K, V> {
 
 impl<K, V> Default for PackedMap<K, V> {
     fn default() -> Self {
-        PackedMap { pages: BTreeMap::new(), names: Names::default(), len: 0, buffer: Vec::new(), values: PhantomData }
+        PackedMap {
+            pages: BTreeMap::new(),
+            names: Names::default(),
+            len: 0,
+            buffer: Vec::new(),
+            values: PhantomData,
+        }
     }
 }
 
@@ -41,7 +47,11 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
 
     /// The value of a key.
     pub fn get(&self, key: &K) -> Option<V> {
-        Some(Unpacker::new(self.entry(key)?, &self.names).take::<(K, V)>().1)
+        Some(
+            Unpacker::new(self.entry(key)?, &self.names)
+                .take::<(K, V)>()
+                .1,
+        )
     }
 
     /// Whether a key has a value.
@@ -51,7 +61,9 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
 
     fn entry(&self, key: &K) -> Option<&[u8]> {
         let (_, page) = self.pages.range(..=key).next_back()?;
-        binary_search_page(page, &self.names, key).ok().map(|at| page.entry(at))
+        binary_search_page(page, &self.names, key)
+            .ok()
+            .map(|at| page.entry(at))
     }
 
     /// All entries, ascending.
@@ -70,34 +82,50 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
     }
 
     /// The entries whose keys are in a range, ascending.
-    pub fn range<R: RangeBounds<K>>(&self, range: R) -> impl Iterator<Item = (K, V)> + use<'_, K, V, R> {
+    pub fn range<R: RangeBounds<K>>(
+        &self,
+        range: R,
+    ) -> impl Iterator<Item = (K, V)> + use<'_, K, V, R> {
         let end = (Bound::Unbounded, range.end_bound().cloned());
-        self.entries(range.start_bound()).map_while(move |mut entry| {
-            let key = entry.take();
-            end.contains(&key).then(|| (key, entry.take()))
-        })
+        self.entries(range.start_bound())
+            .map_while(move |mut entry| {
+                let key = entry.take();
+                end.contains(&key).then(|| (key, entry.take()))
+            })
     }
 
     /// The keys in a range, ascending. This is cheaper than [`PackedMap::range`].
-    pub fn keys_in<R: RangeBounds<K>>(&self, range: R) -> impl Iterator<Item = K> + use<'_, K, V, R> {
+    pub fn keys_in<R: RangeBounds<K>>(
+        &self,
+        range: R,
+    ) -> impl Iterator<Item = K> + use<'_, K, V, R> {
         let end = (Bound::Unbounded, range.end_bound().cloned());
-        self.entries(range.start_bound()).map(|mut entry| entry.take()).take_while(move |key| end.contains(key))
+        self.entries(range.start_bound())
+            .map(|mut entry| entry.take())
+            .take_while(move |key| end.contains(key))
     }
 
-    fn entries<'a>(&'a self, from: Bound<&K>) -> impl Iterator<Item = Unpacker<'a>> + use<'a, K, V> {
+    fn entries<'a>(
+        &'a self,
+        from: Bound<&K>,
+    ) -> impl Iterator<Item = Unpacker<'a>> + use<'a, K, V> {
         let first = match from {
-            Bound::Included(key) | Bound::Excluded(key) => self.pages.range(..=key).next_back().zip(Some(key)),
+            Bound::Included(key) | Bound::Excluded(key) => {
+                self.pages.range(..=key).next_back().zip(Some(key))
+            }
             Bound::Unbounded => None,
         };
         let (pages, mut skipped) = match first {
-            Some(((lowest, page), key)) => match (binary_search_page(page, &self.names, key), from) {
+            Some(((lowest, page), key)) => match (binary_search_page(page, &self.names, key), from)
+            {
                 (Ok(at), Bound::Excluded(_)) => (self.pages.range(lowest..), at + 1),
                 (Ok(at) | Err(at), _) => (self.pages.range(lowest..), at),
             },
             None => (self.pages.range::<K, _>(..), 0),
         };
         pages.flat_map(move |(_, page)| {
-            (std::mem::take(&mut skipped)..page.len()).map(move |at| Unpacker::new(page.entry(at), &self.names))
+            (std::mem::take(&mut skipped)..page.len())
+                .map(move |at| Unpacker::new(page.entry(at), &self.names))
         })
     }
 
@@ -107,14 +135,25 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
         let mut packer = Packer::new(&mut self.buffer, &mut self.names);
         packer.plain(key);
         packer.plain(value);
-        if self.pages.first_key_value().is_none_or(|(lowest, _)| key < lowest) {
+        if self
+            .pages
+            .first_key_value()
+            .is_none_or(|(lowest, _)| key < lowest)
+        {
             let first = self.pages.pop_first().map(|(_, page)| page);
             self.pages.insert(key.clone(), first.unwrap_or_default());
         }
         // Stored rows come in ascending order, and need no search.
         let (page, is_last) = match self.pages.iter_mut().next_back() {
             Some((lowest, last)) if lowest <= key => (last, true),
-            _ => (self.pages.range_mut(..=key).next_back().expect("the first page is low enough").1, false),
+            _ => (
+                self.pages
+                    .range_mut(..=key)
+                    .next_back()
+                    .expect("the first page is low enough")
+                    .1,
+                false,
+            ),
         };
         let (at, old) = match binary_search_page(page, &self.names, key) {
             Ok(at) => (at, Some(take_entry::<K, V>(page, &mut self.names, at))),
@@ -124,8 +163,13 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
         self.len += usize::from(old.is_none());
         if page.len() > ENTRIES_MAX {
             // Ascending keys leave full pages behind.
-            let behind = page.split_off(if is_last && at == ENTRIES_MAX { at } else { ENTRIES_MAX / 2 });
-            self.pages.insert(Unpacker::new(behind.entry(0), &self.names).take(), behind);
+            let behind = page.split_off(if is_last && at == ENTRIES_MAX {
+                at
+            } else {
+                ENTRIES_MAX / 2
+            });
+            self.pages
+                .insert(Unpacker::new(behind.entry(0), &self.names).take(), behind);
         }
         old
     }
@@ -168,7 +212,9 @@ fn binary_search_page<K: Pack + Ord>(page: &Page, names: &Names, key: &K) -> Res
 /// Takes an entry out of its page, and returns its value.
 fn take_entry<K: Pack, V: Pack>(page: &mut Page, names: &mut Names, at: usize) -> V {
     let mut read = Vec::new();
-    let (_, value) = Unpacker::new(page.entry(at), names).recording_name_ids(&mut read).take::<(K, V)>();
+    let (_, value) = Unpacker::new(page.entry(at), names)
+        .recording_name_ids(&mut read)
+        .take::<(K, V)>();
     for number in read {
         names.release(number);
     }
@@ -209,7 +255,9 @@ impl<T: Pack + Ord + Clone> PackedSet<T> {
 
     /// The values from this one on, ascending.
     pub(crate) fn iter_from(&self, first: &T) -> impl Iterator<Item = T> + use<'_, T> {
-        self.0.entries(Bound::Included(first)).map(|mut entry| entry.take())
+        self.0
+            .entries(Bound::Included(first))
+            .map(|mut entry| entry.take())
     }
 
     pub(crate) fn insert(&mut self, value: &T) {

@@ -22,9 +22,17 @@ impl Names {
 
     /// The number of a name, which has one more use now.
     pub(super) fn acquire(&mut self, name: &Name) -> usize {
-        let has = |number: &usize| self.slots.get(*number).is_some_and(|(known, uses)| *uses > 0 && known == name);
+        let has = |number: &usize| {
+            self.slots
+                .get(*number)
+                .is_some_and(|(known, uses)| *uses > 0 && known == name)
+        };
         let number = self.recent.into_iter().find(has).unwrap_or_else(|| {
-            let number = self.numbers.get(name).copied().unwrap_or_else(|| self.add(name));
+            let number = self
+                .numbers
+                .get(name)
+                .copied()
+                .unwrap_or_else(|| self.add(name));
             self.recent.rotate_right(1);
             self.recent[0] = number;
             number

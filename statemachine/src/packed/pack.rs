@@ -26,7 +26,11 @@ pub struct Packer<'a> {
 
 impl<'a> Packer<'a> {
     pub(super) fn new(bytes: &'a mut Vec<u8>, names: &'a mut Names) -> Packer<'a> {
-        Packer { bytes, names, interns: false }
+        Packer {
+            bytes,
+            names,
+            interns: false,
+        }
     }
 
     pub(crate) fn plain<T: Pack>(&mut self, value: &T) {
@@ -52,11 +56,18 @@ pub struct Unpacker<'a> {
 
 impl<'a> Unpacker<'a> {
     pub(super) fn new(bytes: &'a [u8], names: &'a Names) -> Unpacker<'a> {
-        Unpacker { bytes, names, read: None }
+        Unpacker {
+            bytes,
+            names,
+            read: None,
+        }
     }
 
     pub(super) fn recording_name_ids(self, read: &'a mut Vec<usize>) -> Unpacker<'a> {
-        Unpacker { read: Some(read), ..self }
+        Unpacker {
+            read: Some(read),
+            ..self
+        }
     }
 
     /// The next value.
@@ -130,7 +141,9 @@ impl Pack for u64 {
     fn unpack(from: &mut Unpacker<'_>) -> u64 {
         let (mut number, mut shift) = (0, 0);
         loop {
-            let [byte, rest @ ..] = from.bytes else { unreachable!("a number was packed") };
+            let [byte, rest @ ..] = from.bytes else {
+                unreachable!("a number was packed")
+            };
             from.bytes = rest;
             number |= u64::from(byte & 0x7f) << shift;
             if *byte < 0x80 {
@@ -147,7 +160,9 @@ impl Pack for u32 {
     }
 
     fn unpack(from: &mut Unpacker<'_>) -> u32 {
-        u64::unpack(from).try_into().expect("it was packed from this type")
+        u64::unpack(from)
+            .try_into()
+            .expect("it was packed from this type")
     }
 }
 
@@ -157,7 +172,9 @@ impl Pack for usize {
     }
 
     fn unpack(from: &mut Unpacker<'_>) -> usize {
-        u64::unpack(from).try_into().expect("it was packed from this type")
+        u64::unpack(from)
+            .try_into()
+            .expect("it was packed from this type")
     }
 }
 
@@ -198,7 +215,9 @@ impl Pack for Name {
         }
         let (text, rest) = from.bytes.split_at(first / 2);
         from.bytes = rest;
-        str::from_utf8(text).expect("it was packed from a text").into()
+        str::from_utf8(text)
+            .expect("it was packed from a text")
+            .into()
     }
 }
 
@@ -212,7 +231,11 @@ impl Pack for IpAddr {
     }
 
     fn unpack(from: &mut Unpacker<'_>) -> IpAddr {
-        if from.take() { from.take_octets::<4>().into() } else { from.take_octets::<16>().into() }
+        if from.take() {
+            from.take_octets::<4>().into()
+        } else {
+            from.take_octets::<16>().into()
+        }
     }
 }
 

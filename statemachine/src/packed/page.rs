@@ -17,7 +17,11 @@ impl Page {
     }
 
     fn start(&self, at: usize) -> usize {
-        if at == 0 { 0 } else { self.ends[at - 1] as usize }
+        if at == 0 {
+            0
+        } else {
+            self.ends[at - 1] as usize
+        }
     }
 
     pub(super) fn entry(&self, at: usize) -> &[u8] {
@@ -50,8 +54,15 @@ impl Page {
     /// Takes the entries from `at` on into a page of their own.
     pub(super) fn split_off(&mut self, at: usize) -> Page {
         let start = self.start(at);
-        let ends = self.ends.drain(at..).map(|end| end - to_u32_offset(start)).collect();
-        let behind = Page { bytes: self.bytes.split_off(start), ends };
+        let ends = self
+            .ends
+            .drain(at..)
+            .map(|end| end - to_u32_offset(start))
+            .collect();
+        let behind = Page {
+            bytes: self.bytes.split_off(start),
+            ends,
+        };
         self.shrink();
         behind
     }

@@ -7,16 +7,54 @@ use crate::object::{PoolId, PoolKind, Source, StatefulSetId};
 use crate::row::{BoundPod, CoolingRow, GrantRow, OrdinalRow, Retained};
 use crate::stamp::Stamp;
 
-pack_struct!(GrantRow { pool: plain, holder: plain, stamp: plain });
-pack_struct!(CoolingRow { since: plain, until: plain, strict: plain, former: plain, pool: plain });
-pack_struct!(OrdinalRow { pod: plain, retained: plain, stamp: plain, left: plain });
+pack_struct!(GrantRow {
+    pool: plain,
+    holder: plain,
+    stamp: plain
+});
+pack_struct!(CoolingRow {
+    since: plain,
+    until: plain,
+    strict: plain,
+    former: plain,
+    pool: plain
+});
+pack_struct!(OrdinalRow {
+    pod: plain,
+    retained: plain,
+    stamp: plain,
+    left: plain
+});
 
-pack_struct!(BoundPod { pod: plain, pools: interned, source: plain });
-pack_struct!(PodRef { namespace: interned, name: plain, uid: plain, container_id: plain, interface: interned });
-pack_struct!(PoolId { kind: plain, name: interned });
-pack_struct!(Retained { until: plain, for_ms: plain });
-pack_struct!(Stamp { revision: plain, index: plain, at: plain });
-pack_struct!(StatefulSetId { namespace: interned, name: interned });
+pack_struct!(BoundPod {
+    pod: plain,
+    pools: interned,
+    source: plain
+});
+pack_struct!(PodRef {
+    namespace: interned,
+    name: plain,
+    uid: plain,
+    container_id: plain,
+    interface: interned
+});
+pack_struct!(PoolId {
+    kind: plain,
+    name: interned
+});
+pack_struct!(Retained {
+    until: plain,
+    for_ms: plain
+});
+pack_struct!(Stamp {
+    revision: plain,
+    index: plain,
+    at: plain
+});
+pack_struct!(StatefulSetId {
+    namespace: interned,
+    name: interned
+});
 
 pack_enum!(Holder {
     0 => Ordinal { id: plain, ordinal: plain, former: plain },

@@ -13,7 +13,10 @@ type Key = (StatefulSetId, u32);
 type Value = (Option<StatefulSetId>, (Name, (u64, IpAddr)));
 
 fn set(number: u32) -> StatefulSetId {
-    StatefulSetId { namespace: if number < 3 { "".into() } else { "é".into() }, name: format!("set-{number}").into() }
+    StatefulSetId {
+        namespace: if number < 3 { "".into() } else { "é".into() },
+        name: format!("set-{number}").into(),
+    }
 }
 
 fn any_key() -> impl Strategy<Value = Key> {
@@ -23,16 +26,28 @@ fn any_key() -> impl Strategy<Value = Key> {
 fn any_value() -> impl Strategy<Value = Value> {
     let name = (0..70usize).prop_map(|length| Name::from("é".repeat(length)));
     let number = (any::<u64>(), 0..64u32).prop_map(|(number, shift)| number >> shift);
-    (proptest::option::of((0..30u32).prop_map(set)), (name, (number, any::<IpAddr>())))
+    (
+        proptest::option::of((0..30u32).prop_map(set)),
+        (name, (number, any::<IpAddr>())),
+    )
 }
 
 fn any_bound() -> impl Strategy<Value = Bound<Key>> {
-    prop_oneof![Just(Bound::Unbounded), any_key().prop_map(Bound::Included), any_key().prop_map(Bound::Excluded)]
+    prop_oneof![
+        Just(Bound::Unbounded),
+        any_key().prop_map(Bound::Included),
+        any_key().prop_map(Bound::Excluded)
+    ]
 }
 
 /// Puts a value under so many keys from one on, or removes them. So pages are split, and come to be empty.
 fn any_change() -> impl Strategy<Value = (Key, u32, bool, Option<Value>)> {
-    (any_key(), 1..150u32, any::<bool>(), proptest::option::of(any_value()))
+    (
+        any_key(),
+        1..150u32,
+        any::<bool>(),
+        proptest::option::of(any_value()),
+    )
 }
 
 proptest! {

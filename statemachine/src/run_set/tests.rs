@@ -31,7 +31,10 @@ impl RunSet {
         }
         let runs: Vec<_> = self.runs().collect();
         assert!(runs.iter().all(|(first, last)| first <= last));
-        assert!(runs.windows(2).all(|pair| pair[0].1 + 1 < pair[1].0), "ascending, and no two touch");
+        assert!(
+            runs.windows(2).all(|pair| pair[0].1 + 1 < pair[1].0),
+            "ascending, and no two touch"
+        );
         walk(&self.root, true)
     }
 }
@@ -46,10 +49,18 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let step = (any::<bool>(), 0..WINDOW, prop_oneof![4 => Just(0u128), 2 => 0u128..4, 1 => 0u128..60]);
+    let step = (
+        any::<bool>(),
+        0..WINDOW,
+        prop_oneof![4 => Just(0u128), 2 => 0u128..4, 1 => 0u128..60],
+    );
     let step = step.prop_map(|(insert, first, more)| {
         let last = (first + more).min(WINDOW - 1);
-        if insert { Step::Insert(first, last) } else { Step::Remove(first, last) }
+        if insert {
+            Step::Insert(first, last)
+        } else {
+            Step::Remove(first, last)
+        }
     });
     proptest::collection::vec(step, 1..250)
 }
@@ -149,7 +160,10 @@ fn all_numbers_and_the_ends() {
     assert_eq!(set.runs().collect::<Vec<_>>(), [(0, u128::MAX)]);
     set.remove(0, u128::MAX);
     assert!(set.is_empty());
-    assert_eq!((set.count(), set.longest(), set.lowest_run(1, 0)), (0, 0, None));
+    assert_eq!(
+        (set.count(), set.longest(), set.lowest_run(1, 0)),
+        (0, 0, None)
+    );
 }
 
 #[test]

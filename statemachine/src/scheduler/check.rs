@@ -13,14 +13,32 @@ impl Scheduler {
         let mut wrong = self.check_address_indexes();
         for (id, ring) in self.rings.iter() {
             wrong.extend(ring.check(&self.nodes, |node| node.capacity(self.default_capacity)));
-            let pools = self.pools.iter().filter(|(_, pool)| pool.ring == Some(id)).count();
-            let unready = self.nodes.iter().filter(|(_, node)| node.is_unready_for(&ring.key)).count();
-            let listed = self.nodes.iter().filter(|(_, node)| node.unready_in.contains(&id)).count();
+            let pools = self
+                .pools
+                .iter()
+                .filter(|(_, pool)| pool.ring == Some(id))
+                .count();
+            let unready = self
+                .nodes
+                .iter()
+                .filter(|(_, node)| node.is_unready_for(&ring.key))
+                .count();
+            let listed = self
+                .nodes
+                .iter()
+                .filter(|(_, node)| node.unready_in.contains(&id))
+                .count();
             if (unready, listed) != (ring.unready as usize, unready) {
-                wrong.push(format!("a ring counts {} Nodes that are not ready of {unready}", ring.unready));
+                wrong.push(format!(
+                    "a ring counts {} Nodes that are not ready of {unready}",
+                    ring.unready
+                ));
             }
             if pools != ring.pools as usize || pools == 0 {
-                wrong.push(format!("a ring counts {} pools and has {pools}", ring.pools));
+                wrong.push(format!(
+                    "a ring counts {} pools and has {pools}",
+                    ring.pools
+                ));
             }
         }
         self.check_ring_memberships(&mut wrong);
@@ -40,7 +58,9 @@ impl Scheduler {
         let mut wrong = Vec::new();
         for (id, address) in self.addresses.iter() {
             let ip = address.order.ip;
-            let listed = address.node.is_none_or(|node| self.nodes[node].hosted.get(address.slot) == Some(&id))
+            let listed = address
+                .node
+                .is_none_or(|node| self.nodes[node].hosted.get(address.slot) == Some(&id))
                 && self.pools[address.pool].addresses.get(address.pool_slot) == Some(&id)
                 && self.egresses[address.egress].addresses.contains(&id)
                 && self.order.get(&address.order) == Some(&id)
@@ -56,17 +76,39 @@ impl Scheduler {
                 None => &self.unpooled,
             };
             if unassigned.contains_key(&address.order) != address.node.is_none() {
-                wrong.push(format!("the list of unassigned addresses is wrong about {ip}"));
+                wrong.push(format!(
+                    "the list of unassigned addresses is wrong about {ip}"
+                ));
             }
         }
         let of = |lists: &mut dyn Iterator<Item = usize>| lists.sum::<usize>();
-        let placed = self.addresses.iter().filter(|(_, address)| address.node.is_some()).count();
+        let placed = self
+            .addresses
+            .iter()
+            .filter(|(_, address)| address.node.is_some())
+            .count();
         for (what, count, expected) in [
-            ("Nodes", of(&mut self.nodes.iter().map(|(_, node)| node.hosted.len())), placed),
-            ("pools", of(&mut self.pools.iter().map(|(_, pool)| pool.addresses.len())), self.addresses.len()),
-            ("Egresses", of(&mut self.egresses.iter().map(|(_, e)| e.addresses.len())), self.addresses.len()),
+            (
+                "Nodes",
+                of(&mut self.nodes.iter().map(|(_, node)| node.hosted.len())),
+                placed,
+            ),
+            (
+                "pools",
+                of(&mut self.pools.iter().map(|(_, pool)| pool.addresses.len())),
+                self.addresses.len(),
+            ),
+            (
+                "Egresses",
+                of(&mut self.egresses.iter().map(|(_, e)| e.addresses.len())),
+                self.addresses.len(),
+            ),
             ("the order", self.order.len(), self.addresses.len()),
-            ("the unassigned", self.unassigned_count(), self.addresses.len() - placed),
+            (
+                "the unassigned",
+                self.unassigned_count(),
+                self.addresses.len() - placed,
+            ),
         ] {
             if count != expected {
                 wrong.push(format!("{what} list {count} addresses of {expected}"));
@@ -78,9 +120,16 @@ impl Scheduler {
     fn check_ring_memberships(&self, wrong: &mut Vec<String>) {
         for (_, node) in self.nodes.iter() {
             let seats: BTreeSet<u32> = node.seats.iter().map(|seat| seat.ring).collect();
-            let fits = self.rings.iter().filter(|(_, ring)| node.belongs_in_ring(&ring.key));
-            if !seats.iter().copied().eq(fits.map(|(id, _)| id)) || seats.len() != node.seats.len() {
-                wrong.push(format!("{} is not in the rings where it belongs", node.name));
+            let fits = self
+                .rings
+                .iter()
+                .filter(|(_, ring)| node.belongs_in_ring(&ring.key));
+            if !seats.iter().copied().eq(fits.map(|(id, _)| id)) || seats.len() != node.seats.len()
+            {
+                wrong.push(format!(
+                    "{} is not in the rings where it belongs",
+                    node.name
+                ));
             }
             if node.input.is_none() && node.hosted.is_empty() {
                 wrong.push(format!("{} is deleted but still indexed", node.name));
@@ -90,7 +139,12 @@ impl Scheduler {
 
     fn check_exclusions(&self, wrong: &mut Vec<String>) {
         let mut counts = BTreeMap::new();
-        for pool in self.nodes.iter().flat_map(|(_, node)| &node.input).flat_map(|input| &input.excluded) {
+        for pool in self
+            .nodes
+            .iter()
+            .flat_map(|(_, node)| &node.input)
+            .flat_map(|input| &input.excluded)
+        {
             *counts.entry(pool.clone()).or_default() += 1;
         }
         if counts != self.exclusions {
@@ -99,7 +153,10 @@ impl Scheduler {
         for (_, pool) in self.pools.iter() {
             let key = pool.ring.map(|ring| &self.rings[ring].key);
             if key.is_some_and(|key| *key != self.ring_key(&pool.name, &key.selector)) {
-                wrong.push(format!("{} has the wrong ring for its exclusions", pool.name));
+                wrong.push(format!(
+                    "{} has the wrong ring for its exclusions",
+                    pool.name
+                ));
             }
         }
     }
@@ -108,17 +165,26 @@ impl Scheduler {
         for (_, node) in self.nodes.iter() {
             let (load, capacity) = (node.load(), node.capacity(self.default_capacity));
             if load > capacity {
-                wrong.push(format!("{} hosts {load} addresses, but its capacity is {capacity}", node.name));
+                wrong.push(format!(
+                    "{} hosts {load} addresses, but its capacity is {capacity}",
+                    node.name
+                ));
             }
         }
         for (id, address) in self.addresses.iter() {
             if let Some(why) = address.node.and_then(|node| self.eviction_reason(id, node)) {
-                wrong.push(format!("{} is on an ineligible Node: {why:?}", address.order.ip));
+                wrong.push(format!(
+                    "{} is on an ineligible Node: {why:?}",
+                    address.order.ip
+                ));
             }
         }
         for (_, ring) in self.rings.iter() {
             if ring.has_room() && !ring.unassigned.is_empty() {
-                wrong.push(format!("{} addresses have no Node and could have one", ring.unassigned.len()));
+                wrong.push(format!(
+                    "{} addresses have no Node and could have one",
+                    ring.unassigned.len()
+                ));
             }
         }
     }

@@ -23,7 +23,8 @@ impl Scheduler {
         if policy != Policy::ConsistentHash {
             // The last recomputation may have left something to do.
             self.dirty_nodes.extend(self.nodes.iter().map(|(id, _)| id));
-            self.pending_rings.extend(self.rings.iter().map(|(id, _)| id));
+            self.pending_rings
+                .extend(self.rings.iter().map(|(id, _)| id));
             return Vec::new();
         }
         let mut unpinned = Vec::new();
@@ -44,8 +45,17 @@ impl Scheduler {
         }
         self.default_capacity = capacity;
         self.needs_recompute = true;
-        let by_default = |node: &Node| node.input.as_ref().is_some_and(|input| input.capacity.is_none());
-        let nodes: Vec<u32> = self.nodes.iter().filter(|(_, node)| by_default(node)).map(|(id, _)| id).collect();
+        let by_default = |node: &Node| {
+            node.input
+                .as_ref()
+                .is_some_and(|input| input.capacity.is_none())
+        };
+        let nodes: Vec<u32> = self
+            .nodes
+            .iter()
+            .filter(|(_, node)| by_default(node))
+            .map(|(id, _)| id)
+            .collect();
         for node in nodes {
             self.update_ring_loads(node);
             self.mark_dirty_if_overloaded(node);
@@ -56,7 +66,12 @@ impl Scheduler {
     pub fn set_unready_share(&mut self, share: u32) {
         let before = std::mem::replace(&mut self.unready_share, share);
         let over = |ring: &Ring| ring.is_disrupted(before) && !ring.is_disrupted(share);
-        let rings: Vec<u32> = self.rings.iter().filter(|(_, ring)| over(ring)).map(|(id, _)| id).collect();
+        let rings: Vec<u32> = self
+            .rings
+            .iter()
+            .filter(|(_, ring)| over(ring))
+            .map(|(id, _)| id)
+            .collect();
         for ring in rings {
             self.mark_unready_nodes_dirty(ring);
         }
@@ -65,12 +80,20 @@ impl Scheduler {
     /// Marks the ring's unready Nodes, because placements no longer stay on them.
     fn mark_unready_nodes_dirty(&mut self, ring: u32) {
         let unready = |node: &Node| node.unready_in.contains(&ring) && !node.hosted.is_empty();
-        self.dirty_nodes.extend(self.nodes.iter().filter(|(_, node)| unready(node)).map(|(id, _)| id));
+        self.dirty_nodes.extend(
+            self.nodes
+                .iter()
+                .filter(|(_, node)| unready(node))
+                .map(|(id, _)| id),
+        );
     }
 
     /// Declares a Node.
     pub fn put_node(&mut self, name: &Name, input: NodeInput) {
-        let input = NodeInput { capacity: input.capacity.map(|own| own.min(LARGEST_CAPACITY)), ..input };
+        let input = NodeInput {
+            capacity: input.capacity.map(|own| own.min(LARGEST_CAPACITY)),
+            ..input
+        };
         let id = self.intern_node(name);
         if self.nodes[id].input.as_ref() != Some(&input) {
             self.set_node_input(id, Some(input));
@@ -79,24 +102,38 @@ impl Scheduler {
 
     /// Removes a Node.
     pub fn remove_node(&mut self, name: &str) {
-        let Some(&id) = self.node_ids.get(name) else { return };
+        let Some(&id) = self.node_ids.get(name) else {
+            return;
+        };
         self.set_node_input(id, None);
         self.remove_node_if_unused(id);
     }
 
     /// Replaces what is declared of a Node. A pool gets its own ring with its first exclusion, and loses it with its last.
     fn set_node_input(&mut self, id: u32, input: Option<NodeInput>) {
-        let now = input.as_ref().map(|input| input.excluded.clone()).unwrap_or_default();
-        let before =
-            std::mem::replace(&mut self.nodes[id].input, input).map(|input| input.excluded).unwrap_or_default();
+        let now = input
+            .as_ref()
+            .map(|input| input.excluded.clone())
+            .unwrap_or_default();
+        let before = std::mem::replace(&mut self.nodes[id].input, input)
+            .map(|input| input.excluded)
+            .unwrap_or_default();
         self.update_ring_memberships(id);
         for pool in now.symmetric_difference(&before) {
             let count = self.exclusions.remove(pool).unwrap_or(0);
-            let count = if now.contains(pool) { count + 1 } else { count - 1 };
+            let count = if now.contains(pool) {
+                count + 1
+            } else {
+                count - 1
+            };
             if count > 0 {
                 self.exclusions.insert(pool.clone(), count);
             }
-            if let Some(ring) = self.pool_ids.get(pool).and_then(|pool| self.pools[*pool].ring) {
+            if let Some(ring) = self
+                .pool_ids
+                .get(pool)
+                .and_then(|pool| self.pools[*pool].ring)
+            {
                 let selector = self.rings[ring].key.selector.clone();
                 self.put_pool(pool, &selector);
             }
@@ -107,7 +144,10 @@ impl Scheduler {
     pub fn put_pool(&mut self, name: &Name, selector: &Selector) {
         let pool = self.intern_pool(name);
         let key = self.ring_key(name, selector);
-        if self.pools[pool].ring.is_some_and(|ring| self.rings[ring].key == key) {
+        if self.pools[pool]
+            .ring
+            .is_some_and(|ring| self.rings[ring].key == key)
+        {
             return;
         }
         let ring = self.intern_ring(&key);
@@ -116,7 +156,9 @@ impl Scheduler {
 
     /// Removes a pool.
     pub fn remove_pool(&mut self, name: &str) {
-        let Some(&pool) = self.pool_ids.get(name) else { return };
+        let Some(&pool) = self.pool_ids.get(name) else {
+            return;
+        };
         self.set_pool_ring(pool, None);
         self.remove_pool_if_unused(pool);
     }
@@ -127,7 +169,11 @@ impl Scheduler {
         self.remove_address(ip);
         self.needs_recompute = true;
         let (created, position) = input.order;
-        let order = Order { created, position, ip };
+        let order = Order {
+            created,
+            position,
+            ip,
+        };
         let pool = self.intern_pool(&input.pool);
         let egress = self.intern_egress(&input.egress);
         let id = self.addresses.insert(Address {
@@ -144,11 +190,16 @@ impl Scheduler {
         self.order.insert(order, id);
         self.pools[pool].addresses.push(id);
         self.egresses[egress].addresses.push(id);
-        let Some((node, pinned)) = input.at else { return self.mark_unassigned(id) };
+        let Some((node, pinned)) = input.at else {
+            return self.mark_unassigned(id);
+        };
         let node = self.intern_node(&node);
         self.add_to_node(id, node);
         self.addresses[id].pinned = pinned && self.policy != Policy::ConsistentHash;
-        if !self.ring_of(id).is_some_and(|ring| self.nodes[node].is_in_ring(ring)) {
+        if !self
+            .ring_of(id)
+            .is_some_and(|ring| self.nodes[node].is_in_ring(ring))
+        {
             self.dirty_nodes.insert(node);
         }
         self.mark_dirty_if_overloaded(node);
@@ -156,7 +207,9 @@ impl Scheduler {
 
     /// Puts a known address on a Node, pinned or not, or on none.
     pub fn set_placement(&mut self, ip: IpAddr, at: Option<(&Name, bool)>) {
-        let Some(&id) = self.address_ids.get(&ip) else { return };
+        let Some(&id) = self.address_ids.get(&ip) else {
+            return;
+        };
         let before = self.addresses[id].node;
         let to = at.map(|(name, _)| self.intern_node(name));
         if before != to {
@@ -168,7 +221,10 @@ impl Scheduler {
                 (None, None) => {}
             }
             if let Some(to) = to {
-                if !self.ring_of(id).is_some_and(|ring| self.nodes[to].is_in_ring(ring)) {
+                if !self
+                    .ring_of(id)
+                    .is_some_and(|ring| self.nodes[to].is_in_ring(ring))
+                {
                     self.dirty_nodes.insert(to);
                 }
                 self.mark_dirty_if_overloaded(to);
@@ -218,7 +274,13 @@ impl Scheduler {
         for (ring_id, ring) in self.rings.iter_mut() {
             let was_disrupted = ring.is_disrupted(self.unready_share);
             let unready = self.nodes[id].is_unready_for(&ring.key);
-            match (unready, self.nodes[id].unready_in.iter().position(|of| *of == ring_id)) {
+            match (
+                unready,
+                self.nodes[id]
+                    .unready_in
+                    .iter()
+                    .position(|of| *of == ring_id),
+            ) {
                 (true, None) => {
                     self.nodes[id].unready_in.push(ring_id);
                     ring.unready += 1;
@@ -230,12 +292,19 @@ impl Scheduler {
                 _ => {}
             }
             let fits = self.nodes[id].belongs_in_ring(&ring.key);
-            let at = self.nodes[id].seats.iter().position(|seat| seat.ring == ring_id);
+            let at = self.nodes[id]
+                .seats
+                .iter()
+                .position(|seat| seat.ring == ring_id);
             match at {
                 None if fits => {
-                    let room = self.nodes[id].load() < self.nodes[id].capacity(self.default_capacity);
+                    let room =
+                        self.nodes[id].load() < self.nodes[id].capacity(self.default_capacity);
                     let seat = ring.add_node(id, &self.nodes, room);
-                    self.nodes[id].seats.push(RingMembership { ring: ring_id, seat });
+                    self.nodes[id].seats.push(RingMembership {
+                        ring: ring_id,
+                        seat,
+                    });
                 }
                 Some(at) if !fits => {
                     let seat = self.nodes[id].seats.swap_remove(at);
@@ -304,7 +373,11 @@ impl Scheduler {
         if let Some(id) = self.pool_ids.get(name) {
             return *id;
         }
-        let id = self.pools.insert(Pool { name: name.clone(), ring: None, addresses: Vec::new() });
+        let id = self.pools.insert(Pool {
+            name: name.clone(),
+            ring: None,
+            addresses: Vec::new(),
+        });
         self.pool_ids.insert(name.clone(), id);
         id
     }
@@ -313,7 +386,10 @@ impl Scheduler {
         if let Some(id) = self.egress_ids.get(name) {
             return *id;
         }
-        let id = self.egresses.insert(Egress { name: name.clone(), addresses: Vec::new() });
+        let id = self.egresses.insert(Egress {
+            name: name.clone(),
+            addresses: Vec::new(),
+        });
         self.egress_ids.insert(name.clone(), id);
         id
     }
@@ -324,14 +400,24 @@ impl Scheduler {
         }
         let id = self.rings.insert(Ring::new(key.clone()));
         self.ring_ids.insert(key.clone(), id);
-        let members: Vec<u32> =
-            self.nodes.iter().filter(|(_, node)| node.belongs_in_ring(key)).map(|(id, _)| id).collect();
+        let members: Vec<u32> = self
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.belongs_in_ring(key))
+            .map(|(id, _)| id)
+            .collect();
         for node in members {
             let room = self.nodes[node].load() < self.nodes[node].capacity(self.default_capacity);
             let seat = self.rings[id].add_node(node, &self.nodes, room);
-            self.nodes[node].seats.push(RingMembership { ring: id, seat });
+            self.nodes[node]
+                .seats
+                .push(RingMembership { ring: id, seat });
         }
-        for (_, node) in self.nodes.iter_mut().filter(|(_, node)| node.is_unready_for(key)) {
+        for (_, node) in self
+            .nodes
+            .iter_mut()
+            .filter(|(_, node)| node.is_unready_for(key))
+        {
             node.unready_in.push(id);
             self.rings[id].unready += 1;
         }

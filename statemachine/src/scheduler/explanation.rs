@@ -36,8 +36,13 @@ impl Scheduler {
     /// Explains an address as things are now. `None` if there is no such address.
     pub fn explain(&self, ip: IpAddr) -> Option<Explanation> {
         let address = *self.address_ids.get(&ip)?;
-        let stays = self.addresses[address].node.is_some_and(|node| self.stays_on_unready_node(address, node));
-        let mut explanation = Explanation { stays, ..Explanation::default() };
+        let stays = self.addresses[address]
+            .node
+            .is_some_and(|node| self.stays_on_unready_node(address, node));
+        let mut explanation = Explanation {
+            stays,
+            ..Explanation::default()
+        };
         for (name, id) in &self.node_ids {
             if self.nodes[*id].input.is_none() {
                 continue;
@@ -61,7 +66,9 @@ impl Scheduler {
     /// The first test that a Node fails for an address: R11.1.
     pub(super) fn why_ineligible(&self, address: u32, node: u32) -> Option<Ineligible> {
         let (id, node) = (node, &self.nodes[node]);
-        let selector = self.ring_of(address).map(|ring| &self.rings[ring].key.selector);
+        let selector = self
+            .ring_of(address)
+            .map(|ring| &self.rings[ring].key.selector);
         if let Some(why) = node.why_ineligible(selector, Some(self.pool_of(address))) {
             return Some(why);
         }

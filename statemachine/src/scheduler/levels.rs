@@ -14,7 +14,11 @@ pub(super) struct Levels {
 
 impl Levels {
     pub fn new() -> Levels {
-        Levels { lists: vec![Vec::new(); LEVELS], occupied: [0; LEVELS / 64], len: 0 }
+        Levels {
+            lists: vec![Vec::new(); LEVELS],
+            occupied: [0; LEVELS / 64],
+            len: 0,
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -53,11 +57,14 @@ impl Levels {
 
     /// The levels that have members, ascending.
     pub fn occupied(&self) -> impl Iterator<Item = u32> {
-        (0..).step_by(64).zip(self.occupied).flat_map(|(base, word)| {
-            std::iter::successors(Some(word), |rest| Some(rest & rest.wrapping_sub(1)))
-                .take_while(|rest| *rest != 0)
-                .map(move |rest| base + rest.trailing_zeros())
-        })
+        (0..)
+            .step_by(64)
+            .zip(self.occupied)
+            .flat_map(|(base, word)| {
+                std::iter::successors(Some(word), |rest| Some(rest & rest.wrapping_sub(1)))
+                    .take_while(|rest| *rest != 0)
+                    .map(move |rest| base + rest.trailing_zeros())
+            })
     }
 }
 

@@ -142,13 +142,18 @@ impl Scheduler {
 
     /// All pinned addresses, in order.
     pub fn pinned(&self) -> Vec<IpAddr> {
-        let pinned = self.order.iter().filter(|(_, id)| self.addresses[**id].pinned);
+        let pinned = self
+            .order
+            .iter()
+            .filter(|(_, id)| self.addresses[**id].pinned);
         pinned.map(|(order, _)| order.ip).collect()
     }
 
     /// Whether an address is pinned to its Node.
     pub fn is_pinned(&self, ip: IpAddr) -> bool {
-        self.address_ids.get(&ip).is_some_and(|id| self.addresses[*id].pinned)
+        self.address_ids
+            .get(&ip)
+            .is_some_and(|id| self.addresses[*id].pinned)
     }
 
     /// Whether a Node is live; `None` if it is not declared.
@@ -158,25 +163,37 @@ impl Scheduler {
 
     /// How many addresses a Node hosts.
     pub fn load(&self, node: &str) -> u32 {
-        self.node_ids.get(node).map_or(0, |id| self.nodes[*id].load())
+        self.node_ids
+            .get(node)
+            .map_or(0, |id| self.nodes[*id].load())
     }
 
     /// How many addresses a Node may host; `None` if it is not declared.
     pub fn capacity(&self, node: &str) -> Option<u32> {
         let node = &self.nodes[*self.node_ids.get(node)?];
-        node.input.as_ref().map(|_| node.capacity(self.default_capacity))
+        node.input
+            .as_ref()
+            .map(|_| node.capacity(self.default_capacity))
     }
 
     /// The addresses that a Node hosts, in order.
     pub fn addresses_on(&self, node: &str) -> Vec<IpAddr> {
-        let Some(id) = self.node_ids.get(node) else { return Vec::new() };
-        self.hosted_address_ids(*id).into_iter().map(|address| self.addresses[address].order.ip).collect()
+        let Some(id) = self.node_ids.get(node) else {
+            return Vec::new();
+        };
+        self.hosted_address_ids(*id)
+            .into_iter()
+            .map(|address| self.addresses[address].order.ip)
+            .collect()
     }
 
     /// All addresses without a Node, in order.
     pub fn unassigned(&self) -> Vec<IpAddr> {
         let rings = self.rings.iter().map(|(_, ring)| &ring.unassigned);
-        let mut homeless: Vec<&Order> = rings.chain([&self.unpooled]).flat_map(BTreeMap::keys).collect();
+        let mut homeless: Vec<&Order> = rings
+            .chain([&self.unpooled])
+            .flat_map(BTreeMap::keys)
+            .collect();
         homeless.sort_unstable();
         homeless.into_iter().map(|order| order.ip).collect()
     }
@@ -189,7 +206,11 @@ impl Scheduler {
 
     /// How many addresses have no Node.
     pub fn unassigned_count(&self) -> usize {
-        self.rings.iter().map(|(_, ring)| ring.unassigned.len()).sum::<usize>() + self.unpooled.len()
+        self.rings
+            .iter()
+            .map(|(_, ring)| ring.unassigned.len())
+            .sum::<usize>()
+            + self.unpooled.len()
     }
 
     #[doc(hidden)]
@@ -216,23 +237,38 @@ impl Scheduler {
 
     /// The key of the ring to which a pool with this selector belongs now.
     fn ring_key(&self, pool: &Name, selector: &Selector) -> RingKey {
-        RingKey { selector: selector.clone(), pool: self.exclusions.contains_key(pool).then(|| pool.clone()) }
+        RingKey {
+            selector: selector.clone(),
+            pool: self.exclusions.contains_key(pool).then(|| pool.clone()),
+        }
     }
 
     /// The Nodes that host another address of the same Egress.
     fn sibling_nodes(&self, address: u32) -> Vec<u32> {
         let siblings = &self.egresses[self.addresses[address].egress].addresses;
-        siblings.iter().filter(|other| **other != address).filter_map(|other| self.addresses[*other].node).collect()
+        siblings
+            .iter()
+            .filter(|other| **other != address)
+            .filter_map(|other| self.addresses[*other].node)
+            .collect()
     }
 
     /// The Node to which an address without one goes: R11.13, R11.14, R11.16, R11.43, R11.45.
     fn choose_node(&self, address: u32) -> Option<u32> {
-        let mut lists = self.list_skipped_zones(address).into_iter().chain([Vec::new()]);
+        let mut lists = self
+            .list_skipped_zones(address)
+            .into_iter()
+            .chain([Vec::new()]);
         lists.find_map(|zones| self.choose_node_outside_zones(address, &zones, self.policy))
     }
 
     /// Prefers Nodes without a sibling.
-    fn choose_node_outside_zones(&self, address: u32, zones: &[Option<&Name>], policy: Policy) -> Option<u32> {
+    fn choose_node_outside_zones(
+        &self,
+        address: u32,
+        zones: &[Option<&Name>],
+        policy: Policy,
+    ) -> Option<u32> {
         let ring = &self.rings[self.ring_of(address)?];
         let is_outside = |node: u32| !self.is_in_zones(node, zones);
         // Checking each Node is much cheaper than a walk along the ring that finds none.

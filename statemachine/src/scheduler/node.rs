@@ -61,7 +61,14 @@ pub(super) struct RingMembership {
 impl Node {
     pub fn new(name: Name) -> Node {
         let points = ring_points::node_points(&name);
-        Node { name, input: None, hosted: Vec::new(), points, seats: Vec::new(), unready_in: Vec::new() }
+        Node {
+            name,
+            input: None,
+            hosted: Vec::new(),
+            points,
+            seats: Vec::new(),
+            unready_in: Vec::new(),
+        }
     }
 
     /// Whether it is live; `None` if it is gone.
@@ -75,7 +82,9 @@ impl Node {
 
     /// How many it may host, which is none if it is gone.
     pub fn capacity(&self, default: u32) -> u32 {
-        self.input.as_ref().map_or(0, |input| input.capacity.unwrap_or(default))
+        self.input
+            .as_ref()
+            .map_or(0, |input| input.capacity.unwrap_or(default))
     }
 
     pub fn is_in_ring(&self, ring: u32) -> bool {
@@ -84,7 +93,11 @@ impl Node {
 
     /// The first eligibility test, except capacity, that it fails for a pool with this selector: R11.1. An unknown pool
     /// has no selector, and matches no Node. `pool` may be omitted if no Node is excluded from it.
-    pub fn why_ineligible(&self, selector: Option<&Selector>, pool: Option<&Name>) -> Option<Ineligible> {
+    pub fn why_ineligible(
+        &self,
+        selector: Option<&Selector>,
+        pool: Option<&Name>,
+    ) -> Option<Ineligible> {
         match self.life() {
             Some(Life::Live) => self.why_ineligible_if_live(selector, pool),
             Some(Life::NotReady) | None => Some(Ineligible::NotReady),
@@ -92,9 +105,19 @@ impl Node {
         }
     }
 
-    fn why_ineligible_if_live(&self, selector: Option<&Selector>, pool: Option<&Name>) -> Option<Ineligible> {
-        let Some(input) = &self.input else { return Some(Ineligible::NotReady) };
-        if input.labels.get("kubernetes.io/os").is_some_and(|os| &**os != "linux") {
+    fn why_ineligible_if_live(
+        &self,
+        selector: Option<&Selector>,
+        pool: Option<&Name>,
+    ) -> Option<Ineligible> {
+        let Some(input) = &self.input else {
+            return Some(Ineligible::NotReady);
+        };
+        if input
+            .labels
+            .get("kubernetes.io/os")
+            .is_some_and(|os| &**os != "linux")
+        {
             return Some(Ineligible::NotLinux);
         }
         if !selector.is_some_and(|selector| selector.matches(&input.labels)) {
@@ -103,27 +126,41 @@ impl Node {
         if input.drained {
             return Some(Ineligible::Drained);
         }
-        pool.is_some_and(|pool| input.excluded.contains(pool)).then_some(Ineligible::Excluded)
+        pool.is_some_and(|pool| input.excluded.contains(pool))
+            .then_some(Ineligible::Excluded)
     }
 
     pub fn belongs_in_ring(&self, key: &RingKey) -> bool {
-        self.why_ineligible(Some(&key.selector), key.pool.as_ref()).is_none()
+        self.why_ineligible(Some(&key.selector), key.pool.as_ref())
+            .is_none()
     }
 
     /// Whether only its readiness keeps it out of this ring.
     pub fn is_unready_for(&self, key: &RingKey) -> bool {
         self.life() == Some(Life::NotReady)
-            && self.why_ineligible_if_live(Some(&key.selector), key.pool.as_ref()).is_none()
+            && self
+                .why_ineligible_if_live(Some(&key.selector), key.pool.as_ref())
+                .is_none()
     }
 
     /// Why an address of this pool, with this selector, can no longer be on it: R11.10. With `unready_stays`, it does
     /// not matter whether the Node is ready.
-    pub fn eviction_reason(&self, selector: &Selector, pool: &Name, unready_stays: bool) -> Option<MoveReason> {
-        let Some(input) = &self.input else { return Some(MoveReason::NodeGone) };
+    pub fn eviction_reason(
+        &self,
+        selector: &Selector,
+        pool: &Name,
+        unready_stays: bool,
+    ) -> Option<MoveReason> {
+        let Some(input) = &self.input else {
+            return Some(MoveReason::NodeGone);
+        };
         let stays = input.life == Life::Away || (input.life == Life::NotReady && unready_stays);
         let (selector, pool) = (Some(selector), Some(pool));
-        let fails =
-            if stays { self.why_ineligible_if_live(selector, pool) } else { self.why_ineligible(selector, pool) };
+        let fails = if stays {
+            self.why_ineligible_if_live(selector, pool)
+        } else {
+            self.why_ineligible(selector, pool)
+        };
         Some(match fails? {
             Ineligible::NotReady => MoveReason::NodeNotReady,
             Ineligible::NoAgent => MoveReason::NoAgent,

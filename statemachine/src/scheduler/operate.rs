@@ -16,7 +16,9 @@ impl Scheduler {
     /// unknown Node counts as not live, and an unknown address changes nothing. Under `ConsistentHash` nothing changes
     /// either.
     pub fn pin(&mut self, ip: IpAddr, node: &str) -> Result<Option<Decision>, Ineligible> {
-        let Some(&address) = self.address_ids.get(&ip) else { return Ok(None) };
+        let Some(&address) = self.address_ids.get(&ip) else {
+            return Ok(None);
+        };
         let &to = self.node_ids.get(node).ok_or(Ineligible::NotReady)?;
         if let Some(why) = self.why_ineligible(address, to) {
             return Err(why);
@@ -32,7 +34,9 @@ impl Scheduler {
 
     /// Ends a pin, and moves nothing. Returns whether there was one.
     pub fn unpin(&mut self, ip: IpAddr) -> bool {
-        let Some(address) = self.address_ids.get(&ip) else { return false };
+        let Some(address) = self.address_ids.get(&ip) else {
+            return false;
+        };
         std::mem::take(&mut self.addresses[*address].pinned)
     }
 
@@ -50,9 +54,12 @@ impl Scheduler {
             let node = &scheduler.nodes[id];
             (Reverse(node.load()), node.name.clone(), id)
         };
-        let mut ranks: BTreeSet<(Reverse<u32>, Name, u32)> = self.node_ids.values().map(|id| rank(self, *id)).collect();
+        let mut ranks: BTreeSet<(Reverse<u32>, Name, u32)> =
+            self.node_ids.values().map(|id| rank(self, *id)).collect();
         for _ in 0..max_moves {
-            let Some((address, from, to)) = self.next_rebalance_move(&ranks) else { break };
+            let Some((address, from, to)) = self.next_rebalance_move(&ranks) else {
+                break;
+            };
             for id in [from, to] {
                 ranks.remove(&rank(self, id));
             }
@@ -65,12 +72,24 @@ impl Scheduler {
     }
 
     /// The next address to move, the Node that it leaves, and the one to which it goes.
-    fn next_rebalance_move(&self, ranks: &BTreeSet<(Reverse<u32>, Name, u32)>) -> Option<(u32, u32, u32)> {
-        let lowest = self.rings.iter().filter_map(|(_, ring)| ring.lowest_load()).min()?;
-        ranks.iter().take_while(|(Reverse(load), ..)| *load >= lowest + 2).find_map(|&(_, _, from)| {
-            let target = |address: u32| Some((address, from, self.find_less_loaded_node(address, from)?));
-            self.hosted_address_ids(from).into_iter().find_map(target)
-        })
+    fn next_rebalance_move(
+        &self,
+        ranks: &BTreeSet<(Reverse<u32>, Name, u32)>,
+    ) -> Option<(u32, u32, u32)> {
+        let lowest = self
+            .rings
+            .iter()
+            .filter_map(|(_, ring)| ring.lowest_load())
+            .min()?;
+        ranks
+            .iter()
+            .take_while(|(Reverse(load), ..)| *load >= lowest + 2)
+            .find_map(|&(_, _, from)| {
+                let target = |address: u32| {
+                    Some((address, from, self.find_less_loaded_node(address, from)?))
+                };
+                self.hosted_address_ids(from).into_iter().find_map(target)
+            })
     }
 
     /// The Node to which an address can move, if it is movable: R12.11, R12.18.
@@ -92,18 +111,27 @@ impl Scheduler {
             &self.nodes,
         );
         if to.is_none() && passed.contains(&own) {
-            to = ring.find_least_loaded_node(key, |node| !self.is_in_zones(node, &zones), &self.nodes);
+            to = ring.find_least_loaded_node(
+                key,
+                |node| !self.is_in_zones(node, &zones),
+                &self.nodes,
+            );
         }
         to.filter(|to| self.nodes[*to].load() <= enough)
     }
 
     pub(super) fn relocate(&mut self, address: u32, to: u32, why: MoveReason) -> Decision {
-        let from = self.addresses[address].node.map(|node| self.nodes[node].name.clone());
+        let from = self.addresses[address]
+            .node
+            .map(|node| self.nodes[node].name.clone());
         self.needs_recompute = true;
         match self.remove_from_node(address) {
             Some(_) => self.add_to_node(address, to),
             None => self.assign(address, to),
         }
-        Decision { why, ..self.build_decision(address, from.map(|from| (from, why))) }
+        Decision {
+            why,
+            ..self.build_decision(address, from.map(|from| (from, why)))
+        }
     }
 }

@@ -28,17 +28,34 @@ impl Scheduler {
             return Vec::new();
         }
         let mut left = self.evict(most);
-        let mut moved: Vec<(u32, Option<(Name, MoveReason)>)> =
-            self.place_unassigned(most).into_iter().map(|address| (address, left.remove(&address))).collect();
-        moved.extend(left.into_iter().map(|(address, left)| (address, Some(left))));
-        moved.sort_unstable_by(|(a, _), (b, _)| self.addresses[*a].order.cmp(&self.addresses[*b].order));
-        moved.into_iter().map(|(address, left)| self.build_decision(address, left)).collect()
+        let mut moved: Vec<(u32, Option<(Name, MoveReason)>)> = self
+            .place_unassigned(most)
+            .into_iter()
+            .map(|address| (address, left.remove(&address)))
+            .collect();
+        moved.extend(
+            left.into_iter()
+                .map(|(address, left)| (address, Some(left))),
+        );
+        moved.sort_unstable_by(|(a, _), (b, _)| {
+            self.addresses[*a].order.cmp(&self.addresses[*b].order)
+        });
+        moved
+            .into_iter()
+            .map(|(address, left)| self.build_decision(address, left))
+            .collect()
     }
 
     /// The decision about an address that has its new Node already. `left` is the Node that it left, and why.
-    pub(super) fn build_decision(&self, address: u32, left: Option<(Name, MoveReason)>) -> Decision {
+    pub(super) fn build_decision(
+        &self,
+        address: u32,
+        left: Option<(Name, MoveReason)>,
+    ) -> Decision {
         let address = &self.addresses[address];
-        let (from, why) = left.map_or((None, MoveReason::Homeless), |(from, why)| (Some(from), why));
+        let (from, why) = left.map_or((None, MoveReason::Homeless), |(from, why)| {
+            (Some(from), why)
+        });
         Decision {
             ip: address.order.ip,
             egress: self.egresses[address.egress].name.clone(),
@@ -56,7 +73,11 @@ impl Scheduler {
         };
         let ring = &self.rings[ring_id];
         let stays = self.policy != Policy::ConsistentHash && ring.is_disrupted(self.unready_share);
-        if node.is_in_ring(ring_id) { None } else { node.eviction_reason(&ring.key.selector, pool, stays) }
+        if node.is_in_ring(ring_id) {
+            None
+        } else {
+            node.eviction_reason(&ring.key.selector, pool, stays)
+        }
     }
 
     /// Whether an address stays on a Node that is not ready, because too many of its pool's Nodes are not: R11.24,
@@ -64,7 +85,8 @@ impl Scheduler {
     pub(super) fn stays_on_unready_node(&self, address: u32, node: u32) -> bool {
         self.policy != Policy::ConsistentHash
             && self.ring_of(address).is_some_and(|ring| {
-                self.nodes[node].unready_in.contains(&ring) && self.rings[ring].is_disrupted(self.unready_share)
+                self.nodes[node].unready_in.contains(&ring)
+                    && self.rings[ring].is_disrupted(self.unready_share)
             })
     }
 
@@ -91,9 +113,12 @@ impl Scheduler {
     /// The addresses that must leave a Node, in order, ignoring capacity.
     fn list_evictions(&self, node: u32) -> Vec<(u32, MoveReason)> {
         let on = self.nodes[node].hosted.iter();
-        let mut ended: Vec<(u32, MoveReason)> =
-            on.filter_map(|address| Some((*address, self.eviction_reason(*address, node)?))).collect();
-        ended.sort_unstable_by(|(a, _), (b, _)| self.addresses[*a].order.cmp(&self.addresses[*b].order));
+        let mut ended: Vec<(u32, MoveReason)> = on
+            .filter_map(|address| Some((*address, self.eviction_reason(*address, node)?)))
+            .collect();
+        ended.sort_unstable_by(|(a, _), (b, _)| {
+            self.addresses[*a].order.cmp(&self.addresses[*b].order)
+        });
         ended
     }
 
@@ -102,8 +127,11 @@ impl Scheduler {
         if self.policy == Policy::ConsistentHash {
             return self.needs_recompute;
         }
-        let ends = |node: &u32| !self.list_over_capacity(*node).is_empty() || !self.list_evictions(*node).is_empty();
-        let could_place = |ring: &u32| self.rings[*ring].has_room() && !self.rings[*ring].unassigned.is_empty();
+        let ends = |node: &u32| {
+            !self.list_over_capacity(*node).is_empty() || !self.list_evictions(*node).is_empty()
+        };
+        let could_place =
+            |ring: &u32| self.rings[*ring].has_room() && !self.rings[*ring].unassigned.is_empty();
         self.dirty_nodes.iter().any(ends) || self.pending_rings.iter().any(could_place)
     }
 
@@ -117,14 +145,23 @@ impl Scheduler {
     /// The addresses that a Node hosts above its capacity: R11.11.
     fn list_over_capacity(&self, node: u32) -> Vec<(u32, MoveReason)> {
         let node = &self.nodes[node];
-        let surplus = node.load().saturating_sub(node.capacity(self.default_capacity));
+        let surplus = node
+            .load()
+            .saturating_sub(node.capacity(self.default_capacity));
         if surplus == 0 {
             return Vec::new();
         }
         let mut on = node.hosted.clone();
-        on.sort_unstable_by_key(|id| (self.addresses[*id].pinned, Reverse(&self.addresses[*id].order)));
+        on.sort_unstable_by_key(|id| {
+            (
+                self.addresses[*id].pinned,
+                Reverse(&self.addresses[*id].order),
+            )
+        });
         on.truncate(surplus as usize);
-        on.into_iter().map(|address| (address, MoveReason::OverCapacity)).collect()
+        on.into_iter()
+            .map(|address| (address, MoveReason::OverCapacity))
+            .collect()
     }
 
     /// Assigns unassigned addresses in order. One sweep is enough: a placement only uses capacity, so an address
@@ -144,7 +181,9 @@ impl Scheduler {
                 continue;
             }
             let address = self.rings[ring].unassigned[&order];
-            let node = self.choose_node(address).expect("a ring with room has a Node for every address");
+            let node = self
+                .choose_node(address)
+                .expect("a ring with room has a Node for every address");
             self.assign(address, node);
             placed.push(address);
             self.enqueue_first_unassigned(ring, &mut next);

@@ -20,7 +20,9 @@ impl Scheduler {
         }
         let before = self.place_all();
         let mut decisions = Vec::new();
-        let differs = before.into_iter().filter(|(address, from)| *from != self.addresses[*address].node);
+        let differs = before
+            .into_iter()
+            .filter(|(address, from)| *from != self.addresses[*address].node);
         for (address, from) in differs.collect::<PreviousPlacements>() {
             if decisions.len() == most {
                 self.needs_recompute = true;
@@ -28,7 +30,9 @@ impl Scheduler {
             } else {
                 self.dirty_nodes.extend(from);
                 let left = from.map(|node| {
-                    let why = self.eviction_reason(address, node).unwrap_or(MoveReason::Recomputed);
+                    let why = self
+                        .eviction_reason(address, node)
+                        .unwrap_or(MoveReason::Recomputed);
                     (self.nodes[node].name.clone(), why)
                 });
                 decisions.push(self.build_decision(address, left));
@@ -52,12 +56,18 @@ impl Scheduler {
 
     /// Empties all Nodes and fills them again. Addresses whose pool is gone come first: R11.38.
     fn place_all(&mut self) -> PreviousPlacements {
-        let before: PreviousPlacements = self.order.values().map(|id| (*id, self.addresses[*id].node.take())).collect();
+        let before: PreviousPlacements = self
+            .order
+            .values()
+            .map(|id| (*id, self.addresses[*id].node.take()))
+            .collect();
         self.clear_all_nodes();
-        let (orphans, others): (Vec<_>, Vec<_>) =
-            before.iter().partition(|(address, _)| self.ring_of(*address).is_none());
+        let (orphans, others): (Vec<_>, Vec<_>) = before
+            .iter()
+            .partition(|(address, _)| self.ring_of(*address).is_none());
         for (address, from) in orphans {
-            let stays = |node: &u32| self.has_room(*node) && self.eviction_reason(address, *node).is_none();
+            let stays =
+                |node: &u32| self.has_room(*node) && self.eviction_reason(address, *node).is_none();
             self.reassign(address, from, from.filter(stays));
         }
         for (address, from) in others {
@@ -73,8 +83,12 @@ impl Scheduler {
     }
 
     fn clear_all_nodes(&mut self) {
-        let loaded: Vec<u32> =
-            self.nodes.iter().filter(|(_, node)| !node.hosted.is_empty()).map(|(id, _)| id).collect();
+        let loaded: Vec<u32> = self
+            .nodes
+            .iter()
+            .filter(|(_, node)| !node.hosted.is_empty())
+            .map(|(id, _)| id)
+            .collect();
         for node in loaded {
             self.nodes[node].hosted.clear();
             self.update_ring_loads(node);

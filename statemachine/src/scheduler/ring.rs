@@ -64,11 +64,19 @@ impl Ring {
     /// Adds a Node. Returns its seat.
     pub fn add_node(&mut self, node: u32, nodes: &Slab<Node>, room: bool) -> u32 {
         let new = &nodes[node];
-        let seat = self.members.insert(Member { node, load: new.load(), room, owned: 0, slot: None });
+        let seat = self.members.insert(Member {
+            node,
+            load: new.load(),
+            room,
+            owned: 0,
+            slot: None,
+        });
         for &point in &new.points {
             let members = &self.members;
             let precedes = |other: u32| new.name < nodes[members[other].node].name;
-            let Insertion::Owned { before } = self.circle.insert(point, seat, precedes) else { continue };
+            let Insertion::Owned { before } = self.circle.insert(point, seat, precedes) else {
+                continue;
+            };
             self.members[seat].owned += 1;
             self.circle.set_open(point, seat, room);
             if let Some(other) = before {
@@ -84,9 +92,15 @@ impl Ring {
     pub fn remove_node(&mut self, seat: u32, points: &[u32]) {
         self.remove_from_level(seat);
         for &point in points {
-            let Removal::Owned { next_owner: Some(next_owner) } = self.circle.remove(point, seat) else { continue };
+            let Removal::Owned {
+                next_owner: Some(next_owner),
+            } = self.circle.remove(point, seat)
+            else {
+                continue;
+            };
             self.members[next_owner].owned += 1;
-            self.circle.set_open(point, next_owner, self.members[next_owner].room);
+            self.circle
+                .set_open(point, next_owner, self.members[next_owner].room);
             self.update_level(next_owner);
         }
         self.members.remove(seat);
@@ -127,7 +141,10 @@ impl Ring {
 
     /// The Nodes that a search can find.
     pub fn nodes_with_room(&self) -> impl Iterator<Item = u32> {
-        self.levels.occupied().flat_map(|level| self.levels.members_at(level)).map(|seat| self.members[*seat].node)
+        self.levels
+            .occupied()
+            .flat_map(|level| self.levels.members_at(level))
+            .map(|seat| self.members[*seat].node)
     }
 
     /// The first Node with room from this key on that is `wanted`.
@@ -135,12 +152,22 @@ impl Ring {
         if self.levels.is_empty() {
             return None;
         }
-        self.circle.find_open_member(key, |seat| wanted(self.members[seat].node)).map(|seat| self.members[seat].node)
+        self.circle
+            .find_open_member(key, |seat| wanted(self.members[seat].node))
+            .map(|seat| self.members[seat].node)
     }
 
     /// The `wanted` Node with room that hosts the fewest addresses. Of several, it is the first from this key on.
-    pub fn find_least_loaded_node(&self, key: u32, wanted: impl Fn(u32) -> bool, nodes: &Slab<Node>) -> Option<u32> {
-        let seat = self.levels.occupied().find_map(|level| self.find_first_at_level(level, key, &wanted, nodes))?;
+    pub fn find_least_loaded_node(
+        &self,
+        key: u32,
+        wanted: impl Fn(u32) -> bool,
+        nodes: &Slab<Node>,
+    ) -> Option<u32> {
+        let seat = self
+            .levels
+            .occupied()
+            .find_map(|level| self.find_first_at_level(level, key, &wanted, nodes))?;
         Some(self.members[seat].node)
     }
 
@@ -156,7 +183,8 @@ impl Ring {
         nodes: &Slab<Node>,
     ) -> Option<u32> {
         let list = self.levels.members_at(level);
-        let wanted = |seat: u32| self.members[seat].load == level && wanted(self.members[seat].node);
+        let wanted =
+            |seat: u32| self.members[seat].load == level && wanted(self.members[seat].node);
         // This ends at the first wanted Node, and saves the walk if a whole level is in a zone that is taken.
         list.iter().find(|seat| wanted(**seat))?;
         // A walk along the ring meets a Node of this level after about `len / list` Nodes. If this level has only a
@@ -166,7 +194,9 @@ impl Ring {
                 .iter()
                 .copied()
                 .filter(|seat| wanted(*seat))
-                .min_by_key(|seat| self.distance(*seat, key, &nodes[self.members[*seat].node].points));
+                .min_by_key(|seat| {
+                    self.distance(*seat, key, &nodes[self.members[*seat].node].points)
+                });
         }
         self.circle.find_open_member(key, wanted)
     }
@@ -174,8 +204,12 @@ impl Ring {
     /// The distance along the ring from the key to a member's first own point.
     fn distance(&self, seat: u32, key: u32, points: &[u32]) -> u32 {
         let (before, behind) = points.split_at(points.partition_point(|point| *point < key));
-        let own = behind.iter().chain(before).find(|point| self.circle.is_owned_by(**point, seat));
-        own.expect("a member in a level has a point of its own").wrapping_sub(key)
+        let own = behind
+            .iter()
+            .chain(before)
+            .find(|point| self.circle.is_owned_by(**point, seat));
+        own.expect("a member in a level has a point of its own")
+            .wrapping_sub(key)
     }
 
     /// Returns the ring's inconsistencies.
@@ -188,28 +222,51 @@ impl Ring {
                 expected.entry(point).or_default().insert(&node.name, seat);
             }
             if member.load != node.load() || member.room != (node.load() < capacity(node)) {
-                wrong.push(format!("{} has {} addresses, a ring counts {}", node.name, node.load(), member.load));
+                wrong.push(format!(
+                    "{} has {} addresses, a ring counts {}",
+                    node.name,
+                    node.load(),
+                    member.load
+                ));
             }
-            let listed = member.slot.is_some_and(|slot| self.levels.members_at(member.load).get(slot) == Some(&seat));
+            let listed = member
+                .slot
+                .is_some_and(|slot| self.levels.members_at(member.load).get(slot) == Some(&seat));
             if listed != (member.room && member.owned > 0) {
                 wrong.push(format!("{} is in the wrong level of a ring", node.name));
             }
         }
-        let listed = self.members.iter().filter(|(_, member)| member.slot.is_some()).count();
+        let listed = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.slot.is_some())
+            .count();
         if listed != self.levels.len() {
-            wrong.push(format!("a ring has {} Nodes with room, {listed} of them known", self.levels.len()));
+            wrong.push(format!(
+                "a ring has {} Nodes with room, {listed} of them known",
+                self.levels.len()
+            ));
         }
         let open = |(rank, seat): (usize, &u32)| rank == 0 && self.members[*seat].room;
         let points = expected.iter().flat_map(|(hash, sharers)| {
-            sharers.values().enumerate().map(move |(rank, seat)| (*hash, *seat, open((rank, seat))))
+            sharers
+                .values()
+                .enumerate()
+                .map(move |(rank, seat)| (*hash, *seat, open((rank, seat))))
         });
         if !self.circle.iter().eq(points) || self.circle.count_inconsistent_buckets() > 0 {
             wrong.push("the points of a ring are not those of its Nodes".to_owned());
         }
         for (seat, member) in self.members.iter() {
-            let owned = expected.values().filter(|sharers| sharers.values().next() == Some(&seat)).count();
+            let owned = expected
+                .values()
+                .filter(|sharers| sharers.values().next() == Some(&seat))
+                .count();
             if owned != member.owned {
-                wrong.push(format!("{} owns {owned} points, a ring counts {}", nodes[member.node].name, member.owned));
+                wrong.push(format!(
+                    "{} owns {owned} points, a ring counts {}",
+                    nodes[member.node].name, member.owned
+                ));
             }
         }
         wrong
@@ -240,11 +297,20 @@ mod tests {
             let id = nodes.insert(node);
             ring.add_node(id, &nodes, true);
         }
-        assert_eq!((ring.levels.members_at(0).len(), ring.levels.members_at(1).len()), (5, 195));
+        assert_eq!(
+            (
+                ring.levels.members_at(0).len(),
+                ring.levels.members_at(1).len()
+            ),
+            (5, 195)
+        );
         for passed in [&[][..], &[0, 40]] {
             for key in (0..4_096_u32).map(|i| i << 20).chain([u32::MAX]) {
-                let wanted = |seat: u32| ring.members[seat].load == 0 && !passed.contains(&ring.members[seat].node);
-                let found = ring.find_first_at_level(0, key, |node| !passed.contains(&node), &nodes);
+                let wanted = |seat: u32| {
+                    ring.members[seat].load == 0 && !passed.contains(&ring.members[seat].node)
+                };
+                let found =
+                    ring.find_first_at_level(0, key, |node| !passed.contains(&node), &nodes);
                 assert_eq!(found, ring.circle.find_open_member(key, wanted), "{key}");
             }
         }

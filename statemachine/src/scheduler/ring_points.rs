@@ -103,13 +103,28 @@ impl RingPoints {
         let index = self.bucket_index(hash);
         let bucket = &mut self.buckets[index];
         let first = bucket.points.partition_point(|point| point.hash < hash);
-        let sharers = bucket.points[first..].iter().take_while(|point| point.hash == hash);
-        let at = first + sharers.take_while(|point| !precedes(point.member())).count();
-        bucket.points.insert(at, Point { hash, tagged: member << 1 });
+        let sharers = bucket.points[first..]
+            .iter()
+            .take_while(|point| point.hash == hash);
+        let at = first
+            + sharers
+                .take_while(|point| !precedes(point.member()))
+                .count();
+        bucket.points.insert(
+            at,
+            Point {
+                hash,
+                tagged: member << 1,
+            },
+        );
         if at > first {
             return Insertion::Shared;
         }
-        let before = bucket.points.get(at + 1).filter(|point| point.hash == hash).map(|point| point.member());
+        let before = bucket
+            .points
+            .get(at + 1)
+            .filter(|point| point.hash == hash)
+            .map(|point| point.member());
         if before.is_some() {
             self.set_open_at(index, at + 1, false);
         }
@@ -133,7 +148,12 @@ impl RingPoints {
         if at > first {
             return Removal::Shared;
         }
-        Removal::Owned { next_owner: points.get(at).filter(|point| point.hash == hash).map(|point| point.member()) }
+        Removal::Owned {
+            next_owner: points
+                .get(at)
+                .filter(|point| point.hash == hash)
+                .map(|point| point.member()),
+        }
     }
 
     /// Opens or closes the point, if it is the member's own.
@@ -146,7 +166,8 @@ impl RingPoints {
 
     /// Whether the point at this hash is the member's own.
     pub fn is_owned_by(&self, hash: u32, member: u32) -> bool {
-        self.position(self.bucket_index(hash), hash, member).is_some()
+        self.position(self.bucket_index(hash), hash, member)
+            .is_some()
     }
 
     fn position(&self, index: usize, hash: u32, member: u32) -> Option<usize> {
@@ -178,11 +199,17 @@ impl RingPoints {
     /// The member of the first open point from the key on that `wanted` accepts. After the last point comes the first.
     pub fn find_open_member(&self, key: u32, wanted: impl Fn(u32) -> bool) -> Option<u32> {
         let find = |points: &[Point]| {
-            points.iter().find(|point| point.is_open() && wanted(point.member())).map(|point| point.member())
+            points
+                .iter()
+                .find(|point| point.is_open() && wanted(point.member()))
+                .map(|point| point.member())
         };
         let start = self.bucket_index(key);
         let home = &self.buckets[start].points;
-        let split = home.iter().position(|point| point.hash >= key).unwrap_or(home.len());
+        let split = home
+            .iter()
+            .position(|point| point.hash >= key)
+            .unwrap_or(home.len());
         if let Some(member) = find(&home[split..]) {
             return Some(member);
         }
@@ -222,7 +249,10 @@ impl RingPoints {
 
     /// Every point in order: its hash, its member, and whether it is open.
     pub fn iter(&self) -> impl Iterator<Item = (u32, u32, bool)> {
-        self.buckets.iter().flat_map(|bucket| &bucket.points).map(|p| (p.hash, p.member(), p.is_open()))
+        self.buckets
+            .iter()
+            .flat_map(|bucket| &bucket.points)
+            .map(|p| (p.hash, p.member(), p.is_open()))
     }
 
     pub fn count_inconsistent_buckets(&self) -> usize {
@@ -230,7 +260,10 @@ impl RingPoints {
             let open = bucket.points.iter().filter(|point| point.is_open()).count();
             open != bucket.open as usize
                 || (self.open.next_set_bit(*index) == Some(*index)) != (open > 0)
-                || bucket.points.iter().any(|point| self.bucket_index(point.hash) != *index)
+                || bucket
+                    .points
+                    .iter()
+                    .any(|point| self.bucket_index(point.hash) != *index)
         };
         self.buckets.iter().enumerate().filter(wrong).count()
     }
@@ -259,17 +292,32 @@ mod tests {
     fn a_shared_point_passes_to_the_next_owner_and_back() {
         let mut circle = RingPoints::new();
         let precedes = |member: u32| move |other: u32| member < other;
-        assert_eq!(circle.insert(7, 2, precedes(2)), Insertion::Owned { before: None });
+        assert_eq!(
+            circle.insert(7, 2, precedes(2)),
+            Insertion::Owned { before: None }
+        );
         circle.set_open(7, 2, true);
         assert_eq!(circle.insert(7, 3, precedes(3)), Insertion::Shared);
         circle.set_open(7, 3, true);
         assert_eq!(circle.find_open_member(0, |_| true), Some(2));
-        assert_eq!(circle.insert(7, 1, precedes(1)), Insertion::Owned { before: Some(2) });
-        assert_eq!(circle.find_open_member(0, |_| true), None, "closed until its new owner opens it");
+        assert_eq!(
+            circle.insert(7, 1, precedes(1)),
+            Insertion::Owned { before: Some(2) }
+        );
+        assert_eq!(
+            circle.find_open_member(0, |_| true),
+            None,
+            "closed until its new owner opens it"
+        );
         circle.set_open(7, 1, true);
         assert_eq!(circle.find_open_member(8, |_| true), Some(1));
         assert_eq!(circle.remove(7, 2), Removal::Shared);
-        assert_eq!(circle.remove(7, 1), Removal::Owned { next_owner: Some(3) });
+        assert_eq!(
+            circle.remove(7, 1),
+            Removal::Owned {
+                next_owner: Some(3)
+            }
+        );
         assert_eq!(circle.find_open_member(0, |_| true), None);
         assert_eq!(circle.remove(7, 3), Removal::Owned { next_owner: None });
         assert_eq!(circle.count_inconsistent_buckets(), 0);

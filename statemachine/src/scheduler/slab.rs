@@ -14,7 +14,10 @@ const LIVE: &str = "an id is used only while its value is there";
 
 impl<T> Slab<T> {
     pub fn new() -> Slab<T> {
-        Slab { items: Vec::new(), free: Vec::new() }
+        Slab {
+            items: Vec::new(),
+            free: Vec::new(),
+        }
     }
 
     pub fn insert(&mut self, value: T) -> u32 {
@@ -39,12 +42,16 @@ impl<T> Slab<T> {
 
     /// All values by id, which is an order that must not be visible outside.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
-        (0..).zip(&self.items).filter_map(|(id, item)| Some((id, item.as_ref()?)))
+        (0..)
+            .zip(&self.items)
+            .filter_map(|(id, item)| Some((id, item.as_ref()?)))
     }
 
     /// All values by id, which is an order that must not be visible outside.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
-        (0..).zip(&mut self.items).filter_map(|(id, item)| Some((id, item.as_mut()?)))
+        (0..)
+            .zip(&mut self.items)
+            .filter_map(|(id, item)| Some((id, item.as_mut()?)))
     }
 }
 

@@ -10,7 +10,9 @@ use crate::settings::Policy;
 
 /// The zone of a Node with these labels.
 pub fn zone(labels: &Labels) -> Option<&Name> {
-    labels.get("topology.kubernetes.io/zone").filter(|zone| !zone.is_empty())
+    labels
+        .get("topology.kubernetes.io/zone")
+        .filter(|zone| !zone.is_empty())
 }
 
 impl Scheduler {
@@ -31,9 +33,15 @@ impl Scheduler {
     /// Moves an address out of the zones that it would skip, if it can: R12.19.
     pub fn leave_taken_zone(&mut self, ip: IpAddr) -> Option<Decision> {
         let address = *self.address_ids.get(&ip)?;
-        let own = self.addresses[address].node.filter(|_| !self.addresses[address].pinned)?;
-        let mut lists = self.list_skipped_zones(address).into_iter().take_while(|zones| self.is_in_zones(own, zones));
-        let to = lists.find_map(|zones| self.choose_node_outside_zones(address, &zones, Policy::Spread))?;
+        let own = self.addresses[address]
+            .node
+            .filter(|_| !self.addresses[address].pinned)?;
+        let mut lists = self
+            .list_skipped_zones(address)
+            .into_iter()
+            .take_while(|zones| self.is_in_zones(own, zones));
+        let to = lists
+            .find_map(|zones| self.choose_node_outside_zones(address, &zones, Policy::Spread))?;
         Some(self.relocate(address, to, MoveReason::Rebalance))
     }
 
@@ -41,14 +49,24 @@ impl Scheduler {
     /// without a zone. There is no list unless its Egress is zonal.
     pub(super) fn list_skipped_zones(&self, address: u32) -> Vec<Vec<Option<&Name>>> {
         let own = &self.addresses[address];
-        if self.policy == Policy::ConsistentHash || !self.zonal.contains(&self.egresses[own.egress].name) {
+        if self.policy == Policy::ConsistentHash
+            || !self.zonal.contains(&self.egresses[own.egress].name)
+        {
             return Vec::new();
         }
-        let others = self.egresses[own.egress].addresses.iter().filter(|other| **other != address);
+        let others = self.egresses[own.egress]
+            .addresses
+            .iter()
+            .filter(|other| **other != address);
         let others = others.map(|other| &self.addresses[*other]);
         let siblings = others.filter(|other| other.order.ip.is_ipv4() == own.order.ip.is_ipv4());
-        let taken: Vec<_> = siblings.filter_map(|sibling| self.zone_of(sibling.node?)).map(Some).collect();
-        let with_unzoned = self.prefers_zoned_nodes.then(|| [&taken[..], &[None]].concat());
+        let taken: Vec<_> = siblings
+            .filter_map(|sibling| self.zone_of(sibling.node?))
+            .map(Some)
+            .collect();
+        let with_unzoned = self
+            .prefers_zoned_nodes
+            .then(|| [&taken[..], &[None]].concat());
         with_unzoned.into_iter().chain([taken]).collect()
     }
 

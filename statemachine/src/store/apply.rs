@@ -53,7 +53,11 @@ impl Store {
         writer.begin_write()?;
         let applied = self.with_ledger_mut(|ledger| {
             // If it is set, a preview panicked and left the ledger half-changed.
-            if self.previewing.load(Ordering::Acquire) { Err(StoreError::Failed) } else { Ok(change(ledger)) }
+            if self.previewing.load(Ordering::Acquire) {
+                Err(StoreError::Failed)
+            } else {
+                Ok(change(ledger))
+            }
         })?;
         let bounds = {
             let ledger = self.ledger.read();
@@ -68,13 +72,24 @@ impl Store {
         let views = self.views.lock();
         let mut staged = StagedBatch::new(&disk, &views);
         writer.stage_rows(&mut staged, &mut meta)?;
-        writer.feed.stage_changes(&mut staged, &applied.changes, &mut meta)?;
+        writer
+            .feed
+            .stage_changes(&mut staged, &applied.changes, &mut meta)?;
         let mut audit = self.trail.write();
-        let lost = writer.feed.trim(&mut staged, &mut audit, &mut meta, bounds, before.next)?;
-        index::stage_updates(&mut staged, &self.tail.read(), &writer.feed.index_pairs, before, &mut meta)?;
+        let lost = writer
+            .feed
+            .trim(&mut staged, &mut audit, &mut meta, bounds, before.next)?;
+        index::stage_updates(
+            &mut staged,
+            &self.tail.read(),
+            &writer.feed.index_pairs,
+            before,
+            &mut meta,
+        )?;
         staged.commit(&meta, &mut writer.buffer)?;
         drop(audit);
-        self.has_trim_backlog.store(writer.feed.has_trim_backlog, Ordering::Relaxed);
+        self.has_trim_backlog
+            .store(writer.feed.has_trim_backlog, Ordering::Relaxed);
         self.trimmed.fetch_add(lost, Ordering::Relaxed);
         {
             let mut tail = self.tail.write();

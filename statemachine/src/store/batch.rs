@@ -23,11 +23,21 @@ pub(super) struct StagedBatch<'a> {
 
 impl<'a> StagedBatch<'a> {
     pub(super) fn new(disk: &'a Disk, views: &'a [Arc<Mutex<View>>]) -> StagedBatch<'a> {
-        StagedBatch { disk, batch: Writes::new(), views, old: Vec::new() }
+        StagedBatch {
+            disk,
+            batch: Writes::new(),
+            views,
+            old: Vec::new(),
+        }
     }
 
     /// Puts a value, or removes it if `new` is `None`. `old` is the whole value that is stored under the key now.
-    pub(super) fn put(&mut self, key: &[u8], new: Option<&[u8]>, old: Option<IVec>) -> Result<(), StoreError> {
+    pub(super) fn put(
+        &mut self,
+        key: &[u8],
+        new: Option<&[u8]>,
+        old: Option<IVec>,
+    ) -> Result<(), StoreError> {
         let long = |value: &[u8]| value.len() > PART_BYTES;
         if new.is_some_and(long) || old.as_deref().is_some_and(long) {
             return self.put_parts(key, new.unwrap_or(&[]));
@@ -46,9 +56,14 @@ impl<'a> StagedBatch<'a> {
         let mut chunks = new.chunks(PART_BYTES);
         let now = u16::try_from(new.len().div_ceil(PART_BYTES)).unwrap_or(u16::MAX);
         for number in 0..before.max(now) {
-            let key = if number == 0 { key.to_vec() } else { part_key(key, number) };
+            let key = if number == 0 {
+                key.to_vec()
+            } else {
+                part_key(key, number)
+            };
             let old = self.disk.tree.get(&key)?;
-            self.batch.insert(key[..].into(), chunks.next().map(IVec::from));
+            self.batch
+                .insert(key[..].into(), chunks.next().map(IVec::from));
             if !self.views.is_empty() {
                 self.old.push((IVec::from(key), old));
             }
@@ -64,7 +79,11 @@ impl<'a> StagedBatch<'a> {
             return;
         }
         for (number, part) in (0u16..).zip(value.chunks(PART_BYTES)) {
-            let key = if number == 0 { key.to_vec() } else { part_key(key, number) };
+            let key = if number == 0 {
+                key.to_vec()
+            } else {
+                part_key(key, number)
+            };
             self.batch.insert(key.into(), Some(part.into()));
         }
     }
@@ -79,7 +98,8 @@ impl<'a> StagedBatch<'a> {
     /// Writes the batch. In the same step, readers of the whole store get the old values that they have yet to read.
     pub(super) fn commit(mut self, meta: &Meta, buffer: &mut Vec<u8>) -> Result<(), StoreError> {
         buffer.clear();
-        codec::encode_into(Kind::Meta, meta, buffer).map_err(value_error(&"the store's metadata"))?;
+        codec::encode_into(Kind::Meta, meta, buffer)
+            .map_err(value_error(&"the store's metadata"))?;
         self.batch.insert(META.into(), Some(buffer[..].into()));
         let mut views: Vec<_> = self.views.iter().map(|view| view.lock()).collect();
         for view in &mut views {
@@ -90,5 +110,8 @@ impl<'a> StagedBatch<'a> {
 }
 
 pub(super) fn value_error(key: &impl std::fmt::Debug) -> impl FnOnce(CodecError) -> StoreError {
-    move |source| StoreError::Value { key: format!("{key:?}"), source }
+    move |source| StoreError::Value {
+        key: format!("{key:?}"),
+        source,
+    }
 }

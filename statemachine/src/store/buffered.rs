@@ -30,7 +30,10 @@ struct Pending {
 
 impl BufferedTree {
     pub(crate) fn new(tree: Tree) -> BufferedTree {
-        BufferedTree { chunks: Chunks(tree), pending: Mutex::default() }
+        BufferedTree {
+            chunks: Chunks(tree),
+            pending: Mutex::default(),
+        }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
@@ -39,13 +42,19 @@ impl BufferedTree {
     }
 
     /// The keys and values in a range, including the pending writes.
-    pub(crate) fn range<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Result<Iter<'_>, StoreError> {
+    pub(crate) fn range<K: AsRef<[u8]>>(
+        &self,
+        range: impl RangeBounds<K>,
+    ) -> Result<Iter<'_>, StoreError> {
         self.write_pending_for(&range)?;
         Ok(self.range_without_pending(range))
     }
 
     /// The keys and values in a range as sled has them, without the pending writes.
-    pub(crate) fn range_without_pending<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Iter<'_> {
+    pub(crate) fn range_without_pending<K: AsRef<[u8]>>(
+        &self,
+        range: impl RangeBounds<K>,
+    ) -> Iter<'_> {
         self.chunks.range(range)
     }
 
@@ -59,17 +68,31 @@ impl BufferedTree {
     /// got it.
     ///
     /// This leaves the pending writes alone. It is only right where keys are put in ascending order, and only once.
-    pub(crate) fn last_appended(&self, first: &[u8], last: &[u8]) -> Result<Option<Item>, StoreError> {
+    pub(crate) fn last_appended(
+        &self,
+        first: &[u8],
+        last: &[u8],
+    ) -> Result<Option<Item>, StoreError> {
         let is_wanted = |key: &IVec| key.len() == last.len();
         {
             let pending = self.pending.lock();
             let mut writes = pending.writes.range(IVec::from(first)..=IVec::from(last));
-            if let Some((key, Some(value))) = writes.rfind(|(key, value)| value.is_some() && is_wanted(key)) {
+            if let Some((key, Some(value))) =
+                writes.rfind(|(key, value)| value.is_some() && is_wanted(key))
+            {
                 return Ok(Some((key.clone(), value.clone())));
             }
         }
         let mut stored = self.chunks.range(first..=last);
-        stored.try_fold(None, |found, item| item.map(|item| if is_wanted(&item.0) { Some(item) } else { found }))
+        stored.try_fold(None, |found, item| {
+            item.map(|item| {
+                if is_wanted(&item.0) {
+                    Some(item)
+                } else {
+                    found
+                }
+            })
+        })
     }
 
     /// Writes atomically, and in order with earlier writes, even across a crash.
@@ -79,7 +102,11 @@ impl BufferedTree {
             pending.bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
             pending.writes.insert(key, value);
         }
-        if pending.bytes < PENDING_BYTES { Ok(()) } else { self.flush_to_sled(&mut pending) }
+        if pending.bytes < PENDING_BYTES {
+            Ok(())
+        } else {
+            self.flush_to_sled(&mut pending)
+        }
     }
 
     /// Hands the pending writes to sled. If that fails they stay pending, so the next caller fails too.
@@ -89,16 +116,27 @@ impl BufferedTree {
 
     /// Hands all pending writes to sled if one of them is in the range. A batch may wait for the disk, and entries wait
     /// behind it, so a reader of other keys must not cause one.
-    fn write_pending_for<K: AsRef<[u8]>>(&self, range: &impl RangeBounds<K>) -> Result<(), StoreError> {
+    fn write_pending_for<K: AsRef<[u8]>>(
+        &self,
+        range: &impl RangeBounds<K>,
+    ) -> Result<(), StoreError> {
         let from = range.start_bound().map(K::as_ref);
         let to = range.end_bound().map(K::as_ref);
 
         // `BTreeMap::range` would panic on a range that ends before it starts.
         let mut pending = self.pending.lock();
-        let first = pending.writes.range::<[u8], _>((from, Bound::Unbounded)).next();
-        let is_in_range = first.is_some_and(|(key, _)| RangeBounds::<[u8]>::contains(&(from, to), &key[..]));
+        let first = pending
+            .writes
+            .range::<[u8], _>((from, Bound::Unbounded))
+            .next();
+        let is_in_range =
+            first.is_some_and(|(key, _)| RangeBounds::<[u8]>::contains(&(from, to), &key[..]));
 
-        if is_in_range { self.flush_to_sled(&mut pending) } else { Ok(()) }
+        if is_in_range {
+            self.flush_to_sled(&mut pending)
+        } else {
+            Ok(())
+        }
     }
 
     fn flush_to_sled(&self, pending: &mut Pending) -> Result<(), StoreError> {
@@ -125,27 +163,49 @@ mod tests {
     use super::*;
 
     fn writes(all: &[(&str, Option<&str>)]) -> Writes {
-        all.iter().map(|(key, value)| (IVec::from(*key), value.map(IVec::from))).collect()
+        all.iter()
+            .map(|(key, value)| (IVec::from(*key), value.map(IVec::from)))
+            .collect()
     }
 
     #[test]
     fn readers_see_writes_that_sled_does_not_have_yet() {
         let db = sled::Config::new().temporary(true).open().unwrap();
         let tree = BufferedTree::new(Tree::clone(&db));
-        tree.write(writes(&[("a1", Some("old")), ("a3", Some("old"))])).unwrap();
+        tree.write(writes(&[("a1", Some("old")), ("a3", Some("old"))]))
+            .unwrap();
         tree.write_pending().unwrap();
-        tree.write(writes(&[("a1", None), ("a5", Some("first")), ("a5-part", Some("part"))])).unwrap();
+        tree.write(writes(&[
+            ("a1", None),
+            ("a5", Some("first")),
+            ("a5-part", Some("part")),
+        ]))
+        .unwrap();
         tree.write(writes(&[("a5", Some("second"))])).unwrap();
         assert_eq!(
             [b"a1", b"a3", b"a5"].map(|key| tree.get(key).unwrap()),
             [None, Some("old".into()), Some("second".into())]
         );
         let last = |key: &[u8]| tree.last_appended(b"a", key).unwrap().map(|(key, _)| key);
-        assert_eq!([last(b"a0"), last(b"a4"), last(b"a9")], [None, Some("a3".into()), Some("a5".into())]);
-        let written: Vec<IVec> = tree.range_without_pending("a".."b").map(|item| item.unwrap().0).collect();
+        assert_eq!(
+            [last(b"a0"), last(b"a4"), last(b"a9")],
+            [None, Some("a3".into()), Some("a5".into())]
+        );
+        let written: Vec<IVec> = tree
+            .range_without_pending("a".."b")
+            .map(|item| item.unwrap().0)
+            .collect();
         assert_eq!(written, ["a1", "a3"].map(IVec::from));
-        assert_eq!(tree.chunks.get(b"a5").unwrap(), None, "none of this has made sled write");
-        let keys: Vec<IVec> = tree.range("a".."b").unwrap().map(|item| item.unwrap().0).collect();
+        assert_eq!(
+            tree.chunks.get(b"a5").unwrap(),
+            None,
+            "none of this has made sled write"
+        );
+        let keys: Vec<IVec> = tree
+            .range("a".."b")
+            .unwrap()
+            .map(|item| item.unwrap().0)
+            .collect();
         assert_eq!(keys, ["a3", "a5", "a5-part"].map(IVec::from));
     }
 
@@ -153,7 +213,8 @@ mod tests {
     fn a_range_read_writes_a_batch_only_for_pending_keys_in_its_range() {
         let db = sled::Config::new().temporary(true).open().unwrap();
         let tree = BufferedTree::new(Tree::clone(&db));
-        tree.write(writes(&[("a1", Some("value")), ("a5", Some("value"))])).unwrap();
+        tree.write(writes(&[("a1", Some("value")), ("a5", Some("value"))]))
+            .unwrap();
 
         assert_eq!(tree.range("a2".."a5").unwrap().count(), 0);
         assert_eq!(tree.range("a6".."a0").unwrap().count(), 0);

@@ -92,7 +92,10 @@ impl Tally {
     fn add(&mut self, key: IVec, value: &[u8]) -> Result<(), StoreError> {
         if let Some((first, mut whole, more)) = self.partial.take() {
             if key.len() != first.len() + 2 || !key.starts_with(&first) {
-                return Err(StoreError::Damaged(format!("{more} parts are missing before {}", key_text(&key))));
+                return Err(StoreError::Damaged(format!(
+                    "{more} parts are missing before {}",
+                    key_text(&key)
+                )));
             }
             whole.extend_from_slice(value);
             if more > 1 {
@@ -114,7 +117,9 @@ impl Tally {
         let tag = key.first().copied().unwrap_or_default();
         if (ROWS..ROWS_END).contains(&tag) {
             self.rows.push(decode_row(key, value)?);
-            self.digest = self.digest.wrapping_add(row_digest(key, value, &mut self.buffer));
+            self.digest = self
+                .digest
+                .wrapping_add(row_digest(key, value, &mut self.buffer));
         } else if tag == CHANGES {
             self.add_changes(key, decode_value(Kind::Changes, key, value)?)?;
         } else if tag == INDEX {
@@ -129,13 +134,21 @@ impl Tally {
 
     fn add_changes(&mut self, key: &[u8], changes: Vec<Change>) -> Result<(), StoreError> {
         let first = changes.first().map(|change| change.revision);
-        if first != revision_in_key(key) || (self.next_change > 0 && first != Some(self.next_change)) {
-            return Err(StoreError::Damaged(format!("found change {first:?}, expected {}", self.next_change)));
+        if first != revision_in_key(key)
+            || (self.next_change > 0 && first != Some(self.next_change))
+        {
+            return Err(StoreError::Damaged(format!(
+                "found change {first:?}, expected {}",
+                self.next_change
+            )));
         }
         for change in changes {
             let revision = change.revision;
             if self.next_change > 0 && revision != self.next_change {
-                return Err(StoreError::Damaged(format!("found change {revision}, expected {}", self.next_change)));
+                return Err(StoreError::Damaged(format!(
+                    "found change {revision}, expected {}",
+                    self.next_change
+                )));
             }
             self.next_change = revision + 1;
             if (self.meta.history.first..self.meta.indexed).contains(&revision) {
@@ -158,7 +171,9 @@ impl Tally {
             meta.history.next = self.next_change;
         }
         if self.partial.is_some() || meta != said {
-            return damaged(format!("metadata mismatch: found {meta:?}, expected {said:?}"));
+            return damaged(format!(
+                "metadata mismatch: found {meta:?}, expected {said:?}"
+            ));
         }
         if self.index.finish(said.history.first) != self.expected_index_digest {
             return damaged("the history index does not match the history".to_owned());
@@ -166,7 +181,8 @@ impl Tally {
         if !self.trail.is_consistent() {
             return damaged("the audit trail's queues, records and index do not match".to_owned());
         }
-        let ledger = Ledger::from_rows(self.rows).map_err(|bad| StoreError::Damaged(bad.to_string()))?;
+        let ledger =
+            Ledger::from_rows(self.rows).map_err(|bad| StoreError::Damaged(bad.to_string()))?;
         match ledger.check().first() {
             None => Ok(meta),
             Some(violation) => damaged(violation.to_string()),
@@ -192,7 +208,10 @@ impl IndexTally {
         let (begins, last) = (pairs[0], pairs[pairs.len() - 1]);
         let in_run = pairs.iter().all(|(_, revision)| run.covers(*revision));
         if begins != first || !pairs.is_sorted() || !in_run || end.is_some_and(|end| first < end) {
-            return Err(StoreError::Damaged(format!("index piece {} does not match its run", key_text(key))));
+            return Err(StoreError::Damaged(format!(
+                "index piece {} does not match its run",
+                key_text(key)
+            )));
         }
         if end.is_none() {
             self.heads.push((run, pairs));
@@ -211,7 +230,10 @@ impl IndexTally {
 
     fn finish(mut self, oldest: Revision) -> u128 {
         for (run, pairs) in std::mem::take(&mut self.heads) {
-            let passed = run.parent().and_then(|wider| self.ends.get(&wider)).copied();
+            let passed = run
+                .parent()
+                .and_then(|wider| self.ends.get(&wider))
+                .copied();
             let from = pairs.partition_point(|found| Some(*found) <= passed);
             self.add_pairs(&pairs[from..], oldest);
         }

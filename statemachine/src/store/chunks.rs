@@ -48,7 +48,9 @@ struct Chunk {
 
 impl Chunk {
     fn decompress((key, value): Item) -> Result<Chunk, StoreError> {
-        let size = decompress_len(&value).ok().filter(|size| *size <= value.len().saturating_mul(EXPANSION_MAX));
+        let size = decompress_len(&value)
+            .ok()
+            .filter(|size| *size <= value.len().saturating_mul(EXPANSION_MAX));
         match size.and_then(|_| Decoder::new().decompress_vec(&value).ok()) {
             Some(bytes) => Ok(Chunk { key, bytes }),
             None => Err(damaged_chunk_error(&key)),
@@ -65,13 +67,22 @@ impl Chunk {
     }
 
     fn records(&self) -> Result<Vec<Record<'_>>, StoreError> {
-        let fits = |records: &Vec<Record<'_>>| records.last().is_some_and(|(last, _)| self.covers_key(last));
-        take_records(&self.bytes).filter(fits).ok_or_else(|| damaged_chunk_error(&self.key))
+        let fits = |records: &Vec<Record<'_>>| {
+            records
+                .last()
+                .is_some_and(|(last, _)| self.covers_key(last))
+        };
+        take_records(&self.bytes)
+            .filter(fits)
+            .ok_or_else(|| damaged_chunk_error(&self.key))
     }
 }
 
 fn damaged_chunk_error(key: &[u8]) -> StoreError {
-    StoreError::Damaged(format!("sled has no chunk of records under {}", key.escape_ascii()))
+    StoreError::Damaged(format!(
+        "sled has no chunk of records under {}",
+        key.escape_ascii()
+    ))
 }
 
 /// Records in a sled tree. One thread writes at a time, and any may read meanwhile.
@@ -81,13 +92,24 @@ pub(crate) struct Chunks(pub(super) Tree);
 impl Chunks {
     /// The first chunk from a key of sled on, unless its first byte is beyond the records up to `to`. A batch is seen
     /// whole or not at all (`Iter::next`).
-    fn first_chunk_in(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<Option<Chunk>, StoreError> {
+    fn first_chunk_in(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> Result<Option<Chunk>, StoreError> {
         let to = match to {
             Bound::Excluded(&[first]) => Bound::Excluded(vec![first]),
-            Bound::Included(&[first, ..]) | Bound::Excluded(&[first, ..]) => Bound::Included(vec![first, UNBOUNDED]),
+            Bound::Included(&[first, ..]) | Bound::Excluded(&[first, ..]) => {
+                Bound::Included(vec![first, UNBOUNDED])
+            }
             _ => Bound::Unbounded,
         };
-        self.0.range((from.map(<[u8]>::to_vec), to)).next().transpose()?.map(Chunk::decompress).transpose()
+        self.0
+            .range((from.map(<[u8]>::to_vec), to))
+            .next()
+            .transpose()?
+            .map(Chunk::decompress)
+            .transpose()
     }
 
     /// The chunk into which a key belongs, if it is there.
@@ -96,38 +118,70 @@ impl Chunks {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
-        let Some(chunk) = self.chunk_of(key)? else { return Ok(None) };
-        Ok(chunk.records()?.into_iter().find(|(found, _)| *found == key).map(|(_, value)| value.into()))
+        let Some(chunk) = self.chunk_of(key)? else {
+            return Ok(None);
+        };
+        Ok(chunk
+            .records()?
+            .into_iter()
+            .find(|(found, _)| *found == key)
+            .map(|(_, value)| value.into()))
     }
 
     /// The records in a range. None is missed that is there during the whole reading, whatever is written meanwhile.
     pub(super) fn range<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Iter<'_> {
-        let [from, to] = [range.start_bound(), range.end_bound()].map(|bound| bound.map(|key| key.as_ref().into()));
+        let [from, to] = [range.start_bound(), range.end_bound()]
+            .map(|bound| bound.map(|key| key.as_ref().into()));
         let next = from.as_ref().map(|key: &IVec| chunk_key(key).into());
-        Iter { chunks: self, next: Some(next), keys: (from, to), read: Vec::new().into_iter() }
+        Iter {
+            chunks: self,
+            next: Some(next),
+            keys: (from, to),
+            read: Vec::new().into_iter(),
+        }
     }
 
     /// The last record from `from` on that is before `to`. Where records are removed meanwhile, the lowest must go first.
     pub(super) fn last_in_range(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
         // The chunk of `to` may begin after it, so the search begins with the last record of the chunk before.
-        let before = self.0.range(chunk_key(from)..chunk_key(to)).next_back().transpose()?.map(Chunk::decompress);
+        let before = self
+            .0
+            .range(chunk_key(from)..chunk_key(to))
+            .next_back()
+            .transpose()?
+            .map(Chunk::decompress);
         let before = before.transpose()?;
-        let records = before.as_ref().map(Chunk::records).transpose()?.unwrap_or_default();
+        let records = before
+            .as_ref()
+            .map(Chunk::records)
+            .transpose()?
+            .unwrap_or_default();
         let from = records.last().map_or(from, |(key, _)| from.max(key));
         self.range(from..to).last().transpose()
     }
 
     /// Makes all writes in one batch. After a crash, sled 0.34.7 has it whole or not at all (`Tree::apply_batch`).
     pub(super) fn write(&self, writes: &Writes) -> Result<(), StoreError> {
-        let (mut batch, mut encoder, mut writes) = (Batch::default(), Encoder::new(), writes.iter().peekable());
+        let (mut batch, mut encoder, mut writes) =
+            (Batch::default(), Encoder::new(), writes.iter().peekable());
         while let Some((first, _)) = writes.peek() {
             let chunk = self.chunk_of(first)?;
-            let old = chunk.as_ref().map(Chunk::records).transpose()?.unwrap_or_default();
-            let key = chunk.as_ref().map_or_else(|| (&[first[0], UNBOUNDED]).into(), |chunk| chunk.key.clone());
-            let own = std::iter::from_fn(|| writes.next_if(|(other, _)| chunk_key(other)[..] <= key[..]));
+            let old = chunk
+                .as_ref()
+                .map(Chunk::records)
+                .transpose()?
+                .unwrap_or_default();
+            let key = chunk.as_ref().map_or_else(
+                || (&[first[0], UNBOUNDED]).into(),
+                |chunk| chunk.key.clone(),
+            );
+            let own =
+                std::iter::from_fn(|| writes.next_if(|(other, _)| chunk_key(other)[..] <= key[..]));
             let (mut old, mut records) = (old.into_iter().peekable(), Vec::new());
             for (key, value) in own {
-                records.extend(std::iter::from_fn(|| old.next_if(|(other, _)| *other < &key[..])));
+                records.extend(std::iter::from_fn(|| {
+                    old.next_if(|(other, _)| *other < &key[..])
+                }));
                 old.next_if(|(other, _)| *other == &key[..]);
                 records.extend(value.as_ref().map(|value| (&key[..], &value[..])));
             }
@@ -148,15 +202,27 @@ fn put_chunks(batch: &mut Batch, encoder: &mut Encoder, key: &IVec, records: &[R
     if total == 0 {
         return batch.remove(key);
     }
-    let (share, mut bytes) = (total.div_ceil(total.div_ceil(CHUNK_BYTES)), Vec::with_capacity(CHUNK_BYTES));
+    let (share, mut bytes) = (
+        total.div_ceil(total.div_ceil(CHUNK_BYTES)),
+        Vec::with_capacity(CHUNK_BYTES),
+    );
     for (at, (bound, value)) in records.iter().enumerate() {
         put_record(&mut bytes, bound, value);
         let key = match records.get(at + 1) {
-            Some(next) if bytes.len() < share && bytes.len() + record_bytes(next) <= CHUNK_BYTES => continue,
+            Some(next)
+                if bytes.len() < share && bytes.len() + record_bytes(next) <= CHUNK_BYTES =>
+            {
+                continue;
+            }
             Some(_) => chunk_key(bound).into(),
             None => key.clone(),
         };
-        batch.insert(key, encoder.compress_vec(&bytes).expect("a chunk has less than 4 GiB"));
+        batch.insert(
+            key,
+            encoder
+                .compress_vec(&bytes)
+                .expect("a chunk has less than 4 GiB"),
+        );
         bytes.clear();
     }
 }
@@ -177,11 +243,20 @@ pub(crate) struct Iter<'a> {
 
 impl Iter<'_> {
     fn read_chunk(&mut self, next: &Bound<IVec>) -> Result<(), StoreError> {
-        let [next, from, to] = [next, &self.keys.0, &self.keys.1].map(|bound| bound.as_ref().map(|key| &key[..]));
-        let Some(chunk) = self.chunks.first_chunk_in(next, to)? else { return Ok(()) };
-        let inside = chunk.records()?.into_iter().filter(|(key, _)| RangeBounds::<[u8]>::contains(&(from, to), *key));
-        let read: Vec<Item> = inside.map(|(key, value)| (key.into(), value.into())).collect();
-        if !matches!(to, Bound::Included(to) | Bound::Excluded(to) if chunk_key(to)[..] <= chunk.key[..]) {
+        let [next, from, to] =
+            [next, &self.keys.0, &self.keys.1].map(|bound| bound.as_ref().map(|key| &key[..]));
+        let Some(chunk) = self.chunks.first_chunk_in(next, to)? else {
+            return Ok(());
+        };
+        let inside = chunk
+            .records()?
+            .into_iter()
+            .filter(|(key, _)| RangeBounds::<[u8]>::contains(&(from, to), *key));
+        let read: Vec<Item> = inside
+            .map(|(key, value)| (key.into(), value.into()))
+            .collect();
+        if !matches!(to, Bound::Included(to) | Bound::Excluded(to) if chunk_key(to)[..] <= chunk.key[..])
+        {
             self.next = Some(Bound::Excluded(chunk.key));
         }
         if let Some((last, _)) = read.last() {
@@ -215,7 +290,9 @@ mod tests {
     use super::*;
 
     fn chunks() -> Chunks {
-        Chunks(Tree::clone(&sled::Config::new().temporary(true).open().unwrap()))
+        Chunks(Tree::clone(
+            &sled::Config::new().temporary(true).open().unwrap(),
+        ))
     }
 
     fn any_key() -> impl Strategy<Value = IVec> {
@@ -271,20 +348,32 @@ mod tests {
         for order in [|nth| nth, |nth| 1_000 - nth, |nth: u32| nth * 7_919 % 1_009] {
             let chunks = chunks();
             for key in (0..1_000).map(order) {
-                chunks.write(&[((&key.to_be_bytes()).into(), Some(vec![7; 88].into()))].into()).unwrap();
+                chunks
+                    .write(&[((&key.to_be_bytes()).into(), Some(vec![7; 88].into()))].into())
+                    .unwrap();
             }
-            assert!(chunks.0.len() <= 100, "{} chunks for 100,000 bytes", chunks.0.len());
+            assert!(
+                chunks.0.len() <= 100,
+                "{} chunks for 100,000 bytes",
+                chunks.0.len()
+            );
         }
     }
 
     #[test]
     fn a_batch_waits_until_the_previous_one_is_written() {
         let dir = tempfile::tempdir().unwrap();
-        let db = sled::Config::new().path(dir.path()).flush_every_ms(None).open().unwrap();
+        let db = sled::Config::new()
+            .path(dir.path())
+            .flush_every_ms(None)
+            .open()
+            .unwrap();
         let chunks = Chunks(Tree::clone(&db));
         let batch = |first: u8, count: u16| -> Writes {
             let record = |nth: u16| [&[first], &nth.to_be_bytes()[..]].concat();
-            (0..count).map(|nth| (record(nth).into(), Some(record(nth).into()))).collect()
+            (0..count)
+                .map(|nth| (record(nth).into(), Some(record(nth).into())))
+                .collect()
         };
 
         // All of this fits into sled's first segment, so no padding counts as written.
@@ -293,7 +382,10 @@ mod tests {
             chunks.write(&Writes::new()).unwrap();
 
             let unwritten = db.flush().unwrap();
-            assert!(unwritten < 1_000, "round {round}: {unwritten} bytes were not written yet");
+            assert!(
+                unwritten < 1_000,
+                "round {round}: {unwritten} bytes were not written yet"
+            );
         }
     }
 
@@ -301,11 +393,23 @@ mod tests {
     fn an_invalid_chunk_is_reported_as_corruption() {
         let [cut_record, misplaced] = [&[9, 0, 0, 0, 0, 0, 0, 0][..], &[1, 0, 0, 0, 0, 0, 0, 0, 8]]
             .map(|bytes| Encoder::new().compress_vec(bytes).unwrap());
-        for value in [&[][..], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[9, 0xf0], &cut_record, &misplaced] {
+        for value in [
+            &[][..],
+            &[0xff, 0xff, 0xff, 0xff, 0x0f],
+            &[9, 0xf0],
+            &cut_record,
+            &misplaced,
+        ] {
             let chunks = chunks();
             chunks.0.insert([7, UNBOUNDED], value).unwrap();
-            assert!(matches!(chunks.get(&[7]), Err(StoreError::Damaged(_))), "{value:?}");
-            assert!(chunks.range([6]..[7]).next().is_none(), "the keys before it are sound");
+            assert!(
+                matches!(chunks.get(&[7]), Err(StoreError::Damaged(_))),
+                "{value:?}"
+            );
+            assert!(
+                chunks.range([6]..[7]).next().is_none(),
+                "the keys before it are sound"
+            );
         }
     }
 }

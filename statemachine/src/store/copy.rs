@@ -14,7 +14,10 @@ use crate::{Key, Ledger, Row};
 impl Store {
     /// Returns a copy of the ledger as of the latest entry, without blocking later entries.
     pub fn copy_ledger(self: &Arc<Store>) -> Result<Ledger, StoreError> {
-        let mut rows = Rows { scan: self.begin_snapshot(), items: Vec::new().into_iter() };
+        let mut rows = Rows {
+            scan: self.begin_snapshot(),
+            items: Vec::new().into_iter(),
+        };
         rows.scan.skip_trail();
         let mut failed = Ok(());
         let ledger = Ledger::from_rows(std::iter::from_fn(|| {
@@ -36,7 +39,12 @@ struct Rows {
 
 impl Rows {
     fn next_row(&mut self) -> Result<Option<(Key, Row)>, StoreError> {
-        let Some((key, first)) = self.next_item()?.filter(|(key, _)| key[..] < [ROWS_END][..]) else { return Ok(None) };
+        let Some((key, first)) = self
+            .next_item()?
+            .filter(|(key, _)| key[..] < [ROWS_END][..])
+        else {
+            return Ok(None);
+        };
         let mut value = first.to_vec();
         // If a part is missing, the value fails its checksum.
         for _ in 1..count_parts(&first) {

@@ -12,7 +12,9 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::buffered::BufferedTree;
 use super::error::StoreError;
-use super::key::{CHANGES, INDEX, META, ROWS, ROWS_END, TRAIL, changes_key, decode_key, part_key, revision_in_key};
+use super::key::{
+    CHANGES, INDEX, META, ROWS, ROWS_END, TRAIL, changes_key, decode_key, part_key, revision_in_key,
+};
 use super::kind_digests::KindDigests;
 use super::meta::Meta;
 use super::search_keys::{IndexPair, for_each_index_hash};
@@ -48,10 +50,15 @@ impl Disk {
             .cache_capacity(cache_bytes)
             .flush_every_ms(None)
             .mode(sled::Mode::HighThroughput);
-        let db =
-            retry_while_in_use(|| catch_sled_panic(|| config.open().map_err(|error| map_open_error(path, error))))?;
+        let db = retry_while_in_use(|| {
+            catch_sled_panic(|| config.open().map_err(|error| map_open_error(path, error)))
+        })?;
         let tree = catch_sled_panic(|| Ok(BufferedTree::new(db.open_tree("rows")?)))?;
-        Ok(Disk { tree, db, path: path.to_owned() })
+        Ok(Disk {
+            tree,
+            db,
+            path: path.to_owned(),
+        })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -60,7 +67,10 @@ impl Disk {
 
     /// A value, put together from its parts.
     pub(crate) fn read_value(&self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
-        self.tree.get(key)?.map(|first| self.join_parts(key, first)).transpose()
+        self.tree
+            .get(key)?
+            .map(|first| self.join_parts(key, first))
+            .transpose()
     }
 
     /// The value whose first part is this one.
@@ -73,7 +83,12 @@ impl Disk {
         for number in 1..parts {
             match self.tree.get(&part_key(key, number))? {
                 Some(part) => whole.extend_from_slice(&part),
-                None => return Err(StoreError::Damaged(format!("part {number} of {} is missing", key_text(key)))),
+                None => {
+                    return Err(StoreError::Damaged(format!(
+                        "part {number} of {} is missing",
+                        key_text(key)
+                    )));
+                }
             }
         }
         Ok(IVec::from(whole))
@@ -83,24 +98,40 @@ impl Disk {
     pub(crate) fn read_change_block(&self, revision: Revision) -> Result<Vec<Change>, StoreError> {
         // The parts of a long value come after its key, and have longer keys.
         let within = |changes: usize| {
-            self.tree.last_appended(&changes_key(revision.saturating_sub(changes as u64 - 1)), &changes_key(revision))
+            self.tree.last_appended(
+                &changes_key(revision.saturating_sub(changes as u64 - 1)),
+                &changes_key(revision),
+            )
         };
-        let found = within(BLOCK_CHANGES).transpose().or_else(|| within(BLOCK_CHANGES_MAX).transpose());
-        let Some((key, first)) = found.transpose()? else { return Ok(Vec::new()) };
+        let found = within(BLOCK_CHANGES)
+            .transpose()
+            .or_else(|| within(BLOCK_CHANGES_MAX).transpose());
+        let Some((key, first)) = found.transpose()? else {
+            return Ok(Vec::new());
+        };
         let value = match self.join_parts(&key, first) {
             // It was dropped from the history while its parts were read.
             Err(StoreError::Damaged(_)) if self.tree.get(&key)?.is_none() => return Ok(Vec::new()),
             value => value?,
         };
         let changes: Vec<Change> = decode_value(Kind::Changes, &key, &value)?;
-        let (first, last) =
-            (changes.first().map(|change| change.revision), changes.last().map(|change| change.revision));
+        let (first, last) = (
+            changes.first().map(|change| change.revision),
+            changes.last().map(|change| change.revision),
+        );
         if first != revision_in_key(&key)
             || last.zip(first).map(|(last, first)| last - first + 1) != Some(changes.len() as u64)
         {
-            return Err(StoreError::Damaged(format!("{} holds changes {first:?} to {last:?}", key_text(&key))));
+            return Err(StoreError::Damaged(format!(
+                "{} holds changes {first:?} to {last:?}",
+                key_text(&key)
+            )));
         }
-        Ok(if last >= Some(revision) { changes } else { Vec::new() })
+        Ok(if last >= Some(revision) {
+            changes
+        } else {
+            Vec::new()
+        })
     }
 
     /// Loads all rows. Checks that each of them decodes to what its key names, and that the store's metadata agrees
@@ -117,24 +148,46 @@ impl Disk {
             let (sender, rows) = sync_channel(16);
             let reader = scope.spawn(|| self.read_rows(&meta, sender));
             let ledger = Ledger::from_rows(rows.into_iter().flatten());
-            (reader.join().unwrap_or_else(|panic| resume_unwind(panic)), ledger)
+            (
+                reader.join().unwrap_or_else(|panic| resume_unwind(panic)),
+                ledger,
+            )
         });
-        let (kinds, ledger) = (kinds?, ledger.map_err(|bad| StoreError::Damaged(bad.to_string()))?);
+        let (kinds, ledger) = (
+            kinds?,
+            ledger.map_err(|bad| StoreError::Damaged(bad.to_string()))?,
+        );
         if ledger.tables().clock().revision != meta.history.last() {
             let (clock, last) = (ledger.tables().clock().revision, meta.history.last());
-            return Err(StoreError::Damaged(format!("the clock is at revision {clock}, the history ends at {last}")));
+            return Err(StoreError::Damaged(format!(
+                "the clock is at revision {clock}, the history ends at {last}"
+            )));
         }
         if ledger.tables().clock().rules != meta.rules {
             let (clock, record) = (ledger.tables().clock().rules, meta.rules);
-            return Err(StoreError::Damaged(format!("rows are at version {clock}, metadata at version {record}")));
+            return Err(StoreError::Damaged(format!(
+                "rows are at version {clock}, metadata at version {record}"
+            )));
         }
         let tail = self.read_unindexed_pairs(&meta)?;
-        Ok(Loaded { ledger, meta, kinds, tail })
+        Ok(Loaded {
+            ledger,
+            meta,
+            kinds,
+            tail,
+        })
     }
 
     /// Sends all rows in the order of their keys, and then checks them against the store's metadata.
-    #[allow(clippy::needless_pass_by_value, reason = "dropping the sender tells the receiver that no more rows come")]
-    fn read_rows(&self, meta: &Meta, sender: SyncSender<Vec<(Key, Row)>>) -> Result<KindDigests, StoreError> {
+    #[allow(
+        clippy::needless_pass_by_value,
+        reason = "dropping the sender tells the receiver that no more rows come"
+    )]
+    fn read_rows(
+        &self,
+        meta: &Meta,
+        sender: SyncSender<Vec<(Key, Row)>>,
+    ) -> Result<KindDigests, StoreError> {
         let (mut count, mut digest, mut kinds) = (0, 0u128, KindDigests::default());
         let (mut rows, mut buffer) = (Vec::new(), Vec::new());
         self.for_each_row(ROWS..ROWS_END, |key, value| {
@@ -175,7 +228,10 @@ impl Disk {
             for number in 1..count_parts(&first) {
                 let (next, part) = items.next().transpose()?.unwrap_or_default();
                 if next != part_key(&key, number) {
-                    return Err(StoreError::Damaged(format!("part {number} of {} is missing", key_text(&key))));
+                    return Err(StoreError::Damaged(format!(
+                        "part {number} of {} is missing",
+                        key_text(&key)
+                    )));
                 }
                 whole.extend_from_slice(&part);
             }
@@ -214,7 +270,12 @@ impl Disk {
     /// Reads the history and its index. sled 0.34.7 checks every page that it reads (`logger::read_message`).
     pub(super) fn verify_history_pages(&self) -> Result<(), StoreError> {
         let (trail, feed) = ([TRAIL]..[ROWS], [CHANGES]..[INDEX + 1]);
-        catch_sled_panic(|| self.tree.range(trail)?.chain(self.tree.range(feed)?).try_for_each(|item| item.map(drop)))
+        catch_sled_panic(|| {
+            self.tree
+                .range(trail)?
+                .chain(self.tree.range(feed)?)
+                .try_for_each(|item| item.map(drop))
+        })
     }
 
     /// The pairs of the changes that the stored index does not cover.
@@ -245,16 +306,30 @@ impl Disk {
         }
         let kept = meta.history;
         let begins = |from: Revision| {
-            let first = self.tree.range(&changes_key(from)[..]..&[INDEX][..])?.next().transpose()?;
+            let first = self
+                .tree
+                .range(&changes_key(from)[..]..&[INDEX][..])?
+                .next()
+                .transpose()?;
             Ok::<_, StoreError>(first.and_then(|(key, _)| revision_in_key(&key)))
         };
         let right = if kept.count() == 0 {
             begins(0)?.is_none()
         } else {
-            let ends = self.read_change_block(kept.last())?.last().map(|change| change.revision) == Some(kept.last());
+            let ends = self
+                .read_change_block(kept.last())?
+                .last()
+                .map(|change| change.revision)
+                == Some(kept.last());
             ends && !self.read_change_block(kept.first)?.is_empty() && begins(kept.next)?.is_none()
         };
-        if right { Ok(()) } else { Err(StoreError::Damaged(format!("the history does not match {kept:?}"))) }
+        if right {
+            Ok(())
+        } else {
+            Err(StoreError::Damaged(format!(
+                "the history does not match {kept:?}"
+            )))
+        }
     }
 
     /// Hands all that is written to the operating system. sled 0.34.7 has written all of it when `Db::flush` returns.
@@ -277,7 +352,9 @@ impl Disk {
 
 /// Tries for a second to open something that is in use. A process that ends keeps its locks for a moment, and so do
 /// sled's threads after a database was closed.
-pub(super) fn retry_while_in_use<T>(mut attempt: impl FnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
+pub(super) fn retry_while_in_use<T>(
+    mut attempt: impl FnMut() -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
     for _ in 0..100 {
         match attempt() {
             Err(StoreError::InUse { .. }) => std::thread::sleep(Duration::from_millis(10)),
@@ -291,7 +368,9 @@ pub(super) fn retry_while_in_use<T>(mut attempt: impl FnMut() -> Result<T, Store
 fn map_open_error(path: &Path, error: sled::Error) -> StoreError {
     match &error {
         sled::Error::Io(io) if io.to_string().contains("could not acquire lock") => {
-            StoreError::InUse { dir: path.to_owned() }
+            StoreError::InUse {
+                dir: path.to_owned(),
+            }
         }
         _ => StoreError::Sled(error),
     }
@@ -320,14 +399,20 @@ fn sync_all(path: &Path) -> Result<(), StoreError> {
 }
 
 pub(crate) fn sync_path(path: &Path) -> Result<(), StoreError> {
-    fs::File::open(path).and_then(|file| file.sync_all()).map_err(StoreError::io("sync", path))
+    fs::File::open(path)
+        .and_then(|file| file.sync_all())
+        .map_err(StoreError::io("sync", path))
 }
 
 /// Turns a panic in sled into an error.
-pub(super) fn catch_sled_panic<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+pub(super) fn catch_sled_panic<T>(
+    work: impl FnOnce() -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+        let text = text
+            .or_else(|| panic.downcast_ref::<&str>().copied())
+            .unwrap_or("no message");
         Err(StoreError::Damaged(format!("sled panicked: {text}")))
     })
 }
@@ -338,13 +423,26 @@ pub(crate) fn count_parts(first: &[u8]) -> u16 {
         return 1;
     }
     let whole = codec::frame_bytes(first).unwrap_or(0);
-    u16::try_from(whole.div_ceil(PART_BYTES)).unwrap_or(1).max(1)
+    u16::try_from(whole.div_ceil(PART_BYTES))
+        .unwrap_or(1)
+        .max(1)
 }
 
 /// The keys and values under which a whole value is stored.
-pub(super) fn split_into_parts<'a>(key: &'a [u8], value: &'a [u8]) -> impl Iterator<Item = (IVec, IVec)> + 'a {
-    let key_of = move |number| if number == 0 { IVec::from(key) } else { part_key(key, number).into() };
-    (0u16..).zip(value.chunks(PART_BYTES)).map(move |(number, part)| (key_of(number), part.into()))
+pub(super) fn split_into_parts<'a>(
+    key: &'a [u8],
+    value: &'a [u8],
+) -> impl Iterator<Item = (IVec, IVec)> + 'a {
+    let key_of = move |number| {
+        if number == 0 {
+            IVec::from(key)
+        } else {
+            part_key(key, number).into()
+        }
+    };
+    (0u16..)
+        .zip(value.chunks(PART_BYTES))
+        .map(move |(number, part)| (key_of(number), part.into()))
 }
 
 /// A row's contribution to the digest. `buffer` is overwritten.
@@ -356,8 +454,14 @@ pub(crate) fn row_digest(key: &[u8], value: &[u8], buffer: &mut Vec<u8>) -> u128
 }
 
 pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Result<(Key, Row), StoreError> {
-    let named = decode_key(key).ok_or_else(|| StoreError::Damaged(format!("{} is not a row key", key_text(key))))?;
-    let row = named.decode_row(value).map_err(|source| StoreError::Value { key: key_text(key), source })?;
+    let named = decode_key(key)
+        .ok_or_else(|| StoreError::Damaged(format!("{} is not a row key", key_text(key))))?;
+    let row = named
+        .decode_row(value)
+        .map_err(|source| StoreError::Value {
+            key: key_text(key),
+            source,
+        })?;
     Ok((named, row))
 }
 
@@ -366,7 +470,10 @@ pub(crate) fn decode_value<T: serde::de::DeserializeOwned>(
     key: &[u8],
     value: &[u8],
 ) -> Result<T, StoreError> {
-    codec::decode(kind, value).map_err(|source| StoreError::Value { key: key_text(key), source })
+    codec::decode(kind, value).map_err(|source| StoreError::Value {
+        key: key_text(key),
+        source,
+    })
 }
 
 /// A key as a text for people.
@@ -386,15 +493,33 @@ mod tests {
     fn every_change_of_the_longest_block_is_found() {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = Disk::open(dir.path(), 1 << 20).expect("it opens");
-        let event = Event::Retired { pool: PoolId { kind: PoolKind::IpPool, name: "pool".into() }, held: 0 };
-        let change = |revision| Change { revision, index: 1, at: 1, cause: Cause::Deadline, event: event.clone() };
+        let event = Event::Retired {
+            pool: PoolId {
+                kind: PoolKind::IpPool,
+                name: "pool".into(),
+            },
+            held: 0,
+        };
+        let change = |revision| Change {
+            revision,
+            index: 1,
+            at: 1,
+            cause: Cause::Deadline,
+            event: event.clone(),
+        };
         let block: Vec<Change> = (1..=16).map(change).collect();
         let value = codec::encode(Kind::Changes, &block).expect("it is short");
-        disk.tree.write([((&changes_key(1)).into(), Some(value.into()))].into()).expect("it is written");
+        disk.tree
+            .write([((&changes_key(1)).into(), Some(value.into()))].into())
+            .expect("it is written");
         disk.flush().expect("it is written");
         for revision in 0..=17 {
             let found = disk.read_change_block(revision).expect("it is sound").len();
-            assert_eq!(found, if (1..=16).contains(&revision) { 16 } else { 0 }, "change {revision}");
+            assert_eq!(
+                found,
+                if (1..=16).contains(&revision) { 16 } else { 0 },
+                "change {revision}"
+            );
         }
     }
 }

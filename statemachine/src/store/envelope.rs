@@ -47,10 +47,18 @@ impl Envelope {
 
         info.meta.rules = ENVELOPE_VERSION;
         let header = codec::encode(Kind::SnapshotHeader, &info);
-        let header = header.map_err(|source| StoreError::Value { key: "a snapshot block".to_owned(), source })?;
+        let header = header.map_err(|source| StoreError::Value {
+            key: "a snapshot block".to_owned(),
+            source,
+        })?;
 
         let file = File::open(path).map_err(StoreError::io("open", path))?;
-        let mut envelope = Envelope { file: Some(file), unread: VecDeque::new(), hasher: Xxh3::new(), records: 0 };
+        let mut envelope = Envelope {
+            file: Some(file),
+            unread: VecDeque::new(),
+            hasher: Xxh3::new(),
+            records: 0,
+        };
         envelope.push_bytes(MAGIC);
         envelope.push_block(HEADER, &header);
         Ok(Some(envelope))
@@ -58,13 +66,21 @@ impl Envelope {
 
     /// Makes the next block, if there is one.
     fn push_next_block(&mut self) -> io::Result<()> {
-        let Some(file) = &self.file else { return Ok(()) };
+        let Some(file) = &self.file else {
+            return Ok(());
+        };
         let mut part = Vec::with_capacity(BLOCK_BYTES);
         file.take(BLOCK_BYTES as u64).read_to_end(&mut part)?;
 
         if part.is_empty() {
-            let trailer = Trailer { records: self.records, hash: self.hasher.digest128() };
-            self.push_block(TRAILER, &codec::encode(Kind::SnapshotTrailer, &trailer).map_err(io::Error::other)?);
+            let trailer = Trailer {
+                records: self.records,
+                hash: self.hasher.digest128(),
+            };
+            self.push_block(
+                TRAILER,
+                &codec::encode(Kind::SnapshotTrailer, &trailer).map_err(io::Error::other)?,
+            );
             self.file = None;
             return Ok(());
         }

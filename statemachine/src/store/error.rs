@@ -45,7 +45,9 @@ pub enum StoreError {
         known: Rules,
     },
     /// The database has a layout that this build does not know. It is left as it is.
-    #[error("the database has layout {found}; this build reads up to {known}: run the newer build that wrote it")]
+    #[error(
+        "the database has layout {found}; this build reads up to {known}: run the newer build that wrote it"
+    )]
     Layout {
         /// The version of its layout.
         found: u32,
@@ -65,7 +67,9 @@ pub enum StoreError {
     #[error("the store is read-only because an earlier write failed")]
     Failed,
     /// The change right after that revision is no longer in the history.
-    #[error("the history after revision {after} is compacted: the oldest revision is {oldest}, the latest {newest}")]
+    #[error(
+        "the history after revision {after} is compacted: the oldest revision is {oldest}, the latest {newest}"
+    )]
     TooOld {
         /// The requested revision.
         after: Revision,
@@ -86,7 +90,9 @@ pub enum StoreError {
     },
     /// So much changed while a snapshot was written that more old values had to be set aside than allowed. The store is
     /// not affected, and another snapshot can be taken.
-    #[error("too many writes during a snapshot: {bytes} bytes of old values exceed the limit of {allowed}")]
+    #[error(
+        "too many writes during a snapshot: {bytes} bytes of old values exceed the limit of {allowed}"
+    )]
     SnapshotOverrun {
         /// How many bytes were set aside.
         bytes: usize,
@@ -109,6 +115,10 @@ impl StoreError {
     }
 
     pub(crate) fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
-        move |source| StoreError::Io { what, path: path.to_owned(), source }
+        move |source| StoreError::Io {
+            what,
+            path: path.to_owned(),
+            source,
+        }
     }
 }

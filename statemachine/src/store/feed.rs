@@ -32,12 +32,25 @@ pub(super) struct Bounds {
 
 impl Bounds {
     /// Moves the whole feed to the trail, and drops nothing.
-    pub(super) const NO_FEED: Bounds = Bounds { rows: 0, total: u64::MAX, since: 0, begins_trail: true };
+    pub(super) const NO_FEED: Bounds = Bounds {
+        rows: 0,
+        total: u64::MAX,
+        since: 0,
+        begins_trail: true,
+    };
 
     pub(super) fn from_ledger(ledger: &Ledger) -> Bounds {
         let (settings, clock) = (ledger.tables().settings(), ledger.tables().clock());
-        let (rows, since) = (settings.history_rows, clock.time.saturating_sub(settings.history_age));
-        Bounds { rows, total: 2 * rows, since, begins_trail: rules::keeps_audit_trail(clock.rules) }
+        let (rows, since) = (
+            settings.history_rows,
+            clock.time.saturating_sub(settings.history_age),
+        );
+        Bounds {
+            rows,
+            total: 2 * rows,
+            since,
+            begins_trail: rules::keeps_audit_trail(clock.rules),
+        }
     }
 }
 
@@ -68,13 +81,18 @@ impl Feed {
             for change in block {
                 let (revision, next) = (change.revision, meta.history.next);
                 if revision != next {
-                    return Err(StoreError::Damaged(format!("found change {revision}, expected {next}")));
+                    return Err(StoreError::Damaged(format!(
+                        "found change {revision}, expected {next}"
+                    )));
                 }
-                for_each_index_hash(change, &mut self.text, |hash| self.index_pairs.push((hash, revision)));
+                for_each_index_hash(change, &mut self.text, |hash| {
+                    self.index_pairs.push((hash, revision))
+                });
                 meta.history.next += 1;
             }
             self.buffer.clear();
-            codec::encode_into(Kind::Changes, block, &mut self.buffer).map_err(value_error(&first))?;
+            codec::encode_into(Kind::Changes, block, &mut self.buffer)
+                .map_err(value_error(&first))?;
             staged.put_new(&changes_key(first), &self.buffer);
         }
         Ok(())
@@ -109,7 +127,10 @@ impl Feed {
             } else {
                 lost += u64::from(change.at >= bounds.since);
             }
-            let (begin, end) = (self.oldest[0].revision, self.oldest[self.oldest.len() - 1].revision);
+            let (begin, end) = (
+                self.oldest[0].revision,
+                self.oldest[self.oldest.len() - 1].revision,
+            );
             meta.history.first += 1;
             if first == end {
                 staged.remove(&changes_key(begin))?;
@@ -119,7 +140,8 @@ impl Feed {
         // Records that the trail has just received are trimmed by the next entry, or each write to a full history would
         // cost two.
         let dropped = meta.history.first - kept_from;
-        self.has_trim_backlog |= dropped == budget || (dropped > 0 && steps == 0) || meta.history.count() > bounds.rows;
+        self.has_trim_backlog |=
+            dropped == budget || (dropped > 0 && steps == 0) || meta.history.count() > bounds.rows;
         trail.stage(staged)?;
         Ok(lost)
     }
@@ -130,7 +152,8 @@ impl Feed {
         if nth(&self.oldest).is_none() {
             self.oldest = disk.read_change_block(first)?;
         }
-        let nth = nth(&self.oldest).ok_or_else(|| StoreError::Damaged(format!("change {first} is missing")))?;
+        let nth = nth(&self.oldest)
+            .ok_or_else(|| StoreError::Damaged(format!("change {first} is missing")))?;
         Ok(&self.oldest[nth])
     }
 }

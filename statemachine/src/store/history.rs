@@ -21,8 +21,17 @@ use crate::{Change, Millis, Revision, Tables};
 /// entries may have to wait.
 const ROWS_AT_A_TIME: usize = 256;
 
-fn read_changes(disk: &Disk, kept: Extent, after: Revision, limit: usize) -> Result<Vec<Change>, StoreError> {
-    let too_old = || StoreError::TooOld { after, oldest: kept.first, newest: kept.last() };
+fn read_changes(
+    disk: &Disk,
+    kept: Extent,
+    after: Revision,
+    limit: usize,
+) -> Result<Vec<Change>, StoreError> {
+    let too_old = || StoreError::TooOld {
+        after,
+        oldest: kept.first,
+        newest: kept.last(),
+    };
     if after >= kept.last() {
         return Ok(Vec::new());
     }
@@ -35,7 +44,9 @@ fn read_changes(disk: &Disk, kept: Extent, after: Revision, limit: usize) -> Res
         let block = disk.read_change_block(next)?;
         let from = block.iter().position(|change| change.revision == next);
         // It was dropped from the history after `kept` was read.
-        let Some(from) = from else { return Err(too_old()) };
+        let Some(from) = from else {
+            return Err(too_old());
+        };
         let left = limit - found.len();
         found.extend(block.into_iter().skip(from).take(left));
         next = found.last().map_or(next, |change: &Change| change.revision) + 1;
@@ -59,7 +70,12 @@ pub struct Search {
 impl Search {
     /// A page of the whole history.
     pub fn page(before: Option<Revision>, limit: usize) -> Search {
-        Search { before, limit, at: None, is_recent: false }
+        Search {
+            before,
+            limit,
+            at: None,
+            is_recent: false,
+        }
     }
 
     fn matches_interval(&self, from: &Edge, to: Option<&Edge>) -> bool {
@@ -87,7 +103,8 @@ impl IntervalBuilder {
         if !record.begins {
             // The later interval began after this end, so it cannot include an earlier time.
             let may_include = self.search.at.is_none_or(|at| record.edge.at <= at);
-            self.orphans.extend(self.open.insert(slot, record).filter(|_| may_include));
+            self.orphans
+                .extend(self.open.insert(slot, record).filter(|_| may_include));
             return;
         }
         let to = self.open.remove(&slot).map(|end| end.edge);
@@ -95,7 +112,11 @@ impl IntervalBuilder {
             self.unended.insert(slot);
         }
         if !self.is_full() && self.search.matches_interval(&record.edge, to.as_ref()) {
-            self.found.push(Interval { subject: record.subject, from: Some(record.edge), to });
+            self.found.push(Interval {
+                subject: record.subject,
+                from: Some(record.edge),
+                to,
+            });
         }
     }
 
@@ -104,15 +125,21 @@ impl IntervalBuilder {
     }
 
     fn finish(mut self) -> Vec<Interval> {
-        self.found.sort_by_key(|interval| Reverse(interval.from.as_ref().map(|edge| edge.revision)));
+        self.found
+            .sort_by_key(|interval| Reverse(interval.from.as_ref().map(|edge| edge.revision)));
         if self.is_full() {
             self.found.truncate(self.search.limit);
             return self.found;
         }
         self.orphans.extend(self.open.into_values());
-        self.orphans.retain(|end| self.search.at.is_none_or(|at| at < end.edge.at));
+        self.orphans
+            .retain(|end| self.search.at.is_none_or(|at| at < end.edge.at));
         self.orphans.sort_by_key(|end| Reverse(end.edge.revision));
-        let interval = |end: Record| Interval { subject: end.subject, from: None, to: Some(end.edge) };
+        let interval = |end: Record| Interval {
+            subject: end.subject,
+            from: None,
+            to: Some(end.edge),
+        };
         self.found.extend(self.orphans.into_iter().map(interval));
         self.found
     }
@@ -152,24 +179,43 @@ impl Store {
     }
 
     /// The intervals of an address or an owner, the latest first, and last those whose beginning is not known.
-    pub fn intervals(&self, search_key: SearchKey<'_>, search: Search) -> Result<Vec<Interval>, StoreError> {
+    pub fn intervals(
+        &self,
+        search_key: SearchKey<'_>,
+        search: Search,
+    ) -> Result<Vec<Interval>, StoreError> {
         // The page before ended among those without a beginning.
         if search.before == Some(0) {
             return Ok(Vec::new());
         }
         let (found, open, orphans, unended) = Default::default();
-        let mut pairing = IntervalBuilder { search, found, open, orphans, unended };
+        let mut pairing = IntervalBuilder {
+            search,
+            found,
+            open,
+            orphans,
+            unended,
+        };
         let disk = self.disk.read();
         let (mut block, mut reached) = (Vec::<Change>::new(), self.history_extent().next);
-        for revision in self.find_indexed_revisions(&disk, search_key.hash())?.into_iter().rev() {
+        for revision in self
+            .find_indexed_revisions(&disk, search_key.hash())?
+            .into_iter()
+            .rev()
+        {
             if pairing.is_full() {
                 return Ok(pairing.found);
             }
-            if block.first().is_none_or(|change| change.revision > revision) {
+            if block
+                .first()
+                .is_none_or(|change| change.revision > revision)
+            {
                 block = disk.read_change_block(revision)?;
             }
             // If this change has left the feed meanwhile, so have all before it.
-            let Some(change) = block.iter().find(|change| change.revision == revision) else { break };
+            let Some(change) = block.iter().find(|change| change.revision == revision) else {
+                break;
+            };
             Record::from_change(change)
                 .rev()
                 .filter(|record| search_key.matches_subject(&record.subject))
@@ -186,16 +232,35 @@ impl Store {
 
     /// The addresses that an owner gave up in its last `limit` changes of the feed, latest first, each with its pool and
     /// the holder that it had. Unlike [`Store::history_of_owner`], this reads neither the audit trail nor any row.
-    pub fn recent_releases(&self, owner: &str, limit: usize) -> Result<Vec<(IpAddr, PoolId, Holder)>, StoreError> {
+    pub fn recent_releases(
+        &self,
+        owner: &str,
+        limit: usize,
+    ) -> Result<Vec<(IpAddr, PoolId, Holder)>, StoreError> {
         let search_key = SearchKey::Owner(owner);
         let disk = self.disk.read();
 
         let mut released = Vec::new();
-        for revision in self.find_indexed_revisions(&disk, search_key.hash())?.into_iter().rev().take(limit) {
+        for revision in self
+            .find_indexed_revisions(&disk, search_key.hash())?
+            .into_iter()
+            .rev()
+            .take(limit)
+        {
             let block = disk.read_change_block(revision)?;
-            let records = block.iter().filter(|change| change.revision == revision).flat_map(Record::from_change);
-            for record in records.filter(|record| !record.begins && search_key.matches_subject(&record.subject)) {
-                if let Subject::Held { address, pool, holder } = record.subject {
+            let records = block
+                .iter()
+                .filter(|change| change.revision == revision)
+                .flat_map(Record::from_change);
+            for record in records
+                .filter(|record| !record.begins && search_key.matches_subject(&record.subject))
+            {
+                if let Subject::Held {
+                    address,
+                    pool,
+                    holder,
+                } = record.subject
+                {
                     released.push((address, pool, holder));
                 }
             }
@@ -207,8 +272,13 @@ impl Store {
     fn find_indexed_revisions(&self, disk: &Disk, hash: u32) -> Result<Vec<Revision>, StoreError> {
         // The tail comes before the stored runs. So a pair that moves from here to there meanwhile is found twice, not
         // missed.
-        let mut revisions: Vec<Revision> =
-            self.tail.read().iter().filter(|found| found.0 == hash).map(|found| found.1).collect();
+        let mut revisions: Vec<Revision> = self
+            .tail
+            .read()
+            .iter()
+            .filter(|found| found.0 == hash)
+            .map(|found| found.1)
+            .collect();
         let first = self.history_extent().first;
         index::find_revisions(disk, hash, first, &mut revisions)?;
         revisions.retain(|revision| *revision >= first);
@@ -218,7 +288,11 @@ impl Store {
     }
 
     /// Adds the open intervals whose beginning was trimmed, which only the rows record.
-    fn add_open_intervals_from_rows(&self, search_key: SearchKey<'_>, pairing: &mut IntervalBuilder) {
+    fn add_open_intervals_from_rows(
+        &self,
+        search_key: SearchKey<'_>,
+        pairing: &mut IntervalBuilder,
+    ) {
         let oldest = self.history_extent().first;
         if oldest == 1 {
             return;
@@ -229,13 +303,21 @@ impl Store {
                 && search_key.matches_subject(&subject)
                 && pairing.search.matches_interval(&from, None);
             if is_wanted && !pairing.unended.contains(&subject.slot()) {
-                pairing.found.push(Interval { subject, from: Some(from), to: None });
+                pairing.found.push(Interval {
+                    subject,
+                    from: Some(from),
+                    to: None,
+                });
             }
         };
         if let SearchKey::Address(address) = &search_key {
             self.read(|ledger| {
                 let tables = ledger.tables();
-                tables.grants().get(address).into_iter().for_each(|row| add(held_subject(*address, &row), row.stamp));
+                tables
+                    .grants()
+                    .get(address)
+                    .into_iter()
+                    .for_each(|row| add(held_subject(*address, &row), row.stamp));
                 tables
                     .placements()
                     .get(address)
@@ -247,21 +329,40 @@ impl Store {
             });
             return;
         }
-        self.scan_table(Tables::grants, |address, row| add(held_subject(*address, row), row.stamp));
-        self.scan_table(Tables::placements, |address, row| add(hosted_subject(*address, row), row.stamp));
-        self.scan_table(Tables::attachments, |id, row| for_each_attached_subject(id, row, &mut add));
+        self.scan_table(Tables::grants, |address, row| {
+            add(held_subject(*address, row), row.stamp)
+        });
+        self.scan_table(Tables::placements, |address, row| {
+            add(hosted_subject(*address, row), row.stamp)
+        });
+        self.scan_table(Tables::attachments, |id, row| {
+            for_each_attached_subject(id, row, &mut add)
+        });
         self.scan_table(Tables::ordinals, |(id, ordinal), row| {
             if let Some(bound) = &row.pod {
-                add(Subject::Bound { id: id.clone(), ordinal: *ordinal, pod: bound.pod.clone() }, row.stamp);
+                add(
+                    Subject::Bound {
+                        id: id.clone(),
+                        ordinal: *ordinal,
+                        pod: bound.pod.clone(),
+                    },
+                    row.stamp,
+                );
             }
         });
     }
 
     /// Reads all rows of a table, some at a time, so that entries need not wait until all are read.
-    fn scan_table<K: Clone, R, T: Table<K, R>>(&self, table: impl Fn(&Tables) -> &T, mut each: impl FnMut(&K, &R)) {
+    fn scan_table<K: Clone, R, T: Table<K, R>>(
+        &self,
+        table: impl Fn(&Tables) -> &T,
+        mut each: impl FnMut(&K, &R),
+    ) {
         let mut after = Bound::Unbounded;
         while let Some(last) = self.read(|ledger| {
-            let rows = table(ledger.tables()).iter_from(after.clone()).take(ROWS_AT_A_TIME);
+            let rows = table(ledger.tables())
+                .iter_from(after.clone())
+                .take(ROWS_AT_A_TIME);
             rows.map(|(key, row)| {
                 each(&key, &row);
                 key
@@ -274,18 +375,40 @@ impl Store {
 }
 
 fn held_subject(address: IpAddr, row: &GrantRow) -> Subject {
-    Subject::Held { address, pool: row.pool.clone(), holder: row.holder.clone() }
+    Subject::Held {
+        address,
+        pool: row.pool.clone(),
+        holder: row.holder.clone(),
+    }
 }
 
 fn hosted_subject(address: IpAddr, row: &PlacementRow) -> Subject {
-    Subject::Carried { address, egress: row.egress.clone(), node: row.node.clone() }
+    Subject::Carried {
+        address,
+        egress: row.egress.clone(),
+        node: row.node.clone(),
+    }
 }
 
 /// Calls `each` for every address of an attachment. The row has the stamp of the last one, and the changes of the
 /// others came right before it: R21.16.
-fn for_each_attached_subject(id: &AttachmentId, row: &AttachmentRow, each: &mut impl FnMut(Subject, Stamp)) {
+fn for_each_attached_subject(
+    id: &AttachmentId,
+    row: &AttachmentRow,
+    each: &mut impl FnMut(Subject, Stamp),
+) {
     for (earlier, it) in (0..).zip(row.addresses.iter().rev()) {
-        let stamp = Stamp { revision: row.stamp.revision.saturating_sub(earlier), ..row.stamp };
-        each(Subject::Attached { address: it.address, id: id.clone(), pod: row.pod.clone() }, stamp);
+        let stamp = Stamp {
+            revision: row.stamp.revision.saturating_sub(earlier),
+            ..row.stamp
+        };
+        each(
+            Subject::Attached {
+                address: it.address,
+                id: id.clone(),
+                pod: row.pod.clone(),
+            },
+            stamp,
+        );
     }
 }

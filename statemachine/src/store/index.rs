@@ -50,12 +50,16 @@ impl Run {
     /// The run of this level that covers a revision. `None` if there is no such level.
     fn covering(level: u8, revision: Revision) -> Option<Run> {
         let span = changes_per_run(level)?;
-        Some(Run { level, begin: (revision - 1) / span * span + 1 })
+        Some(Run {
+            level,
+            begin: (revision - 1) / span * span + 1,
+        })
     }
 
     /// One more than the last revision covered.
     fn end(self) -> Revision {
-        self.begin.saturating_add(changes_per_run(self.level).unwrap_or(u64::MAX))
+        self.begin
+            .saturating_add(changes_per_run(self.level).unwrap_or(u64::MAX))
     }
 
     /// Whether the run covers a change.
@@ -72,7 +76,10 @@ impl Run {
     fn children(self) -> impl Iterator<Item = Run> {
         let level = self.level - 1;
         let span = changes_per_run(level).unwrap_or(u64::MAX);
-        (0..FAN_IN).map(move |nth| Run { level, begin: self.begin + nth * span })
+        (0..FAN_IN).map(move |nth| Run {
+            level,
+            begin: self.begin + nth * span,
+        })
     }
 
     /// The key of the piece whose first pair is this one.
@@ -112,19 +119,33 @@ pub(crate) fn decode_piece_key(key: &[u8]) -> Result<(Run, IndexPair), StoreErro
         let (begin, rest) = rest.split_first_chunk()?;
         let (hash, revision) = rest.split_first_chunk()?;
         let begin = Revision::from_be_bytes(*begin);
-        let run = Run::covering(level, begin.max(1)).filter(|run| tag == INDEX && run.begin == begin)?;
-        Some((run, (u32::from_be_bytes(*hash), Revision::from_be_bytes(*revision.try_into().ok().as_ref()?))))
+        let run =
+            Run::covering(level, begin.max(1)).filter(|run| tag == INDEX && run.begin == begin)?;
+        Some((
+            run,
+            (
+                u32::from_be_bytes(*hash),
+                Revision::from_be_bytes(*revision.try_into().ok().as_ref()?),
+            ),
+        ))
     };
     decoded().ok_or_else(|| StoreError::Damaged(format!("{} is not an index key", key_text(key))))
 }
 
 /// The pairs of a piece of a run, at least one.
-pub(crate) fn decode_piece(run: Run, key: &[u8], value: &[u8]) -> Result<Vec<IndexPair>, StoreError> {
+pub(crate) fn decode_piece(
+    run: Run,
+    key: &[u8],
+    value: &[u8],
+) -> Result<Vec<IndexPair>, StoreError> {
     let stored: Vec<(u32, u32)> = decode_value(Kind::Index, key, value)?;
     if stored.is_empty() {
         return Err(StoreError::Damaged(format!("{} is empty", key_text(key))));
     }
-    Ok(stored.into_iter().map(|(hash, nth)| (hash, run.begin.saturating_add(nth.into()))).collect())
+    Ok(stored
+        .into_iter()
+        .map(|(hash, nth)| (hash, run.begin.saturating_add(nth.into())))
+        .collect())
 }
 
 /// Appends the revisions from `first` on that the stored runs have for a hash. They are in no order, and some come
@@ -142,14 +163,23 @@ pub(super) fn find_revisions(
         }
         // Skip runs whose changes are all dropped.
         let oldest = Run::covering(run.level, first.max(1)).map_or(0, |run| run.begin);
-        next = Run { level: run.level, begin: run.end().max(oldest) };
+        next = Run {
+            level: run.level,
+            begin: run.end().max(oldest),
+        };
     }
     Ok(())
 }
 
 /// The first run that is stored from this one on, on its level or a higher one.
 fn first_run(disk: &Disk, from: Run) -> Result<Option<Run>, StoreError> {
-    let Some(item) = disk.tree.range(&from.start_key()[..]..&[INDEX + 1][..])?.next() else { return Ok(None) };
+    let Some(item) = disk
+        .tree
+        .range(&from.start_key()[..]..&[INDEX + 1][..])?
+        .next()
+    else {
+        return Ok(None);
+    };
     decode_piece_key(&item?.0).map(|(run, _)| Some(run))
 }
 
@@ -163,12 +193,19 @@ fn find_in_run(
     let from = run.piece_key((hash, first));
     // The piece before may end with pairs of this hash.
     let before = disk.tree.last_in_range(&run.start_key(), &from)?;
-    let behind = disk.tree.range(from..=run.piece_key((hash, Revision::MAX)))?;
+    let behind = disk
+        .tree
+        .range(from..=run.piece_key((hash, Revision::MAX)))?;
     for item in before.map(Ok).into_iter().chain(behind) {
         let (key, value) = item?;
         let pairs = decode_piece(run, &key, &value)?;
         let from = pairs.partition_point(|found| *found < (hash, first));
-        revisions.extend(pairs[from..].iter().take_while(|found| found.0 == hash).map(|found| found.1));
+        revisions.extend(
+            pairs[from..]
+                .iter()
+                .take_while(|found| found.0 == hash)
+                .map(|found| found.1),
+        );
     }
     Ok(())
 }
@@ -186,7 +223,12 @@ pub(super) fn stage_updates(
     let steps = |from: Revision, to: Revision| to / STEP_CHANGES - from / STEP_CHANGES;
     let due = steps(before.next, meta.history.next) + steps(before.first, meta.history.first);
     if due > 0 {
-        let mut work = Compaction { staged, first: meta.history.first, indexed: meta.indexed, buffer: Vec::new() };
+        let mut work = Compaction {
+            staged,
+            first: meta.history.first,
+            indexed: meta.indexed,
+            buffer: Vec::new(),
+        };
         for level in 0.. {
             if changes_per_run(level).is_none_or(|span| span >= meta.indexed) {
                 break;
@@ -201,8 +243,12 @@ pub(super) fn stage_updates(
     let all = [tail, fresh].concat();
     let mut buffer = Vec::new();
     while meta.history.next - meta.indexed >= RUN_CHANGES {
-        let run = Run { level: 0, begin: meta.indexed };
-        let from = all.partition_point(|(_, revision)| *revision < run.begin.max(meta.history.first));
+        let run = Run {
+            level: 0,
+            begin: meta.indexed,
+        };
+        let from =
+            all.partition_point(|(_, revision)| *revision < run.begin.max(meta.history.first));
         let to = all.partition_point(|(_, revision)| *revision < run.end());
         meta.indexed = run.end();
         let mut pairs = all[from.min(to)..to].to_vec();
@@ -222,7 +268,10 @@ fn put_piece(
 ) -> Result<(), StoreError> {
     let key = run.piece_key(pairs[0]);
     let nth = |revision: Revision| u32::try_from(revision - run.begin).expect("no run covers more");
-    let stored: Vec<(u32, u32)> = pairs.iter().map(|(hash, revision)| (*hash, nth(*revision))).collect();
+    let stored: Vec<(u32, u32)> = pairs
+        .iter()
+        .map(|(hash, revision)| (*hash, nth(*revision)))
+        .collect();
     buffer.clear();
     codec::encode_into(Kind::Index, &stored, buffer).map_err(value_error(&run))?;
     // `put_new` would not do: from the key of a piece a snapshot that is being written cannot tell that the piece is
@@ -243,10 +292,18 @@ struct Compaction<'a, 'b> {
 impl Compaction<'_, '_> {
     /// Removes up to `most` pieces of runs whose changes are all dropped.
     fn drop_pieces(&mut self, level: u8, most: u64) -> Result<(), StoreError> {
-        let Some(oldest) = Run::covering(level, self.first) else { return Ok(()) };
+        let Some(oldest) = Run::covering(level, self.first) else {
+            return Ok(());
+        };
         let start = Run { level, begin: 0 }.start_key();
         let most = usize::try_from(most).unwrap_or(usize::MAX);
-        for item in self.staged.disk.tree.range(start..oldest.start_key())?.take(most) {
+        for item in self
+            .staged
+            .disk
+            .tree
+            .range(start..oldest.start_key())?
+            .take(most)
+        {
             let (key, value) = item?;
             self.staged.put(&key, None, Some(value))?;
         }
@@ -256,11 +313,15 @@ impl Compaction<'_, '_> {
     /// Merges runs of this level, the oldest first, and writes up to `most` pieces. Runs that would be merged into one
     /// with dropped changes stay as they are, since they are soon dropped themselves.
     fn merge(&mut self, level: u8, mut most: u64) -> Result<(), StoreError> {
-        let Some(wider) = changes_per_run(level + 1) else { return Ok(()) };
+        let Some(wider) = changes_per_run(level + 1) else {
+            return Ok(());
+        };
         let mut from = (self.first - 1).next_multiple_of(wider) + 1;
         while most > 0 {
             let run = first_run(self.staged.disk, Run { level, begin: from })?;
-            let Some(target) = run.filter(|run| run.level == level).and_then(Run::parent) else { break };
+            let Some(target) = run.filter(|run| run.level == level).and_then(Run::parent) else {
+                break;
+            };
             if !self.can_merge_into(target)? {
                 break;
             }
@@ -273,7 +334,13 @@ impl Compaction<'_, '_> {
     /// Whether everything that belongs into a run is stored one level below it.
     fn can_merge_into(&self, target: Run) -> Result<bool, StoreError> {
         for level in 0..target.level - 1 {
-            let run = first_run(self.staged.disk, Run { level, begin: target.begin })?;
+            let run = first_run(
+                self.staged.disk,
+                Run {
+                    level,
+                    begin: target.begin,
+                },
+            )?;
             if run.is_some_and(|run| run.level == level && run.begin < target.end()) {
                 return Ok(false);
             }
@@ -284,13 +351,20 @@ impl Compaction<'_, '_> {
     /// Continues a merge until `most` pieces are written or nothing is left. Returns how many were written.
     fn merge_into(&mut self, target: Run, most: u64) -> Result<u64, StoreError> {
         let disk = self.staged.disk;
-        let done = match disk.tree.last_in_range(&target.start_key(), &target.end_key())? {
+        let done = match disk
+            .tree
+            .last_in_range(&target.start_key(), &target.end_key())?
+        {
             Some((key, value)) => decode_piece(target, &key, &value)?.last().copied(),
             None => None,
         };
         let mut sources = Vec::new();
         for run in target.children() {
-            let mut source = MergeInput { run, items: disk.tree.range(run.start_key()..run.end_key())?, piece: None };
+            let mut source = MergeInput {
+                run,
+                items: disk.tree.range(run.start_key()..run.end_key())?,
+                piece: None,
+            };
             source.next_piece(self.staged)?;
             while source.peek().is_some_and(|pair| Some(pair) <= done) {
                 source.next_pair(self.staged)?;
@@ -300,7 +374,10 @@ impl Compaction<'_, '_> {
         let mut written = 0;
         let mut pairs = Vec::with_capacity(PIECE_PAIRS);
         while written < most {
-            let least = sources.iter_mut().filter(|source| source.piece.is_some()).min_by_key(|source| source.peek());
+            let least = sources
+                .iter_mut()
+                .filter(|source| source.piece.is_some())
+                .min_by_key(|source| source.peek());
             if let Some(source) = least {
                 pairs.extend(source.peek());
                 source.next_pair(self.staged)?;
@@ -333,9 +410,15 @@ impl MergeInput<'_> {
 
     /// Goes to the next pair. If the piece has no more, removes it and reads the next one.
     fn next_pair(&mut self, staged: &mut StagedBatch<'_>) -> Result<(), StoreError> {
-        let Some((_, _, pairs, at)) = &mut self.piece else { return Ok(()) };
+        let Some((_, _, pairs, at)) = &mut self.piece else {
+            return Ok(());
+        };
         *at += 1;
-        if *at == pairs.len() { self.next_piece(staged) } else { Ok(()) }
+        if *at == pairs.len() {
+            self.next_piece(staged)
+        } else {
+            Ok(())
+        }
     }
 
     /// Removes the piece that was read last, if there is one, and reads the next.

@@ -80,11 +80,21 @@ pub struct Edge {
 impl Edge {
     pub(super) fn from_change(change: &Change) -> Edge {
         let cause = Some(change.cause.clone());
-        Edge { revision: change.revision, index: change.index, at: change.at, cause }
+        Edge {
+            revision: change.revision,
+            index: change.index,
+            at: change.at,
+            cause,
+        }
     }
 
     pub(super) fn from_stamp(stamp: Stamp) -> Edge {
-        Edge { revision: stamp.revision, index: stamp.index, at: stamp.at, cause: None }
+        Edge {
+            revision: stamp.revision,
+            index: stamp.index,
+            at: stamp.at,
+            cause: None,
+        }
     }
 }
 
@@ -101,9 +111,9 @@ impl Subject {
     /// The address, unless it is about a Pod's binding.
     pub(super) fn address(&self) -> Option<IpAddr> {
         match self {
-            Subject::Held { address, .. } | Subject::Carried { address, .. } | Subject::Attached { address, .. } => {
-                Some(*address)
-            }
+            Subject::Held { address, .. }
+            | Subject::Carried { address, .. }
+            | Subject::Attached { address, .. } => Some(*address),
             Subject::Bound { .. } => None,
         }
     }
@@ -140,16 +150,22 @@ impl SearchKey<'_> {
             (SearchKey::Address(of), _) => subject.address() == Some(*of),
             (SearchKey::Owner(of), Subject::Held { holder, .. }) => *of == owner_text(holder),
             (SearchKey::Owner(of), Subject::Carried { egress, node, .. }) => {
-                of.strip_prefix("egress/").is_some_and(|name| name == &**egress)
+                of.strip_prefix("egress/")
+                    .is_some_and(|name| name == &**egress)
                     || of.strip_prefix("node/").is_some_and(|name| name == &**node)
             }
             (SearchKey::Owner(of), Subject::Bound { id, ordinal, pod }) => {
                 let former = false;
-                *of == owner_text(&Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former })
-                    || *of == pod_text(pod)
+                *of == owner_text(&Holder::Ordinal {
+                    id: id.clone(),
+                    ordinal: *ordinal,
+                    former,
+                }) || *of == pod_text(pod)
             }
             (SearchKey::Owner(of), Subject::Attached { id, pod, .. }) => {
-                of.strip_prefix("node/").is_some_and(|name| name == &*id.node) || *of == pod_text(pod)
+                of.strip_prefix("node/")
+                    .is_some_and(|name| name == &*id.node)
+                    || *of == pod_text(pod)
             }
         }
     }
@@ -162,21 +178,88 @@ fn pod_text(pod: &PodRef) -> String {
 /// The subject of the interval that an event ended, and of the one that it began.
 pub(super) fn ended_and_begun_subjects(event: Event) -> (Option<Subject>, Option<Subject>) {
     match event {
-        Event::Granted { address, pool, holder } => (None, Some(Subject::Held { address, pool, holder })),
-        Event::Transferred { address, pool, from, to } => (
-            Some(Subject::Held { address, pool: pool.clone(), holder: from }),
-            Some(Subject::Held { address, pool, holder: to }),
+        Event::Granted {
+            address,
+            pool,
+            holder,
+        } => (
+            None,
+            Some(Subject::Held {
+                address,
+                pool,
+                holder,
+            }),
         ),
-        Event::Released { address, pool, holder, .. } => (Some(Subject::Held { address, pool, holder }), None),
+        Event::Transferred {
+            address,
+            pool,
+            from,
+            to,
+        } => (
+            Some(Subject::Held {
+                address,
+                pool: pool.clone(),
+                holder: from,
+            }),
+            Some(Subject::Held {
+                address,
+                pool,
+                holder: to,
+            }),
+        ),
+        Event::Released {
+            address,
+            pool,
+            holder,
+            ..
+        } => (
+            Some(Subject::Held {
+                address,
+                pool,
+                holder,
+            }),
+            None,
+        ),
         Event::Bound { id, ordinal, pod } => (None, Some(Subject::Bound { id, ordinal, pod })),
         Event::Unbound { id, ordinal, pod } => (Some(Subject::Bound { id, ordinal, pod }), None),
-        Event::Placed { address, egress, from, to, .. } => (
-            from.map(|node| Subject::Carried { address, egress: egress.clone(), node }),
-            Some(Subject::Carried { address, egress, node: to }),
+        Event::Placed {
+            address,
+            egress,
+            from,
+            to,
+            ..
+        } => (
+            from.map(|node| Subject::Carried {
+                address,
+                egress: egress.clone(),
+                node,
+            }),
+            Some(Subject::Carried {
+                address,
+                egress,
+                node: to,
+            }),
         ),
-        Event::Unplaced { address, egress, from, .. } => (Some(Subject::Carried { address, egress, node: from }), None),
-        Event::Attached { address, id, pod } => (None, Some(Subject::Attached { address, id, pod })),
-        Event::Detached { id, had: Some((address, pod)) } => (Some(Subject::Attached { address, id, pod }), None),
+        Event::Unplaced {
+            address,
+            egress,
+            from,
+            ..
+        } => (
+            Some(Subject::Carried {
+                address,
+                egress,
+                node: from,
+            }),
+            None,
+        ),
+        Event::Attached { address, id, pod } => {
+            (None, Some(Subject::Attached { address, id, pod }))
+        }
+        Event::Detached {
+            id,
+            had: Some((address, pod)),
+        } => (Some(Subject::Attached { address, id, pod }), None),
         _ => (None, None),
     }
 }

@@ -49,7 +49,10 @@ pub(crate) fn changes_key(revision: Revision) -> [u8; 9] {
 /// The revision in the key of a block of changes, or of a part of it. `None` for any other key.
 pub(crate) fn revision_in_key(key: &[u8]) -> Option<Revision> {
     match key.split_first()? {
-        (&CHANGES, rest) => rest.first_chunk::<8>().copied().map(Revision::from_be_bytes),
+        (&CHANGES, rest) => rest
+            .first_chunk::<8>()
+            .copied()
+            .map(Revision::from_be_bytes),
         _ => None,
     }
 }
@@ -81,10 +84,15 @@ mod tests {
     }
 
     fn any_key() -> impl Strategy<Value = Key> {
-        let pool = (prop_oneof![Just(PoolKind::IpPool), Just(PoolKind::ExternalIpPool)], any_name())
+        let pool = (
+            prop_oneof![Just(PoolKind::IpPool), Just(PoolKind::ExternalIpPool)],
+            any_name(),
+        )
             .prop_map(|(kind, name)| PoolId { kind, name })
             .boxed();
-        let set = (any_name(), any_name()).prop_map(|(namespace, name)| StatefulSetId { namespace, name }).boxed();
+        let set = (any_name(), any_name())
+            .prop_map(|(namespace, name)| StatefulSetId { namespace, name })
+            .boxed();
         let address = prop_oneof![
             any::<u32>().prop_map(|n| IpAddr::V4(n.into())),
             any::<u128>().prop_map(|n| IpAddr::V6(n.into()))
@@ -105,8 +113,14 @@ mod tests {
             any_name().prop_map(Key::EgressRest),
             address.clone().prop_map(Key::Lost),
             address.clone().prop_map(Key::Identity),
-            (prop::sample::select(&UserKind::ALL[..]), any_name(), any_name())
-                .prop_map(|(kind, namespace, name)| Key::NamedAddresses(AddressUser::new(kind, namespace, name))),
+            (
+                prop::sample::select(&UserKind::ALL[..]),
+                any_name(),
+                any_name()
+            )
+                .prop_map(|(kind, namespace, name)| Key::NamedAddresses(
+                    AddressUser::new(kind, namespace, name)
+                )),
             address.prop_map(Key::Placement),
             any_name().prop_map(Key::Node),
             Just(Key::Adoption(())),
@@ -117,8 +131,13 @@ mod tests {
             any_name().prop_map(Key::Exclusion),
             any_name().prop_map(Key::NodeAddresses),
             any_name().prop_map(Key::EgressSpread),
-            (any_name(), any_name(), any_name())
-                .prop_map(|(node, container, interface)| Key::Attachment(AttachmentId { node, container, interface })),
+            (any_name(), any_name(), any_name()).prop_map(|(node, container, interface)| {
+                Key::Attachment(AttachmentId {
+                    node,
+                    container,
+                    interface,
+                })
+            }),
         ]
     }
 
@@ -131,7 +150,11 @@ mod tests {
     #[test]
     fn every_row_kind_is_in_the_key_range_loaded_at_startup() {
         for kind in crate::kinds::KINDS {
-            assert!((ROWS..ROWS_END).contains(&(ROW + kind.tag)), "{}", kind.name);
+            assert!(
+                (ROWS..ROWS_END).contains(&(ROW + kind.tag)),
+                "{}",
+                kind.name
+            );
         }
     }
 

@@ -25,8 +25,13 @@ impl KindDigests {
 
     /// The names of the kinds in which two ledgers differ.
     pub fn differing(&self, other: &KindDigests) -> Vec<&'static str> {
-        let differs = |kind: &crate::kinds::KindName| self.0.get(&kind.tag) != other.0.get(&kind.tag);
-        crate::kinds::KINDS.iter().filter(|kind| differs(kind)).map(|kind| kind.name).collect()
+        let differs =
+            |kind: &crate::kinds::KindName| self.0.get(&kind.tag) != other.0.get(&kind.tag);
+        crate::kinds::KINDS
+            .iter()
+            .filter(|kind| differs(kind))
+            .map(|kind| kind.name)
+            .collect()
     }
 
     pub(super) fn add(&mut self, key: &[u8], digest: u128) {

@@ -21,15 +21,23 @@ pub(super) fn check_or_mark_version(database: &Path) -> Result<(), StoreError> {
     let mut newest = None;
     for entry in fs::read_dir(database).map_err(StoreError::io("list", database))? {
         let name = entry.map_err(StoreError::io("list", database))?.file_name();
-        newest = newest.max(name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.parse::<u32>().ok()));
+        newest = newest.max(
+            name.to_str()
+                .and_then(|name| name.strip_prefix(PREFIX)?.parse::<u32>().ok()),
+        );
     }
     match newest {
-        Some(found) if found > CURRENT => Err(StoreError::Layout { found, known: CURRENT }),
+        Some(found) if found > CURRENT => Err(StoreError::Layout {
+            found,
+            known: CURRENT,
+        }),
         Some(_) => Ok(()),
         // A crash may lose this file, which then means the same.
         None => {
             let path = database.join(format!("{PREFIX}{CURRENT}"));
-            File::create(&path).map(drop).map_err(StoreError::io("create", &path))
+            File::create(&path)
+                .map(drop)
+                .map_err(StoreError::io("create", &path))
         }
     }
 }

@@ -26,7 +26,14 @@ pub struct Meta {
 
 impl Meta {
     pub(crate) fn empty() -> Meta {
-        Meta { position: None, digest: 0, rows: 0, history: Extent { first: 1, next: 1 }, indexed: 1, rules: 1 }
+        Meta {
+            position: None,
+            digest: 0,
+            rows: 0,
+            history: Extent { first: 1, next: 1 },
+            indexed: 1,
+            rules: 1,
+        }
     }
 
     /// Refuses a cluster version that this build does not support.
@@ -34,7 +41,10 @@ impl Meta {
         if self.rules <= rules::NEWEST {
             return Ok(());
         }
-        Err(StoreError::Rules { found: self.rules, known: rules::NEWEST })
+        Err(StoreError::Rules {
+            found: self.rules,
+            known: rules::NEWEST,
+        })
     }
 }
 

@@ -32,7 +32,11 @@ pub struct Options {
 impl Default for Options {
     /// 16 MiB of sled's pages, 128 MiB of old values, and no time.
     fn default() -> Options {
-        Options { cache_bytes: 16 << 20, aside_bytes: 128 << 20, now_seconds: 0 }
+        Options {
+            cache_bytes: 16 << 20,
+            aside_bytes: 128 << 20,
+            now_seconds: 0,
+        }
     }
 }
 
@@ -73,7 +77,16 @@ impl Store {
             }
             Err(error) => return Err(error),
         };
-        let (disk, Loaded { ledger, meta, kinds, tail }, trail) = opened;
+        let (
+            disk,
+            Loaded {
+                ledger,
+                meta,
+                kinds,
+                tail,
+            },
+            trail,
+        ) = opened;
         let store = Store {
             dir: dir.to_owned(),
             options,
@@ -103,10 +116,18 @@ impl Store {
         remove_path(&fresh)?;
         let disk = Disk::open(&fresh, self.options.cache_bytes)?;
         snapshot::load_into(path, &disk)?;
-        let Loaded { ledger, meta, kinds, tail } = disk.load()?;
+        let Loaded {
+            ledger,
+            meta,
+            kinds,
+            tail,
+        } = disk.load()?;
         let trail = catch_sled_panic(|| Trail::load(&disk))?;
         if meta != info.meta {
-            return Err(StoreError::Damaged(format!("the snapshot yielded {meta:?}, but declares {:?}", info.meta)));
+            return Err(StoreError::Damaged(format!(
+                "the snapshot yielded {meta:?}, but declares {:?}",
+                info.meta
+            )));
         }
         disk.sync()?;
         set_current(&self.dir, number)?;
@@ -118,7 +139,10 @@ impl Store {
             *self.meta.write() = meta;
             *self.tail.write() = tail;
             *self.trail.write() = trail;
-            (std::mem::replace(&mut *now, disk), std::mem::replace(&mut *rows, ledger))
+            (
+                std::mem::replace(&mut *now, disk),
+                std::mem::replace(&mut *rows, ledger),
+            )
         };
         // Dropping a large ledger takes long, so that happens after all locks are released.
         let path = former.0.path().to_owned();
@@ -143,11 +167,17 @@ impl Store {
 
 fn take_lock(dir: &Path) -> Result<File, StoreError> {
     let path = dir.with_added_extension("lock");
-    let open = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
+    let open = OpenOptions::new()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&path);
     let file = open.map_err(StoreError::io("open", &path))?;
     retry_while_in_use(|| match file.try_lock() {
         Ok(()) => Ok(()),
-        Err(TryLockError::WouldBlock) => Err(StoreError::InUse { dir: dir.to_owned() }),
+        Err(TryLockError::WouldBlock) => Err(StoreError::InUse {
+            dir: dir.to_owned(),
+        }),
         Err(TryLockError::Error(source)) => Err(StoreError::io("lock", &path)(source)),
     })?;
     Ok(file)
@@ -180,18 +210,34 @@ fn read_current(dir: &Path) -> Result<Option<u64>, StoreError> {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let mut items = fs::read_dir(dir).map_err(StoreError::io("list", dir))?;
-            let any = items.any(|item| item.is_ok_and(|item| database_number(&item.path()).is_some()));
-            return if any { Err(StoreError::Damaged(format!("{CURRENT} is missing"))) } else { Ok(None) };
+            let any =
+                items.any(|item| item.is_ok_and(|item| database_number(&item.path()).is_some()));
+            return if any {
+                Err(StoreError::Damaged(format!("{CURRENT} is missing")))
+            } else {
+                Ok(None)
+            };
         }
         Err(error) => return Err(StoreError::io("read", &path)(error)),
     };
-    let number = text.strip_suffix(b"\n").and_then(|line| database_number(Path::new(std::str::from_utf8(line).ok()?)));
+    let number = text
+        .strip_suffix(b"\n")
+        .and_then(|line| database_number(Path::new(std::str::from_utf8(line).ok()?)));
     let names = || String::from_utf8_lossy(&text).trim_end().to_owned();
-    number.map(Some).ok_or_else(|| StoreError::Damaged(format!("{CURRENT} has an invalid database name: {}", names())))
+    number.map(Some).ok_or_else(|| {
+        StoreError::Damaged(format!(
+            "{CURRENT} has an invalid database name: {}",
+            names()
+        ))
+    })
 }
 
 fn database_number(path: &Path) -> Option<u64> {
-    path.file_name()?.to_str()?.strip_prefix("rows-")?.parse().ok()
+    path.file_name()?
+        .to_str()?
+        .strip_prefix("rows-")?
+        .parse()
+        .ok()
 }
 
 fn set_current(dir: &Path, number: u64) -> Result<(), StoreError> {
@@ -207,9 +253,15 @@ fn write_current(dir: &Path, text: &str) -> Result<(), StoreError> {
 }
 
 pub(super) fn remove_path(path: &Path) -> Result<(), StoreError> {
-    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    let removed = if path.is_dir() {
+        fs::remove_dir_all(path)
+    } else {
+        fs::remove_file(path)
+    };
     match removed {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(StoreError::io("remove", path)(error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(StoreError::io("remove", path)(error))
+        }
         _ => Ok(()),
     }
 }
@@ -220,7 +272,10 @@ pub(super) fn is_damage(error: &StoreError) -> bool {
     match error {
         newer if newer.is_newer() => false,
         StoreError::Sled(sled::Error::Io(error)) => {
-            matches!(error.kind(), InvalidData | InvalidInput | Other | UnexpectedEof)
+            matches!(
+                error.kind(),
+                InvalidData | InvalidInput | Other | UnexpectedEof
+            )
         }
         StoreError::Sled(_) | StoreError::Value { .. } | StoreError::Damaged(_) => true,
         _ => false,
@@ -230,14 +285,19 @@ pub(super) fn is_damage(error: &StoreError) -> bool {
 /// Removes the stores that were set aside, but for the newest two, which are kept for an investigation. Each is as
 /// large as the ledger.
 fn prune_quarantined(dir: &Path, newest: &Path) -> Result<(), StoreError> {
-    let (Some(parent), Some(name)) = (newest.parent(), dir.file_name()) else { return Ok(()) };
+    let (Some(parent), Some(name)) = (newest.parent(), dir.file_name()) else {
+        return Ok(());
+    };
     let prefix = format!("{}.bad-", name.to_string_lossy());
     let mut aside = Vec::new();
     for item in fs::read_dir(parent).map_err(StoreError::io("list", parent))? {
         let item = item.map_err(StoreError::io("list", parent))?;
         let made = item.metadata().and_then(|data| data.modified());
         if item.file_name().to_string_lossy().starts_with(&prefix) && item.path() != newest {
-            aside.push((made.map_err(StoreError::io("read", &item.path()))?, item.path()));
+            aside.push((
+                made.map_err(StoreError::io("read", &item.path()))?,
+                item.path(),
+            ));
         }
     }
     aside.sort();
@@ -247,10 +307,17 @@ fn prune_quarantined(dir: &Path, newest: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn quarantine_store(dir: &Path, options: &Options, why: StoreError) -> Result<SetAside, StoreError> {
+fn quarantine_store(
+    dir: &Path,
+    options: &Options,
+    why: StoreError,
+) -> Result<SetAside, StoreError> {
     let word = match &why {
         StoreError::Sled(_) => "unreadable",
-        StoreError::Value { source: crate::codec::CodecError::Version { .. }, .. } => "version",
+        StoreError::Value {
+            source: crate::codec::CodecError::Version { .. },
+            ..
+        } => "version",
         StoreError::Value { .. } => "value",
         _ => "damaged",
     };

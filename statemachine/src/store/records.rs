@@ -11,7 +11,8 @@ pub(super) fn record_bytes((key, value): &Record<'_>) -> usize {
 /// Appends the length of the key, the length of the value (4 bytes each, little-endian), the key and the value.
 pub(super) fn put_record(bytes: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     for length in [key.len(), value.len()] {
-        let length = u32::try_from(length).expect("keys are bounded by requests and values by PART_BYTES");
+        let length =
+            u32::try_from(length).expect("keys are bounded by requests and values by PART_BYTES");
         bytes.extend_from_slice(&length.to_le_bytes());
     }
     bytes.extend_from_slice(key);

@@ -17,7 +17,12 @@ use crate::{Key, Millis, Revision, Row, Tables};
 
 impl Store {
     /// [`Store::write_restored_at`], for a caller without a clock: the gap ends where it begins.
-    pub fn write_restored(&self, path: &Path, position: &[u8], raise: u64) -> Result<SnapshotInfo, StoreError> {
+    pub fn write_restored(
+        &self,
+        path: &Path,
+        position: &[u8],
+        raise: u64,
+    ) -> Result<SnapshotInfo, StoreError> {
         self.write_restored_at(path, position, raise, 0)
     }
 
@@ -39,25 +44,44 @@ impl Store {
         let revision = (before.history.last() + raise).next_multiple_of(RUN_CHANGES);
         let next = revision + 1;
         let (position, history) = (Some(position.to_vec()), Extent { first: next, next });
-        let mut meta = Meta { position, digest: 0, rows: 0, history, indexed: next, rules: before.rules };
+        let mut meta = Meta {
+            position,
+            digest: 0,
+            rows: 0,
+            history,
+            indexed: next,
+            rules: before.rules,
+        };
         let (mut records, mut buffer) = (Vec::new(), Vec::new());
         for (key, row) in self.read(|ledger| restored_rows(ledger.tables(), revision)) {
             let value = row.encode(meta.rules).map_err(value_error(&key))?;
             let mut stored = Vec::new();
             encode_key(&key, &mut stored);
             meta.rows += 1;
-            meta.digest = meta.digest.wrapping_add(row_digest(&stored, &value, &mut buffer));
+            meta.digest = meta
+                .digest
+                .wrapping_add(row_digest(&stored, &value, &mut buffer));
             records.extend(split_into_parts(&stored, &value));
         }
-        let (mut head, from) = (self.history_head()?, self.read(|ledger| ledger.tables().clock().time));
+        let (mut head, from) = (
+            self.history_head()?,
+            self.read(|ledger| ledger.tables().clock().time),
+        );
         // A ledger that never had an entry has no time, and its loss is the beginning of the history.
         if from == 0 {
             (head.revision, head.at) = (next, now);
         } else {
-            head.gaps.push(Gap { from, to: now.max(from), after: before.history.last(), resumes: revision });
+            head.gaps.push(Gap {
+                from,
+                to: now.max(from),
+                after: before.history.last(),
+                resumes: revision,
+            });
         }
         let (head, disk) = (trail::encode(&head)?, self.disk.read());
-        let trail = split_into_parts(&[TRAIL], &head).map(Ok).chain(disk.tree.range([TRAIL_QUEUES]..[ROWS])?);
+        let trail = split_into_parts(&[TRAIL], &head)
+            .map(Ok)
+            .chain(disk.tree.range([TRAIL_QUEUES]..[ROWS])?);
         let info = SnapshotInfo { meta, revision };
         snapshot::write_all(path, &info, trail.chain(records.into_iter().map(Ok)))?;
         Ok(info)
@@ -67,16 +91,38 @@ impl Store {
 /// The rows of a ledger after its restore at `revision`, in the order of their keys. The clock is always among them.
 pub fn restored_rows(tables: &Tables, revision: Revision) -> Vec<(Key, Row)> {
     let restored = |row: Row| match row {
-        Row::Placement(row) => Row::Placement(PlacementRow { stamp: Stamp { revision, ..row.stamp }, ..row }),
+        Row::Placement(row) => Row::Placement(PlacementRow {
+            stamp: Stamp {
+                revision,
+                ..row.stamp
+            },
+            ..row
+        }),
         Row::Adoption(row) => {
             let (conflicts, others) = (Vec::new(), BTreeSet::new());
-            Row::Adoption(AdoptionRow { complete: false, restored: true, conflicts, conflicts_total: 0, others, ..row })
+            Row::Adoption(AdoptionRow {
+                complete: false,
+                restored: true,
+                conflicts,
+                conflicts_total: 0,
+                others,
+                ..row
+            })
         }
         row => row,
     };
-    let clock = Row::Clock(Clock { revision, placements: revision, ..tables.clock() });
-    let others = tables.rows().filter(|(key, _)| *key != Key::Clock(())).map(|(key, row)| (key, restored(row)));
-    std::iter::once((Key::Clock(()), clock)).chain(others).collect()
+    let clock = Row::Clock(Clock {
+        revision,
+        placements: revision,
+        ..tables.clock()
+    });
+    let others = tables
+        .rows()
+        .filter(|(key, _)| *key != Key::Clock(()))
+        .map(|(key, row)| (key, restored(row)));
+    std::iter::once((Key::Clock(()), clock))
+        .chain(others)
+        .collect()
 }
 
 #[cfg(test)]
@@ -89,36 +135,83 @@ mod tests {
     use crate::{Action, Adopt, Command, Entry, Mode, Source};
 
     fn apply(store: &Store, action: Action) {
-        let commands = vec![Command { source: Source::Kubernetes, only_in_term: None, action }];
-        let applied = store.apply(&Entry { index: 1, term: 1, proposed_at: 1, commands }, b"1").expect("it is written");
-        assert!(applied.outcomes.iter().all(Result::is_ok), "{:?}", applied.outcomes);
+        let commands = vec![Command {
+            source: Source::Kubernetes,
+            only_in_term: None,
+            action,
+        }];
+        let applied = store
+            .apply(
+                &Entry {
+                    index: 1,
+                    term: 1,
+                    proposed_at: 1,
+                    commands,
+                },
+                b"1",
+            )
+            .expect("it is written");
+        assert!(
+            applied.outcomes.iter().all(Result::is_ok),
+            "{:?}",
+            applied.outcomes
+        );
     }
 
     fn node(name: &str, labels: usize, ready: bool) -> Action {
-        let labels = (0..labels).map(|label| (format!("label-{label}").into(), "x".repeat(60).into())).collect();
+        let labels = (0..labels)
+            .map(|label| (format!("label-{label}").into(), "x".repeat(60).into()))
+            .collect();
         let (name, uid, kubelet) = (name.into(), "u".into(), Kubelet::Ready);
-        Action::PutNode(PutNode { name, uid, labels, ready, capacity: None, kubelet })
+        Action::PutNode(PutNode {
+            name,
+            uid,
+            labels,
+            ready,
+            capacity: None,
+            kubelet,
+        })
     }
 
     /// R16.36, R16.37
     #[test]
     fn a_restored_store_adopts_again_and_resumes_at_a_higher_revision() {
         let dir = tempfile::tempdir().expect("a directory");
-        let store = Arc::new(Store::open(&dir.path().join("ledger"), Options::default()).expect("it opens").store);
-        apply(&store, Action::Adopt(Adopt::Begin { mode: Mode::Standalone }));
+        let store = Arc::new(
+            Store::open(&dir.path().join("ledger"), Options::default())
+                .expect("it opens")
+                .store,
+        );
+        apply(
+            &store,
+            Action::Adopt(Adopt::Begin {
+                mode: Mode::Standalone,
+            }),
+        );
         apply(&store, Action::Adopt(Adopt::End));
         apply(&store, node("stored-in-parts", 60, true));
         let file = dir.path().join("snapshot");
-        let revision = store.write_restored(&file, b"2", 1_000_000_000).expect("it is written").revision;
+        let revision = store
+            .write_restored(&file, b"2", 1_000_000_000)
+            .expect("it is written")
+            .revision;
         assert!(revision >= 1_000_000_003);
         store.install(&file).expect("it is sound");
-        let adoption = store.read(|ledger| ledger.tables().adoption().cloned()).expect("it was begun");
+        let adoption = store
+            .read(|ledger| ledger.tables().adoption().cloned())
+            .expect("it was begun");
         assert!(adoption.restored && !adoption.complete);
-        assert!(matches!(store.changes(3, 1), Err(StoreError::TooOld { .. })));
+        assert!(matches!(
+            store.changes(3, 1),
+            Err(StoreError::TooOld { .. })
+        ));
         for number in 0..RUN_CHANGES + 300 {
             apply(&store, node("flaps", 0, number % 2 == 0));
         }
-        assert_eq!(store.changes(revision, 1).expect("it is kept")[0].revision, revision + 1);
+        assert_eq!(
+            store.changes(revision, 1).expect("it is kept")[0].revision,
+            revision + 1
+        );
         store.check().expect("it is sound");
     }
 }

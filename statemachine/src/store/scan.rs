@@ -47,7 +47,10 @@ impl SnapshotScan {
     /// Writes a snapshot to `path`. After an error there is no new file of that name, and one that was there before is
     /// unchanged.
     pub fn write_to(mut self, path: &Path) -> Result<SnapshotInfo, StoreError> {
-        let info = SnapshotInfo { meta: self.meta.clone(), revision: self.revision };
+        let info = SnapshotInfo {
+            meta: self.meta.clone(),
+            revision: self.revision,
+        };
         snapshot::write(path, &info, |items| self.read_batch(items))?;
         Ok(info)
     }
@@ -65,14 +68,21 @@ impl SnapshotScan {
             self.is_written = true;
         }
         let from = self.view.lock().next.clone();
-        let stored = disk.tree.range_without_pending(from..).take(STEP_KEYS).collect::<Result<Vec<_>, _>>()?;
+        let stored = disk
+            .tree
+            .range_without_pending(from..)
+            .take(STEP_KEYS)
+            .collect::<Result<Vec<_>, _>>()?;
         self.view.lock().advance(stored, items)
     }
 }
 
 impl Drop for SnapshotScan {
     fn drop(&mut self) {
-        self.store.views.lock().retain(|view| !Arc::ptr_eq(view, &self.view));
+        self.store
+            .views
+            .lock()
+            .retain(|view| !Arc::ptr_eq(view, &self.view));
     }
 }
 
@@ -85,6 +95,12 @@ impl Store {
         let view = Arc::new(Mutex::new(View::new(&meta, self.options.aside_bytes)));
         self.views.lock().push(Arc::clone(&view));
         let revision = meta.history.last();
-        SnapshotScan { store: Arc::clone(self), view, meta, revision, is_written: false }
+        SnapshotScan {
+            store: Arc::clone(self),
+            view,
+            meta,
+            revision,
+            is_written: false,
+        }
     }
 }

@@ -48,7 +48,11 @@ impl Store {
             writer.kinds.clone()
         };
         let kinds = find_corrupt_kinds(copy, &written)?;
-        if kinds.is_empty() { Ok(()) } else { Err(StoreError::Rotten { kinds }) }
+        if kinds.is_empty() {
+            Ok(())
+        } else {
+            Err(StoreError::Rotten { kinds })
+        }
     }
 
     /// Copies the files without blocking entries. Returns whether the copy is valid and has all earlier writes.
@@ -73,7 +77,11 @@ impl Store {
 /// The kinds of rows in a database that are not as they were written, or are damaged. All, if it is too damaged to open.
 fn find_corrupt_kinds(path: &Path, written: &KindDigests) -> Result<Vec<&'static str>, StoreError> {
     let Some(disk) = none_if_damaged(Disk::open(path, CACHE_BYTES))? else {
-        return Ok(KINDS.iter().map(|kind| kind.name).chain([HISTORY]).collect());
+        return Ok(KINDS
+            .iter()
+            .map(|kind| kind.name)
+            .chain([HISTORY])
+            .collect());
     };
     let mut kinds = Vec::new();
     for kind in KINDS {
@@ -115,7 +123,9 @@ pub(super) fn copy_files(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::create_dir_all(to).map_err(StoreError::io("create", to))?;
     for item in fs::read_dir(from).map_err(StoreError::io("list", from))? {
         let path = item.map_err(StoreError::io("list", from))?.path();
-        let Some(name) = path.file_name() else { continue };
+        let Some(name) = path.file_name() else {
+            continue;
+        };
         if path.is_dir() {
             copy_files(&path, &to.join(name))?;
         } else {

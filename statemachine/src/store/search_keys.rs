@@ -39,7 +39,10 @@ fn push_pod(pod: &PodRef, text: &mut String) {
 
 fn push_ordinal(id: &StatefulSetId, ordinal: u32, text: &mut String) {
     // Without the network, so that one search finds all networks of an ordinal, also those that it has left.
-    push_strs(text, &["statefulset/", &id.namespace, "/", id.set_name(), "/"]);
+    push_strs(
+        text,
+        &["statefulset/", &id.namespace, "/", id.set_name(), "/"],
+    );
     write!(text, "{ordinal}").expect("writing to a String cannot fail");
 }
 
@@ -90,7 +93,9 @@ fn for_each_owner(event: &Event, text: &mut String, mut each: impl FnMut(&str)) 
         each(text);
     };
     match event {
-        Event::Granted { holder, .. } | Event::Released { holder, .. } => one(&|text| push_holder(holder, text)),
+        Event::Granted { holder, .. } | Event::Released { holder, .. } => {
+            one(&|text| push_holder(holder, text))
+        }
         Event::Conflict(conflict) => one(&|text| push_holder(&conflict.claimed_by, text)),
         Event::Transferred { from, to, .. } => {
             one(&|text| push_holder(from, text));
@@ -98,11 +103,15 @@ fn for_each_owner(event: &Event, text: &mut String, mut each: impl FnMut(&str)) 
         }
         Event::Bound { id, ordinal, pod }
         | Event::Unbound { id, ordinal, pod }
-        | Event::Running { id, ordinal, pod, .. } => {
+        | Event::Running {
+            id, ordinal, pod, ..
+        } => {
             one(&|text| push_ordinal(id, *ordinal, text));
             one(&|text| push_pod(pod, text));
         }
-        Event::Placed { egress, from, to, .. } => {
+        Event::Placed {
+            egress, from, to, ..
+        } => {
             one(&|text| push_strs(text, &["egress/", egress]));
             if let Some(from) = from {
                 one(&|text| push_strs(text, &["node/", from]));
@@ -114,7 +123,11 @@ fn for_each_owner(event: &Event, text: &mut String, mut each: impl FnMut(&str)) 
             one(&|text| push_strs(text, &["node/", from]));
         }
         Event::Declined { pod, .. } => one(&|text| push_pod(pod, text)),
-        Event::Attached { id, pod, .. } | Event::Detached { id, had: Some((_, pod)) } => {
+        Event::Attached { id, pod, .. }
+        | Event::Detached {
+            id,
+            had: Some((_, pod)),
+        } => {
             one(&|text| push_pod(pod, text));
             one(&|text| push_strs(text, &["node/", &id.node]));
         }
@@ -131,7 +144,10 @@ fn address_of(event: &Event) -> Option<IpAddr> {
         | Event::Unplaced { address, .. }
         | Event::Attached { address, .. }
         | Event::Declined { address, .. }
-        | Event::Detached { had: Some((address, _)), .. }
+        | Event::Detached {
+            had: Some((address, _)),
+            ..
+        }
         | Event::Conflict(Conflict { address, .. }) => Some(*address),
         _ => None,
     }

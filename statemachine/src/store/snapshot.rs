@@ -70,7 +70,10 @@ pub(super) fn write(
     let fresh = path.with_added_extension("new");
     let written = write_file(&fresh, info, next).and_then(|()| {
         fs::rename(&fresh, path).map_err(StoreError::io("rename", &fresh))?;
-        match path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+        match path
+            .parent()
+            .filter(|parent| !parent.as_os_str().is_empty())
+        {
             Some(parent) => sync_path(parent),
             None => sync_path(Path::new(".")),
         }
@@ -152,10 +155,18 @@ pub fn verify_checksums(path: &Path) -> Result<Option<SnapshotInfo>, StoreError>
 /// Puts all records of a file into an empty database.
 pub(super) fn load_into(path: &Path, disk: &Disk) -> Result<(), StoreError> {
     let info = read(path, |records| {
-        disk.tree.write(records.iter().map(|(key, value)| (IVec::from(*key), Some(IVec::from(*value)))).collect())
+        disk.tree.write(
+            records
+                .iter()
+                .map(|(key, value)| (IVec::from(*key), Some(IVec::from(*value))))
+                .collect(),
+        )
     })?;
     let meta = codec::encode(Kind::Meta, &info.meta);
-    let meta = meta.map_err(|source| StoreError::Value { key: "the store's metadata".to_owned(), source })?;
+    let meta = meta.map_err(|source| StoreError::Value {
+        key: "the store's metadata".to_owned(),
+        source,
+    })?;
     disk.tree.write([(META.into(), Some(meta.into()))].into())
 }
 
@@ -198,16 +209,27 @@ impl BlockWriter {
     fn create(path: &Path) -> Result<BlockWriter, StoreError> {
         let file = File::create(path).map_err(StoreError::io("create", path))?;
         let file = BufWriter::with_capacity(4 * BLOCK_BYTES, file);
-        let mut writer = BlockWriter { file, path: path.to_owned(), hasher: Xxh3::new(), unsynced: 0 };
+        let mut writer = BlockWriter {
+            file,
+            path: path.to_owned(),
+            hasher: Xxh3::new(),
+            unsynced: 0,
+        };
         writer.write_bytes(MAGIC)?;
         Ok(writer)
     }
 
     fn write_bytes(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.hasher.update(bytes);
-        self.file.write_all(bytes).map_err(StoreError::io("write", &self.path))?;
+        self.file
+            .write_all(bytes)
+            .map_err(StoreError::io("write", &self.path))?;
         self.unsynced += bytes.len();
-        if self.unsynced >= SYNC_BYTES { self.sync() } else { Ok(()) }
+        if self.unsynced >= SYNC_BYTES {
+            self.sync()
+        } else {
+            Ok(())
+        }
     }
 
     fn write_block(&mut self, tag: u8, payload: &[u8]) -> Result<(), StoreError> {
@@ -216,16 +238,29 @@ impl BlockWriter {
         self.write_bytes(payload)
     }
 
-    fn write_value<T: Serialize>(&mut self, tag: u8, kind: Kind, value: &T) -> Result<(), StoreError> {
+    fn write_value<T: Serialize>(
+        &mut self,
+        tag: u8,
+        kind: Kind,
+        value: &T,
+    ) -> Result<(), StoreError> {
         let bytes = codec::encode(kind, value);
-        let bytes = bytes.map_err(|source| StoreError::Value { key: "a snapshot block".to_owned(), source })?;
+        let bytes = bytes.map_err(|source| StoreError::Value {
+            key: "a snapshot block".to_owned(),
+            source,
+        })?;
         self.write_block(tag, &bytes)
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
         self.unsynced = 0;
-        self.file.flush().map_err(StoreError::io("write", &self.path))?;
-        self.file.get_ref().sync_all().map_err(StoreError::io("sync", &self.path))
+        self.file
+            .flush()
+            .map_err(StoreError::io("write", &self.path))?;
+        self.file
+            .get_ref()
+            .sync_all()
+            .map_err(StoreError::io("sync", &self.path))
     }
 }
 
@@ -256,7 +291,9 @@ impl Input {
         match self {
             Input::File(file) => {
                 let mut bytes = Vec::with_capacity(length.min(2 * BLOCK_BYTES));
-                file.take(length as u64).read_to_end(&mut bytes).map_err(StoreError::io("read", path))?;
+                file.take(length as u64)
+                    .read_to_end(&mut bytes)
+                    .map_err(StoreError::io("read", path))?;
                 Ok(bytes)
             }
             Input::Envelope { outer, unread } => {
@@ -290,11 +327,20 @@ impl BlockReader {
     /// Opens a snapshot, or the one in an envelope. Returns the payload of its header too.
     fn open(path: &Path) -> Result<(BlockReader, Vec<u8>), StoreError> {
         let file = File::open(path).map_err(StoreError::io("open", path))?;
-        let (reader, header) = BlockReader::begin(Input::File(BufReader::with_capacity(4 * BLOCK_BYTES, file)), path)?;
+        let (reader, header) = BlockReader::begin(
+            Input::File(BufReader::with_capacity(4 * BLOCK_BYTES, file)),
+            path,
+        )?;
 
         let info = codec::decode::<SnapshotInfo>(Kind::SnapshotHeader, &header);
         if info.is_ok_and(|info| info.meta.rules == ENVELOPE_VERSION) {
-            return BlockReader::begin(Input::Envelope { outer: Box::new(reader), unread: Vec::new() }, path);
+            return BlockReader::begin(
+                Input::Envelope {
+                    outer: Box::new(reader),
+                    unread: Vec::new(),
+                },
+                path,
+            );
         }
         Ok((reader, header))
     }
@@ -302,10 +348,19 @@ impl BlockReader {
     /// Reads the magic string and the header's block.
     fn begin(input: Input, path: &Path) -> Result<(BlockReader, Vec<u8>), StoreError> {
         let path = path.to_owned();
-        let mut reader =
-            BlockReader { input, path, hasher: Xxh3::new(), at: 0, end: 0, records: 0, is_past_trailer: false };
+        let mut reader = BlockReader {
+            input,
+            path,
+            hasher: Xxh3::new(),
+            at: 0,
+            end: 0,
+            records: 0,
+            is_past_trailer: false,
+        };
         if reader.read_bytes(MAGIC.len())? != MAGIC {
-            return Err(reader.corruption_error("not a snapshot; if it is compressed, decompress it first"));
+            return Err(
+                reader.corruption_error("not a snapshot; if it is compressed, decompress it first")
+            );
         }
 
         let (HEADER, header) = reader.read_block()? else {
@@ -315,7 +370,11 @@ impl BlockReader {
     }
 
     fn corruption_error(&self, why: &str) -> StoreError {
-        StoreError::Snapshot { path: self.path.clone(), at: self.at, why: why.to_owned() }
+        StoreError::Snapshot {
+            path: self.path.clone(),
+            at: self.at,
+            why: why.to_owned(),
+        }
     }
 
     fn read_bytes(&mut self, length: usize) -> Result<Vec<u8>, StoreError> {
@@ -369,14 +428,22 @@ impl BlockReader {
 
     /// Splits a block into its records, and counts them.
     fn split_records<'a>(&mut self, payload: &'a [u8]) -> Result<Vec<Record<'a>>, StoreError> {
-        let records = take_records(payload).ok_or_else(|| self.corruption_error("malformed records in a block"))?;
+        let records = take_records(payload)
+            .ok_or_else(|| self.corruption_error("malformed records in a block"))?;
         self.records += records.len() as u64;
         Ok(records)
     }
 
-    fn decode_value<T: serde::de::DeserializeOwned>(&self, kind: Kind, payload: &[u8]) -> Result<T, StoreError> {
+    fn decode_value<T: serde::de::DeserializeOwned>(
+        &self,
+        kind: Kind,
+        payload: &[u8],
+    ) -> Result<T, StoreError> {
         codec::decode(kind, payload).map_err(|error| match error {
-            newer if newer.is_newer() => StoreError::Value { key: "a snapshot block".to_owned(), source: newer },
+            newer if newer.is_newer() => StoreError::Value {
+                key: "a snapshot block".to_owned(),
+                source: newer,
+            },
             error => self.corruption_error(&error.to_string()),
         })
     }

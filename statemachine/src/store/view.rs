@@ -54,7 +54,10 @@ impl View {
             return;
         }
         for (key, value) in old {
-            if key[..] >= self.next[..] && !self.is_newer_change(key) && !self.saved_values.contains_key(key) {
+            if key[..] >= self.next[..]
+                && !self.is_newer_change(key)
+                && !self.saved_values.contains_key(key)
+            {
                 self.bytes += entry_bytes(key, value.as_ref());
                 self.saved_values.insert(key.clone(), value.clone());
             }
@@ -79,16 +82,25 @@ impl View {
 
     /// Appends the next keys and values to `items`, ascending. `stored` has the first that sled had from `next` on, at
     /// any time since the reader began. Returns `false` after the last.
-    pub(super) fn advance(&mut self, stored: Vec<Item>, items: &mut Vec<Item>) -> Result<bool, StoreError> {
+    pub(super) fn advance(
+        &mut self,
+        stored: Vec<Item>,
+        items: &mut Vec<Item>,
+    ) -> Result<bool, StoreError> {
         if self.replaced {
             return Err(StoreError::SnapshotReplaced);
         }
         if self.bytes > self.allowed {
-            return Err(StoreError::SnapshotOverrun { bytes: self.bytes, allowed: self.allowed });
+            return Err(StoreError::SnapshotOverrun {
+                bytes: self.bytes,
+                allowed: self.allowed,
+            });
         }
         let last = stored.last().map(|(key, _)| key.clone());
-        let mut found: BTreeMap<IVec, IVec> =
-            stored.into_iter().filter(|(key, _)| !self.is_newer_change(key)).collect();
+        let mut found: BTreeMap<IVec, IVec> = stored
+            .into_iter()
+            .filter(|(key, _)| !self.is_newer_change(key))
+            .collect();
         let mut behind = std::mem::take(&mut self.saved_values);
         if let Some(last) = &last {
             self.next = [&last[..], &[0]].concat();

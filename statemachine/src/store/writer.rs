@@ -35,7 +35,10 @@ struct EncodedRow {
 
 impl Writer {
     pub(super) fn new(kinds: KindDigests) -> Writer {
-        Writer { kinds, ..Writer::default() }
+        Writer {
+            kinds,
+            ..Writer::default()
+        }
     }
 
     /// Notes that a write begins, unless one before did not end.
@@ -57,27 +60,51 @@ impl Writer {
     }
 
     /// Encodes the rows that the entry touched, as they are now.
-    pub(super) fn encode_rows(&mut self, ledger: &Ledger, applied: &Applied) -> Result<(), StoreError> {
+    pub(super) fn encode_rows(
+        &mut self,
+        ledger: &Ledger,
+        applied: &Applied,
+    ) -> Result<(), StoreError> {
         self.bytes.clear();
         self.rows.clear();
         for key in &applied.touched {
             encode_key(key, &mut self.bytes);
             let key_end = self.bytes.len();
-            let there = ledger.tables().encode_row(key, &mut self.bytes).map_err(value_error(key))?;
+            let there = ledger
+                .tables()
+                .encode_row(key, &mut self.bytes)
+                .map_err(value_error(key))?;
             let value_end = there.then_some(self.bytes.len());
-            self.rows.push(EncodedRow { key_end, value_end, is_fresh: applied.fresh.contains(key) });
+            self.rows.push(EncodedRow {
+                key_end,
+                value_end,
+                is_fresh: applied.fresh.contains(key),
+            });
         }
         Ok(())
     }
 
     /// Adds the encoded rows to the batch, and updates the store's metadata.
-    pub(super) fn stage_rows(&mut self, staged: &mut StagedBatch<'_>, meta: &mut Meta) -> Result<(), StoreError> {
+    pub(super) fn stage_rows(
+        &mut self,
+        staged: &mut StagedBatch<'_>,
+        meta: &mut Meta,
+    ) -> Result<(), StoreError> {
         let mut start = 0;
-        for EncodedRow { key_end, value_end, is_fresh } in &self.rows {
+        for EncodedRow {
+            key_end,
+            value_end,
+            is_fresh,
+        } in &self.rows
+        {
             let key = &self.bytes[start..*key_end];
             let value = value_end.map(|end| &self.bytes[*key_end..end]);
             start = value_end.unwrap_or(*key_end);
-            let old = if *is_fresh { None } else { staged.disk.read_value(key)? };
+            let old = if *is_fresh {
+                None
+            } else {
+                staged.disk.read_value(key)?
+            };
             if old.as_deref() == value {
                 continue;
             }

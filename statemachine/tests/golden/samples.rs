@@ -7,27 +7,36 @@ use std::net::IpAddr;
 use holdfast_statemachine::address_user::{AddressUser, NamedAddresses, UserKind, Withhold};
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Conflict, ConflictReason, Mode};
 use holdfast_statemachine::attachment::{
-    AgentRow, Attach, AttachClaim, AttachmentId, AttachmentRow, Decline, DeleteAgent, Detach, InterfaceAddress,
-    PutAgent,
+    AgentRow, Attach, AttachClaim, AttachmentId, AttachmentRow, Decline, DeleteAgent, Detach,
+    InterfaceAddress, PutAgent,
 };
 use holdfast_statemachine::change::{Cause, Change, Event, MoveReason};
 use holdfast_statemachine::command::{
-    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Extended, Fence, Gone, Grant, Kubelet, Labels,
-    LosePod, ObjectId, Observe, Observed, Operator, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode, PutPool,
-    PutSettings, RaiseRules, RangeSpec, Rebalance, ReleaseGrant, ReleaseReservation, ReleaseRetained, Requirement,
-    Reserve, ReserveSpec, Retention, Selector, Source, StatefulSetId, Subnet, Sweep, Tenants, Undrain, Unpin,
+    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Extended, Fence, Gone,
+    Grant, Kubelet, Labels, LosePod, ObjectId, Observe, Observed, Operator, Owner, OwnerRef, Pin,
+    PodOwner, PutEgress, PutNode, PutPool, PutSettings, RaiseRules, RangeSpec, Rebalance,
+    ReleaseGrant, ReleaseReservation, ReleaseRetained, Requirement, Reserve, ReserveSpec,
+    Retention, Selector, Source, StatefulSetId, Subnet, Sweep, Tenants, Undrain, Unpin,
 };
-use holdfast_statemachine::outcome::{Granted, Ineligible, Move, Need, Note, Outcome, PoolRoom, Rejection, Waiting};
+use holdfast_statemachine::outcome::{
+    Granted, Ineligible, Move, Need, Note, Outcome, PoolRoom, Rejection, Waiting,
+};
 use holdfast_statemachine::row::{
-    AdoptionRow, BoundPod, Clock, CoolingRow, CreationKey, EgressItemRow, EgressRest, EgressRow, EgressSpread,
-    GrantRow, Holder, LostPod, LostRow, NodeAddresses, NodeRow, OrdinalRow, Pending, PlacementRow, PodRef, Policy,
-    PoolExclusions, PoolId, PoolKind, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, Retained, RetiredRow,
-    RunningRow, Settings, Stamp,
+    AdoptionRow, BoundPod, Clock, CoolingRow, CreationKey, EgressItemRow, EgressRest, EgressRow,
+    EgressSpread, GrantRow, Holder, LostPod, LostRow, NodeAddresses, NodeRow, OrdinalRow, Pending,
+    PlacementRow, PodRef, Policy, PoolExclusions, PoolId, PoolKind, PoolRow, PoolUse, PoolUser,
+    PoolWork, ReservationRow, Retained, RetiredRow, RunningRow, Settings, Stamp,
 };
-use holdfast_statemachine::session::{ExclusionRow, Liveness, PutExclusions, PutSessions, Session, SessionState};
-use holdfast_statemachine::set_aside::{AttachRetained, IdentityRow, PodIdentity, RetainPod, SetAside};
+use holdfast_statemachine::session::{
+    ExclusionRow, Liveness, PutExclusions, PutSessions, Session, SessionState,
+};
+use holdfast_statemachine::set_aside::{
+    AttachRetained, IdentityRow, PodIdentity, RetainPod, SetAside,
+};
 use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
-use holdfast_statemachine::{Action, Barred, Command, Entry, Family, Key, Name, Range, Row, Withheld};
+use holdfast_statemachine::{
+    Action, Barred, Command, Entry, Family, Key, Name, Range, Row, Withheld,
+};
 
 /// How many variants there are, by a list that the compiler holds to be complete.
 macro_rules! variants {
@@ -118,27 +127,50 @@ fn range() -> Range {
 }
 
 fn ip_pool() -> PoolId {
-    PoolId { kind: PoolKind::IpPool, name: n("blue") }
+    PoolId {
+        kind: PoolKind::IpPool,
+        name: n("blue"),
+    }
 }
 
 fn external_pool() -> PoolId {
-    PoolId { kind: PoolKind::ExternalIpPool, name: n("out") }
+    PoolId {
+        kind: PoolKind::ExternalIpPool,
+        name: n("out"),
+    }
 }
 
 fn set() -> StatefulSetId {
-    StatefulSetId { namespace: n("shop"), name: n("db") }
+    StatefulSetId {
+        namespace: n("shop"),
+        name: n("db"),
+    }
 }
 
 fn stamp() -> Stamp {
-    Stamp { revision: 5, index: 9, at: 1_700_000_000_000 }
+    Stamp {
+        revision: 5,
+        index: 9,
+        at: 1_700_000_000_000,
+    }
 }
 
 fn pod() -> PodRef {
-    PodRef { namespace: n("shop"), name: n("db-1"), uid: n("u1"), container_id: Some(n("c1")), interface: None }
+    PodRef {
+        namespace: n("shop"),
+        name: n("db-1"),
+        uid: n("u1"),
+        container_id: Some(n("c1")),
+        interface: None,
+    }
 }
 
 fn attachment() -> AttachmentId {
-    AttachmentId { node: n("node-1"), container: n("c1"), interface: n("eth0") }
+    AttachmentId {
+        node: n("node-1"),
+        container: n("c1"),
+        interface: n("eth0"),
+    }
 }
 
 fn manifests() -> Source {
@@ -146,12 +178,25 @@ fn manifests() -> Source {
 }
 
 fn ordinal() -> Holder {
-    Holder::Ordinal { id: set(), ordinal: 1, former: true }
+    Holder::Ordinal {
+        id: set(),
+        ordinal: 1,
+        former: true,
+    }
 }
 
 fn selector() -> Selector {
-    let operators = [Operator::In, Operator::NotIn, Operator::Exists, Operator::DoesNotExist];
-    let requirement = |operator| Requirement { key: n("zone"), operator, values: vec![n("a"), n("b")] };
+    let operators = [
+        Operator::In,
+        Operator::NotIn,
+        Operator::Exists,
+        Operator::DoesNotExist,
+    ];
+    let requirement = |operator| Requirement {
+        key: n("zone"),
+        operator,
+        values: vec![n("a"), n("b")],
+    };
     Selector {
         match_labels: BTreeMap::from([(n("role"), n("gateway"))]),
         match_expressions: operators.map(requirement).to_vec(),
@@ -162,9 +207,19 @@ fn put_pool(pool: PoolId) -> PutPool {
     PutPool {
         pool,
         uid: n("u"),
-        tenants: Tenants { namespaces: selector(), quota: Some(10) },
-        ranges: vec![RangeSpec::Cidr(n("10.0.0.0/24")), RangeSpec::StartEnd(n("10.0.1.1"), n("10.0.1.9"))],
-        subnet: Some(Subnet { gateway: n("10.0.0.1"), prefix_length: 16, vlan: Some(7) }),
+        tenants: Tenants {
+            namespaces: selector(),
+            quota: Some(10),
+        },
+        ranges: vec![
+            RangeSpec::Cidr(n("10.0.0.0/24")),
+            RangeSpec::StartEnd(n("10.0.1.1"), n("10.0.1.9")),
+        ],
+        subnet: Some(Subnet {
+            gateway: n("10.0.0.1"),
+            prefix_length: 16,
+            vlan: Some(7),
+        }),
         node_selector: selector(),
         cool_down: 30_000,
         strict: true,
@@ -191,7 +246,12 @@ fn labels() -> Labels {
 }
 
 fn rooms() -> Vec<PoolRoom> {
-    vec![PoolRoom { pool: ip_pool(), needed: 3, free: u128::MAX, largest_free_run: 2 }]
+    vec![PoolRoom {
+        pool: ip_pool(),
+        needed: 3,
+        free: u128::MAX,
+        largest_free_run: 2,
+    }]
 }
 
 fn service() -> AddressUser {
@@ -203,13 +263,26 @@ fn identity() -> PodIdentity {
 }
 
 fn set_aside() -> SetAside {
-    let pool = PoolId { kind: PoolKind::ExternalIpPool, name: "out".into() };
-    SetAside::new([10, 0, 0, 7].into(), pool, Holder::Egress { name: "mail".into() })
+    let pool = PoolId {
+        kind: PoolKind::ExternalIpPool,
+        name: "out".into(),
+    };
+    SetAside::new(
+        [10, 0, 0, 7].into(),
+        pool,
+        Holder::Egress {
+            name: "mail".into(),
+        },
+    )
 }
 
 fn retained_attach() -> Attach {
     Attach {
-        id: AttachmentId { node: "a".into(), container: "c1".into(), interface: "net1".into() },
+        id: AttachmentId {
+            node: "a".into(),
+            container: "c1".into(),
+            interface: "net1".into(),
+        },
         boot: "b1".into(),
         pod: PodRef {
             namespace: "shop".into(),
@@ -264,13 +337,24 @@ pub fn keys() -> Vec<Key> {
 
 fn cooling() -> CoolingRow {
     let (since, until) = (1_600_000_000_000, Some(1_700_000_000_000));
-    CoolingRow { since, until, strict: true, former: ordinal(), pool: ip_pool() }
+    CoolingRow {
+        since,
+        until,
+        strict: true,
+        former: ordinal(),
+        pool: ip_pool(),
+    }
 }
 
 fn agent_row() -> AgentRow {
     // Fingerprints are stored, so the way in which they are computed is part of the format.
     let detached = VecDeque::from([attachment().fingerprint(), 7]);
-    AgentRow { machine: n("m1"), boot: n("b1"), detached, stamp: stamp() }
+    AgentRow {
+        machine: n("m1"),
+        boot: n("b1"),
+        detached,
+        stamp: stamp(),
+    }
 }
 
 fn attachment_row() -> AttachmentRow {
@@ -280,21 +364,46 @@ fn attachment_row() -> AttachmentRow {
         boot: n("b1"),
         sandbox: n("/run/netns/c1"),
         addresses: vec![
-            InterfaceAddress { address: v4(), prefix_length: 16, gateway: n("10.0.0.1") },
-            InterfaceAddress { address: v6(), prefix_length: 64, gateway: n("2001:db8::1") },
+            InterfaceAddress {
+                address: v4(),
+                prefix_length: 16,
+                gateway: n("10.0.0.1"),
+            },
+            InterfaceAddress {
+                address: v6(),
+                prefix_length: 64,
+                gateway: n("2001:db8::1"),
+            },
         ],
         stamp: stamp(),
     }
 }
 
 fn session(state: SessionState) -> Session {
-    Session { boot: n("b1"), lease: 3_000, state }
+    Session {
+        boot: n("b1"),
+        lease: 3_000,
+        state,
+    }
 }
 
 fn witnesses() -> Witnesses {
-    let member = Witness { node: n("node-1"), node_uid: n("u1"), machine: n("m1"), boot: n("b1") };
-    let set = WitnessSet { generation: 4, lease: 3_000, key: [0xab; 32], members: vec![member] };
-    Witnesses { cluster: 0x0123_4567_89ab_cdef, sets: vec![set] }
+    let member = Witness {
+        node: n("node-1"),
+        node_uid: n("u1"),
+        machine: n("m1"),
+        boot: n("b1"),
+    };
+    let set = WitnessSet {
+        generation: 4,
+        lease: 3_000,
+        key: [0xab; 32],
+        members: vec![member],
+    };
+    Witnesses {
+        cluster: 0x0123_4567_89ab_cdef,
+        sets: vec![set],
+    }
 }
 
 fn excluded_pools() -> BTreeSet<Name> {
@@ -316,10 +425,27 @@ fn settings(policy: Policy) -> Settings {
 }
 
 pub fn rows() -> Vec<Row> {
-    let waiting = || Some((4, Waiting::UnknownPool { pools: vec![ip_pool()] }));
-    let item = |pool| EgressItemRow { pool, asked: Some(v4()), chosen: Some(v6()), waiting: waiting() };
+    let waiting = || {
+        Some((
+            4,
+            Waiting::UnknownPool {
+                pools: vec![ip_pool()],
+            },
+        ))
+    };
+    let item = |pool| EgressItemRow {
+        pool,
+        asked: Some(v4()),
+        chosen: Some(v6()),
+        waiting: waiting(),
+    };
     vec![
-        Row::Clock(Clock { revision: 7, time: 1_700_000_000_000, placements: 6, rules: 1 }),
+        Row::Clock(Clock {
+            revision: 7,
+            time: 1_700_000_000_000,
+            placements: 6,
+            rules: 1,
+        }),
         Row::Settings(settings(Policy::Sticky)),
         Row::Settings(settings(Policy::Spread)),
         Row::Settings(settings(Policy::ConsistentHash)),
@@ -331,40 +457,77 @@ pub fn rows() -> Vec<Row> {
             stamp: stamp(),
         }),
         Row::PoolUse(PoolUse { stamp: stamp() }),
-        Row::Retired(RetiredRow { ranges: vec![range()], cool_down: 30_000, stamp: stamp() }),
-        Row::Grant(GrantRow { pool: ip_pool(), holder: ordinal(), stamp: stamp() }),
+        Row::Retired(RetiredRow {
+            ranges: vec![range()],
+            cool_down: 30_000,
+            stamp: stamp(),
+        }),
+        Row::Grant(GrantRow {
+            pool: ip_pool(),
+            holder: ordinal(),
+            stamp: stamp(),
+        }),
         Row::Cooling(cooling()),
         Row::Reservation(ReservationRow {
             source: manifests(),
             uid: n("u"),
             spec: Some(spec(Contiguity::Required, Retention::Retain)),
             when_deleted: Retention::After(5_000),
-            waiting: Some((4, vec![Waiting::UnknownPool { pools: vec![ip_pool()] }])),
+            waiting: Some((
+                4,
+                vec![Waiting::UnknownPool {
+                    pools: vec![ip_pool()],
+                }],
+            )),
             stamp: stamp(),
-            pending: Some(Pending { since: 4, plan: true, next: 258, left: Some(Retention::Release) }),
+            pending: Some(Pending {
+                since: 4,
+                plan: true,
+                next: 258,
+                left: Some(Retention::Release),
+            }),
         }),
         Row::Ordinal(OrdinalRow {
-            pod: Some(BoundPod { pod: pod(), pools: vec![n("blue")], source: Source::Api }),
-            retained: Some(Retained { until: 1_700_000_000_000, for_ms: 5_000 }),
+            pod: Some(BoundPod {
+                pod: pod(),
+                pools: vec![n("blue")],
+                source: Source::Api,
+            }),
+            retained: Some(Retained {
+                until: 1_700_000_000_000,
+                for_ms: 5_000,
+            }),
             stamp: stamp(),
             left: None,
         }),
         Row::Ordinal(OrdinalRow {
             pod: None,
-            retained: Some(Retained { until: 1_700_000_000_000, for_ms: 5_000 }),
+            retained: Some(Retained {
+                until: 1_700_000_000_000,
+                for_ms: 5_000,
+            }),
             stamp: stamp(),
             left: Some(Retention::After(5_000)),
         }),
         Row::Egress(EgressRow {
             source: Source::Api,
             uid: n("u"),
-            created: CreationKey { seconds: -5, revision: 3, name: n("out") },
+            created: CreationKey {
+                seconds: -5,
+                revision: 3,
+                name: n("out"),
+            },
             plural: true,
             items: vec![item(Some(n("out"))), item(None)],
             stamp: stamp(),
         }),
         Row::EgressRest(EgressRest { text: n("{}") }),
-        Row::Placement(PlacementRow { egress: n("out"), node: n("node-1"), pinned: true, stamp: stamp() }),
+        Row::Placement(PlacementRow {
+            egress: n("out"),
+            node: n("node-1"),
+            pinned: true,
+            stamp: stamp(),
+        }),
         Row::Node(NodeRow {
             source: Source::Kubernetes,
             uid: n("u"),
@@ -386,10 +549,17 @@ pub fn rows() -> Vec<Row> {
             others: BTreeSet::from([7, u64::MAX]),
             stamp: stamp(),
         }),
-        Row::PoolWork(PoolWork { since: 4, next: PoolUser::Reservation(set()) }),
         Row::PoolWork(PoolWork {
             since: 4,
-            next: PoolUser::Egress(CreationKey { seconds: -5, revision: 3, name: n("out") }),
+            next: PoolUser::Reservation(set()),
+        }),
+        Row::PoolWork(PoolWork {
+            since: 4,
+            next: PoolUser::Egress(CreationKey {
+                seconds: -5,
+                revision: 3,
+                name: n("out"),
+            }),
         }),
         Row::Lost(LostRow {
             pods: vec![LostPod {
@@ -403,12 +573,23 @@ pub fn rows() -> Vec<Row> {
         Row::Agent(agent_row()),
         Row::Attachment(attachment_row()),
         Row::Liveness(Liveness::Session),
-        Row::Session(session(SessionState::Restarting { holds: vec![v4(), v6()] })),
+        Row::Session(session(SessionState::Restarting {
+            holds: vec![v4(), v6()],
+        })),
         Row::Witnesses(witnesses()),
-        Row::Exclusion(ExclusionRow { pools: excluded_pools() }),
-        Row::PoolExclusions(PoolExclusions { ranges: vec![range()] }),
-        Row::NodeAddresses(NodeAddresses { addresses: vec![v4(), v6()] }),
-        Row::Running(RunningRow { uid: n("u1"), addresses: vec![v4(), v6()] }),
+        Row::Exclusion(ExclusionRow {
+            pools: excluded_pools(),
+        }),
+        Row::PoolExclusions(PoolExclusions {
+            ranges: vec![range()],
+        }),
+        Row::NodeAddresses(NodeAddresses {
+            addresses: vec![v4(), v6()],
+        }),
+        Row::Running(RunningRow {
+            uid: n("u1"),
+            addresses: vec![v4(), v6()],
+        }),
         Row::EgressSpread(EgressSpread::Zones),
         Row::Identity(IdentityRow::new("shop".into(), identity())),
         Row::NamedAddresses(NamedAddresses::new(vec![set_aside().address])),
@@ -416,16 +597,29 @@ pub fn rows() -> Vec<Row> {
 }
 
 pub fn conflicts() -> Vec<Conflict> {
-    let conflict = |why| Conflict { address: v4(), pool: ip_pool(), claimed_by: ordinal(), why };
+    let conflict = |why| Conflict {
+        address: v4(),
+        pool: ip_pool(),
+        claimed_by: ordinal(),
+        why,
+    };
     let reasons = [
         ConflictReason::Held { by: ordinal() },
         ConflictReason::UnknownPool,
         ConflictReason::Outside,
         ConflictReason::OrdinalHolds { address: v6() },
-        ConflictReason::PodBound { id: set(), ordinal: 2 },
+        ConflictReason::PodBound {
+            id: set(),
+            ordinal: 2,
+        },
         ConflictReason::OrdinalBound { pod: pod() },
-        ConflictReason::OwnerHolds { by: ordinal(), address: v6() },
-        ConflictReason::Refused { code: n("OtherSource") },
+        ConflictReason::OwnerHolds {
+            by: ordinal(),
+            address: v6(),
+        },
+        ConflictReason::Refused {
+            code: n("OtherSource"),
+        },
         ConflictReason::Revoked { from: ordinal() },
     ];
     reasons.map(conflict).to_vec()
@@ -434,35 +628,84 @@ pub fn conflicts() -> Vec<Conflict> {
 pub fn holders() -> Vec<Holder> {
     vec![
         ordinal(),
-        Holder::Named { name: n("vm"), uid: n(""), source: Source::Api },
-        Holder::Pod { pod: PodRef { interface: Some(n("eth0")), ..pod() }, source: manifests() },
+        Holder::Named {
+            name: n("vm"),
+            uid: n(""),
+            source: Source::Api,
+        },
+        Holder::Pod {
+            pod: PodRef {
+                interface: Some(n("eth0")),
+                ..pod()
+            },
+            source: manifests(),
+        },
         Holder::Egress { name: n("out") },
-        Holder::Observed { owner: n("someone") },
+        Holder::Observed {
+            owner: n("someone"),
+        },
     ]
 }
 
 pub fn entry(action: &Action) -> Entry {
-    let command = |source, only_in_term| Command { source, only_in_term, action: action.clone() };
-    let commands = vec![command(Source::Kubernetes, Some(3)), command(manifests(), None), command(Source::Api, None)];
-    Entry { index: 9, term: 3, proposed_at: 1_700_000_000_000, commands }
+    let command = |source, only_in_term| Command {
+        source,
+        only_in_term,
+        action: action.clone(),
+    };
+    let commands = vec![
+        command(Source::Kubernetes, Some(3)),
+        command(manifests(), None),
+        command(Source::Api, None),
+    ];
+    Entry {
+        index: 9,
+        term: 3,
+        proposed_at: 1_700_000_000_000,
+        commands,
+    }
 }
 
 pub fn actions() -> Vec<Action> {
     let grant = |owner| {
-        Action::Grant(Grant { owner, kind: PoolKind::IpPool, pools: vec![n("blue")], addresses: vec![v4(), v6()] })
+        Action::Grant(Grant {
+            owner,
+            kind: PoolKind::IpPool,
+            pools: vec![n("blue")],
+            addresses: vec![v4(), v6()],
+        })
     };
     let reserve = |contiguity, when_scaled| {
-        Action::Reserve(Reserve { id: set(), uid: n("u"), spec: spec(contiguity, when_scaled) })
+        Action::Reserve(Reserve {
+            id: set(),
+            uid: n("u"),
+            spec: spec(contiguity, when_scaled),
+        })
     };
-    let release = |owner| Action::ReleaseGrant(ReleaseGrant { owner, uid: n("u"), revision: Some(5) });
+    let release = |owner| {
+        Action::ReleaseGrant(ReleaseGrant {
+            owner,
+            uid: n("u"),
+            revision: Some(5),
+        })
+    };
     let mut actions = vec![
         Action::PutPool(put_pool(ip_pool())),
         Action::PutPool(put_pool(external_pool())),
-        Action::DeletePool(DeletePool { pool: external_pool(), uid: n("u") }),
+        Action::DeletePool(DeletePool {
+            pool: external_pool(),
+            uid: n("u"),
+        }),
         reserve(Contiguity::Required, Retention::Retain),
         reserve(Contiguity::Preferred, Retention::After(5_000)),
-        Action::ReleaseReservation(ReleaseReservation { id: set(), uid: n("u") }),
-        grant(Owner::Named { name: n("vm"), uid: n("") }),
+        Action::ReleaseReservation(ReleaseReservation {
+            id: set(),
+            uid: n("u"),
+        }),
+        grant(Owner::Named {
+            name: n("vm"),
+            uid: n(""),
+        }),
         grant(Owner::Pod(PodOwner {
             namespace: n("shop"),
             name: n("db-1"),
@@ -477,7 +720,12 @@ pub fn actions() -> Vec<Action> {
     ];
     actions.extend(later_actions());
     actions.extend([
-        Action::SetAside(vec![set_aside(), set_aside().strictly_for(1_000).taken_from(set_aside().owner)]),
+        Action::SetAside(vec![
+            set_aside(),
+            set_aside()
+                .strictly_for(1_000)
+                .taken_from(set_aside().owner),
+        ]),
         Action::ReleaseSetAside(vec![set_aside().address]),
         Action::AttachRetained(AttachRetained::new(retained_attach(), identity())),
         Action::RetainPod(RetainPod::new(retained_attach().pod, Some(identity()))),
@@ -487,17 +735,27 @@ pub fn actions() -> Vec<Action> {
 }
 
 fn later_actions() -> Vec<Action> {
-    let gone = |object| Gone { object, uid: n("u"), unchanged_since: 4 };
+    let gone = |object| Gone {
+        object,
+        uid: n("u"),
+        unchanged_since: 4,
+    };
     vec![
         Action::PutEgress(PutEgress {
             name: n("out"),
             uid: n("u"),
             created: Some(1_700_000_000),
             plural: true,
-            items: vec![EgressItem { pool: Some(n("out")), address: Some(v4()) }],
+            items: vec![EgressItem {
+                pool: Some(n("out")),
+                address: Some(v4()),
+            }],
             rest: n("{}"),
         }),
-        Action::DeleteEgress(DeleteEgress { name: n("out"), uid: n("u") }),
+        Action::DeleteEgress(DeleteEgress {
+            name: n("out"),
+            uid: n("u"),
+        }),
         Action::PutNode(PutNode {
             name: n("node-1"),
             uid: n("u"),
@@ -506,12 +764,28 @@ fn later_actions() -> Vec<Action> {
             capacity: Some(-4),
             kubelet: Kubelet::Silent,
         }),
-        Action::DeleteNode(DeleteNode { name: n("node-1"), uid: n("u") }),
-        Action::Drain(Drain { node: n("node-1"), force: true }),
+        Action::DeleteNode(DeleteNode {
+            name: n("node-1"),
+            uid: n("u"),
+        }),
+        Action::Drain(Drain {
+            node: n("node-1"),
+            force: true,
+        }),
         Action::Undrain(Undrain { node: n("node-1") }),
-        Action::Pin(Pin { egress: n("out"), address: Some(v4()), node: n("node-1") }),
-        Action::Unpin(Unpin { egress: n("out"), address: None }),
-        Action::Rebalance(Rebalance { max_moves: 10, at: Some(6) }),
+        Action::Pin(Pin {
+            egress: n("out"),
+            address: Some(v4()),
+            node: n("node-1"),
+        }),
+        Action::Unpin(Unpin {
+            egress: n("out"),
+            address: None,
+        }),
+        Action::Rebalance(Rebalance {
+            max_moves: 10,
+            at: Some(6),
+        }),
         Action::PutSettings(PutSettings {
             policy: Some(Policy::Spread),
             default_capacity: Some(4),
@@ -533,30 +807,60 @@ fn later_actions() -> Vec<Action> {
             node: Some(n("node-1")),
             grace: 30_000,
         }),
-        Action::Sweep(Sweep { gone: objects().into_iter().map(gone).collect() }),
+        Action::Sweep(Sweep {
+            gone: objects().into_iter().map(gone).collect(),
+        }),
         Action::Observe(Observe {
             pool: n("blue"),
-            entries: vec![Observed { address: v4(), owner: n("someone"), ordinal: Some((set(), 1)) }],
+            entries: vec![Observed {
+                address: v4(),
+                owner: n("someone"),
+                ordinal: Some((set(), 1)),
+            }],
             gone: vec![v6()],
         }),
-        Action::Adopt(Adopt::Begin { mode: Mode::Standalone }),
+        Action::Adopt(Adopt::Begin {
+            mode: Mode::Standalone,
+        }),
         Action::Adopt(Adopt::Held(adopt_items())),
         Action::Adopt(Adopt::End),
         Action::Adopt(Adopt::Revoke(vec![(v4(), ordinal())])),
-        Action::ReleaseRetained(ReleaseRetained { id: set(), ordinal: Some(1) }),
-        Action::PutAgent(PutAgent { node: n("node-1"), machine: n("m1"), boot: n("b1") }),
-        Action::DeleteAgent(DeleteAgent { node: n("node-1"), boot: n("b1") }),
+        Action::ReleaseRetained(ReleaseRetained {
+            id: set(),
+            ordinal: Some(1),
+        }),
+        Action::PutAgent(PutAgent {
+            node: n("node-1"),
+            machine: n("m1"),
+            boot: n("b1"),
+        }),
+        Action::DeleteAgent(DeleteAgent {
+            node: n("node-1"),
+            boot: n("b1"),
+        }),
         Action::Attach(attach()),
-        Action::Detach(Detach { id: attachment(), boot: n("b1") }),
+        Action::Detach(Detach {
+            id: attachment(),
+            boot: n("b1"),
+        }),
         Action::PutSessions(PutSessions {
             liveness: Liveness::Both,
-            sessions: vec![(n("node-1"), Some(session(SessionState::Withdrawn))), (n("node-2"), None)],
+            sessions: vec![
+                (n("node-1"), Some(session(SessionState::Withdrawn))),
+                (n("node-2"), None),
+            ],
         }),
         Action::PutWitnesses(witnesses()),
         Action::PutExclusions(PutExclusions {
-            nodes: vec![(n("node-1"), excluded_pools()), (n("node-2"), BTreeSet::new())],
+            nodes: vec![
+                (n("node-1"), excluded_pools()),
+                (n("node-2"), BTreeSet::new()),
+            ],
         }),
-        Action::Extended(Extended::Pool { put: put_pool(ip_pool()), exclude: vec![range()] }),
+        Action::Extended(Extended::Pool {
+            put: put_pool(ip_pool()),
+            exclude: vec![range()],
+        }),
         Action::Extended(Extended::Node {
             put: PutNode {
                 name: n("node-1"),
@@ -573,10 +877,18 @@ fn later_actions() -> Vec<Action> {
             uid: n("u"),
             created: None,
             plural: true,
-            items: vec![EgressItem { pool: Some(n("out")), address: None }],
+            items: vec![EgressItem {
+                pool: Some(n("out")),
+                address: None,
+            }],
             rest: n("{}"),
         })),
-        Action::Decline(Decline { node: n("node-1"), pod: pod(), address: v4(), mac: n("02:00:00:00:00:01") }),
+        Action::Decline(Decline {
+            node: n("node-1"),
+            pod: pod(),
+            address: v4(),
+            mac: n("02:00:00:00:00:01"),
+        }),
         Action::AttachClaim(AttachClaim {
             attach: attach(),
             claim: n("vm.blue"),
@@ -600,14 +912,26 @@ fn attach() -> Attach {
 }
 
 fn adopt_items() -> Vec<AdoptItem> {
-    let address = |by| AdoptItem::Address { pool: ip_pool(), address: v4(), by };
-    let pod = PodOwner { namespace: n("shop"), name: n("db-1"), uid: n("u1"), ..PodOwner::default() };
+    let address = |by| AdoptItem::Address {
+        pool: ip_pool(),
+        address: v4(),
+        by,
+    };
+    let pod = PodOwner {
+        namespace: n("shop"),
+        name: n("db-1"),
+        uid: n("u1"),
+        ..PodOwner::default()
+    };
     let put = PutEgress {
         name: n("out"),
         uid: n("u"),
         created: None,
         plural: false,
-        items: vec![EgressItem { pool: Some(n("out")), address: Some(v4()) }],
+        items: vec![EgressItem {
+            pool: Some(n("out")),
+            address: Some(v4()),
+        }],
         rest: n("{}"),
     };
     vec![
@@ -619,7 +943,11 @@ fn adopt_items() -> Vec<AdoptItem> {
             pools: vec![n("blue")],
         }),
         address(AdoptedBy::Owner(Owner::Pod(pod))),
-        AdoptItem::Egress { put, chosen: vec![v4()], placed: vec![(v4(), n("node-1"))] },
+        AdoptItem::Egress {
+            put,
+            chosen: vec![v4()],
+            placed: vec![(v4(), n("node-1"))],
+        },
     ]
 }
 
@@ -634,8 +962,18 @@ fn objects() -> Vec<ObjectId> {
 }
 
 pub fn changes(event: &Event) -> Vec<Change> {
-    let command = Cause::Command { name: n("Reserve"), object: n("shop/db"), source: n("api") };
-    let change = |revision, cause| Change { revision, index: 9, at: 1_700_000_000_000, cause, event: event.clone() };
+    let command = Cause::Command {
+        name: n("Reserve"),
+        object: n("shop/db"),
+        source: n("api"),
+    };
+    let change = |revision, cause| Change {
+        revision,
+        index: 9,
+        at: 1_700_000_000_000,
+        cause,
+        event: event.clone(),
+    };
     vec![change(5, command), change(6, Cause::Deadline)]
 }
 
@@ -646,40 +984,126 @@ pub fn events() -> Vec<Event> {
     let mut events: Vec<Event> = objects().into_iter().map(Event::Put).collect();
     events.extend([
         Event::Deleted(object.clone()),
-        Event::Waits { object: object.clone(), item: Some(1), waiting: waitings()[..8].to_vec() },
+        Event::Waits {
+            object: object.clone(),
+            item: Some(1),
+            waiting: waitings()[..8].to_vec(),
+        },
         Event::Met { object, item: None },
-        Event::Granted { address, pool: pool.clone(), holder: ordinal() },
-        Event::Transferred { address: v6(), pool: pool.clone(), from: ordinal(), to: holders().remove(1) },
-        Event::Released { address, pool: pool.clone(), holder: ordinal(), cooling_until: Some(1_700_000_000_000) },
-        Event::Bound { id: set(), ordinal: 1, pod: pod() },
-        Event::Unbound { id: set(), ordinal: 1, pod: pod() },
-        Event::Retained { id: set(), ordinal: 1, until: Some(1_700_000_000_000) },
+        Event::Granted {
+            address,
+            pool: pool.clone(),
+            holder: ordinal(),
+        },
+        Event::Transferred {
+            address: v6(),
+            pool: pool.clone(),
+            from: ordinal(),
+            to: holders().remove(1),
+        },
+        Event::Released {
+            address,
+            pool: pool.clone(),
+            holder: ordinal(),
+            cooling_until: Some(1_700_000_000_000),
+        },
+        Event::Bound {
+            id: set(),
+            ordinal: 1,
+            pod: pod(),
+        },
+        Event::Unbound {
+            id: set(),
+            ordinal: 1,
+            pod: pod(),
+        },
+        Event::Retained {
+            id: set(),
+            ordinal: 1,
+            until: Some(1_700_000_000_000),
+        },
         Event::Cooled { address },
-        Event::Placed { address, egress: egress.clone(), from: Some(n("node-1")), to: n("node-2"), why },
-        Event::Unplaced { address, egress: egress.clone(), from: n("node-1"), why },
-        Event::Pinned { address, egress, pinned: true },
-        Event::Drained { node: n("node-1"), drained: true },
+        Event::Placed {
+            address,
+            egress: egress.clone(),
+            from: Some(n("node-1")),
+            to: n("node-2"),
+            why,
+        },
+        Event::Unplaced {
+            address,
+            egress: egress.clone(),
+            from: n("node-1"),
+            why,
+        },
+        Event::Pinned {
+            address,
+            egress,
+            pinned: true,
+        },
+        Event::Drained {
+            node: n("node-1"),
+            drained: true,
+        },
         Event::Retired { pool, held: 4 },
         Event::Settings,
-        Event::AdoptionBegun { mode: Mode::Standalone },
+        Event::AdoptionBegun {
+            mode: Mode::Standalone,
+        },
         Event::Conflict(conflicts().remove(0)),
         Event::AdoptionEnded { conflicts: 3 },
         Event::Rules { from: 1, to: 2 },
-        Event::PodLost { address, pod: pod(), node: Some(n("node-1")) },
-        Event::PodsEnded { address, cooling_until: Some(1_700_000_000_000) },
+        Event::PodLost {
+            address,
+            pod: pod(),
+            node: Some(n("node-1")),
+        },
+        Event::PodsEnded {
+            address,
+            cooling_until: Some(1_700_000_000_000),
+        },
         Event::Fenced { node: n("node-1") },
-        Event::AgentAccepted { node: n("node-1"), boot: n("b1") },
+        Event::AgentAccepted {
+            node: n("node-1"),
+            boot: n("b1"),
+        },
         Event::AgentRemoved { node: n("node-1") },
-        Event::Attached { address, id: attachment(), pod: pod() },
-        Event::Detached { id: attachment(), had: Some((address, pod())) },
-        Event::Detached { id: attachment(), had: None },
+        Event::Attached {
+            address,
+            id: attachment(),
+            pod: pod(),
+        },
+        Event::Detached {
+            id: attachment(),
+            had: Some((address, pod())),
+        },
+        Event::Detached {
+            id: attachment(),
+            had: None,
+        },
         Event::Liveness(Liveness::Kubelet),
-        Event::SessionBegun { node: n("node-1"), session: session(SessionState::Active) },
-        Event::SessionChanged { node: n("node-1"), session: session(SessionState::Vanished) },
+        Event::SessionBegun {
+            node: n("node-1"),
+            session: session(SessionState::Active),
+        },
+        Event::SessionChanged {
+            node: n("node-1"),
+            session: session(SessionState::Vanished),
+        },
         Event::SessionEnded { node: n("node-1") },
-        Event::Witnesses { nodes: vec![n("node-1"), n("node-2")] },
-        Event::Excluded { node: n("node-1"), pools: excluded_pools() },
-        Event::Running { id: set(), ordinal: 1, pod: pod(), addresses: vec![v4(), v6()] },
+        Event::Witnesses {
+            nodes: vec![n("node-1"), n("node-2")],
+        },
+        Event::Excluded {
+            node: n("node-1"),
+            pools: excluded_pools(),
+        },
+        Event::Running {
+            id: set(),
+            ordinal: 1,
+            pod: pod(),
+            addresses: vec![v4(), v6()],
+        },
         Event::Declined {
             address: v4(),
             pod: pod(),
@@ -694,7 +1118,10 @@ pub fn events() -> Vec<Event> {
             until: 9_000,
             strict: true,
         },
-        Event::Withheld { user: service(), addresses: vec![set_aside().address] },
+        Event::Withheld {
+            user: service(),
+            addresses: vec![set_aside().address],
+        },
     ]);
     events
 }
@@ -719,31 +1146,81 @@ pub fn reasons() -> Vec<MoveReason> {
 pub fn waitings() -> Vec<Waiting> {
     let family = Family::V6;
     vec![
-        Waiting::UnknownPool { pools: vec![ip_pool(), external_pool()] },
-        Waiting::Exhausted { family, tried: rooms() },
-        Waiting::NoBlock { family: Family::V4, tried: rooms() },
-        Waiting::AddressHeld { address: v4(), by: ordinal() },
-        Waiting::AddressOutside { address: v6(), pools: vec![ip_pool()] },
-        Waiting::FixedAddressMissing { family, first_ordinal: 2, count: 3 },
-        Waiting::PoolOverlap { range: range(), with: external_pool() },
-        Waiting::RangeStillHeld { address: v4(), by: ordinal(), held: 4 },
+        Waiting::UnknownPool {
+            pools: vec![ip_pool(), external_pool()],
+        },
+        Waiting::Exhausted {
+            family,
+            tried: rooms(),
+        },
+        Waiting::NoBlock {
+            family: Family::V4,
+            tried: rooms(),
+        },
+        Waiting::AddressHeld {
+            address: v4(),
+            by: ordinal(),
+        },
+        Waiting::AddressOutside {
+            address: v6(),
+            pools: vec![ip_pool()],
+        },
+        Waiting::FixedAddressMissing {
+            family,
+            first_ordinal: 2,
+            count: 3,
+        },
+        Waiting::PoolOverlap {
+            range: range(),
+            with: external_pool(),
+        },
+        Waiting::RangeStillHeld {
+            address: v4(),
+            by: ordinal(),
+            held: 4,
+        },
         Waiting::NotAdopted,
         Waiting::Queued,
         Waiting::Barred(barred().remove(0)),
         Waiting::Barred(barred().remove(1)),
-        Waiting::AddressWithheld { address: v4(), why: Withheld::Node(n("node-1")) },
-        Waiting::AddressWithheld { address: v4(), why: Withheld::Network },
-        Waiting::AddressWithheld { address: v4(), why: Withheld::Broadcast },
-        Waiting::AddressWithheld { address: v4(), why: Withheld::Excluded },
-        Waiting::AddressWithheld { address: set_aside().address, why: Withheld::NamedBy(service()) },
+        Waiting::AddressWithheld {
+            address: v4(),
+            why: Withheld::Node(n("node-1")),
+        },
+        Waiting::AddressWithheld {
+            address: v4(),
+            why: Withheld::Network,
+        },
+        Waiting::AddressWithheld {
+            address: v4(),
+            why: Withheld::Broadcast,
+        },
+        Waiting::AddressWithheld {
+            address: v4(),
+            why: Withheld::Excluded,
+        },
+        Waiting::AddressWithheld {
+            address: set_aside().address,
+            why: Withheld::NamedBy(service()),
+        },
     ]
 }
 
 pub fn barred() -> Vec<Barred> {
     let (pool, namespace) = (ip_pool(), n("shop"));
     vec![
-        Barred::NotForNamespace { pool: pool.clone(), namespace: namespace.clone(), selector: n("team=web") },
-        Barred::OverQuota { pool, namespace, quota: 10, held: 8, needed: 3 },
+        Barred::NotForNamespace {
+            pool: pool.clone(),
+            namespace: namespace.clone(),
+            selector: n("team=web"),
+        },
+        Barred::OverQuota {
+            pool,
+            namespace,
+            quota: 10,
+            held: 8,
+            needed: 3,
+        },
     ]
 }
 
@@ -753,14 +1230,21 @@ pub fn needs() -> Vec<Need> {
 
 pub fn notes() -> Vec<Note> {
     vec![
-        Note::NotHeld { held_by_uid: Some(n("u2")), revision: Some(5) },
+        Note::NotHeld {
+            held_by_uid: Some(n("u2")),
+            revision: Some(5),
+        },
         Note::WasCooling { former: ordinal() },
         Note::WasHeadroom { of: set() },
         Note::CapacityClamped { asked: -4, used: 0 },
         Note::LeftAlone { objects: 2 },
         Note::Retired { held: 4 },
         Note::Conflict(conflicts().remove(4)),
-        Note::Withheld { address: v4(), by: ordinal(), why: Withheld::Broadcast },
+        Note::Withheld {
+            address: v4(),
+            by: ordinal(),
+            why: Withheld::Broadcast,
+        },
     ]
 }
 
@@ -768,9 +1252,22 @@ pub fn outcome(note: Note) -> Outcome {
     Outcome {
         revision: 5,
         changed: true,
-        waiting: vec![Waiting::UnknownPool { pools: vec![ip_pool()] }],
-        granted: vec![Granted { pool: ip_pool(), first: v4(), count: 3, ordinal: Some(1), revision: 5 }],
-        moves: vec![Move { egress: n("out"), address: v6(), from: None, to: Some(n("node-1")) }],
+        waiting: vec![Waiting::UnknownPool {
+            pools: vec![ip_pool()],
+        }],
+        granted: vec![Granted {
+            pool: ip_pool(),
+            first: v4(),
+            count: 3,
+            ordinal: Some(1),
+            revision: 5,
+        }],
+        moves: vec![Move {
+            egress: n("out"),
+            address: v6(),
+            from: None,
+            to: Some(n("node-1")),
+        }],
         notes: vec![note],
     }
 }
@@ -781,7 +1278,10 @@ pub fn ineligible() -> Vec<Ineligible> {
         Ineligible::NotLinux,
         Ineligible::SelectorMismatch,
         Ineligible::Drained,
-        Ineligible::AtCapacity { carried: 4, capacity: 4 },
+        Ineligible::AtCapacity {
+            carried: 4,
+            capacity: 4,
+        },
         Ineligible::NoAgent,
         Ineligible::Excluded,
     ]
@@ -789,33 +1289,89 @@ pub fn ineligible() -> Vec<Ineligible> {
 
 pub fn rejections() -> Vec<Rejection> {
     let mut rejections = vec![
-        Rejection::Malformed { field: n("f"), value: n("v"), allowed: n("a") },
-        Rejection::Immutable { pool: ip_pool(), field: n("f"), held: n("h"), asked: n("a") },
-        Rejection::OtherSource { kind: n("Egress"), name: n("out"), source_of: manifests() },
+        Rejection::Malformed {
+            field: n("f"),
+            value: n("v"),
+            allowed: n("a"),
+        },
+        Rejection::Immutable {
+            pool: ip_pool(),
+            field: n("f"),
+            held: n("h"),
+            asked: n("a"),
+        },
+        Rejection::OtherSource {
+            kind: n("Egress"),
+            name: n("out"),
+            source_of: manifests(),
+        },
         Rejection::StaleTerm { meant: 3, term: 4 },
-        Rejection::Unknown { kind: n("Node"), name: n("node-1") },
-        Rejection::PoolExhausted { pool: ip_pool(), needed: 3, free: 2, largest_free_run: 1 },
-        Rejection::AddressHeld { address: v4(), by: ordinal() },
-        Rejection::AddressOutside { address: v6(), pools: vec![ip_pool()] },
-        Rejection::OwnerHolds { owner: ordinal(), address: v4(), pool: ip_pool() },
+        Rejection::Unknown {
+            kind: n("Node"),
+            name: n("node-1"),
+        },
+        Rejection::PoolExhausted {
+            pool: ip_pool(),
+            needed: 3,
+            free: 2,
+            largest_free_run: 1,
+        },
+        Rejection::AddressHeld {
+            address: v4(),
+            by: ordinal(),
+        },
+        Rejection::AddressOutside {
+            address: v6(),
+            pools: vec![ip_pool()],
+        },
+        Rejection::OwnerHolds {
+            owner: ordinal(),
+            address: v4(),
+            pool: ip_pool(),
+        },
         Rejection::Ineligible {
             node: n("node-1"),
             address: v4(),
-            why: Ineligible::AtCapacity { carried: 4, capacity: 4 },
+            why: Ineligible::AtCapacity {
+                carried: 4,
+                capacity: 4,
+            },
         },
-        Rejection::NoRoom { node: n("node-1"), left: 1, carried: 4 },
+        Rejection::NoRoom {
+            node: n("node-1"),
+            left: 1,
+            carried: 4,
+        },
         Rejection::PlacementsChanged { at: 6, changed: 7 },
-        Rejection::Policy { policy: Policy::ConsistentHash, what: n("Pin") },
+        Rejection::Policy {
+            policy: Policy::ConsistentHash,
+            what: n("Pin"),
+        },
         Rejection::NotAdopted,
         Rejection::NotAdopting,
-        Rejection::OtherMode { recorded: Mode::Standalone, asked: Mode::Antrea },
-        Rejection::Mode { mode: Mode::Antrea, what: n("Drain"), why: n("w") },
+        Rejection::OtherMode {
+            recorded: Mode::Standalone,
+            asked: Mode::Antrea,
+        },
+        Rejection::Mode {
+            mode: Mode::Antrea,
+            what: n("Drain"),
+            why: n("w"),
+        },
         Rejection::WouldUnplace { left: 2, placed: 7 },
-        Rejection::NotYet { what: n("Drain"), needs: 3, in_force: 2 },
+        Rejection::NotYet {
+            what: n("Drain"),
+            needs: 3,
+            in_force: 2,
+        },
         Rejection::NodeReady { node: n("node-1") },
         Rejection::Barred(barred().remove(1)),
     ];
-    let needed = |why| Rejection::StillNeeded { id: set(), ordinal: 1, why };
+    let needed = |why| Rejection::StillNeeded {
+        id: set(),
+        ordinal: 1,
+        why,
+    };
     rejections.extend(needs().into_iter().map(needed));
     rejections.extend([
         Rejection::OutOfService { node: n("node-1") },
@@ -823,9 +1379,20 @@ pub fn rejections() -> Vec<Rejection> {
         Rejection::NoAgent { node: n("node-1") },
         Rejection::Detached { id: attachment() },
         Rejection::OtherPod { pod: pod() },
-        Rejection::Unreserved { id: set(), ordinal: 1, waiting: vec![Waiting::Queued] },
-        Rejection::InUse { address: v4(), by: attachment(), pod: pod() },
-        Rejection::AddressWithheld { address: v4(), why: Withheld::Network },
+        Rejection::Unreserved {
+            id: set(),
+            ordinal: 1,
+            waiting: vec![Waiting::Queued],
+        },
+        Rejection::InUse {
+            address: v4(),
+            by: attachment(),
+            pod: pod(),
+        },
+        Rejection::AddressWithheld {
+            address: v4(),
+            why: Withheld::Network,
+        },
     ]);
     rejections
 }

@@ -23,15 +23,24 @@ struct Real {
 impl Real {
     fn apply(&mut self, entry: &Entry) -> Applied {
         (self.index, self.now) = (entry.index, entry.proposed_at);
-        self.store.apply(entry, &entry.index.to_be_bytes()).expect("the store writes")
+        self.store
+            .apply(entry, &entry.index.to_be_bytes())
+            .expect("the store writes")
     }
 
     fn propose(&mut self, commands: Vec<Command>) -> Applied {
-        self.apply(&Entry { index: self.index + 1, term: 1, proposed_at: self.now, commands })
+        self.apply(&Entry {
+            index: self.index + 1,
+            term: 1,
+            proposed_at: self.now,
+            commands,
+        })
     }
 
     fn resume(&mut self) -> Option<Applied> {
-        let (due, time) = self.store.read(|ledger| (ledger.next_deadline(), ledger.tables().clock().time));
+        let (due, time) = self
+            .store
+            .read(|ledger| (ledger.next_deadline(), ledger.tables().clock().time));
         (due? <= time.max(self.now)).then(|| self.propose(Vec::new()))
     }
 }
@@ -39,8 +48,16 @@ impl Real {
 /// Plays the first part of a history on a store, and the rest as a dry run and then for real.
 fn equals_the_real_run(steps: &[Step], split: usize) -> Result<(), TestCaseError> {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let store = Arc::new(Store::open(&directory.path().join("ledger"), Options::default()).expect("it opens").store);
-    let mut real = Real { store: Arc::clone(&store), index: 0, now: 0 };
+    let store = Arc::new(
+        Store::open(&directory.path().join("ledger"), Options::default())
+            .expect("it opens")
+            .store,
+    );
+    let mut real = Real {
+        store: Arc::clone(&store),
+        index: 0,
+        now: 0,
+    };
     let entries = entries(steps);
     let (past, asked) = entries.split_at(split % entries.len());
     for entry in past {
@@ -50,23 +67,50 @@ fn equals_the_real_run(steps: &[Step], split: usize) -> Result<(), TestCaseError
     real.now = store.read(|ledger| ledger.tables().clock().time) + 1_000;
     let before = (store.read(Ledger::rows), store.meta());
 
-    let mut dry = DryRun::new(store.copy_ledger().expect("it is read"), real.index, real.now);
+    let mut dry = DryRun::new(
+        store.copy_ledger().expect("it is read"),
+        real.index,
+        real.now,
+    );
     let mut foreseen = Vec::new();
     for entry in asked {
         let commands = resolved(entry, &dry.ledger().rows()).commands;
-        let commands: Vec<Command> = commands.into_iter().map(|it| Command { only_in_term: None, ..it }).collect();
+        let commands: Vec<Command> = commands
+            .into_iter()
+            .map(|it| Command {
+                only_in_term: None,
+                ..it
+            })
+            .collect();
         let mut applied = vec![dry.propose(commands.clone())];
         applied.extend(std::iter::from_fn(|| dry.resume()).take(RESUMED_MAX));
-        prop_assert!(applied.len() <= RESUMED_MAX, "the work of {:#?} does not end", commands);
+        prop_assert!(
+            applied.len() <= RESUMED_MAX,
+            "the work of {:#?} does not end",
+            commands
+        );
         foreseen.push((commands, applied));
     }
-    prop_assert_eq!((store.read(Ledger::rows), store.meta()), before, "the dry run changed the store");
+    prop_assert_eq!(
+        (store.read(Ledger::rows), store.meta()),
+        before,
+        "the dry run changed the store"
+    );
 
     for (commands, dry) in foreseen {
         let mut applied = vec![real.propose(commands.clone())];
         applied.extend(std::iter::from_fn(|| real.resume()).take(RESUMED_MAX));
-        let told = |all: Vec<Applied>| all.into_iter().map(|it| (it.outcomes, it.changes)).collect::<Vec<_>>();
-        prop_assert_eq!(told(dry), told(applied), "the dry run (left) of {:#?}", commands);
+        let told = |all: Vec<Applied>| {
+            all.into_iter()
+                .map(|it| (it.outcomes, it.changes))
+                .collect::<Vec<_>>()
+        };
+        prop_assert_eq!(
+            told(dry),
+            told(applied),
+            "the dry run (left) of {:#?}",
+            commands
+        );
     }
     prop_assert_eq!(dry.ledger().rows(), store.read(Ledger::rows));
     Ok(())

@@ -5,16 +5,17 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::attachment::{Attach, AttachmentId, Detach, PutAgent};
 use holdfast_statemachine::command::{
-    Contiguity, DeleteEgress, DeleteNode, DeletePool, EgressItem, Grant, Kubelet, Labels, LosePod, Owner, OwnerRef,
-    PodOwner, PutEgress, PutNode, PutPool, PutSettings, RaiseRules, RangeSpec, ReleaseGrant, ReleaseReservation,
-    Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Tenants,
+    Contiguity, DeleteEgress, DeleteNode, DeletePool, EgressItem, Grant, Kubelet, Labels, LosePod,
+    Owner, OwnerRef, PodOwner, PutEgress, PutNode, PutPool, PutSettings, RaiseRules, RangeSpec,
+    ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention, Selector, StatefulSetId,
+    Subnet, Tenants,
 };
 use holdfast_statemachine::row::{EgressRow, Holder, Pending, PodRef};
 use holdfast_statemachine::session::{Liveness, PutExclusions, PutSessions, Session, SessionState};
 use holdfast_statemachine::witness::{Witness, WitnessSet};
 use holdfast_statemachine::{
-    Action, Change, Command, Entry, Event, Key, Millis, Name, Outcome, PoolId, PoolKind, Rejection, Row, Source,
-    Waiting,
+    Action, Change, Command, Entry, Event, Key, Millis, Name, Outcome, PoolId, PoolKind, Rejection,
+    Row, Source, Waiting,
 };
 
 use crate::machine::Machine;
@@ -47,15 +48,24 @@ pub fn ip(text: &str) -> IpAddr {
 
 /// A StatefulSet in namespace `n`.
 pub fn set(name: &str) -> StatefulSetId {
-    StatefulSetId { namespace: "n".into(), name: name.into() }
+    StatefulSetId {
+        namespace: "n".into(),
+        name: name.into(),
+    }
 }
 
 pub fn ip_pool(name: &str) -> PoolId {
-    PoolId { kind: PoolKind::IpPool, name: name.into() }
+    PoolId {
+        kind: PoolKind::IpPool,
+        name: name.into(),
+    }
 }
 
 pub fn external(name: &str) -> PoolId {
-    PoolId { kind: PoolKind::ExternalIpPool, name: name.into() }
+    PoolId {
+        kind: PoolKind::ExternalIpPool,
+        name: name.into(),
+    }
 }
 
 /// `10.0.0.0/24` or `10.0.0.1-10.0.0.9`.
@@ -116,11 +126,17 @@ pub fn pod_of(name: &str, ordinal: u32, uid: &str) -> PodOwner {
 }
 
 pub fn chosen_from(pool: &str) -> EgressItem {
-    EgressItem { pool: Some(pool.into()), address: None }
+    EgressItem {
+        pool: Some(pool.into()),
+        address: None,
+    }
 }
 
 pub fn asked_of(pool: &str, address: &str) -> EgressItem {
-    EgressItem { pool: Some(pool.into()), address: Some(ip(address)) }
+    EgressItem {
+        pool: Some(pool.into()),
+        address: Some(ip(address)),
+    }
 }
 
 pub fn put_egress(name: &str, created: i64, items: Vec<EgressItem>) -> PutEgress {
@@ -136,23 +152,43 @@ pub fn put_egress(name: &str, created: i64, items: Vec<EgressItem>) -> PutEgress
 
 pub fn put_node(name: &str) -> PutNode {
     let (name, labels, kubelet) = (name.into(), BTreeMap::new(), Kubelet::Ready);
-    PutNode { name, uid: "u".into(), labels, ready: true, capacity: None, kubelet }
+    PutNode {
+        name,
+        uid: "u".into(),
+        labels,
+        ready: true,
+        capacity: None,
+        kubelet,
+    }
 }
 
 pub fn put_agent(node: &str, machine: &str, boot: &str) -> Action {
-    Action::PutAgent(PutAgent { node: node.into(), machine: machine.into(), boot: boot.into() })
+    Action::PutAgent(PutAgent {
+        node: node.into(),
+        machine: machine.into(),
+        boot: boot.into(),
+    })
 }
 
 pub fn session(state: SessionState) -> Session {
-    Session { boot: "b1".into(), lease: 3_000, state }
+    Session {
+        boot: "b1".into(),
+        lease: 3_000,
+        state,
+    }
 }
 
 pub fn restarting() -> SessionState {
-    SessionState::Restarting { holds: vec![ip("1.1.1.1")] }
+    SessionState::Restarting {
+        holds: vec![ip("1.1.1.1")],
+    }
 }
 
 pub fn sessions(liveness: Liveness, states: &[(&str, Option<SessionState>)]) -> Action {
-    let sessions = states.iter().map(|(node, state)| (Name::from(*node), state.clone().map(session))).collect();
+    let sessions = states
+        .iter()
+        .map(|(node, state)| (Name::from(*node), state.clone().map(session)))
+        .collect();
     Action::PutSessions(PutSessions { liveness, sessions })
 }
 
@@ -161,24 +197,49 @@ pub fn raise_rules(to: u32) -> Action {
 }
 
 pub fn exclusions(nodes: &[(&str, &[&str])]) -> Action {
-    let of_node =
-        |(node, pools): &(&str, &[&str])| (Name::from(*node), pools.iter().copied().map(Name::from).collect());
-    Action::PutExclusions(PutExclusions { nodes: nodes.iter().map(of_node).collect() })
+    let of_node = |(node, pools): &(&str, &[&str])| {
+        (
+            Name::from(*node),
+            pools.iter().copied().map(Name::from).collect(),
+        )
+    };
+    Action::PutExclusions(PutExclusions {
+        nodes: nodes.iter().map(of_node).collect(),
+    })
 }
 
 /// Every byte of its key is 171.
 pub fn witness_set(generation: u64, nodes: &[&str]) -> WitnessSet {
-    let member =
-        |node: &&str| Witness { node: (*node).into(), node_uid: "u1".into(), machine: "m".into(), boot: "b1".into() };
-    WitnessSet { generation, lease: 3_000, key: [171; 32], members: nodes.iter().map(member).collect() }
+    let member = |node: &&str| Witness {
+        node: (*node).into(),
+        node_uid: "u1".into(),
+        machine: "m".into(),
+        boot: "b1".into(),
+    };
+    WitnessSet {
+        generation,
+        lease: 3_000,
+        key: [171; 32],
+        members: nodes.iter().map(member).collect(),
+    }
 }
 
 /// Asks pool `p` for `eth0` of a Pod in namespace `n`, in the boot `b1`.
 pub fn attach(node: &str, container: &str, pod: &str, uid: &str) -> Attach {
     Attach {
-        id: AttachmentId { node: node.into(), container: container.into(), interface: "eth0".into() },
+        id: AttachmentId {
+            node: node.into(),
+            container: container.into(),
+            interface: "eth0".into(),
+        },
         boot: "b1".into(),
-        pod: PodRef { namespace: "n".into(), name: pod.into(), uid: uid.into(), container_id: None, interface: None },
+        pod: PodRef {
+            namespace: "n".into(),
+            name: pod.into(),
+            uid: uid.into(),
+            container_id: None,
+            interface: None,
+        },
         network: "net".into(),
         sandbox: format!("/run/netns/{container}").into(),
         pools: vec!["p".into()],
@@ -189,28 +250,51 @@ pub fn attach(node: &str, container: &str, pod: &str, uid: &str) -> Attach {
 
 /// The same Attach for another interface.
 pub fn on_interface(attach: &Attach, interface: &str) -> Attach {
-    Attach { id: AttachmentId { interface: interface.into(), ..attach.id.clone() }, ..attach.clone() }
+    Attach {
+        id: AttachmentId {
+            interface: interface.into(),
+            ..attach.id.clone()
+        },
+        ..attach.clone()
+    }
 }
 
 /// Ends what an Attach begins.
 pub fn detach(attach: &Attach) -> Action {
-    Action::Detach(Detach { id: attach.id.clone(), boot: attach.boot.clone() })
+    Action::Detach(Detach {
+        id: attach.id.clone(),
+        boot: attach.boot.clone(),
+    })
 }
 
 impl<M: Machine> Fixture<M> {
     pub fn new() -> Fixture<M> {
-        Fixture { machine: M::empty(), changes: Vec::new(), time: 1_000_000, index: 0 }
+        Fixture {
+            machine: M::empty(),
+            changes: Vec::new(),
+            time: 1_000_000,
+            index: 0,
+        }
     }
 
     /// Applies one entry of these commands, all from Kubernetes.
     pub fn entry(&mut self, actions: Vec<Action>) -> Vec<Result<Outcome, Rejection>> {
-        let from = |action| Command { source: Source::Kubernetes, only_in_term: None, action };
+        let from = |action| Command {
+            source: Source::Kubernetes,
+            only_in_term: None,
+            action,
+        };
         self.commands(actions.into_iter().map(from).collect())
     }
 
     pub fn commands(&mut self, commands: Vec<Command>) -> Vec<Result<Outcome, Rejection>> {
         self.index += 1;
-        let entry = Entry { index: self.index, term: 1, proposed_at: self.time, commands };
+        let entry = Entry {
+            index: self.index,
+            term: 1,
+            proposed_at: self.time,
+            commands,
+        };
         let (outcomes, changes) = self.machine.apply(&entry);
         self.changes = changes;
         outcomes
@@ -221,7 +305,12 @@ impl<M: Machine> Fixture<M> {
     }
 
     pub fn attempt_from(&mut self, source: Source, action: Action) -> Result<Outcome, Rejection> {
-        self.commands(vec![Command { source, only_in_term: None, action }]).remove(0)
+        self.commands(vec![Command {
+            source,
+            only_in_term: None,
+            action,
+        }])
+        .remove(0)
     }
 
     pub fn act(&mut self, action: Action) -> Outcome {
@@ -239,7 +328,10 @@ impl<M: Machine> Fixture<M> {
     }
 
     pub fn delete_pool(&mut self, id: PoolId) -> Outcome {
-        self.act(Action::DeletePool(DeletePool { pool: id, uid: "u".into() }))
+        self.act(Action::DeletePool(DeletePool {
+            pool: id,
+            uid: "u".into(),
+        }))
     }
 
     pub fn reserve(&mut self, name: &str, spec: ReserveSpec) -> Outcome {
@@ -247,7 +339,11 @@ impl<M: Machine> Fixture<M> {
     }
 
     pub fn reserve_as(&mut self, name: &str, uid: &str, spec: ReserveSpec) -> Outcome {
-        self.act(Action::Reserve(Reserve { id: set(name), uid: uid.into(), spec }))
+        self.act(Action::Reserve(Reserve {
+            id: set(name),
+            uid: uid.into(),
+            spec,
+        }))
     }
 
     pub fn release_set(&mut self, name: &str) -> Outcome {
@@ -255,45 +351,81 @@ impl<M: Machine> Fixture<M> {
     }
 
     pub fn release_set_as(&mut self, name: &str, uid: &str) -> Outcome {
-        self.act(Action::ReleaseReservation(ReleaseReservation { id: set(name), uid: uid.into() }))
+        self.act(Action::ReleaseReservation(ReleaseReservation {
+            id: set(name),
+            uid: uid.into(),
+        }))
     }
 
     /// Binds Pod `NAME-ORDINAL`, whose own annotation names these pools.
     pub fn bind(&mut self, name: &str, ordinal: u32, uid: &str, pools: &[&str]) -> Outcome {
         let pools = pools.iter().map(|pool| Name::from(*pool)).collect();
         let owner = Owner::Pod(pod_of(name, ordinal, uid));
-        self.act(Action::Grant(Grant { owner, kind: PoolKind::IpPool, pools, addresses: Vec::new() }))
+        self.act(Action::Grant(Grant {
+            owner,
+            kind: PoolKind::IpPool,
+            pools,
+            addresses: Vec::new(),
+        }))
     }
 
     pub fn unbind(&mut self, name: &str, ordinal: u32, uid: &str) -> Outcome {
         let owner = OwnerRef::Pod("n".into(), format!("{name}-{ordinal}").into());
-        self.act(Action::ReleaseGrant(ReleaseGrant { owner, uid: uid.into(), revision: None }))
+        self.act(Action::ReleaseGrant(ReleaseGrant {
+            owner,
+            uid: uid.into(),
+            revision: None,
+        }))
     }
 
     /// Says that Pod `NAME-ORDINAL` may still run on a Node. A kubelet that is ready needs 1,000 ms to end it.
     pub fn lose(&mut self, name: &str, ordinal: u32, uid: &str, node: Option<&str>) -> Outcome {
         let (namespace, name) = ("n".into(), format!("{name}-{ordinal}").into());
         let (uid, node, grace) = (uid.into(), node.map(Name::from), 1_000);
-        self.act(Action::LosePod(LosePod { namespace, name, uid, node, grace }))
+        self.act(Action::LosePod(LosePod {
+            namespace,
+            name,
+            uid,
+            node,
+            grace,
+        }))
     }
 
-    pub fn attempt_grant(&mut self, name: &str, pools: &[&str], addresses: &[&str]) -> Result<Outcome, Rejection> {
-        let owner = Owner::Named { name: name.into(), uid: "".into() };
+    pub fn attempt_grant(
+        &mut self,
+        name: &str,
+        pools: &[&str],
+        addresses: &[&str],
+    ) -> Result<Outcome, Rejection> {
+        let owner = Owner::Named {
+            name: name.into(),
+            uid: "".into(),
+        };
         let pools = pools.iter().map(|pool| Name::from(*pool)).collect();
         let addresses = addresses.iter().map(|address| ip(address)).collect();
-        self.attempt(Action::Grant(Grant { owner, kind: PoolKind::IpPool, pools, addresses }))
+        self.attempt(Action::Grant(Grant {
+            owner,
+            kind: PoolKind::IpPool,
+            pools,
+            addresses,
+        }))
     }
 
     /// Grants each of these addresses to an owner that is named as the address.
     pub fn hold(&mut self, pool: &str, addresses: &[&str]) {
         for address in addresses {
-            self.attempt_grant(address, &[pool], &[address]).expect("free");
+            self.attempt_grant(address, &[pool], &[address])
+                .expect("free");
         }
     }
 
     pub fn release(&mut self, name: &str) -> Outcome {
         let owner = OwnerRef::Named(name.into());
-        self.act(Action::ReleaseGrant(ReleaseGrant { owner, uid: "".into(), revision: None }))
+        self.act(Action::ReleaseGrant(ReleaseGrant {
+            owner,
+            uid: "".into(),
+            revision: None,
+        }))
     }
 
     pub fn egress(&mut self, put: PutEgress) -> Outcome {
@@ -301,7 +433,10 @@ impl<M: Machine> Fixture<M> {
     }
 
     pub fn delete_egress(&mut self, name: &str) -> Outcome {
-        self.act(Action::DeleteEgress(DeleteEgress { name: name.into(), uid: "u".into() }))
+        self.act(Action::DeleteEgress(DeleteEgress {
+            name: name.into(),
+            uid: "u".into(),
+        }))
     }
 
     pub fn node(&mut self, put: PutNode) -> Outcome {
@@ -309,7 +444,10 @@ impl<M: Machine> Fixture<M> {
     }
 
     pub fn delete_node(&mut self, name: &str) -> Outcome {
-        self.act(Action::DeleteNode(DeleteNode { name: name.into(), uid: "u".into() }))
+        self.act(Action::DeleteNode(DeleteNode {
+            name: name.into(),
+            uid: "u".into(),
+        }))
     }
 
     pub fn settings(&mut self, put: PutSettings) -> Outcome {
@@ -318,12 +456,20 @@ impl<M: Machine> Fixture<M> {
 
     /// Sets the budget of an entry.
     pub fn budget(&mut self, entry_changes: u32) {
-        self.settings(PutSettings { entry_changes: Some(entry_changes), ..PutSettings::default() });
+        self.settings(PutSettings {
+            entry_changes: Some(entry_changes),
+            ..PutSettings::default()
+        });
     }
 
     /// The same fixture, with a machine that is made from the rows alone.
     pub fn rebuilt(&self) -> Fixture<M> {
-        Fixture { machine: self.machine.rebuilt(), changes: Vec::new(), time: self.time, index: self.index }
+        Fixture {
+            machine: self.machine.rebuilt(),
+            changes: Vec::new(),
+            time: self.time,
+            index: self.index,
+        }
     }
 
     /// Applies empty entries until one changes nothing. Before each of them the machine is rebuilt from its rows.
@@ -343,7 +489,10 @@ impl<M: Machine> Fixture<M> {
 
     /// What the last entry changed.
     pub fn events(&self) -> Vec<Event> {
-        self.changes.iter().map(|change| change.event.clone()).collect()
+        self.changes
+            .iter()
+            .map(|change| change.event.clone())
+            .collect()
     }
 
     pub fn row(&self, key: &Key) -> Option<Row> {
@@ -372,7 +521,11 @@ impl<M: Machine> Fixture<M> {
         let mut all = Vec::new();
         for (key, row) in self.machine.rows() {
             if let (Key::Grant(address), Row::Grant(row)) = (key, row)
-                && let Holder::Ordinal { id, ordinal, former } = row.holder
+                && let Holder::Ordinal {
+                    id,
+                    ordinal,
+                    former,
+                } = row.holder
                 && id == set(name)
             {
                 all.push((ordinal, former, address));
@@ -395,7 +548,9 @@ impl<M: Machine> Fixture<M> {
 
     pub fn waiting(&self, name: &str) -> Vec<Waiting> {
         match self.row(&Key::Reservation(set(name))) {
-            Some(Row::Reservation(row)) => row.waiting.map(|(_, waiting)| waiting).unwrap_or_default(),
+            Some(Row::Reservation(row)) => {
+                row.waiting.map(|(_, waiting)| waiting).unwrap_or_default()
+            }
             _ => Vec::new(),
         }
     }

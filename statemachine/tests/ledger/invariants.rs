@@ -5,8 +5,12 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::{Kubelet, Reserve, ReserveSpec, Retention, StatefulSetId};
-use holdfast_statemachine::row::{EgressItemRow, Holder, OrdinalRow, Policy, ReservationRow, Settings};
-use holdfast_statemachine::{Action, Change, Command, Entry, Event, Family, Key, Name, PoolId, Range, Row};
+use holdfast_statemachine::row::{
+    EgressItemRow, Holder, OrdinalRow, Policy, ReservationRow, Settings,
+};
+use holdfast_statemachine::{
+    Action, Change, Command, Entry, Event, Family, Key, Name, PoolId, Range, Row,
+};
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
@@ -79,18 +83,35 @@ fn is_pending(rows: &Rows, id: &StatefulSetId) -> bool {
 fn rows_go_together(rows: &Rows) -> Held {
     for (key, row) in rows {
         match (key, row) {
-            (Key::Pool(id), _) => prop_assert!(rows.contains_key(&Key::PoolUse(id.clone())), "{id} has no use"),
-            (Key::PoolUse(id), _) => prop_assert!(rows.contains_key(&Key::Pool(id.clone())), "{id} is used, not there"),
+            (Key::Pool(id), _) => prop_assert!(
+                rows.contains_key(&Key::PoolUse(id.clone())),
+                "{id} has no use"
+            ),
+            (Key::PoolUse(id), _) => prop_assert!(
+                rows.contains_key(&Key::Pool(id.clone())),
+                "{id} is used, not there"
+            ),
             (Key::EgressRest(name), Row::EgressRest(rest)) => {
-                prop_assert!(rows.contains_key(&Key::Egress(name.clone())), "Egress {name} is not there");
+                prop_assert!(
+                    rows.contains_key(&Key::Egress(name.clone())),
+                    "Egress {name} is not there"
+                );
                 prop_assert!(!rest.text.is_empty(), "Egress {name} has an empty rest");
             }
-            (Key::PoolExclusions(id), _) => prop_assert!(rows.contains_key(&Key::Pool(id.clone())), "{id} is gone"),
+            (Key::PoolExclusions(id), _) => {
+                prop_assert!(rows.contains_key(&Key::Pool(id.clone())), "{id} is gone")
+            }
             (Key::EgressSpread(name), _) => {
-                prop_assert!(rows.contains_key(&Key::Egress(name.clone())), "Egress {name} is gone");
+                prop_assert!(
+                    rows.contains_key(&Key::Egress(name.clone())),
+                    "Egress {name} is gone"
+                );
             }
             (Key::NodeAddresses(node), _) => {
-                prop_assert!(rows.contains_key(&Key::Node(node.clone())), "{node} is gone");
+                prop_assert!(
+                    rows.contains_key(&Key::Node(node.clone())),
+                    "{node} is gone"
+                );
             }
             (Key::Identity(address), _) => {
                 let grant = rows.get(&Key::Grant(*address));
@@ -101,9 +122,13 @@ fn rows_go_together(rows: &Rows) -> Held {
                 );
             }
             (Key::Running(at), Row::Running(running)) => {
-                let Some(Row::Ordinal(OrdinalRow { pod: Some(bound), .. })) = rows.get(&Key::Ordinal(at.clone()))
+                let Some(Row::Ordinal(OrdinalRow {
+                    pod: Some(bound), ..
+                })) = rows.get(&Key::Ordinal(at.clone()))
                 else {
-                    return Err(TestCaseError::fail(format!("{at:?} has no Pod that could run")));
+                    return Err(TestCaseError::fail(format!(
+                        "{at:?} has no Pod that could run"
+                    )));
                 };
                 prop_assert_eq!(&bound.pod.uid, &running.uid);
             }
@@ -115,11 +140,21 @@ fn rows_go_together(rows: &Rows) -> Held {
                 prop_assert!(in_service, "Node {node} has an agent, and is {declared:?}");
             }
             (Key::Attachment(id), Row::Attachment(row)) => {
-                let families: Vec<Family> = row.addresses.iter().map(|one| Family::of(one.address)).collect();
-                prop_assert!(matches!(families[..], [_] | [Family::V4, Family::V6]), "{id} has {families:?}");
+                let families: Vec<Family> = row
+                    .addresses
+                    .iter()
+                    .map(|one| Family::of(one.address))
+                    .collect();
+                prop_assert!(
+                    matches!(families[..], [_] | [Family::V4, Family::V6]),
+                    "{id} has {families:?}"
+                );
             }
             (Key::Ordinal((id, ordinal)), _) => {
-                prop_assert!(reservation(rows, id).is_some(), "ordinal {ordinal} of {id}, which is not there");
+                prop_assert!(
+                    reservation(rows, id).is_some(),
+                    "ordinal {ordinal} of {id}, which is not there"
+                );
             }
             _ => {}
         }
@@ -131,16 +166,25 @@ fn rows_go_together(rows: &Rows) -> Held {
 fn one_holder(rows: &Rows) -> Held {
     let mut said = BTreeSet::new();
     for (key, row) in rows {
-        let (Key::Egress(name), Row::Egress(row)) = (key, row) else { continue };
+        let (Key::Egress(name), Row::Egress(row)) = (key, row) else {
+            continue;
+        };
         for address in row.items.iter().filter_map(EgressItemRow::granted) {
             prop_assert!(said.insert(address), "{address} is said to be held twice");
-            let held = grants(rows)
-                .any(|(held, _, holder)| held == address && *holder == Holder::Egress { name: name.clone() });
+            let held = grants(rows).any(|(held, _, holder)| {
+                held == address && *holder == Holder::Egress { name: name.clone() }
+            });
             prop_assert!(held, "Egress {name} says that it holds {address}");
         }
     }
-    let of_egresses = grants(rows).filter(|(_, _, holder)| matches!(holder, Holder::Egress { .. })).count();
-    prop_assert_eq!(of_egresses, said.len(), "an Egress holds what no item of it says");
+    let of_egresses = grants(rows)
+        .filter(|(_, _, holder)| matches!(holder, Holder::Egress { .. }))
+        .count();
+    prop_assert_eq!(
+        of_egresses,
+        said.len(),
+        "an Egress holds what no item of it says"
+    );
     Ok(())
 }
 
@@ -148,11 +192,19 @@ fn one_holder(rows: &Rows) -> Held {
 fn one_current_address(rows: &Rows) -> Held {
     let mut current = BTreeSet::new();
     for (address, _, holder) in grants(rows) {
-        if let Holder::Ordinal { id, ordinal, former: false } = holder {
+        if let Holder::Ordinal {
+            id,
+            ordinal,
+            former: false,
+        } = holder
+        {
             let first = current.insert((id.clone(), *ordinal, Family::of(address)));
             prop_assert!(first, "ordinal {ordinal} of {id} has two current addresses");
         }
-        prop_assert!(!rows.contains_key(&Key::Cooling(address)), "{address} is held and cools");
+        prop_assert!(
+            !rows.contains_key(&Key::Cooling(address)),
+            "{address} is held and cools"
+        );
     }
     Ok(())
 }
@@ -160,26 +212,51 @@ fn one_current_address(rows: &Rows) -> Held {
 /// 2. An ordinal keeps its current address while it is wanted, bound or retained, and its pool is named.
 fn ordinals_keep_their_addresses(after: &Rows, changes: &[Change]) -> Held {
     for change in changes {
-        let Event::Released { address, pool, holder: Holder::Ordinal { id, ordinal, former: false }, .. } =
-            &change.event
+        let Event::Released {
+            address,
+            pool,
+            holder:
+                Holder::Ordinal {
+                    id,
+                    ordinal,
+                    former: false,
+                },
+            ..
+        } = &change.event
         else {
             continue;
         };
-        let later = changes.iter().any(|other| other.revision > change.revision && touches(&other.event, id));
+        let later = changes
+            .iter()
+            .any(|other| other.revision > change.revision && touches(&other.event, id));
         let is_declined = |other: &Change| matches!(other.event, Event::Declined { address: of, .. } if of == *address);
-        let is_set_aside =
-            |other: &Change| matches!(other.event, Event::SetAside { address: of, .. } if of == *address);
+        let is_set_aside = |other: &Change| matches!(other.event, Event::SetAside { address: of, .. } if of == *address);
         let later = later || changes.iter().any(is_set_aside);
-        let later = later || changes.iter().any(|other| other.revision == change.revision + 1 && is_declined(other));
-        let Some(row) = reservation(after, id) else { continue };
-        let Some(spec) = row.spec.as_ref().filter(|_| !later) else { continue };
-        let wanted = *ordinal >= spec.start && ordinal - spec.start < spec.replicas && spec.pools.contains(&pool.name);
-        prop_assert!(!wanted, "{address} was taken from ordinal {ordinal} of {id}, which is wanted");
+        let later = later
+            || changes
+                .iter()
+                .any(|other| other.revision == change.revision + 1 && is_declined(other));
+        let Some(row) = reservation(after, id) else {
+            continue;
+        };
+        let Some(spec) = row.spec.as_ref().filter(|_| !later) else {
+            continue;
+        };
+        let wanted = *ordinal >= spec.start
+            && ordinal - spec.start < spec.replicas
+            && spec.pools.contains(&pool.name);
+        prop_assert!(
+            !wanted,
+            "{address} was taken from ordinal {ordinal} of {id}, which is wanted"
+        );
         let bound = match after.get(&Key::Ordinal((id.clone(), *ordinal))) {
             Some(Row::Ordinal(row)) => row.pod.is_some() || row.retained.is_some(),
             _ => false,
         };
-        prop_assert!(!bound, "{address} was taken from ordinal {ordinal} of {id}, which is bound or retained");
+        prop_assert!(
+            !bound,
+            "{address} was taken from ordinal {ordinal} of {id}, which is bound or retained"
+        );
     }
     Ok(())
 }
@@ -199,7 +276,9 @@ fn wants(spec: &ReserveSpec, ordinal: u32) -> bool {
 fn what_is_left_comes_to_an_end(rows: &Rows) -> Held {
     let left = ordinals(rows).filter(|(id, _, row)| row.left.is_some() && !is_pending(rows, id));
     for (id, ordinal, row) in left {
-        let wanted = reservation(rows, id).and_then(|row| row.spec.as_ref()).is_some_and(|spec| wants(spec, ordinal));
+        let wanted = reservation(rows, id)
+            .and_then(|row| row.spec.as_ref())
+            .is_some_and(|spec| wants(spec, ordinal));
         prop_assert!(!wanted, "ordinal {ordinal} of {id} is left and wanted");
         let ends = row.pod.is_some() || row.retained.is_some();
         prop_assert!(
@@ -213,10 +292,18 @@ fn what_is_left_comes_to_an_end(rows: &Rows) -> Held {
 /// After a Reserve with another UID, alone in its entry, the ordinals that it does not want are left if they have a
 /// Pod. Those without one are gone, or kept for a time.
 fn a_successor_keeps_nothing_it_does_not_want(before: &Rows, after: &Rows, entry: &Entry) -> Held {
-    let [Command { action: Action::Reserve(Reserve { id, uid, spec }), .. }] = &entry.commands[..] else {
+    let [
+        Command {
+            action: Action::Reserve(Reserve { id, uid, spec }),
+            ..
+        },
+    ] = &entry.commands[..]
+    else {
         return Ok(());
     };
-    let (Some(former), Some(now)) = (reservation(before, id), reservation(after, id)) else { return Ok(()) };
+    let (Some(former), Some(now)) = (reservation(before, id), reservation(after, id)) else {
+        return Ok(());
+    };
     // If an earlier takeover left work, its rule is the one that counts.
     if former.pending.is_some() || now.pending.is_some() {
         return Ok(());
@@ -227,18 +314,26 @@ fn a_successor_keeps_nothing_it_does_not_want(before: &Rows, after: &Rows, entry
     }
     let unwanted = ordinals(after).filter(|(of, ordinal, _)| *of == id && !wants(spec, *ordinal));
     for (_, ordinal, row) in unwanted {
-        prop_assert!(row.left.is_some(), "ordinal {ordinal} of {id} is kept by one that does not want it: {row:?}");
+        prop_assert!(
+            row.left.is_some(),
+            "ordinal {ordinal} of {id} is kept by one that does not want it: {row:?}"
+        );
     }
     for (of, ordinal, row) in ordinals(before).filter(|(of, ..)| *of == id) {
         let gone = !after.contains_key(&Key::Ordinal((of.clone(), ordinal)));
-        prop_assert!(!(gone && row.pod.is_some()), "ordinal {ordinal} of {id} is gone, and its Pod is not");
+        prop_assert!(
+            !(gone && row.pod.is_some()),
+            "ordinal {ordinal} of {id} is gone, and its Pod is not"
+        );
     }
     Ok(())
 }
 
 fn touches(event: &Event, id: &StatefulSetId) -> bool {
     match event {
-        Event::Bound { id: of, .. } | Event::Unbound { id: of, .. } | Event::Retained { id: of, .. } => of == id,
+        Event::Bound { id: of, .. }
+        | Event::Unbound { id: of, .. }
+        | Event::Retained { id: of, .. } => of == id,
         Event::Put(object) | Event::Deleted(object) => {
             *object == holdfast_statemachine::command::ObjectId::Reservation(id.clone())
         }
@@ -257,7 +352,9 @@ fn capacity(rows: &Rows) -> Held {
     }
     for (node, load) in loads {
         let Some(Row::Node(row)) = rows.get(&Key::Node(node.clone())) else {
-            return Err(TestCaseError::fail(format!("Node {node} is not there and carries {load}")));
+            return Err(TestCaseError::fail(format!(
+                "Node {node} is not there and carries {load}"
+            )));
         };
         let capacity = row.capacity.unwrap_or(settings.default_capacity);
         prop_assert!(load <= capacity, "Node {node} carries {load} of {capacity}");
@@ -268,12 +365,23 @@ fn capacity(rows: &Rows) -> Held {
 /// 4. An egress IP is on at most one Node, since it is the key of the placement. It is held by its Egress.
 fn placements_are_of_granted_addresses(rows: &Rows) -> Held {
     for (key, row) in rows {
-        let (Key::Placement(address), Row::Placement(row)) = (key, row) else { continue };
-        let Some(Row::Egress(egress)) = rows.get(&Key::Egress(row.egress.clone())) else {
-            return Err(TestCaseError::fail(format!("{address} is placed for no Egress")));
+        let (Key::Placement(address), Row::Placement(row)) = (key, row) else {
+            continue;
         };
-        let granted = egress.items.iter().any(|item| item.granted() == Some(*address));
-        prop_assert!(granted, "{address} is placed for Egress {}, which does not hold it", row.egress);
+        let Some(Row::Egress(egress)) = rows.get(&Key::Egress(row.egress.clone())) else {
+            return Err(TestCaseError::fail(format!(
+                "{address} is placed for no Egress"
+            )));
+        };
+        let granted = egress
+            .items
+            .iter()
+            .any(|item| item.granted() == Some(*address));
+        prop_assert!(
+            granted,
+            "{address} is placed for Egress {}, which does not hold it",
+            row.egress
+        );
     }
     Ok(())
 }
@@ -282,12 +390,26 @@ fn placements_are_of_granted_addresses(rows: &Rows) -> Held {
 fn held_addresses_lie_in_their_pools(rows: &Rows) -> Held {
     for (address, pool, holder) in grants(rows) {
         let ranges = ranges_of(rows, pool);
-        let inside = ranges.iter().filter(|range| range.contains(address)).count();
-        prop_assert_eq!(inside, 1, "{} of {}, held by {}, lies in {} ranges", address, pool, holder, inside);
+        let inside = ranges
+            .iter()
+            .filter(|range| range.contains(address))
+            .count();
+        prop_assert_eq!(
+            inside,
+            1,
+            "{} of {}, held by {}, lies in {} ranges",
+            address,
+            pool,
+            holder,
+            inside
+        );
     }
     for (key, row) in rows {
-        let (Key::Retired(pool), Row::Retired(row)) = (key, row) else { continue };
-        let held = grants(rows).any(|(address, of, _)| of == pool && row.ranges.iter().any(|r| r.contains(address)));
+        let (Key::Retired(pool), Row::Retired(row)) = (key, row) else {
+            continue;
+        };
+        let held = grants(rows)
+            .any(|(address, of, _)| of == pool && row.ranges.iter().any(|r| r.contains(address)));
         prop_assert!(held, "{pool} is retired and holds nothing");
     }
     Ok(())
@@ -295,13 +417,23 @@ fn held_addresses_lie_in_their_pools(rows: &Rows) -> Held {
 
 /// Nobody but its former holder gets an address with which a lost Pod may still run, or that cools strictly: R4.22. An
 /// API and an observer that say who uses it are believed.
-fn closed_addresses_go_to_their_former_holders(before: &Rows, entry: &Entry, changes: &[Change]) -> Held {
-    let tells_holders = |command: &Command| matches!(command.action, Action::Adopt(_) | Action::Observe(_));
+fn closed_addresses_go_to_their_former_holders(
+    before: &Rows,
+    entry: &Entry,
+    changes: &[Change],
+) -> Held {
+    let tells_holders =
+        |command: &Command| matches!(command.action, Action::Adopt(_) | Action::Observe(_));
     if entry.commands.iter().any(tells_holders) {
         return Ok(());
     }
     for (at, change) in changes.iter().enumerate() {
-        let Event::Granted { address, holder, .. } = &change.event else { continue };
+        let Event::Granted {
+            address, holder, ..
+        } = &change.event
+        else {
+            continue;
+        };
         let ends = |event: &Event| match event {
             Event::Cooled { address: of }
             | Event::PodsEnded { address: of, .. }
@@ -311,8 +443,9 @@ fn closed_addresses_go_to_their_former_holders(before: &Rows, entry: &Entry, cha
             Event::Retired { .. } | Event::Deleted(_) | Event::Met { .. } | Event::Put(_) => true,
             _ => false,
         };
-        let Some(Row::Cooling(row)) =
-            before.get(&Key::Cooling(*address)).filter(|_| !changes[..at].iter().any(|c| ends(&c.event)))
+        let Some(Row::Cooling(row)) = before
+            .get(&Key::Cooling(*address))
+            .filter(|_| !changes[..at].iter().any(|c| ends(&c.event)))
         else {
             continue;
         };
@@ -326,7 +459,11 @@ matches!(&it.action, Action::AttachRetained(it) if it.attach.pod.uid == pod.uid 
 }),
 (former, holder) => crate::model::same_owner(former, holder),
         };
-        prop_assert!(!row.is_closed() || is_own, "{address} is closed for {}, and {holder} gets it", row.former);
+        prop_assert!(
+            !row.is_closed() || is_own,
+            "{address} is closed for {}, and {holder} gets it",
+            row.former
+        );
     }
     Ok(())
 }
@@ -336,8 +473,15 @@ matches!(&it.action, Action::AttachRetained(it) if it.attach.pod.uid == pod.uid 
 fn attached_addresses_are_exclusive(rows: &Rows) -> Held {
     let mut users = BTreeMap::new();
     for (key, row) in rows {
-        let (Key::Attachment(id), Row::Attachment(row)) = (key, row) else { continue };
-        let user = (&id.node, &row.pod.uid, &id.interface, row.pod.name.starts_with("launcher-"));
+        let (Key::Attachment(id), Row::Attachment(row)) = (key, row) else {
+            continue;
+        };
+        let user = (
+            &id.node,
+            &row.pod.uid,
+            &id.interface,
+            row.pod.name.starts_with("launcher-"),
+        );
         for address in row.addresses.iter().map(|one| one.address) {
             let all: &mut BTreeSet<_> = users.entry(address).or_default();
             all.insert(user);
@@ -347,13 +491,21 @@ fn attached_addresses_are_exclusive(rows: &Rows) -> Held {
                 _ => prop_assert!(false, "{address} is in use by {all:?}"),
             }
             let is_kept = matches!(rows.get(&Key::Cooling(address)), Some(Row::Cooling(row)) if row.is_closed());
-            prop_assert!(is_kept || rows.contains_key(&Key::Grant(address)), "{address} is on {id}, and free");
+            prop_assert!(
+                is_kept || rows.contains_key(&Key::Grant(address)),
+                "{address} is on {id}, and free"
+            );
         }
     }
     for (key, row) in rows {
-        let (Key::Cooling(address), Row::Cooling(row)) = (key, row) else { continue };
+        let (Key::Cooling(address), Row::Cooling(row)) = (key, row) else {
+            continue;
+        };
         let is_in_use = users.contains_key(address) || rows.contains_key(&Key::Lost(*address));
-        prop_assert!(row.until.is_some() || is_in_use, "{address} is kept for nobody");
+        prop_assert!(
+            row.until.is_some() || is_in_use,
+            "{address} is kept for nobody"
+        );
     }
     Ok(())
 }
@@ -369,7 +521,9 @@ fn pools_do_not_overlap(rows: &Rows) -> Held {
         }
     }
     for (i, range) in all.iter().enumerate() {
-        let other = all[..i].iter().find(|other| other.intersection(*range).is_some());
+        let other = all[..i]
+            .iter()
+            .find(|other| other.intersection(*range).is_some());
         prop_assert!(other.is_none(), "{range} and {other:?} are both in force");
     }
     Ok(())
@@ -378,20 +532,29 @@ fn pools_do_not_overlap(rows: &Rows) -> Held {
 /// 6. Nothing waits that could be met, and no work is left, unless the entry spent its budget.
 fn nothing_waits_in_vain(rows: &Rows, spent: bool) -> Held {
     let model = Model::from_rows(rows.clone());
-    prop_assert!(spent || !model.could_go_on(), "something waits that could be met, or is to be done");
+    prop_assert!(
+        spent || !model.could_go_on(),
+        "something waits that could be met, or is to be done"
+    );
     Ok(())
 }
 
 /// Whether a placement pass may have left something to the next entry, because it moved as many addresses as it may.
 fn may_be_behind(before: &Rows, after: &Rows, changes: &[Change]) -> bool {
-    let moves = |change: &&Change| matches!(change.event, Event::Placed { .. } | Event::Unplaced { .. });
-    let most = settings(before).entry_changes.min(settings(after).entry_changes);
+    let moves =
+        |change: &&Change| matches!(change.event, Event::Placed { .. } | Event::Unplaced { .. });
+    let most = settings(before)
+        .entry_changes
+        .min(settings(after).entry_changes);
     changes.iter().filter(moves).count() >= most as usize
 }
 
 /// No placement is impossible, and no address without a Node has an eligible one. This holds whatever was spent.
 fn everything_is_where_it_is_to_be(rows: &Rows) -> Held {
-    prop_assert!(Model::from_rows(rows.clone()).is_placed(), "an address is to be placed anew");
+    prop_assert!(
+        Model::from_rows(rows.clone()).is_placed(),
+        "an address is to be placed anew"
+    );
     Ok(())
 }
 
@@ -400,11 +563,20 @@ fn time_moves_by_an_hour_at_most(before: &Rows, after: &Rows, entry: &Entry) -> 
         Some(Row::Clock(clock)) => Some(clock.time),
         _ => None,
     };
-    let (Some(was), Some(is)) = (time(before), time(after)) else { return Ok(()) };
-    let is_unbounded =
-        entry.commands.is_empty() && matches!(before.get(&Key::Clock(())), Some(Row::Clock(clock)) if clock.rules >= 2);
-    prop_assert!(is >= was && (is_unbounded || is - was <= 3_600_000), "time moved from {was} to {is}");
-    prop_assert!(is == was || is <= entry.proposed_at, "time moved to {is}, beyond {}", entry.proposed_at);
+    let (Some(was), Some(is)) = (time(before), time(after)) else {
+        return Ok(());
+    };
+    let is_unbounded = entry.commands.is_empty()
+        && matches!(before.get(&Key::Clock(())), Some(Row::Clock(clock)) if clock.rules >= 2);
+    prop_assert!(
+        is >= was && (is_unbounded || is - was <= 3_600_000),
+        "time moved from {was} to {is}"
+    );
+    prop_assert!(
+        is == was || is <= entry.proposed_at,
+        "time moved to {is}, beyond {}",
+        entry.proposed_at
+    );
     Ok(())
 }
 
@@ -415,13 +587,23 @@ fn only_what_must_moves(before: &Rows, entry: &Entry, changes: &[Change]) -> Hel
         return Ok(());
     }
     let may_recompute = settings(before).policy == Policy::ConsistentHash
-        || entry.commands.iter().any(|command| matches!(command.action, Action::PutSettings(_)));
-    let asked = |test: fn(&Action) -> bool| entry.commands.iter().any(|command| test(&command.action));
+        || entry
+            .commands
+            .iter()
+            .any(|command| matches!(command.action, Action::PutSettings(_)));
+    let asked =
+        |test: fn(&Action) -> bool| entry.commands.iter().any(|command| test(&command.action));
     for change in changes {
         let (address, from, why) = match &change.event {
-            Event::Placed { address, from: Some(from), why, .. } | Event::Unplaced { address, from, why, .. } => {
-                (address, from, *why)
+            Event::Placed {
+                address,
+                from: Some(from),
+                why,
+                ..
             }
+            | Event::Unplaced {
+                address, from, why, ..
+            } => (address, from, *why),
             _ => continue,
         };
         let allowed = match why {
@@ -438,7 +620,10 @@ fn only_what_must_moves(before: &Rows, entry: &Entry, changes: &[Change]) -> Hel
             | MoveReason::OverCapacity
             | MoveReason::AddressGone => true,
         };
-        prop_assert!(allowed || may_recompute, "{address} left Node {from}: {why:?}");
+        prop_assert!(
+            allowed || may_recompute,
+            "{address} left Node {from}: {why:?}"
+        );
     }
     Ok(())
 }

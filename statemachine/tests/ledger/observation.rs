@@ -17,14 +17,25 @@ use crate::strategy::{Step, entries, history, resolved};
 fn whole(ledger: &Ledger, observe: &Observe) -> Observe {
     let entries: BTreeSet<_> = observe.entries.iter().map(|entry| entry.address).collect();
     let grants = ledger.tables().grants().iter();
-    let observed =
-        grants.filter(|(_, row)| row.pool == ip_pool(&observe.pool) && matches!(row.holder, Holder::Observed { .. }));
-    let gone = observed.map(|(address, _)| address).filter(|address| !entries.contains(address)).collect();
-    Observe { gone, ..observe.clone() }
+    let observed = grants.filter(|(_, row)| {
+        row.pool == ip_pool(&observe.pool) && matches!(row.holder, Holder::Observed { .. })
+    });
+    let gone = observed
+        .map(|(address, _)| address)
+        .filter(|address| !entries.contains(address))
+        .collect();
+    Observe {
+        gone,
+        ..observe.clone()
+    }
 }
 
 fn command(observe: Observe) -> Command {
-    Command { source: Source::Kubernetes, only_in_term: None, action: Action::Observe(observe) }
+    Command {
+        source: Source::Kubernetes,
+        only_in_term: None,
+        action: Action::Observe(observe),
+    }
 }
 
 /// Takes the entries of each Observe of a history for a whole list.
@@ -33,7 +44,9 @@ fn differences_are_enough(steps: &[Step]) -> Result<(), TestCaseError> {
     for entry in entries(steps) {
         let entry = resolved(&entry, &ledger.rows());
         for asked in &entry.commands {
-            let Action::Observe(asked) = &asked.action else { continue };
+            let Action::Observe(asked) = &asked.action else {
+                continue;
+            };
             let list = whole(&ledger, asked);
             let difference = ledger.unobserved(&list.pool, &list.entries, &BTreeSet::new());
             let expected = ledger.preview(&command(list.clone()));
@@ -41,10 +54,23 @@ fn differences_are_enough(steps: &[Step]) -> Result<(), TestCaseError> {
                 continue;
             }
             let changes = ledger.preview(&command(difference.clone()));
-            prop_assert_eq!(changes, expected.clone(), "{:#?} instead of {:#?}", difference, list);
+            prop_assert_eq!(
+                changes,
+                expected.clone(),
+                "{:#?} instead of {:#?}",
+                difference,
+                list
+            );
             // A preview includes the placements for which an earlier entry had no budget left.
-            let nothing = Observe { entries: Vec::new(), gone: Vec::new(), ..list };
-            prop_assert_eq!(difference.is_empty(), expected == ledger.preview(&command(nothing)));
+            let nothing = Observe {
+                entries: Vec::new(),
+                gone: Vec::new(),
+                ..list
+            };
+            prop_assert_eq!(
+                difference.is_empty(),
+                expected == ledger.preview(&command(nothing))
+            );
         }
         Machine::apply(&mut ledger, &entry);
     }
@@ -66,10 +92,20 @@ fn the_diff_includes_the_entries_of_a_rebound_ordinal() {
     fixture.pool(pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.10-10.0.0.29"]));
     fixture.reserve("s", spec(2, &["p"]));
     fixture.bind("s", 0, "a", &["p"]);
-    let list = [Observed { address: ip("10.0.0.10"), owner: "them".into(), ordinal: None }];
+    let list = [Observed {
+        address: ip("10.0.0.10"),
+        owner: "them".into(),
+        ordinal: None,
+    }];
     let named = |ordinals: &[u32]| {
-        let rebound = ordinals.iter().map(|ordinal| (set("s"), *ordinal)).collect();
-        fixture.machine.unobserved(&"p".into(), &list, &rebound).entries
+        let rebound = ordinals
+            .iter()
+            .map(|ordinal| (set("s"), *ordinal))
+            .collect();
+        fixture
+            .machine
+            .unobserved(&"p".into(), &list, &rebound)
+            .entries
     };
     assert_eq!(named(&[]), [], "the Pod may use the address");
     assert_eq!(named(&[1]), []);
@@ -84,13 +120,21 @@ fn one_change_of_a_long_list_is_a_short_command() {
     let entry = |n: u32| {
         let [_, _, high, low] = (n + 256).to_be_bytes();
         let owner = format!("Pod production/checkout-{n:08x}-{:05x}", n * 7);
-        Observed { address: [10, 0, high, low].into(), owner: owner.into(), ordinal: None }
+        Observed {
+            address: [10, 0, high, low].into(),
+            owner: owner.into(),
+            ordinal: None,
+        }
     };
     let mut list: Vec<Observed> = (0..6_000).map(entry).collect();
     let none = BTreeSet::new();
     // What is new at first comes in several commands of a bounded size.
     let mut commands = 0;
-    let bytes = |observe: &Observe| encode(Kind::PeerRequest, &[command(observe.clone())]).expect("is small").len();
+    let bytes = |observe: &Observe| {
+        encode(Kind::PeerRequest, &[command(observe.clone())])
+            .expect("is small")
+            .len()
+    };
     loop {
         let observe = fixture.machine.unobserved(&"p".into(), &list, &none);
         if observe.is_empty() {
@@ -104,8 +148,18 @@ fn one_change_of_a_long_list_is_a_short_command() {
     list.push(entry(6_000));
     let gone = list.remove(17);
     let observe = fixture.machine.unobserved(&"p".into(), &list, &none);
-    assert_eq!((&observe.entries[..], &observe.gone[..]), (&list[5_999..], &[gone.address][..]));
-    let all = bytes(&Observe { entries: list, ..observe.clone() });
+    assert_eq!(
+        (&observe.entries[..], &observe.gone[..]),
+        (&list[5_999..], &[gone.address][..])
+    );
+    let all = bytes(&Observe {
+        entries: list,
+        ..observe.clone()
+    });
     println!("{} bytes instead of {all}", bytes(&observe));
-    assert!(all > 300_000 && bytes(&observe) < 150, "{} bytes instead of {all}", bytes(&observe));
+    assert!(
+        all > 300_000 && bytes(&observe) < 150,
+        "{} bytes instead of {all}",
+        bytes(&observe)
+    );
 }

@@ -8,7 +8,9 @@ use holdfast_statemachine::adopt::Adopt;
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::ReleaseGrant;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Action, Cause, Change, Command, Entry, Event, Ledger, Outcome, Rejection, Revision};
+use holdfast_statemachine::{
+    Action, Cause, Change, Command, Entry, Event, Ledger, Outcome, Rejection, Revision,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -23,9 +25,11 @@ use crate::strategy::{Step, command, entries, history, resolved};
 fn plain(outcome: &Result<Outcome, Rejection>) -> Result<Outcome, Rejection> {
     match outcome {
         Err(Rejection::Malformed { .. }) => Err(crate::model::malformed("")),
-        Err(Rejection::Mode { mode, what, .. }) => {
-            Err(Rejection::Mode { mode: *mode, what: what.clone(), why: "".into() })
-        }
+        Err(Rejection::Mode { mode, what, .. }) => Err(Rejection::Mode {
+            mode: *mode,
+            what: what.clone(),
+            why: "".into(),
+        }),
         other => other.clone(),
     }
 }
@@ -33,17 +37,37 @@ fn plain(outcome: &Result<Outcome, Rejection>) -> Result<Outcome, Rejection> {
 /// The changes are the same, in the same order: R1.4, R15.1.
 fn same_changes(ledger: &[Change], model: &[Change], entry: &Entry) -> Result<(), TestCaseError> {
     for (of_ledger, of_model) in ledger.iter().zip(model) {
-        prop_assert_eq!(of_ledger, of_model, "ledger (left) and model (right) differ in a change of {:#?}", entry);
+        prop_assert_eq!(
+            of_ledger,
+            of_model,
+            "ledger (left) and model (right) differ in a change of {:#?}",
+            entry
+        );
     }
     let more = ledger.get(model.len()).or(model.get(ledger.len()));
-    prop_assert!(ledger.len() == model.len(), "{} and {} changes, {more:#?} of {entry:#?}", ledger.len(), model.len());
+    prop_assert!(
+        ledger.len() == model.len(),
+        "{} and {} changes, {more:#?} of {entry:#?}",
+        ledger.len(),
+        model.len()
+    );
     Ok(())
 }
 
-fn same_rows(ledger: &impl Machine, model: &impl Machine, entry: &Entry) -> Result<(), TestCaseError> {
+fn same_rows(
+    ledger: &impl Machine,
+    model: &impl Machine,
+    entry: &Entry,
+) -> Result<(), TestCaseError> {
     let (ours, theirs) = (ledger.rows(), model.rows());
     for key in ours.keys().chain(theirs.keys()) {
-        prop_assert_eq!(ours.get(key), theirs.get(key), "the rows (left, right) of {:?} after {:#?}", key, entry);
+        prop_assert_eq!(
+            ours.get(key),
+            theirs.get(key),
+            "the rows (left, right) of {:?} after {:#?}",
+            key,
+            entry
+        );
     }
     Ok(())
 }
@@ -58,7 +82,12 @@ fn agree(steps: &[Step]) -> Result<(), TestCaseError> {
         let (of_model, expected) = Machine::apply(&mut model, &entry);
         same_changes(&changes, &expected, &entry)?;
         for (of_ledger, of_model) in of_ledger.iter().zip(&of_model) {
-            prop_assert_eq!(plain(of_ledger), plain(of_model), "an outcome (left, right) of {:#?}", entry);
+            prop_assert_eq!(
+                plain(of_ledger),
+                plain(of_model),
+                "an outcome (left, right) of {:#?}",
+                entry
+            );
         }
         prop_assert_eq!(of_ledger.len(), of_model.len());
         same_rows(&ledger, &model, &entry)?;
@@ -80,9 +109,18 @@ fn says_when_to_go_on(ledger: &Ledger, model: &Model, entry: &Entry) -> Result<(
     let time = ledger.tables().clock().time;
     let at_once = ledger.next_deadline().is_some_and(|next| next <= time);
     if model.could_go_on() {
-        prop_assert!(at_once, "something can go on, and none is told of it after {:#?}", entry);
+        prop_assert!(
+            at_once,
+            "something can go on, and none is told of it after {:#?}",
+            entry
+        );
     } else if !at_once || !model.is_spent() {
-        prop_assert_eq!(ledger.next_deadline(), model.next_end(), "the next deadline after {:#?}", entry);
+        prop_assert_eq!(
+            ledger.next_deadline(),
+            model.next_end(),
+            "the next deadline after {:#?}",
+            entry
+        );
     }
     Ok(())
 }
@@ -102,19 +140,34 @@ fn comes_back(steps: &[Step], points: &[usize]) -> Result<(), TestCaseError> {
         let answer = Machine::apply(&mut ledger, &entry);
         is_sound(&ledger, &entry)?;
         for again in &mut rebuilt {
-            prop_assert_eq!(&Machine::apply(again, &entry), &answer, "made from its rows, {:#?}", entry);
+            prop_assert_eq!(
+                &Machine::apply(again, &entry),
+                &answer,
+                "made from its rows, {:#?}",
+                entry
+            );
             same_rows(again, &ledger, &entry)?;
             is_sound(again, &entry)?;
             // One that spent its budget asks for another entry, whether anything is left or not.
             if ledger.next_deadline() != Some(0) {
-                prop_assert_eq!(again.next_deadline(), ledger.next_deadline(), "the deadline after {:#?}", entry);
+                prop_assert_eq!(
+                    again.next_deadline(),
+                    ledger.next_deadline(),
+                    "the deadline after {:#?}",
+                    entry
+                );
             }
         }
         log.push((entry, answer));
     }
     let mut replayed = Ledger::empty();
     for (entry, answer) in &log {
-        prop_assert_eq!(&Machine::apply(&mut replayed, entry), answer, "replaying {:#?}", entry);
+        prop_assert_eq!(
+            &Machine::apply(&mut replayed, entry),
+            answer,
+            "replaying {:#?}",
+            entry
+        );
     }
     prop_assert_eq!(replayed.rows(), ledger.rows());
     Ok(())
@@ -124,33 +177,64 @@ fn comes_back(steps: &[Step], points: &[usize]) -> Result<(), TestCaseError> {
 type Told = Vec<(Revision, Cause, Event)>;
 
 fn told(changes: &[Change]) -> Told {
-    changes.iter().map(|change| (change.revision, change.cause.clone(), change.event.clone())).collect()
+    changes
+        .iter()
+        .map(|change| (change.revision, change.cause.clone(), change.event.clone()))
+        .collect()
 }
 
 /// Whether the next entry begins with its commands: nothing is left to do, and no deadline is passed.
 fn is_at_rest(ledger: &Ledger) -> bool {
-    ledger.next_deadline().is_none_or(|next| next > ledger.tables().clock().time)
+    ledger
+        .next_deadline()
+        .is_none_or(|next| next > ledger.tables().clock().time)
 }
 
 /// A preview changes nothing, and predicts what an entry with this command alone changes, or why it is refused.
-fn tells_what_happens(ledger: &mut Ledger, command: &Command, index: u64) -> Result<(), TestCaseError> {
+fn tells_what_happens(
+    ledger: &mut Ledger,
+    command: &Command,
+    index: u64,
+) -> Result<(), TestCaseError> {
     let before = ledger.rows();
     let preview = ledger.preview(command);
     prop_assert_eq!(&ledger.rows(), &before, "after a preview of {:#?}", command);
     let found = ledger.check();
-    prop_assert!(found.is_empty(), "{:#?} after a preview of {:#?}", found, command);
+    prop_assert!(
+        found.is_empty(),
+        "{:#?} after a preview of {:#?}",
+        found,
+        command
+    );
     if is_at_rest(ledger) {
         let proposed_at = ledger.tables().clock().time;
-        let entry = Entry { index, term: 1, proposed_at, commands: vec![command.clone()] };
+        let entry = Entry {
+            index,
+            term: 1,
+            proposed_at,
+            commands: vec![command.clone()],
+        };
         let (outcomes, changes) = Machine::apply(&mut ledger.clone(), &entry);
         match (preview, plain(&outcomes[0])) {
             (Ok(preview), Ok(_)) => {
-                prop_assert_eq!(told(&preview), told(&changes), "the preview (left) of {:#?}", command);
+                prop_assert_eq!(
+                    told(&preview),
+                    told(&changes),
+                    "the preview (left) of {:#?}",
+                    command
+                );
             }
             (Err(preview), Err(rejection)) => {
-                prop_assert_eq!(plain(&Err(preview)), Err(rejection), "the preview (left) of {:#?}", command);
+                prop_assert_eq!(
+                    plain(&Err(preview)),
+                    Err(rejection),
+                    "the preview (left) of {:#?}",
+                    command
+                );
             }
-            (preview, outcome) => prop_assert!(false, "{preview:#?}, but {outcome:#?} of {command:#?}"),
+            (preview, outcome) => {
+                prop_assert!(false, "{preview:#?}, but {outcome:#?} of {command:#?}")
+            }
         }
     }
     Ok(())
@@ -158,29 +242,58 @@ fn tells_what_happens(ledger: &mut Ledger, command: &Command, index: u64) -> Res
 
 /// Previews between entries, of a ledger that goes on and of one made from its rows. `from`: the first of every fourth
 /// entry behind which commands are asked of.
-fn previews_tell_what_happens(steps: &[Step], questions: &[Command], from: usize) -> Result<(), TestCaseError> {
+fn previews_tell_what_happens(
+    steps: &[Step],
+    questions: &[Command],
+    from: usize,
+) -> Result<(), TestCaseError> {
     let mut ledger = Ledger::empty();
     let mut never_asked = Ledger::empty();
     let entries = entries(steps);
     for (i, entry) in entries.iter().enumerate() {
         let entry = resolved(entry, &ledger.rows());
         let answer = Machine::apply(&mut ledger, &entry);
-        prop_assert_eq!(&Machine::apply(&mut never_asked, &entry), &answer, "after previews, {:#?}", entry);
+        prop_assert_eq!(
+            &Machine::apply(&mut never_asked, &entry),
+            &answer,
+            "after previews, {:#?}",
+            entry
+        );
         same_rows(&ledger, &never_asked, &entry)?;
         if let (Some(command), Some(Ok(_))) = (entry.commands.last(), answer.0.last())
             && changes_nothing_again(command)
             && is_at_rest(&ledger)
         {
-            let again = Command { only_in_term: None, ..command.clone() };
-            prop_assert_eq!(ledger.preview(&again), Ok(Vec::new()), "it was just done: {:#?}", again);
+            let again = Command {
+                only_in_term: None,
+                ..command.clone()
+            };
+            prop_assert_eq!(
+                ledger.preview(&again),
+                Ok(Vec::new()),
+                "it was just done: {:#?}",
+                again
+            );
         }
         if i % 4 != from {
             continue;
         }
-        let next = entries.get(i + 1).into_iter().flat_map(|entry| &entry.commands);
+        let next = entries
+            .get(i + 1)
+            .into_iter()
+            .flat_map(|entry| &entry.commands);
         let mut rebuilt = ledger.rebuilt();
-        for command in entry.commands.iter().chain(next).flat_map(alike).chain(questions.iter().cloned()) {
-            let command = Command { only_in_term: None, ..command };
+        for command in entry
+            .commands
+            .iter()
+            .chain(next)
+            .flat_map(alike)
+            .chain(questions.iter().cloned())
+        {
+            let command = Command {
+                only_in_term: None,
+                ..command
+            };
             tells_what_happens(&mut ledger, &command, entry.index + 1)?;
             tells_what_happens(&mut rebuilt, &command, entry.index + 1)?;
         }
@@ -247,28 +360,61 @@ fn reached(steps: &[Step]) -> BTreeSet<&'static str> {
     let mut cases = BTreeSet::new();
     for entry in entries(steps) {
         let (outcomes, changes) = Machine::apply(&mut ledger, &entry);
-        cases.extend(outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).map(Rejection::code));
+        cases.extend(
+            outcomes
+                .iter()
+                .filter_map(|outcome| outcome.as_ref().err())
+                .map(Rejection::code),
+        );
         cases.extend(changes.iter().filter_map(|change| match change.event {
             Event::PodLost { .. } => Some("lost"),
-            Event::Placed { why: MoveReason::NoAgent, .. } => Some("failover"),
-            Event::Placed { why: MoveReason::NodeExcluded, .. } => Some("excluded"),
+            Event::Placed {
+                why: MoveReason::NoAgent,
+                ..
+            } => Some("failover"),
+            Event::Placed {
+                why: MoveReason::NodeExcluded,
+                ..
+            } => Some("excluded"),
             Event::Witnesses { .. } => Some("witnesses"),
-            Event::SetAside { owner: Holder::Pod { .. }, strict: true, .. } => Some("retained"),
+            Event::SetAside {
+                owner: Holder::Pod { .. },
+                strict: true,
+                ..
+            } => Some("retained"),
             Event::Withheld { .. } => Some("named"),
             Event::Detached { .. } if change.cause == Cause::Deadline => Some("abandoned"),
             _ => None,
         }));
         let tables = ledger.tables();
         for (id, row) in tables.attachments() {
-            cases.insert(match tables.grants().get(&row.addresses[0].address).map(|grant| grant.holder) {
-                Some(Holder::Ordinal { .. }) => "reserved",
-                Some(_) => "granted",
-                None => "kept",
-            });
+            cases.insert(
+                match tables
+                    .grants()
+                    .get(&row.addresses[0].address)
+                    .map(|grant| grant.holder)
+                {
+                    Some(Holder::Ordinal { .. }) => "reserved",
+                    Some(_) => "granted",
+                    None => "kept",
+                },
+            );
             let mut users = ledger.attachments_of(row.addresses[0].address);
-            cases.extend(users.any(|(_, other)| other.pod.uid != row.pod.uid).then_some("migrating"));
-            let siblings = tables.attachments_on(&id.node).filter(|(other, of)| *other != id && of.pod == row.pod);
-            cases.extend(siblings.map(|(other, _)| if other.interface == id.interface { "anew" } else { "second" }));
+            cases.extend(
+                users
+                    .any(|(_, other)| other.pod.uid != row.pod.uid)
+                    .then_some("migrating"),
+            );
+            let siblings = tables
+                .attachments_on(&id.node)
+                .filter(|(other, of)| *other != id && of.pod == row.pod);
+            cases.extend(siblings.map(|(other, _)| {
+                if other.interface == id.interface {
+                    "anew"
+                } else {
+                    "second"
+                }
+            }));
         }
     }
     cases
@@ -284,8 +430,18 @@ fn histories_reach_lost_pods_attachments_and_sessions() {
             *counts.entry(case).or_default() += 1;
         }
     }
-    let states =
-        ["lost", "abandoned", "reserved", "granted", "kept", "anew", "second", "failover", "excluded", "witnesses"];
+    let states = [
+        "lost",
+        "abandoned",
+        "reserved",
+        "granted",
+        "kept",
+        "anew",
+        "second",
+        "failover",
+        "excluded",
+        "witnesses",
+    ];
     for case in states.into_iter().chain([
         "migrating",
         "InUse",
@@ -297,7 +453,10 @@ fn histories_reach_lost_pods_attachments_and_sessions() {
         "retained",
         "named",
     ]) {
-        assert!(counts.get(case).is_some_and(|count| *count >= 3), "too few histories reach {case}: {counts:?}");
+        assert!(
+            counts.get(case).is_some_and(|count| *count >= 3),
+            "too few histories reach {case}: {counts:?}"
+        );
     }
 }
 

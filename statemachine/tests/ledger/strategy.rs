@@ -6,13 +6,15 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Mode};
 use holdfast_statemachine::command::{
-    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Fence, Gone, Grant, Kubelet, ObjectId,
-    Observe, Observed, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode, PutPool, PutSettings, RaiseRules, RangeSpec,
-    Rebalance, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet,
-    Sweep, Undrain, Unpin,
+    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Fence, Gone, Grant,
+    Kubelet, ObjectId, Observe, Observed, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode,
+    PutPool, PutSettings, RaiseRules, RangeSpec, Rebalance, ReleaseGrant, ReleaseReservation,
+    Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Sweep, Undrain, Unpin,
 };
 use holdfast_statemachine::row::{Holder, Policy};
-use holdfast_statemachine::{Action, Command, Entry, Key, Millis, Name, PoolId, PoolKind, Row, Source};
+use holdfast_statemachine::{
+    Action, Command, Entry, Key, Millis, Name, PoolId, PoolKind, Row, Source,
+};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -51,7 +53,12 @@ pub fn entries(steps: &[Step]) -> Vec<Entry> {
     for (i, (after, commands)) in (1_u64..).zip(steps) {
         time += if *after == AHEAD { 0 } else { *after };
         let proposed_at = if *after == AHEAD { time + AHEAD } else { time };
-        entries.push(Entry { index: i * 2, term: 1, proposed_at, commands: commands.clone() });
+        entries.push(Entry {
+            index: i * 2,
+            term: 1,
+            proposed_at,
+            commands: commands.clone(),
+        });
     }
     entries
 }
@@ -64,10 +71,17 @@ pub fn resolved(entry: &Entry, rows: &BTreeMap<Key, Row>) -> Entry {
         if let Action::SetAside(items) = &mut command.action {
             returning::resolve_holders(items, rows);
         }
-        let Action::ReleaseGrant(ReleaseGrant { owner, revision: Some(revision), .. }) = &mut command.action else {
+        let Action::ReleaseGrant(ReleaseGrant {
+            owner,
+            revision: Some(revision),
+            ..
+        }) = &mut command.action
+        else {
             continue;
         };
-        let Some(which) = revision.checked_sub(SOME_REVISION) else { continue };
+        let Some(which) = revision.checked_sub(SOME_REVISION) else {
+            continue;
+        };
         let of = |holder: &Holder| match (&*owner, holder) {
             (OwnerRef::Named(name), Holder::Named { name: held, .. }) => name == held,
             (OwnerRef::Pod(namespace, name), Holder::Pod { pod, .. }) => {
@@ -83,7 +97,11 @@ pub fn resolved(entry: &Entry, rows: &BTreeMap<Key, Row>) -> Entry {
             })
             .collect();
         let which = usize::try_from(which).expect("at most 16");
-        *revision = if held.is_empty() { 1 } else { held[which % held.len()] };
+        *revision = if held.is_empty() {
+            1
+        } else {
+            held[which % held.len()]
+        };
     }
     entry
 }
@@ -104,20 +122,47 @@ pub fn history(batch: usize) -> BoxedStrategy<Vec<Step>> {
     // These stories are drawn beside the others, so that they make none of them rarer.
     let attached = option::weighted(0.35, (sandboxes(batch), any::<prop::sample::Index>()));
     let carried = option::weighted(0.2, (gateway(batch), any::<prop::sample::Index>()));
-    let withheld =
-        option::weighted(0.4, (prop_oneof![3 => conflicts(batch), 1 => zones(batch)], any::<prop::sample::Index>()));
-    let returned = option::weighted(0.4, (returning::returning_owners(batch), any::<prop::sample::Index>()));
-    (prelude(), vec(step, 1..40), attached, carried, story(), story(), withheld, returned)
-        .prop_map(|(mut all, mut steps, attached, carried, one, other, withheld, returned)| {
-            for (story, at) in
-                attached.into_iter().chain(carried).chain(withheld).chain(one).chain(other).chain(returned)
-            {
-                let at = at.index(steps.len());
-                steps.splice(at..at, story);
-            }
-            all.extend(steps);
-            all
-        })
+    let withheld = option::weighted(
+        0.4,
+        (
+            prop_oneof![3 => conflicts(batch), 1 => zones(batch)],
+            any::<prop::sample::Index>(),
+        ),
+    );
+    let returned = option::weighted(
+        0.4,
+        (
+            returning::returning_owners(batch),
+            any::<prop::sample::Index>(),
+        ),
+    );
+    (
+        prelude(),
+        vec(step, 1..40),
+        attached,
+        carried,
+        story(),
+        story(),
+        withheld,
+        returned,
+    )
+        .prop_map(
+            |(mut all, mut steps, attached, carried, one, other, withheld, returned)| {
+                for (story, at) in attached
+                    .into_iter()
+                    .chain(carried)
+                    .chain(withheld)
+                    .chain(one)
+                    .chain(other)
+                    .chain(returned)
+                {
+                    let at = at.index(steps.len());
+                    steps.splice(at..at, story);
+                }
+                all.extend(steps);
+                all
+            },
+        )
         .boxed()
 }
 
@@ -133,7 +178,11 @@ fn after() -> impl Strategy<Value = Millis> {
 }
 
 fn kubernetes(action: Action) -> Command {
-    Command { source: Source::Kubernetes, only_in_term: None, action }
+    Command {
+        source: Source::Kubernetes,
+        only_in_term: None,
+        action,
+    }
 }
 
 fn prelude() -> BoxedStrategy<Vec<Step>> {
@@ -141,13 +190,25 @@ fn prelude() -> BoxedStrategy<Vec<Step>> {
     let pools = vec(put_pool(), 0..7);
     let nodes = vec(put_node(), 0..5);
     let end = Just(Action::Adopt(Adopt::End));
-    let adoption = (option::weighted(0.4, mode()), vec(held(), 0..4), option::weighted(0.8, end));
+    let adoption = (
+        option::weighted(0.4, mode()),
+        vec(held(), 0..4),
+        option::weighted(0.8, end),
+    );
     (settings, pools, nodes, adoption)
         .prop_map(move |(settings, pools, nodes, (mode, held, end))| {
             let begin = mode.map(|mode| Action::Adopt(Adopt::Begin { mode }));
-            let (held, end) = if begin.is_some() { (held, end) } else { (Vec::new(), None) };
+            let (held, end) = if begin.is_some() {
+                (held, end)
+            } else {
+                (Vec::new(), None)
+            };
             let begin_and_declare = begin.into_iter().chain(settings).chain(pools).chain(nodes);
-            begin_and_declare.chain(held).chain(end).map(|action| (0, vec![kubernetes(action)])).collect()
+            begin_and_declare
+                .chain(held)
+                .chain(end)
+                .map(|action| (0, vec![kubernetes(action)]))
+                .collect()
         })
         .boxed()
 }
@@ -163,8 +224,15 @@ pub fn command() -> BoxedStrategy<Command> {
     let term = prop_oneof![30 => Just(None), 3 => Just(Some(1)), 1 => Just(Some(2))];
     (source(12), source(2), term, action())
         .prop_map(|(usual, of_grants, only_in_term, action)| {
-            let grants = matches!(action, Action::Grant(_) | Action::ReleaseGrant(_) | Action::Adopt(Adopt::Held(_)));
-            Command { source: if grants { of_grants } else { usual }, only_in_term, action }
+            let grants = matches!(
+                action,
+                Action::Grant(_) | Action::ReleaseGrant(_) | Action::Adopt(Adopt::Held(_))
+            );
+            Command {
+                source: if grants { of_grants } else { usual },
+                only_in_term,
+                action,
+            }
         })
         .boxed()
 }
@@ -208,7 +276,9 @@ fn action() -> BoxedStrategy<Action> {
 }
 
 fn node_drain() -> BoxedStrategy<Action> {
-    (node(), any::<bool>()).prop_map(|(node, force)| Action::Drain(Drain { node, force })).boxed()
+    (node(), any::<bool>())
+        .prop_map(|(node, force)| Action::Drain(Drain { node, force }))
+        .boxed()
 }
 
 fn name(text: &str) -> Name {
@@ -232,7 +302,10 @@ fn egress() -> impl Strategy<Value = Name> {
 }
 
 fn stateful_set() -> impl Strategy<Value = StatefulSetId> {
-    one_of(&["s", "t", "u"]).prop_map(|name| StatefulSetId { namespace: "n".into(), name })
+    one_of(&["s", "t", "u"]).prop_map(|name| StatefulSetId {
+        namespace: "n".into(),
+        name,
+    })
 }
 
 fn address(text: &str) -> IpAddr {
@@ -243,21 +316,44 @@ fn address_of(texts: &'static [&'static str]) -> impl Strategy<Value = IpAddr> {
     select(texts).prop_map(address)
 }
 
-const V4: &[&str] = &["10.0.0.10", "10.0.0.11", "10.0.0.12", "10.0.0.13", "10.0.0.15", "10.0.0.20", "10.0.0.99"];
+const V4: &[&str] = &[
+    "10.0.0.10",
+    "10.0.0.11",
+    "10.0.0.12",
+    "10.0.0.13",
+    "10.0.0.15",
+    "10.0.0.20",
+    "10.0.0.99",
+];
 const V6: &[&str] = &["fd00::10", "fd00::11", "fd00::12", "fd00::2"];
 
 fn external_address() -> impl Strategy<Value = IpAddr> {
-    address_of(&["10.1.0.1", "10.1.0.2", "10.1.0.9", "10.1.0.16", "10.1.0.17", "fd01::1"])
+    address_of(&[
+        "10.1.0.1",
+        "10.1.0.2",
+        "10.1.0.9",
+        "10.1.0.16",
+        "10.1.0.17",
+        "fd01::1",
+    ])
 }
 
 fn pool_id() -> impl Strategy<Value = PoolId> {
-    select(POOLS).prop_map(|(kind, name, ..)| PoolId { kind, name: name.into() })
+    select(POOLS).prop_map(|(kind, name, ..)| PoolId {
+        kind,
+        name: name.into(),
+    })
 }
 
 const IP: PoolKind = PoolKind::IpPool;
 const EX: PoolKind = PoolKind::ExternalIpPool;
 
-type Described = (PoolKind, &'static str, &'static str, &'static [&'static [&'static str]]);
+type Described = (
+    PoolKind,
+    &'static str,
+    &'static str,
+    &'static [&'static [&'static str]],
+);
 
 /// Kind, name, gateway, and the ranges that it may have.
 const POOLS: &[Described] = &[
@@ -285,11 +381,52 @@ const POOLS: &[Described] = &[
             &["10.0.0.10-10.0.0.17"],
         ],
     ),
-    (IP, "e", "10.0.0.1", &[&["10.0.0.30-10.0.0.33"], &["10.0.0.31-10.0.0.32"], &["10.0.0.20-10.0.0.25"]]),
-    (IP, "c", "fd00::1", &[&["fd00::10-fd00::17"], &["fd00::/125"], &["fd00::10-fd00::12"]]),
-    (IP, "d", "fd00::1", &[&["fd00::20-fd00::23"], &["fd00::16-fd00::21"]]),
-    (EX, "x", "", &[&["10.1.0.0/29"], &["10.1.0.8-10.1.0.9", "10.1.0.0/30"], &["10.1.0.2-10.1.0.4"]]),
-    (EX, "y", "10.1.0.17", &[&["10.1.0.16-10.1.0.19"], &["10.1.0.18-10.1.0.18"], &["10.1.0.4-10.1.0.5"]]),
+    (
+        IP,
+        "e",
+        "10.0.0.1",
+        &[
+            &["10.0.0.30-10.0.0.33"],
+            &["10.0.0.31-10.0.0.32"],
+            &["10.0.0.20-10.0.0.25"],
+        ],
+    ),
+    (
+        IP,
+        "c",
+        "fd00::1",
+        &[
+            &["fd00::10-fd00::17"],
+            &["fd00::/125"],
+            &["fd00::10-fd00::12"],
+        ],
+    ),
+    (
+        IP,
+        "d",
+        "fd00::1",
+        &[&["fd00::20-fd00::23"], &["fd00::16-fd00::21"]],
+    ),
+    (
+        EX,
+        "x",
+        "",
+        &[
+            &["10.1.0.0/29"],
+            &["10.1.0.8-10.1.0.9", "10.1.0.0/30"],
+            &["10.1.0.2-10.1.0.4"],
+        ],
+    ),
+    (
+        EX,
+        "y",
+        "10.1.0.17",
+        &[
+            &["10.1.0.16-10.1.0.19"],
+            &["10.1.0.18-10.1.0.18"],
+            &["10.1.0.4-10.1.0.5"],
+        ],
+    ),
     (EX, "z", "", &[&["fd01::/126"], &["fd00::22-fd00::23"]]),
 ];
 
@@ -301,25 +438,59 @@ fn range_spec(text: &str) -> RangeSpec {
 }
 
 fn put_pool() -> BoxedStrategy<Action> {
-    let cool_down = prop_oneof![4 => Just((0, false)), 2 => Just((1_000, false)), 1 => Just((1_000, true))];
+    let cool_down =
+        prop_oneof![4 => Just((0, false)), 2 => Just((1_000, false)), 1 => Just((1_000, true))];
     let zone = prop_oneof![3 => Just(None), 1 => Just(Some("a"))];
     let rules = (cool_down, tenants());
-    (select(POOLS), any::<prop::sample::Index>(), uid(), rules, zone, prop::bool::weighted(0.03))
-        .prop_map(|((kind, name, gateway, variants), variant, uid, ((cool_down, strict), tenants), zone, broken)| {
-            let ranges = variants[variant.index(variants.len())].iter().map(|text| range_spec(text)).collect();
-            let prefix_length = if gateway.contains(':') { 64 } else { 24 };
-            let subnet = (!gateway.is_empty()).then(|| Subnet {
-                gateway: (*gateway).into(),
-                prefix_length: if broken { 23 } else { prefix_length },
-                vlan: None,
-            });
-            let mut node_selector = Selector::default();
-            if kind == EX {
-                node_selector.match_labels.extend(zone.map(|zone| ("zone".into(), zone.into())));
-            }
-            let pool = PoolId { kind, name: name.into() };
-            Action::PutPool(PutPool { pool, uid, ranges, subnet, node_selector, cool_down, strict, tenants })
-        })
+    (
+        select(POOLS),
+        any::<prop::sample::Index>(),
+        uid(),
+        rules,
+        zone,
+        prop::bool::weighted(0.03),
+    )
+        .prop_map(
+            |(
+                (kind, name, gateway, variants),
+                variant,
+                uid,
+                ((cool_down, strict), tenants),
+                zone,
+                broken,
+            )| {
+                let ranges = variants[variant.index(variants.len())]
+                    .iter()
+                    .map(|text| range_spec(text))
+                    .collect();
+                let prefix_length = if gateway.contains(':') { 64 } else { 24 };
+                let subnet = (!gateway.is_empty()).then(|| Subnet {
+                    gateway: (*gateway).into(),
+                    prefix_length: if broken { 23 } else { prefix_length },
+                    vlan: None,
+                });
+                let mut node_selector = Selector::default();
+                if kind == EX {
+                    node_selector
+                        .match_labels
+                        .extend(zone.map(|zone| ("zone".into(), zone.into())));
+                }
+                let pool = PoolId {
+                    kind,
+                    name: name.into(),
+                };
+                Action::PutPool(PutPool {
+                    pool,
+                    uid,
+                    ranges,
+                    subnet,
+                    node_selector,
+                    cool_down,
+                    strict,
+                    tenants,
+                })
+            },
+        )
         .boxed()
 }
 
@@ -340,7 +511,8 @@ fn ip_pools() -> impl Strategy<Value = Vec<Name>> {
 }
 
 fn fixed() -> BoxedStrategy<Vec<IpAddr>> {
-    let list = |texts: &'static [&'static str]| proptest::sample::subsequence(texts, 0..3).prop_shuffle();
+    let list =
+        |texts: &'static [&'static str]| proptest::sample::subsequence(texts, 0..3).prop_shuffle();
     prop_oneof![
         5 => Just(Vec::new()),
         1 => list(V4).prop_map(|texts| texts.into_iter().map(address).collect()),
@@ -351,18 +523,34 @@ fn fixed() -> BoxedStrategy<Vec<IpAddr>> {
 
 fn retention() -> impl Strategy<Value = Retention> {
     select(
-        &[Retention::Release, Retention::Retain, Retention::After(1_000), Retention::After(5_000), Retention::After(0)]
-            [..],
+        &[
+            Retention::Release,
+            Retention::Retain,
+            Retention::After(1_000),
+            Retention::After(5_000),
+            Retention::After(0),
+        ][..],
     )
 }
 
 /// What a `when_deleted` may be.
 fn deletion() -> impl Strategy<Value = Retention> {
-    select(&[Retention::Release, Retention::After(1_000), Retention::After(5_000), Retention::After(0)][..])
+    select(
+        &[
+            Retention::Release,
+            Retention::After(1_000),
+            Retention::After(5_000),
+            Retention::After(0),
+        ][..],
+    )
 }
 
 fn reserve() -> BoxedStrategy<Action> {
-    let size = (prop_oneof![4 => Just(0), 1 => 1..3_u32], 0..6_u32, prop_oneof![2 => Just(0), 1 => 1..7_u32]);
+    let size = (
+        prop_oneof![4 => Just(0), 1 => 1..3_u32],
+        0..6_u32,
+        prop_oneof![2 => Just(0), 1 => 1..7_u32],
+    );
     let rules = (retention(), retention(), prop::bool::weighted(0.7));
     reserve_of(stateful_set(), uid(), size, ip_pools(), fixed(), rules).boxed()
 }
@@ -408,7 +596,13 @@ fn reserve_of(
 
 fn pod(ordinal: Option<(StatefulSetId, u32)>, name: String, generation: u32) -> PodOwner {
     let uid = format!("{name}.{generation}").into();
-    PodOwner { namespace: "n".into(), name: name.into(), uid, ordinal, ..PodOwner::default() }
+    PodOwner {
+        namespace: "n".into(),
+        name: name.into(),
+        uid,
+        ordinal,
+        ..PodOwner::default()
+    }
 }
 
 fn generation() -> impl Strategy<Value = u32> {
@@ -419,19 +613,43 @@ fn generation() -> impl Strategy<Value = u32> {
 fn bind(id: StatefulSetId, ordinal: u32, generation: u32, pools: Vec<Name>) -> Action {
     let name = format!("{}-{ordinal}", id.name);
     let owner = Owner::Pod(pod(Some((id, ordinal)), name, generation));
-    Action::Grant(Grant { owner, kind: IP, pools, addresses: Vec::new() })
+    Action::Grant(Grant {
+        owner,
+        kind: IP,
+        pools,
+        addresses: Vec::new(),
+    })
 }
 
 fn grant_pod() -> BoxedStrategy<Action> {
-    let of_set = (stateful_set(), 0..5_u32, generation(), prop::bool::weighted(0.05)).prop_map(|(id, n, g, moved)| {
-        let name = format!("{}-{n}", id.name);
-        pod(Some((id, if moved { n + 1 } else { n })), name, g)
-    });
+    let of_set = (
+        stateful_set(),
+        0..5_u32,
+        generation(),
+        prop::bool::weighted(0.05),
+    )
+        .prop_map(|(id, n, g, moved)| {
+            let name = format!("{}-{n}", id.name);
+            pod(Some((id, if moved { n + 1 } else { n })), name, g)
+        });
     let alone = (0..3_u32, generation()).prop_map(|(n, g)| pod(None, format!("s-{n}"), g));
-    (prop_oneof![4 => of_set, 1 => alone], ip_pools(), vec(address_of(V4), 0..2))
+    (
+        prop_oneof![4 => of_set, 1 => alone],
+        ip_pools(),
+        vec(address_of(V4), 0..2),
+    )
         .prop_map(|(pod, pools, addresses)| {
-            let addresses = if pod.ordinal.is_some() { Vec::new() } else { addresses };
-            Action::Grant(Grant { owner: Owner::Pod(pod), kind: IP, pools, addresses })
+            let addresses = if pod.ordinal.is_some() {
+                Vec::new()
+            } else {
+                addresses
+            };
+            Action::Grant(Grant {
+                owner: Owner::Pod(pod),
+                kind: IP,
+                pools,
+                addresses,
+            })
         })
         .boxed()
 }
@@ -447,9 +665,19 @@ fn grant_named() -> BoxedStrategy<Action> {
         4 => ip_pools().prop_map(|pools| (IP, pools)),
         1 => one_of(&["x", "y", "z"]).prop_map(|pool| (EX, vec![pool])),
     ];
-    (one_of(&["vm1", "vm2", "vm3"]), one_of(&["", "1"]), pools, asked)
+    (
+        one_of(&["vm1", "vm2", "vm3"]),
+        one_of(&["", "1"]),
+        pools,
+        asked,
+    )
         .prop_map(|(name, uid, (kind, pools), addresses)| {
-            Action::Grant(Grant { owner: Owner::Named { name, uid }, kind, pools, addresses })
+            Action::Grant(Grant {
+                owner: Owner::Named { name, uid },
+                kind,
+                pools,
+                addresses,
+            })
         })
         .boxed()
 }
@@ -469,39 +697,98 @@ fn release_grant() -> BoxedStrategy<Action> {
         }),
     ];
     (owner, revision)
-        .prop_map(|((owner, uid), revision)| Action::ReleaseGrant(ReleaseGrant { owner, uid, revision }))
+        .prop_map(|((owner, uid), revision)| {
+            Action::ReleaseGrant(ReleaseGrant {
+                owner,
+                uid,
+                revision,
+            })
+        })
         .boxed()
 }
 
 fn put_egress() -> BoxedStrategy<Action> {
     let asked = || option::weighted(0.3, external_address());
-    let one = (one_of(&["x", "x", "x", "y", "z", "none"]), asked())
-        .prop_map(|(pool, address)| vec![EgressItem { pool: Some(pool), address }]);
-    let pair = (one_of(&["x", "z"]), one_of(&["y", "x"]), asked(), asked()).prop_map(|(a, b, of_a, of_b)| {
-        vec![EgressItem { pool: Some(a), address: of_a }, EgressItem { pool: Some(b), address: of_b }]
+    let one = (one_of(&["x", "x", "x", "y", "z", "none"]), asked()).prop_map(|(pool, address)| {
+        vec![EgressItem {
+            pool: Some(pool),
+            address,
+        }]
     });
-    let fixed = external_address().prop_map(|address| vec![EgressItem { pool: None, address: Some(address) }]);
+    let pair = (one_of(&["x", "z"]), one_of(&["y", "x"]), asked(), asked()).prop_map(
+        |(a, b, of_a, of_b)| {
+            vec![
+                EgressItem {
+                    pool: Some(a),
+                    address: of_a,
+                },
+                EgressItem {
+                    pool: Some(b),
+                    address: of_b,
+                },
+            ]
+        },
+    );
+    let fixed = external_address().prop_map(|address| {
+        vec![EgressItem {
+            pool: None,
+            address: Some(address),
+        }]
+    });
     let items = prop_oneof![5 => one, 3 => pair, 1 => fixed];
     let created = prop_oneof![Just(None), (1..4_i64).prop_map(Some)];
     let rest = one_of(&["", "", "", "{}"]);
     (egress(), uid(), created, any::<bool>(), items, rest)
         .prop_map(|(name, uid, created, plural, items, rest)| {
-            Action::PutEgress(PutEgress { name, uid, created, plural: plural || items.len() > 1, items, rest })
+            Action::PutEgress(PutEgress {
+                name,
+                uid,
+                created,
+                plural: plural || items.len() > 1,
+                items,
+                rest,
+            })
         })
         .boxed()
 }
 
 fn put_node() -> BoxedStrategy<Action> {
-    let capacity = select(&[None, Some(2), Some(1), Some(3), Some(0), Some(-1), Some(300)][..]);
+    let capacity = select(
+        &[
+            None,
+            Some(2),
+            Some(1),
+            Some(3),
+            Some(0),
+            Some(-1),
+            Some(300),
+        ][..],
+    );
     let zone = prop_oneof![2 => Just("a"), 1 => Just("b")];
     let os = prop_oneof![6 => Just(None), 2 => Just(Some("linux")), 1 => Just(Some("windows"))];
-    (node(), uid(), zone, os, prop::bool::weighted(0.8), capacity, kubelet())
+    (
+        node(),
+        uid(),
+        zone,
+        os,
+        prop::bool::weighted(0.8),
+        capacity,
+        kubelet(),
+    )
         .prop_map(|(name, uid, zone, os, ready, capacity, kubelet)| {
-            let mut labels: std::collections::BTreeMap<Name, Name> = std::collections::BTreeMap::new();
+            let mut labels: std::collections::BTreeMap<Name, Name> =
+                std::collections::BTreeMap::new();
             labels.insert("zone".into(), zone.into());
             labels.insert("topology.kubernetes.io/zone".into(), zone.into());
             labels.extend(os.map(|os| ("kubernetes.io/os".into(), os.into())));
-            Action::PutNode(PutNode { name, uid, labels, ready, capacity, kubelet })
+            Action::PutNode(PutNode {
+                name,
+                uid,
+                labels,
+                ready,
+                capacity,
+                kubelet,
+            })
         })
         .boxed()
 }
@@ -522,7 +809,13 @@ fn put_settings() -> BoxedStrategy<Action> {
     let entry_changes = option::weighted(0.5, select(&[1, 2, 3, 5, 8, 20, 200, 200, 0][..]));
     let rules_hold = option::weighted(0.2, 0..5_u32);
     let lost_pod_age = option::weighted(0.1, select(&[0, 3_000, 60_000_000, u64::MAX][..]));
-    let bounds = (max_replicas, unready_share, entry_changes, rules_hold, lost_pod_age);
+    let bounds = (
+        max_replicas,
+        unready_share,
+        entry_changes,
+        rules_hold,
+        lost_pod_age,
+    );
     (policy, default_capacity, bounds, any::<bool>())
         .prop_map(|(policy, default_capacity, bounds, force)| {
             let (max_replicas, unready_share, entry_changes, rules_hold, lost_pod_age) = bounds;
@@ -545,7 +838,10 @@ fn put_settings() -> BoxedStrategy<Action> {
 fn small_budget() -> BoxedStrategy<Action> {
     select(&[1, 2, 3, 5, 8, 20][..])
         .prop_map(|entry_changes| {
-            Action::PutSettings(PutSettings { entry_changes: Some(entry_changes), ..PutSettings::default() })
+            Action::PutSettings(PutSettings {
+                entry_changes: Some(entry_changes),
+                ..PutSettings::default()
+            })
         })
         .boxed()
 }
@@ -563,12 +859,17 @@ fn sweep() -> BoxedStrategy<Action> {
         (ObjectId::Pod("n".into(), name), uid)
     });
     let since = prop_oneof![1 => 0..60_u64, 2 => Just(u64::MAX)];
-    let gone = (prop_oneof![3 => named, 1 => pod], since).prop_map(|((object, uid), unchanged_since)| Gone {
-        object,
-        uid,
-        unchanged_since,
-    });
-    vec(gone, 0..4).prop_map(|gone| Action::Sweep(Sweep { gone })).boxed()
+    let gone =
+        (prop_oneof![3 => named, 1 => pod], since).prop_map(|((object, uid), unchanged_since)| {
+            Gone {
+                object,
+                uid,
+                unchanged_since,
+            }
+        });
+    vec(gone, 0..4)
+        .prop_map(|gone| Action::Sweep(Sweep { gone }))
+        .boxed()
 }
 
 fn mode() -> impl Strategy<Value = Mode> {
@@ -587,41 +888,88 @@ fn adopted_address() -> BoxedStrategy<AdoptItem> {
         2 => (one_of(&["c", "none"]), address_of(V6)).prop_map(|(name, address)| (PoolId { kind: IP, name }, address)),
         1 => (one_of(&["x", "y"]), external_address()).prop_map(|(name, address)| (PoolId { kind: EX, name }, address)),
     ];
-    let running = (option::weighted(0.5, generation()), prop::bool::weighted(0.1));
-    let ordinal =
-        (stateful_set(), uid(), 0..4_u32, running, ip_pools()).prop_map(|(id, uid, ordinal, (g, moved), pools)| {
-            let pod = g.map(|g| pod(None, format!("{}-{}", id.name, ordinal + u32::from(moved)), g));
-            AdoptedBy::Ordinal { id, uid, ordinal, pod, pools }
-        });
+    let running = (
+        option::weighted(0.5, generation()),
+        prop::bool::weighted(0.1),
+    );
+    let ordinal = (stateful_set(), uid(), 0..4_u32, running, ip_pools()).prop_map(
+        |(id, uid, ordinal, (g, moved), pools)| {
+            let pod = g.map(|g| {
+                pod(
+                    None,
+                    format!("{}-{}", id.name, ordinal + u32::from(moved)),
+                    g,
+                )
+            });
+            AdoptedBy::Ordinal {
+                id,
+                uid,
+                ordinal,
+                pod,
+                pools,
+            }
+        },
+    );
     let named = (one_of(&["vm1", "vm2"]), one_of(&["", "1"]))
         .prop_map(|(name, uid)| AdoptedBy::Owner(Owner::Named { name, uid }));
     let by = prop_oneof![5 => ordinal, 1 => named, 2 => owner_pod().prop_map(|pod| AdoptedBy::Owner(Owner::Pod(pod)))];
-    (at, by).prop_map(|((pool, address), by)| AdoptItem::Address { pool, address, by }).boxed()
+    (at, by)
+        .prop_map(|((pool, address), by)| AdoptItem::Address { pool, address, by })
+        .boxed()
 }
 
 fn adopted_egress() -> BoxedStrategy<AdoptItem> {
     let placed = vec((external_address(), node()), 0..3);
     (put_egress(), vec(external_address(), 0..3), placed)
         .prop_map(|(put, chosen, placed)| {
-            let Action::PutEgress(put) = put else { unreachable!("it declares an Egress") };
-            AdoptItem::Egress { put, chosen, placed }
+            let Action::PutEgress(put) = put else {
+                unreachable!("it declares an Egress")
+            };
+            AdoptItem::Egress {
+                put,
+                chosen,
+                placed,
+            }
         })
         .boxed()
 }
 
 fn held() -> BoxedStrategy<Action> {
     let item = prop_oneof![3 => adopted_address(), 1 => adopted_egress()];
-    vec(item, 0..8).prop_map(|items| Action::Adopt(Adopt::Held(items))).boxed()
+    vec(item, 0..8)
+        .prop_map(|items| Action::Adopt(Adopt::Held(items)))
+        .boxed()
 }
 
 fn observe() -> BoxedStrategy<Action> {
-    let owner = || (one_of(&["o1", "o2"]), option::weighted(0.5, (stateful_set(), 0..5_u32)));
-    let v4 = (one_of(&["a", "b"]), vec((address_of(V4), owner()), 0..5), vec(address_of(V4), 0..5));
-    let v6 = (one_of(&["c", "none"]), vec((address_of(V6), owner()), 0..3), vec(address_of(V6), 0..3));
+    let owner = || {
+        (
+            one_of(&["o1", "o2"]),
+            option::weighted(0.5, (stateful_set(), 0..5_u32)),
+        )
+    };
+    let v4 = (
+        one_of(&["a", "b"]),
+        vec((address_of(V4), owner()), 0..5),
+        vec(address_of(V4), 0..5),
+    );
+    let v6 = (
+        one_of(&["c", "none"]),
+        vec((address_of(V6), owner()), 0..3),
+        vec(address_of(V6), 0..3),
+    );
     prop_oneof![3 => v4, 1 => v6]
         .prop_map(|(pool, entries, gone)| {
-            let observed = |(address, (owner, ordinal))| Observed { address, owner, ordinal };
-            Action::Observe(Observe { pool, entries: entries.into_iter().map(observed).collect(), gone })
+            let observed = |(address, (owner, ordinal))| Observed {
+                address,
+                owner,
+                ordinal,
+            };
+            Action::Observe(Observe {
+                pool,
+                entries: entries.into_iter().map(observed).collect(),
+                gone,
+            })
         })
         .boxed()
 }

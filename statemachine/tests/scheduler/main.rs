@@ -22,13 +22,28 @@ fn ip(text: &str) -> IpAddr {
 }
 
 fn live(capacity: Option<u32>) -> NodeInput {
-    NodeInput { labels: [].into(), life: Life::Live, drained: false, excluded: [].into(), capacity }
+    NodeInput {
+        labels: [].into(),
+        life: Life::Live,
+        drained: false,
+        excluded: [].into(),
+        capacity,
+    }
 }
 
 /// An address of an Egress created at that second, in the pool `pool`, without a Node.
 fn address(egress: &str, seconds: i64) -> AddressInput {
-    let created = CreationKey { seconds, revision: 0, name: name(egress) };
-    AddressInput { egress: name(egress), order: (created, 0), pool: name("pool"), at: None }
+    let created = CreationKey {
+        seconds,
+        revision: 0,
+        name: name(egress),
+    };
+    AddressInput {
+        egress: name(egress),
+        order: (created, 0),
+        pool: name("pool"),
+        at: None,
+    }
 }
 
 /// A scheduler with the pool `pool`, of every Node.
@@ -47,5 +62,7 @@ fn act(scheduler: &mut Scheduler) -> Vec<Decision> {
 }
 
 fn node_of(scheduler: &Scheduler, address: &str) -> Option<String> {
-    scheduler.placement(ip(address)).map(|(node, _)| node.to_string())
+    scheduler
+        .placement(ip(address))
+        .map(|(node, _)| node.to_string())
 }

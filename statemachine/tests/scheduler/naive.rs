@@ -41,7 +41,8 @@ impl Naive {
     pub fn put_address(&mut self, address: Address) {
         self.remove_address(address.ip);
         self.addresses.push(address);
-        self.addresses.sort_by(|a, b| (&a.order, a.ip).cmp(&(&b.order, b.ip)));
+        self.addresses
+            .sort_by(|a, b| (&a.order, a.ip).cmp(&(&b.order, b.ip)));
     }
 
     pub fn remove_address(&mut self, ip: IpAddr) -> Option<Name> {
@@ -50,17 +51,31 @@ impl Naive {
     }
 
     pub fn load(&self, node: &Name) -> u32 {
-        self.addresses.iter().filter(|address| address.node.as_ref() == Some(node)).count().try_into().unwrap()
+        self.addresses
+            .iter()
+            .filter(|address| address.node.as_ref() == Some(node))
+            .count()
+            .try_into()
+            .unwrap()
     }
 
     pub fn capacity(&self, node: &Name) -> u32 {
-        self.nodes[node].capacity.unwrap_or(self.default_capacity).min(255)
+        self.nodes[node]
+            .capacity
+            .unwrap_or(self.default_capacity)
+            .min(255)
     }
 
     fn fails_but_capacity(&self, pool: &Name, node: &Name) -> Option<Ineligible> {
         let input = &self.nodes[node];
-        let linux = input.labels.get("kubernetes.io/os").is_none_or(|os| os == "linux");
-        let matches = self.pools.get(pool).is_some_and(|selector| selector.matches(&input.labels));
+        let linux = input
+            .labels
+            .get("kubernetes.io/os")
+            .is_none_or(|os| os == "linux");
+        let matches = self
+            .pools
+            .get(pool)
+            .is_some_and(|selector| selector.matches(&input.labels));
         if matches!(input.life, Life::Away | Life::NoAgent) {
             Some(Ineligible::NoAgent)
         } else if input.life == Life::NotReady {
@@ -94,14 +109,24 @@ impl Naive {
     fn walk(&self, at: usize) -> Vec<Name> {
         let address = &self.addresses[at];
         let mut owners: BTreeMap<u32, Name> = BTreeMap::new();
-        for node in self.nodes.keys().filter(|node| self.fails_but_capacity(&address.pool, node).is_none()) {
+        for node in self
+            .nodes
+            .keys()
+            .filter(|node| self.fails_but_capacity(&address.pool, node).is_none())
+        {
             for i in 0..50 {
                 // Names ascend, so the first at a point has the smallest.
-                owners.entry(crc32(&format!("{i}{node}"))).or_insert_with(|| node.clone());
+                owners
+                    .entry(crc32(&format!("{i}{node}")))
+                    .or_insert_with(|| node.clone());
             }
         }
         let key = crc32(&address.ip.to_string());
-        let room: BTreeSet<&Name> = self.nodes.keys().filter(|node| self.load(node) < self.capacity(node)).collect();
+        let room: BTreeSet<&Name> = self
+            .nodes
+            .keys()
+            .filter(|node| self.load(node) < self.capacity(node))
+            .collect();
         let mut met = Vec::new();
         for (_, node) in owners.range(key..).chain(owners.range(..key)) {
             if !met.contains(node) && room.contains(node) {
@@ -115,7 +140,12 @@ impl Naive {
         let of_same = |(other, address): &(usize, &Address)| {
             *other != at && address.egress == self.addresses[at].egress && address.node.is_some()
         };
-        self.addresses.iter().enumerate().filter(of_same).filter_map(|(_, address)| address.node.clone()).collect()
+        self.addresses
+            .iter()
+            .enumerate()
+            .filter(of_same)
+            .filter_map(|(_, address)| address.node.clone())
+            .collect()
     }
 
     fn fewest(&self, walk: &[Name]) -> Option<Name> {
@@ -128,18 +158,32 @@ impl Naive {
         if walk.iter().any(|node| !siblings.contains(node)) {
             walk.retain(|node| !siblings.contains(node));
         }
-        if self.policy == Policy::Spread { self.fewest(&walk) } else { walk.first().cloned() }
+        if self.policy == Policy::Spread {
+            self.fewest(&walk)
+        } else {
+            walk.first().cloned()
+        }
     }
 
     /// Whether so many of a pool's Nodes are not ready that placements stay.
     fn is_disrupted(&self, pool: &Name) -> bool {
         let mut ready_all = self.clone();
-        for input in ready_all.nodes.values_mut().filter(|input| input.life == Life::NotReady) {
+        for input in ready_all
+            .nodes
+            .values_mut()
+            .filter(|input| input.life == Life::NotReady)
+        {
             input.life = Life::Live;
         }
-        let all: Vec<&Name> =
-            self.nodes.keys().filter(|node| ready_all.fails_but_capacity(pool, node).is_none()).collect();
-        let unready = all.iter().filter(|node| self.nodes[**node].life == Life::NotReady).count();
+        let all: Vec<&Name> = self
+            .nodes
+            .keys()
+            .filter(|node| ready_all.fails_but_capacity(pool, node).is_none())
+            .collect();
+        let unready = all
+            .iter()
+            .filter(|node| self.nodes[**node].life == Life::NotReady)
+            .count();
         let share = self.unready_share as usize;
         unready == all.len() || (unready > 2 && 100 * unready >= share * all.len())
     }
@@ -153,9 +197,12 @@ impl Naive {
         let mut as_if = self.clone();
         // An address whose pool is gone stays until it is given up, as if the pool matched every Node.
         as_if.pools.entry(address.pool.clone()).or_default();
-        let may_stay = self.policy != Policy::ConsistentHash && self.pools.contains_key(&address.pool);
+        let may_stay =
+            self.policy != Policy::ConsistentHash && self.pools.contains_key(&address.pool);
         let life = &mut as_if.nodes.get_mut(node).unwrap().life;
-        if *life == Life::Away || (*life == Life::NotReady && may_stay && self.is_disrupted(&address.pool)) {
+        if *life == Life::Away
+            || (*life == Life::NotReady && may_stay && self.is_disrupted(&address.pool))
+        {
             *life = Life::Live;
         }
         Some(match as_if.fails_but_capacity(&address.pool, node)? {
@@ -168,21 +215,36 @@ impl Naive {
         })
     }
 
-    fn differences(&self, before: &[Option<Name>], why: impl Fn(usize) -> MoveReason) -> Vec<Decision> {
+    fn differences(
+        &self,
+        before: &[Option<Name>],
+        why: impl Fn(usize) -> MoveReason,
+    ) -> Vec<Decision> {
         let moved = |(at, address): (usize, &Address)| {
             (before[at] != address.node).then(|| Decision {
                 ip: address.ip,
                 egress: address.egress.clone(),
                 from: before[at].clone(),
                 to: address.node.clone(),
-                why: if before[at].is_none() { MoveReason::Homeless } else { why(at) },
+                why: if before[at].is_none() {
+                    MoveReason::Homeless
+                } else {
+                    why(at)
+                },
             })
         };
-        self.addresses.iter().enumerate().filter_map(moved).collect()
+        self.addresses
+            .iter()
+            .enumerate()
+            .filter_map(moved)
+            .collect()
     }
 
     pub fn places(&self) -> Vec<Option<Name>> {
-        self.addresses.iter().map(|address| address.node.clone()).collect()
+        self.addresses
+            .iter()
+            .map(|address| address.node.clone())
+            .collect()
     }
 
     pub fn place(&mut self) -> Vec<Decision> {
@@ -201,7 +263,9 @@ impl Naive {
         for node in self.nodes.keys().cloned().collect::<Vec<_>>() {
             while self.load(&node) > self.capacity(&node) {
                 let on = |pinned: bool| {
-                    self.addresses.iter().rposition(|a| a.node.as_ref() == Some(&node) && a.pinned == pinned)
+                    self.addresses
+                        .iter()
+                        .rposition(|a| a.node.as_ref() == Some(&node) && a.pinned == pinned)
                 };
                 let at = on(false).or_else(|| on(true)).unwrap();
                 reasons.insert(at, MoveReason::OverCapacity);
@@ -223,13 +287,18 @@ impl Naive {
             return Vec::new();
         }
         let before = self.places();
-        let reasons: Vec<Option<MoveReason>> = (0..self.addresses.len()).map(|at| self.impossible(at)).collect();
+        let reasons: Vec<Option<MoveReason>> = (0..self.addresses.len())
+            .map(|at| self.impossible(at))
+            .collect();
         for address in &mut self.addresses {
             address.node = None;
         }
         for at in 0..self.addresses.len() {
             let stays = !self.pools.contains_key(&self.addresses[at].pool) && reasons[at].is_none();
-            if let Some(node) = before[at].clone().filter(|node| stays && self.load(node) < self.capacity(node)) {
+            if let Some(node) = before[at]
+                .clone()
+                .filter(|node| stays && self.load(node) < self.capacity(node))
+            {
                 self.addresses[at].node = Some(node);
             }
         }
@@ -246,11 +315,16 @@ impl Naive {
         if policy != Policy::ConsistentHash {
             return Vec::new();
         }
-        self.addresses.iter_mut().filter_map(|a| std::mem::take(&mut a.pinned).then_some(a.ip)).collect()
+        self.addresses
+            .iter_mut()
+            .filter_map(|a| std::mem::take(&mut a.pinned).then_some(a.ip))
+            .collect()
     }
 
     pub fn pin(&mut self, ip: IpAddr, node: &Name) -> Result<Option<Decision>, Ineligible> {
-        let Some(at) = self.addresses.iter().position(|address| address.ip == ip) else { return Ok(None) };
+        let Some(at) = self.addresses.iter().position(|address| address.ip == ip) else {
+            return Ok(None);
+        };
         if !self.nodes.contains_key(node) {
             return Err(Ineligible::NotReady);
         }
@@ -263,8 +337,13 @@ impl Naive {
         let address = &mut self.addresses[at];
         let from = address.node.replace(node.clone());
         address.pinned = true;
-        let decision =
-            Decision { ip, egress: address.egress.clone(), from, to: Some(node.clone()), why: MoveReason::Pin };
+        let decision = Decision {
+            ip,
+            egress: address.egress.clone(),
+            from,
+            to: Some(node.clone()),
+            why: MoveReason::Pin,
+        };
         Ok((decision.from != decision.to).then_some(decision))
     }
 
@@ -279,14 +358,25 @@ impl Naive {
             nodes.sort_by_key(|node| std::cmp::Reverse(self.load(node)));
             let movable = |node: &Name| {
                 (0..self.addresses.len())
-                    .filter(|at| self.addresses[*at].node.as_ref() == Some(node) && !self.addresses[*at].pinned)
+                    .filter(|at| {
+                        self.addresses[*at].node.as_ref() == Some(node)
+                            && !self.addresses[*at].pinned
+                    })
                     .find_map(|at| Some((at, self.lighter(at, node)?)))
             };
-            let Some((at, to)) = nodes.iter().find_map(movable) else { break };
+            let Some((at, to)) = nodes.iter().find_map(movable) else {
+                break;
+            };
             let address = &mut self.addresses[at];
             let from = address.node.replace(to.clone());
             let (ip, egress) = (address.ip, address.egress.clone());
-            decisions.push(Decision { ip, egress, from, to: Some(to), why: MoveReason::Rebalance });
+            decisions.push(Decision {
+                ip,
+                egress,
+                from,
+                to: Some(to),
+                why: MoveReason::Rebalance,
+            });
         }
         decisions
     }
@@ -297,6 +387,7 @@ impl Naive {
         if !siblings.contains(own) || walk.iter().any(|node| !siblings.contains(node)) {
             walk.retain(|node| !siblings.contains(node));
         }
-        self.fewest(&walk).filter(|to| self.load(to) + 2 <= self.load(own))
+        self.fewest(&walk)
+            .filter(|to| self.load(to) + 2 <= self.load(own))
     }
 }

@@ -19,7 +19,13 @@ enum Operation {
     RemoveNode(usize),
     PutPool(usize, Selector),
     RemovePool(usize),
-    PutAddress { ip: usize, egress: usize, seconds: i64, position: u32, pool: usize },
+    PutAddress {
+        ip: usize,
+        egress: usize,
+        seconds: i64,
+        position: u32,
+        pool: usize,
+    },
     RemoveAddress(usize),
     Pin(usize, usize),
     Unpin(usize),
@@ -34,7 +40,12 @@ enum Operation {
 
 fn node_name(index: usize) -> Name {
     let plain = ["node1", "node2"];
-    let all: Vec<&str> = ONE_POINT.into_iter().chain(TWENTY_POINTS).chain(ALL_POINTS).chain(plain).collect();
+    let all: Vec<&str> = ONE_POINT
+        .into_iter()
+        .chain(TWENTY_POINTS)
+        .chain(ALL_POINTS)
+        .chain(plain)
+        .collect();
     name(all[index])
 }
 
@@ -44,13 +55,24 @@ fn pool_name(index: usize) -> Name {
 
 fn address_at(index: usize) -> IpAddr {
     // Some of IPv6, whose text has other forms.
-    if index.is_multiple_of(4) { ip(&format!("2001:db8::{index:x}")) } else { ip(&format!("10.0.0.{index}")) }
+    if index.is_multiple_of(4) {
+        ip(&format!("2001:db8::{index:x}"))
+    } else {
+        ip(&format!("10.0.0.{index}"))
+    }
 }
 
 fn zone(operator: Operator, values: &[&str]) -> Selector {
     let values = values.iter().map(|value| name(value)).collect();
-    let requirement = Requirement { key: name("zone"), operator, values };
-    Selector { match_labels: BTreeMap::new(), match_expressions: vec![requirement] }
+    let requirement = Requirement {
+        key: name("zone"),
+        operator,
+        values,
+    };
+    Selector {
+        match_labels: BTreeMap::new(),
+        match_expressions: vec![requirement],
+    }
 }
 
 fn selectors() -> impl Strategy<Value = Selector> {
@@ -63,24 +85,42 @@ fn selectors() -> impl Strategy<Value = Selector> {
 }
 
 fn node_inputs() -> impl Strategy<Value = NodeInput> {
-    let capacity = prop_oneof![2 => Just(None), 4 => (0..6_u32).prop_map(Some), 1 => Just(Some(1_000))];
+    let capacity =
+        prop_oneof![2 => Just(None), 4 => (0..6_u32).prop_map(Some), 1 => Just(Some(1_000))];
     let zone = prop_oneof![Just(None), Just(Some("a")), Just(Some("b"))];
     let os = prop_oneof![4 => Just(None), 4 => Just(Some("linux")), 1 => Just(Some("windows"))];
-    let life =
-        prop_oneof![14 => Just(Life::Live), 3 => Just(Life::NotReady), 2 => Just(Life::Away), 1 => Just(Life::NoAgent)];
-    let excluded =
-        prop_oneof![3 => Just([].into()), 1 => prop::collection::btree_set((0..POOLS).prop_map(pool_name), 1..3)];
-    (capacity, zone, os, life, prop::bool::weighted(0.1), excluded).prop_map(
-        |(capacity, zone, os, life, drained, excluded)| {
-            let labels = [("zone", zone), ("kubernetes.io/os", os)];
-            let labels = labels.into_iter().filter_map(|(key, value)| Some((name(key), name(value?)))).collect();
-            NodeInput { labels, life, drained, excluded, capacity }
-        },
+    let life = prop_oneof![14 => Just(Life::Live), 3 => Just(Life::NotReady), 2 => Just(Life::Away), 1 => Just(Life::NoAgent)];
+    let excluded = prop_oneof![3 => Just([].into()), 1 => prop::collection::btree_set((0..POOLS).prop_map(pool_name), 1..3)];
+    (
+        capacity,
+        zone,
+        os,
+        life,
+        prop::bool::weighted(0.1),
+        excluded,
     )
+        .prop_map(|(capacity, zone, os, life, drained, excluded)| {
+            let labels = [("zone", zone), ("kubernetes.io/os", os)];
+            let labels = labels
+                .into_iter()
+                .filter_map(|(key, value)| Some((name(key), name(value?))))
+                .collect();
+            NodeInput {
+                labels,
+                life,
+                drained,
+                excluded,
+                capacity,
+            }
+        })
 }
 
 fn policies() -> impl Strategy<Value = Policy> {
-    prop_oneof![Just(Policy::Sticky), Just(Policy::Spread), Just(Policy::ConsistentHash)]
+    prop_oneof![
+        Just(Policy::Sticky),
+        Just(Policy::Spread),
+        Just(Policy::ConsistentHash)
+    ]
 }
 
 fn operations() -> impl Strategy<Value = Operation> {
@@ -115,7 +155,12 @@ impl Pair {
     fn new(policy: Policy, default_capacity: u32) -> Pair {
         let mut pair = Pair {
             real: Scheduler::new(policy, default_capacity),
-            naive: Naive { policy, default_capacity, unready_share: 55, ..Naive::default() },
+            naive: Naive {
+                policy,
+                default_capacity,
+                unready_share: 55,
+                ..Naive::default()
+            },
         };
         for pool in 0..2 {
             pair.apply(&Operation::PutPool(pool, Selector::default()));
@@ -142,14 +187,23 @@ impl Pair {
                 real.remove_pool(&pool_name(*pool));
                 naive.pools.remove(&pool_name(*pool));
             }
-            Operation::PutAddress { ip, egress, seconds, position, pool } => {
+            Operation::PutAddress {
+                ip,
+                egress,
+                seconds,
+                position,
+                pool,
+            } => {
                 let mut input = address(&format!("e{egress}"), *seconds);
                 input.order.1 = *position;
                 input.pool = pool_name(*pool);
                 self.put(address_at(*ip), input);
             }
             Operation::RemoveAddress(ip) => {
-                assert_eq!(real.remove_address(address_at(*ip)), naive.remove_address(address_at(*ip)));
+                assert_eq!(
+                    real.remove_address(address_at(*ip)),
+                    naive.remove_address(address_at(*ip))
+                );
             }
             Operation::Pin(ip, node) => {
                 let (ip, node) = (address_at(*ip), node_name(*node));
@@ -164,7 +218,9 @@ impl Pair {
             Operation::Rebalance(max_moves) => {
                 assert_eq!(real.rebalance(*max_moves), naive.rebalance(*max_moves));
             }
-            Operation::SetPolicy(policy) => assert_eq!(real.set_policy(*policy), naive.set_policy(*policy)),
+            Operation::SetPolicy(policy) => {
+                assert_eq!(real.set_policy(*policy), naive.set_policy(*policy))
+            }
             Operation::SetDefaultCapacity(capacity) => {
                 real.set_default_capacity(*capacity);
                 naive.default_capacity = *capacity;
@@ -174,7 +230,10 @@ impl Pair {
                 naive.unready_share = *share;
             }
             Operation::SetPlacement(ip, at) => {
-                let (ip, at) = (address_at(*ip), at.map(|(node, pinned)| (node_name(node), pinned)));
+                let (ip, at) = (
+                    address_at(*ip),
+                    at.map(|(node, pinned)| (node_name(node), pinned)),
+                );
                 let pinned = at.as_ref().is_some_and(|(_, pinned)| *pinned);
                 let pinned = pinned && naive.policy != Policy::ConsistentHash;
                 real.set_placement(ip, at.as_ref().map(|(node, _)| (node, pinned)));
@@ -191,8 +250,19 @@ impl Pair {
     fn put(&mut self, ip: IpAddr, input: AddressInput) {
         let (node, pinned) = input.at.clone().unzip();
         let pinned = pinned.unwrap_or(false);
-        let (egress, order, pool) = (input.egress.clone(), input.order.clone(), input.pool.clone());
-        self.naive.put_address(Address { ip, egress, order, pool, node, pinned });
+        let (egress, order, pool) = (
+            input.egress.clone(),
+            input.order.clone(),
+            input.pool.clone(),
+        );
+        self.naive.put_address(Address {
+            ip,
+            egress,
+            order,
+            pool,
+            node,
+            pinned,
+        });
         self.real.put_address(ip, input);
     }
 
@@ -202,8 +272,20 @@ impl Pair {
         real.set_unready_share(self.naive.unready_share);
         for address in self.naive.addresses.iter().rev() {
             let at = address.node.clone().map(|node| (node, address.pinned));
-            let (egress, order, pool) = (address.egress.clone(), address.order.clone(), address.pool.clone());
-            real.put_address(address.ip, AddressInput { egress, order, pool, at });
+            let (egress, order, pool) = (
+                address.egress.clone(),
+                address.order.clone(),
+                address.pool.clone(),
+            );
+            real.put_address(
+                address.ip,
+                AddressInput {
+                    egress,
+                    order,
+                    pool,
+                    at,
+                },
+            );
         }
         for (node, input) in self.naive.nodes.iter().rev() {
             real.put_node(node, input.clone());
@@ -221,9 +303,19 @@ impl Pair {
         assert_eq!(decisions, self.naive.place());
         for decision in decisions {
             let Some(from) = &decision.from else { continue };
-            let at = before.addresses.iter().position(|address| address.ip == decision.ip).unwrap();
-            let crowded = before.nodes.get(from).is_some_and(|_| before.load(from) > before.capacity(from));
-            let impossible = before.nodes.get(from).is_none_or(|_| before.fails(at, from).is_some());
+            let at = before
+                .addresses
+                .iter()
+                .position(|address| address.ip == decision.ip)
+                .unwrap();
+            let crowded = before
+                .nodes
+                .get(from)
+                .is_some_and(|_| before.load(from) > before.capacity(from));
+            let impossible = before
+                .nodes
+                .get(from)
+                .is_none_or(|_| before.fails(at, from).is_some());
             assert!(crowded || impossible, "{decision:?} need not have moved");
         }
     }
@@ -234,15 +326,29 @@ impl Pair {
         for (at, address) in naive.addresses.iter().enumerate() {
             let placement = address.node.clone().map(|node| (node, address.pinned));
             assert_eq!(real.placement(address.ip), placement);
-            let nodes: Vec<_> = naive.nodes.keys().map(|node| (node.clone(), naive.fails(at, node))).collect();
+            let nodes: Vec<_> = naive
+                .nodes
+                .keys()
+                .map(|node| (node.clone(), naive.fails(at, node)))
+                .collect();
             assert_eq!(real.explain(address.ip).unwrap().nodes, nodes);
         }
-        let homeless: Vec<IpAddr> =
-            naive.addresses.iter().filter(|address| address.node.is_none()).map(|address| address.ip).collect();
+        let homeless: Vec<IpAddr> = naive
+            .addresses
+            .iter()
+            .filter(|address| address.node.is_none())
+            .map(|address| address.ip)
+            .collect();
         assert_eq!(real.unassigned(), homeless);
         for node in naive.nodes.keys() {
-            let on = naive.addresses.iter().filter(|address| address.node.as_ref() == Some(node));
-            assert_eq!(real.addresses_on(node), on.map(|address| address.ip).collect::<Vec<_>>());
+            let on = naive
+                .addresses
+                .iter()
+                .filter(|address| address.node.as_ref() == Some(node));
+            assert_eq!(
+                real.addresses_on(node),
+                on.map(|address| address.ip).collect::<Vec<_>>()
+            );
             assert_eq!(real.capacity(node), Some(naive.capacity(node)));
             assert_eq!(real.load(node), naive.load(node));
             if naive.policy != Policy::ConsistentHash {
@@ -293,7 +399,9 @@ fn many_nodes_match_the_naive_model() {
         for i in 0..60 {
             let node = name(&format!("node-{i}"));
             pair.real.put_node(&node, live((i % 7 == 0).then_some(1)));
-            pair.naive.nodes.insert(node, live((i % 7 == 0).then_some(1)));
+            pair.naive
+                .nodes
+                .insert(node, live((i % 7 == 0).then_some(1)));
         }
         for i in 0..170_u32 {
             let mut input = address(&format!("e{}", i / 3), 1);

@@ -19,7 +19,14 @@ fn the_colliding_names_share_the_expected_points() {
     for ([a, b], shared) in [(ONE_POINT, 1), (TWENTY_POINTS, 20), (ALL_POINTS, 50)] {
         assert!(a < b);
         let of_b = points(b);
-        assert_eq!(points(a).iter().filter(|point| of_b.contains(point)).count(), shared, "{a}, {b}");
+        assert_eq!(
+            points(a)
+                .iter()
+                .filter(|point| of_b.contains(point))
+                .count(),
+            shared,
+            "{a}, {b}"
+        );
     }
     assert_eq!(points(ONE_POINT[0])[48], points(ONE_POINT[1])[3]);
 }
@@ -28,8 +35,10 @@ fn the_colliding_names_share_the_expected_points() {
 fn address_before_the_shared_point(third: &str) -> String {
     let [a, b] = ONE_POINT;
     let shared = points(a)[48];
-    let mut all: Vec<(u32, &str)> =
-        [a, b, third].iter().flat_map(|node| points(node).into_iter().map(move |point| (point, *node))).collect();
+    let mut all: Vec<(u32, &str)> = [a, b, third]
+        .iter()
+        .flat_map(|node| points(node).into_iter().map(move |point| (point, *node)))
+        .collect();
     all.sort_unstable();
     all.dedup_by_key(|(point, _)| *point);
     let at = all.iter().position(|(point, _)| *point == shared).unwrap();
@@ -45,16 +54,28 @@ fn address_before_the_shared_point(third: &str) -> String {
 fn a_shared_point_belongs_to_the_smaller_name_also_when_full() {
     let [small, large] = ONE_POINT;
     let shared = points(small)[48];
-    let next = |node: &str| points(node).iter().map(|point| point.wrapping_sub(shared)).filter(|d| *d > 0).min();
+    let next = |node: &str| {
+        points(node)
+            .iter()
+            .map(|point| point.wrapping_sub(shared))
+            .filter(|d| *d > 0)
+            .min()
+    };
     let comes_next = |third: &String| next(third) < next(small) && next(third) < next(large);
-    let third = (0..1_000).map(|i| format!("third-{i}")).find(comes_next).unwrap();
+    let third = (0..1_000)
+        .map(|i| format!("third-{i}"))
+        .find(comes_next)
+        .unwrap();
     let text = address_before_the_shared_point(&third);
     for policy in [Policy::Sticky, Policy::ConsistentHash] {
         let place = |capacity_of_small: u32, with_small: bool| {
             let mut scheduler = with_pool(policy, 255);
             // The larger name first: the order of arrival must not matter.
             for node in [large, &third, small] {
-                scheduler.put_node(&name(node), live((node == small).then_some(capacity_of_small)));
+                scheduler.put_node(
+                    &name(node),
+                    live((node == small).then_some(capacity_of_small)),
+                );
             }
             if !with_small {
                 scheduler.remove_node(small);
@@ -89,7 +110,11 @@ fn a_node_without_a_point_of_its_own_is_reached_by_a_pin_alone() {
         }
         scheduler.remove_node(small);
         act(&mut scheduler);
-        let left = if policy == Policy::ConsistentHash { "10.0.0.1" } else { "10.0.0.2" };
+        let left = if policy == Policy::ConsistentHash {
+            "10.0.0.1"
+        } else {
+            "10.0.0.2"
+        };
         assert_eq!(scheduler.addresses_on(large), [ip(left)], "{policy:?}");
     }
 }

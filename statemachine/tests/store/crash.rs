@@ -16,7 +16,13 @@ const SIGABRT: i32 = 6;
 fn entries() -> Vec<Entry> {
     let mut all = vec![entry(1, vec![put_pool(PoolKind::IpPool, 0)])];
     all.extend((2..3_000).map(|n| {
-        entry(n, vec![grant(&format!("owner-{}", n % 150), 0), release(&format!("owner-{}", (n * 7) % 150))])
+        entry(
+            n,
+            vec![
+                grant(&format!("owner-{}", n % 150), 0),
+                release(&format!("owner-{}", (n * 7) % 150)),
+            ],
+        )
     }));
     all
 }

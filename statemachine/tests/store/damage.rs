@@ -12,7 +12,9 @@ use crate::fixture::{address, apply_all, entry, grant, open, options, put_pool, 
 pub fn make(dir: &Path) -> Meta {
     let store = open(dir);
     let pool = || put_pool(PoolKind::IpPool, 0);
-    let entries: Vec<_> = (1..200).map(|n| entry(n, vec![pool(), grant(&format!("owner-{n}"), 0)])).collect();
+    let entries: Vec<_> = (1..200)
+        .map(|n| entry(n, vec![pool(), grant(&format!("owner-{n}"), 0)]))
+        .collect();
     apply_all(&store, &entries);
     store.flush().unwrap();
     store.meta()
@@ -22,11 +24,20 @@ pub fn make(dir: &Path) -> Meta {
 fn is_set_aside(dir: &Path, word: &str) -> StoreError {
     let Opened { store, set_aside } = Store::open(dir, options()).unwrap();
     let aside = set_aside.expect("set aside");
-    assert_eq!(aside.path, dir.with_added_extension(format!("bad-1700000000-{word}")));
+    assert_eq!(
+        aside.path,
+        dir.with_added_extension(format!("bad-1700000000-{word}"))
+    );
     assert!(aside.path.is_dir());
     assert_eq!(store.position(), None);
     assert_eq!(store.read(|ledger| ledger.tables().clock().revision), 0);
-    apply_all(&store, &[entry(1, vec![put_pool(PoolKind::IpPool, 0), grant("someone", 0)])]);
+    apply_all(
+        &store,
+        &[entry(
+            1,
+            vec![put_pool(PoolKind::IpPool, 0), grant("someone", 0)],
+        )],
+    );
     let digest = store.digest();
     drop(store);
     assert_eq!(open(dir).digest(), digest);
@@ -60,19 +71,33 @@ fn behind_its_back(dir: &Path) -> sled::Db {
 /// Changes the records, behind the store's back. This reads and writes chunks as `raft/FORMATS.md` describes them.
 pub fn tamper(dir: &Path, change: impl FnOnce(&sled::Tree)) {
     let db = behind_its_back(dir);
-    let (chunks, records) = (db.open_tree("rows").unwrap(), db.open_tree("records").unwrap());
+    let (chunks, records) = (
+        db.open_tree("rows").unwrap(),
+        db.open_tree("records").unwrap(),
+    );
     while let Some((_, chunk)) = chunks.pop_min().unwrap() {
         let mut rest = &snap::raw::Decoder::new().decompress_vec(&chunk).unwrap()[..];
         while let Some(lengths) = rest.split_off(..8) {
-            let length = |at: usize| u32::from_le_bytes(*lengths[at..].first_chunk().unwrap()) as usize;
-            records.insert(rest.split_off(..length(0)).unwrap(), rest.split_off(..length(4)).unwrap()).unwrap();
+            let length =
+                |at: usize| u32::from_le_bytes(*lengths[at..].first_chunk().unwrap()) as usize;
+            records
+                .insert(
+                    rest.split_off(..length(0)).unwrap(),
+                    rest.split_off(..length(4)).unwrap(),
+                )
+                .unwrap();
         }
     }
     change(&records);
     while let Some((key, value)) = records.pop_min().unwrap() {
-        let lengths = [key.len(), value.len()].map(|length| u32::try_from(length).unwrap().to_le_bytes());
-        let chunk = snap::raw::Encoder::new().compress_vec(&[lengths.as_flattened(), &key, &value].concat()).unwrap();
-        chunks.insert([&[key[0], 0], &key[1..]].concat(), chunk).unwrap();
+        let lengths =
+            [key.len(), value.len()].map(|length| u32::try_from(length).unwrap().to_le_bytes());
+        let chunk = snap::raw::Encoder::new()
+            .compress_vec(&[lengths.as_flattened(), &key, &value].concat())
+            .unwrap();
+        chunks
+            .insert([&[key[0], 0], &key[1..]].concat(), chunk)
+            .unwrap();
     }
     db.flush().unwrap();
 }
@@ -99,7 +124,10 @@ fn a_flipped_byte_of_a_row_is_found() {
             row[at] ^= 4;
             tree.insert(grant_key(), row).unwrap();
         });
-        assert!(matches!(is_set_aside(&dir, "value"), StoreError::Value { .. }));
+        assert!(matches!(
+            is_set_aside(&dir, "value"),
+            StoreError::Value { .. }
+        ));
     }
 }
 
@@ -108,9 +136,16 @@ fn only_the_two_newest_quarantined_stores_are_kept() {
     let (root, dir, _) = fixture();
     for round in 1..5 {
         fs::write(dir.join("CURRENT"), "?").unwrap();
-        let aside = Store::open(&dir, options()).unwrap().set_aside.expect("set aside");
-        let names = std::fs::read_dir(root.path()).unwrap().map(|item| item.unwrap().path());
-        let bad: Vec<_> = names.filter(|path| path.to_string_lossy().contains(".bad-")).collect();
+        let aside = Store::open(&dir, options())
+            .unwrap()
+            .set_aside
+            .expect("set aside");
+        let names = std::fs::read_dir(root.path())
+            .unwrap()
+            .map(|item| item.unwrap().path());
+        let bad: Vec<_> = names
+            .filter(|path| path.to_string_lossy().contains(".bad-"))
+            .collect();
         assert_eq!(bad.len(), round.min(2), "{bad:?}");
         assert!(bad.contains(&aside.path));
     }
@@ -140,24 +175,46 @@ fn a_missing_row_an_old_row_and_a_row_too_many_are_found() {
         },
         |tree| {
             let row = tree.get(grant_key()).unwrap().unwrap();
-            tree.insert([&grant_key()[..2], &[99, 0, 0, 1]].concat(), row).unwrap();
+            tree.insert([&grant_key()[..2], &[99, 0, 0, 1]].concat(), row)
+                .unwrap();
         },
         |tree| drop(tree.remove([0u8]).unwrap()),
         // The newest changes, and the oldest.
-        |tree| drop(tree.range([0x40u8]..[0x41]).next_back().map(|item| tree.remove(item.unwrap().0).unwrap())),
-        |tree| drop(tree.range([0x40u8]..[0x41]).next().map(|item| tree.remove(item.unwrap().0).unwrap())),
+        |tree| {
+            drop(
+                tree.range([0x40u8]..[0x41])
+                    .next_back()
+                    .map(|item| tree.remove(item.unwrap().0).unwrap()),
+            )
+        },
+        |tree| {
+            drop(
+                tree.range([0x40u8]..[0x41])
+                    .next()
+                    .map(|item| tree.remove(item.unwrap().0).unwrap()),
+            )
+        },
     ];
     for tamper_with in cases {
         let (_root, dir, _) = fixture();
         tamper(&dir, tamper_with);
-        assert!(matches!(is_set_aside(&dir, "damaged"), StoreError::Damaged(_)));
+        assert!(matches!(
+            is_set_aside(&dir, "damaged"),
+            StoreError::Damaged(_)
+        ));
     }
 }
 
 #[test]
 fn a_change_missing_in_the_middle_is_found_by_a_check() {
     let (_root, dir, _) = fixture();
-    tamper(&dir, |tree| drop(tree.range([0x40u8]..[0x41]).nth(50).map(|item| tree.remove(item.unwrap().0).unwrap())));
+    tamper(&dir, |tree| {
+        drop(
+            tree.range([0x40u8]..[0x41])
+                .nth(50)
+                .map(|item| tree.remove(item.unwrap().0).unwrap()),
+        )
+    });
     let opened = Store::open(&dir, options()).unwrap();
     // What the index does not cover yet is read at once, and so is everything here.
     assert!(opened.set_aside.is_some());
@@ -172,11 +229,13 @@ fn a_piece_of_the_index_that_is_missing_or_elsewhere_is_found_by_a_check() {
         |tree, keys| drop(tree.remove(&keys[0]).unwrap()),
         |tree, keys| {
             let piece = tree.remove(&keys[1]).unwrap().unwrap();
-            tree.insert([&keys[1][..21], &[0xee]].concat(), piece).unwrap();
+            tree.insert([&keys[1][..21], &[0xee]].concat(), piece)
+                .unwrap();
         },
         |tree, keys| {
             let piece = tree.get(&keys[1]).unwrap().unwrap();
-            tree.insert([&[0x41, 1], &keys[1][2..]].concat(), piece).unwrap();
+            tree.insert([&[0x41, 1], &keys[1][2..]].concat(), piece)
+                .unwrap();
         },
     ];
     let root = tempfile::tempdir().unwrap();
@@ -186,14 +245,32 @@ fn a_piece_of_the_index_that_is_missing_or_elsewhere_is_found_by_a_check() {
             let store = Arc::new(open(&dir));
             let some = || (0..120).flat_map(|_| [grant("a", 0), release("a")]);
             let entries: Vec<_> = (1..80)
-                .map(|n| entry(n, std::iter::once(put_pool(PoolKind::IpPool, 0)).chain(some()).collect()))
+                .map(|n| {
+                    entry(
+                        n,
+                        std::iter::once(put_pool(PoolKind::IpPool, 0))
+                            .chain(some())
+                            .collect(),
+                    )
+                })
                 .collect();
             apply_all(&store, &entries);
             assert_eq!(store.check().unwrap(), store.meta());
         }
-        tamper(&dir, |tree| tamper_with(tree, tree.range([0x41u8]..[0x42]).keys().map(Result::unwrap).collect()));
+        tamper(&dir, |tree| {
+            tamper_with(
+                tree,
+                tree.range([0x41u8]..[0x42])
+                    .keys()
+                    .map(Result::unwrap)
+                    .collect(),
+            )
+        });
         let store = Arc::new(open(&dir));
-        assert!(matches!(store.check(), Err(StoreError::Damaged(_))), "case {nth}");
+        assert!(
+            matches!(store.check(), Err(StoreError::Damaged(_))),
+            "case {nth}"
+        );
     }
 }
 
@@ -229,7 +306,12 @@ fn a_truncated_database_is_quarantined_or_opens_at_an_older_entry() {
         let (_root, dir, meta) = fixture();
         let file = dir.join("rows-1/db");
         let length = file.metadata().unwrap().len();
-        fs::OpenOptions::new().write(true).open(&file).unwrap().set_len(length * part / 4).unwrap();
+        fs::OpenOptions::new()
+            .write(true)
+            .open(&file)
+            .unwrap()
+            .set_len(length * part / 4)
+            .unwrap();
         let store = Arc::new(Store::open(&dir, options()).unwrap().store);
         assert!(store.position().is_none() || store.check().unwrap() == store.meta());
         assert!(store.history_extent().last() <= meta.history.last());
@@ -266,7 +348,10 @@ fn a_store_deleted_or_without_its_pointer() {
 fn a_database_locked_by_another_is_not_damage() {
     let (_root, dir, meta) = fixture();
     let other = behind_its_back(&dir);
-    assert!(matches!(Store::open(&dir, options()), Err(StoreError::InUse { .. })));
+    assert!(matches!(
+        Store::open(&dir, options()),
+        Err(StoreError::InUse { .. })
+    ));
     drop(other);
     assert_eq!(open(&dir).meta(), meta);
 }

@@ -13,7 +13,9 @@ use crate::fixture::{apply_all, entry, grant, open, options, put_pool, release};
 fn flip(dir: &Path, text: &str) -> usize {
     let path = dir.join("rows-1/db");
     let bytes = fs::read(&path).unwrap();
-    let at: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(text.as_bytes())).collect();
+    let at: Vec<usize> = (0..bytes.len())
+        .filter(|at| bytes[*at..].starts_with(text.as_bytes()))
+        .collect();
     let file = fs::File::options().write(true).open(&path).unwrap();
     for at in &at {
         file.write_all_at(&[bytes[*at] ^ 1], *at as u64).unwrap();
@@ -26,17 +28,39 @@ fn a_row_that_is_flipped_on_disk_is_found_while_the_store_is_open() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     let store = open(&dir);
-    let entries: Vec<_> =
-        (1..200).map(|n| entry(n, vec![put_pool(PoolKind::IpPool, 0), grant(&format!("owner-{n}"), 0)])).collect();
+    let entries: Vec<_> = (1..200)
+        .map(|n| {
+            entry(
+                n,
+                vec![
+                    put_pool(PoolKind::IpPool, 0),
+                    grant(&format!("owner-{n}"), 0),
+                ],
+            )
+        })
+        .collect();
     apply_all(&store, &entries);
     store.check_files().unwrap();
-    assert!(flip(&dir, "owner-") > 0, "compression leaves the first name of a chunk as it is");
+    assert!(
+        flip(&dir, "owner-") > 0,
+        "compression leaves the first name of a chunk as it is"
+    );
     let rotten = store.check_files().unwrap_err();
-    assert!(matches!(&rotten, StoreError::Rotten { kinds } if kinds.contains(&"Grant")), "{rotten}");
+    assert!(
+        matches!(&rotten, StoreError::Rotten { kinds } if kinds.contains(&"Grant")),
+        "{rotten}"
+    );
     store.mark_corrupt(&rotten).unwrap();
     drop(store);
-    let set_aside = Store::open(&dir, options()).unwrap().set_aside.expect("it is set aside");
-    assert!(set_aside.why.to_string().contains("Grant"), "{}", set_aside.why);
+    let set_aside = Store::open(&dir, options())
+        .unwrap()
+        .set_aside
+        .expect("it is set aside");
+    assert!(
+        set_aside.why.to_string().contains("Grant"),
+        "{}",
+        set_aside.why
+    );
 }
 
 #[test]
@@ -48,8 +72,9 @@ fn intact_files_pass_the_scrub_during_writes() {
         scope.spawn(|| {
             apply_all(&store, &[entry(1, vec![put_pool(PoolKind::IpPool, 0)])]);
             for n in 2.. {
-                let some =
-                    (0..40).map(|owner| format!("owner-{owner}")).flat_map(|name| [grant(&name, 0), release(&name)]);
+                let some = (0..40)
+                    .map(|owner| format!("owner-{owner}"))
+                    .flat_map(|name| [grant(&name, 0), release(&name)]);
                 apply_all(&store, &[entry(n, some.collect())]);
                 if done.load(Ordering::Relaxed) {
                     break;

@@ -6,9 +6,10 @@ use std::path::Path;
 
 use holdfast_statemachine::attachment::{Attach, AttachmentId, Detach, PutAgent};
 use holdfast_statemachine::command::{
-    Contiguity, DeleteEgress, DeletePool, Drain, EgressItem, Grant, Kubelet, Labels, Owner, OwnerRef, PodOwner,
-    PutEgress, PutNode, PutPool, PutSettings, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec,
-    Retention, Selector, StatefulSetId, Subnet, Tenants, Undrain,
+    Contiguity, DeleteEgress, DeletePool, Drain, EgressItem, Grant, Kubelet, Labels, Owner,
+    OwnerRef, PodOwner, PutEgress, PutNode, PutPool, PutSettings, RangeSpec, ReleaseGrant,
+    ReleaseReservation, Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Tenants,
+    Undrain,
 };
 use holdfast_statemachine::row::PodRef;
 use holdfast_statemachine::store::{Opened, Options};
@@ -23,7 +24,11 @@ pub fn open(dir: &Path) -> Store {
 }
 
 pub fn options() -> Options {
-    Options { cache_bytes: 8 << 20, now_seconds: 1_700_000_000, ..Options::default() }
+    Options {
+        cache_bytes: 8 << 20,
+        now_seconds: 1_700_000_000,
+        ..Options::default()
+    }
 }
 
 pub fn name(text: &str) -> Name {
@@ -39,15 +44,25 @@ pub fn address(last: u8) -> IpAddr {
 }
 
 pub fn pool_id(kind: PoolKind, name: &str) -> PoolId {
-    PoolId { kind, name: Name::from(name) }
+    PoolId {
+        kind,
+        name: Name::from(name),
+    }
 }
 
 /// An IPPool of 10.0.N.0/24, or an ExternalIPPool of 10.1.N.0/24.
 pub fn put_pool(kind: PoolKind, n: u8) -> Action {
     let second = u8::from(kind == PoolKind::ExternalIpPool);
-    let subnet = Subnet { gateway: Name::from(format!("10.0.{n}.1")), prefix_length: 24, vlan: None };
+    let subnet = Subnet {
+        gateway: Name::from(format!("10.0.{n}.1")),
+        prefix_length: 24,
+        vlan: None,
+    };
     Action::PutPool(PutPool {
-        pool: PoolId { kind, name: text("pool-", n) },
+        pool: PoolId {
+            kind,
+            name: text("pool-", n),
+        },
         uid: name("pool"),
         tenants: Tenants::default(),
         ranges: vec![RangeSpec::Cidr(Name::from(format!("10.{second}.{n}.0/24")))],
@@ -60,7 +75,10 @@ pub fn put_pool(kind: PoolKind, n: u8) -> Action {
 
 pub fn grant(owner: &str, pool: u8) -> Action {
     Action::Grant(Grant {
-        owner: Owner::Named { name: name(owner), uid: name("") },
+        owner: Owner::Named {
+            name: name(owner),
+            uid: name(""),
+        },
         kind: PoolKind::IpPool,
         pools: vec![text("pool-", pool)],
         addresses: Vec::new(),
@@ -68,7 +86,11 @@ pub fn grant(owner: &str, pool: u8) -> Action {
 }
 
 pub fn release(owner: &str) -> Action {
-    Action::ReleaseGrant(ReleaseGrant { owner: OwnerRef::Named(name(owner)), uid: name(""), revision: None })
+    Action::ReleaseGrant(ReleaseGrant {
+        owner: OwnerRef::Named(name(owner)),
+        uid: name(""),
+        revision: None,
+    })
 }
 
 pub fn put_node(n: u8, ready: bool) -> Action {
@@ -88,13 +110,19 @@ pub fn put_egress(n: u8) -> Action {
         uid: name("egress"),
         created: None,
         plural: false,
-        items: vec![EgressItem { pool: Some(text("pool-", 0)), address: None }],
+        items: vec![EgressItem {
+            pool: Some(text("pool-", 0)),
+            address: None,
+        }],
         rest: name(""),
     })
 }
 
 fn set(n: u8) -> StatefulSetId {
-    StatefulSetId { namespace: name("default"), name: text("set-", n) }
+    StatefulSetId {
+        namespace: name("default"),
+        name: text("set-", n),
+    }
 }
 
 pub fn reserve(n: u8, replicas: u32) -> Action {
@@ -132,11 +160,19 @@ pub fn bind(n: u8, ordinal: u32, uid: &str) -> Action {
 }
 
 pub fn put_agent() -> Action {
-    Action::PutAgent(PutAgent { node: name("node-0"), machine: name("machine"), boot: name("boot") })
+    Action::PutAgent(PutAgent {
+        node: name("node-0"),
+        machine: name("machine"),
+        boot: name("boot"),
+    })
 }
 
 fn attachment(container: u8) -> AttachmentId {
-    AttachmentId { node: name("node-0"), container: text("container-", container), interface: name("eth0") }
+    AttachmentId {
+        node: name("node-0"),
+        container: text("container-", container),
+        interface: name("eth0"),
+    }
 }
 
 /// A sandbox of the Pod `default/web`.
@@ -160,13 +196,27 @@ pub fn attach(container: u8) -> Action {
 }
 
 pub fn detach(container: u8) -> Action {
-    Action::Detach(Detach { id: attachment(container), boot: name("boot") })
+    Action::Detach(Detach {
+        id: attachment(container),
+        boot: name("boot"),
+    })
 }
 
 pub fn entry(index: u64, actions: Vec<Action>) -> Entry {
-    let commands =
-        actions.into_iter().map(|action| Command { source: Source::Api, only_in_term: None, action }).collect();
-    Entry { index, term: 1, proposed_at: 1_000_000 + index * 500, commands }
+    let commands = actions
+        .into_iter()
+        .map(|action| Command {
+            source: Source::Api,
+            only_in_term: None,
+            action,
+        })
+        .collect();
+    Entry {
+        index,
+        term: 1,
+        proposed_at: 1_000_000 + index * 500,
+        commands,
+    }
 }
 
 /// As the caller would give it: any bytes.
@@ -208,13 +258,20 @@ pub fn any_action() -> impl Strategy<Value = Action> {
 /// Entries that begin with two pools of each kind; history of an hour at most.
 pub fn any_entries(most: usize) -> impl Strategy<Value = Vec<Entry>> {
     prop::collection::vec(prop::collection::vec(any_action(), 0..8), 1..most).prop_map(|actions| {
-        let settings = PutSettings { history_rows: Some(1_000), history_age: Some(60_000), ..PutSettings::default() };
+        let settings = PutSettings {
+            history_rows: Some(1_000),
+            history_age: Some(60_000),
+            ..PutSettings::default()
+        };
         let first = vec![
             Action::PutSettings(settings),
             put_pool(PoolKind::IpPool, 0),
             put_pool(PoolKind::IpPool, 1),
             put_pool(PoolKind::ExternalIpPool, 0),
         ];
-        (1..).zip(std::iter::once(first).chain(actions)).map(|(index, actions)| entry(index, actions)).collect()
+        (1..)
+            .zip(std::iter::once(first).chain(actions))
+            .map(|(index, actions)| entry(index, actions))
+            .collect()
     })
 }

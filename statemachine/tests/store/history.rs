@@ -7,27 +7,43 @@ use holdfast_statemachine::store::{Interval, Subject};
 use holdfast_statemachine::{Action, PoolKind, Store, StoreError};
 
 use crate::fixture::{
-    address, attach, bind, detach, entry, grant, open, position, put_agent, put_egress, put_node, put_pool, release,
-    reserve,
+    address, attach, bind, detach, entry, grant, open, position, put_agent, put_egress, put_node,
+    put_pool, release, reserve,
 };
 
 fn apply(store: &Store, index: u64, actions: Vec<Action>) {
-    store.apply(&entry(index, actions), &position(index)).unwrap();
+    store
+        .apply(&entry(index, actions), &position(index))
+        .unwrap();
 }
 
 fn settings(rows: Option<u64>, age: Option<u64>) -> Action {
-    Action::PutSettings(PutSettings { history_rows: rows, history_age: age, ..PutSettings::default() })
+    Action::PutSettings(PutSettings {
+        history_rows: rows,
+        history_age: age,
+        ..PutSettings::default()
+    })
 }
 
 /// `(who, index of the entry that began it, index of the one that ended it)`.
 fn brief(interval: &Interval) -> (String, Option<u64>, Option<u64>) {
     let who = match &interval.subject {
-        Subject::Held { address, holder, .. } => format!("{address} held by {holder}"),
-        Subject::Carried { address, egress, node } => format!("{address} of {egress} on {node}"),
+        Subject::Held {
+            address, holder, ..
+        } => format!("{address} held by {holder}"),
+        Subject::Carried {
+            address,
+            egress,
+            node,
+        } => format!("{address} of {egress} on {node}"),
         Subject::Bound { ordinal, pod, .. } => format!("{ordinal} bound to {}", pod.uid),
         Subject::Attached { address, id, .. } => format!("{address} in {}", id.container),
     };
-    (who, interval.from.as_ref().map(|edge| edge.index), interval.to.as_ref().map(|edge| edge.index))
+    (
+        who,
+        interval.from.as_ref().map(|edge| edge.index),
+        interval.to.as_ref().map(|edge| edge.index),
+    )
 }
 
 fn of(text: &str, from: Option<u64>, to: Option<u64>) -> (String, Option<u64>, Option<u64>) {
@@ -43,7 +59,10 @@ fn history_lists_the_holders_of_an_address() {
     apply(&store, 3, vec![release("first")]);
     apply(&store, 4, vec![grant("second", 0)]);
     let intervals = store.history_of_address(address(2), None, 100).unwrap();
-    let expected = vec![of("10.0.0.2 held by second", Some(4), None), of("10.0.0.2 held by first", Some(2), Some(3))];
+    let expected = vec![
+        of("10.0.0.2 held by second", Some(4), None),
+        of("10.0.0.2 held by first", Some(2), Some(3)),
+    ];
     assert_eq!(intervals.iter().map(brief).collect::<Vec<_>>(), expected);
     let ended = intervals[1].to.as_ref().unwrap();
     assert_eq!(ended.at, 1_001_500);
@@ -51,45 +70,92 @@ fn history_lists_the_holders_of_an_address() {
 
     let owner = store.history_of_owner("named/first", None, 100).unwrap();
     assert_eq!(owner.iter().map(brief).collect::<Vec<_>>(), expected[1..]);
-    assert_eq!(store.history_of_owner("named/nobody", None, 100).unwrap(), []);
+    assert_eq!(
+        store.history_of_owner("named/nobody", None, 100).unwrap(),
+        []
+    );
 }
 
 #[test]
 fn history_lists_placements_by_egress_and_by_node() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    apply(&store, 1, vec![put_pool(PoolKind::ExternalIpPool, 0), put_node(0, true)]);
+    apply(
+        &store,
+        1,
+        vec![put_pool(PoolKind::ExternalIpPool, 0), put_node(0, true)],
+    );
     apply(&store, 2, vec![put_egress(0)]);
     apply(&store, 3, vec![put_node(1, true), put_node(0, false)]);
-    apply(&store, 4, vec![Action::Drain(Drain { node: "node-1".into(), force: true })]);
+    apply(
+        &store,
+        4,
+        vec![Action::Drain(Drain {
+            node: "node-1".into(),
+            force: true,
+        })],
+    );
     let carried = |intervals: Vec<Interval>| -> Vec<_> {
-        let carried = intervals.iter().filter(|interval| matches!(interval.subject, Subject::Carried { .. }));
+        let carried = intervals
+            .iter()
+            .filter(|interval| matches!(interval.subject, Subject::Carried { .. }));
         carried.map(brief).collect()
     };
     let on = |node: &str, from, to| of(&format!("10.1.0.1 of egress-0 on {node}"), from, to);
-    let both = vec![on("node-1", Some(3), Some(4)), on("node-0", Some(2), Some(3))];
+    let both = vec![
+        on("node-1", Some(3), Some(4)),
+        on("node-0", Some(2), Some(3)),
+    ];
     let address = "10.1.0.1".parse().unwrap();
-    assert_eq!(carried(store.history_of_address(address, None, 100).unwrap()), both);
-    assert_eq!(carried(store.history_of_owner("egress/egress-0", None, 100).unwrap()), both);
-    assert_eq!(carried(store.history_of_owner("node/node-0", None, 100).unwrap()), both[1..]);
-    assert_eq!(carried(store.history_of_owner("node/node-1", None, 100).unwrap()), both[..1]);
+    assert_eq!(
+        carried(store.history_of_address(address, None, 100).unwrap()),
+        both
+    );
+    assert_eq!(
+        carried(
+            store
+                .history_of_owner("egress/egress-0", None, 100)
+                .unwrap()
+        ),
+        both
+    );
+    assert_eq!(
+        carried(store.history_of_owner("node/node-0", None, 100).unwrap()),
+        both[1..]
+    );
+    assert_eq!(
+        carried(store.history_of_owner("node/node-1", None, 100).unwrap()),
+        both[..1]
+    );
 }
 
 #[test]
 fn history_lists_the_addresses_and_pods_of_an_ordinal() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    apply(&store, 1, vec![put_pool(PoolKind::IpPool, 0), reserve(0, 2)]);
+    apply(
+        &store,
+        1,
+        vec![put_pool(PoolKind::IpPool, 0), reserve(0, 2)],
+    );
     apply(&store, 2, vec![bind(0, 1, "former")]);
     apply(&store, 3, vec![bind(0, 1, "newer")]);
-    let intervals = store.history_of_owner("statefulset/default/set-0/1", None, 100).unwrap();
+    let intervals = store
+        .history_of_owner("statefulset/default/set-0/1", None, 100)
+        .unwrap();
     let expected = [
         of("1 bound to newer", Some(3), None),
         of("1 bound to former", Some(2), Some(3)),
-        of("10.0.0.3 held by StatefulSet default/set-0 ordinal 1", Some(1), None),
+        of(
+            "10.0.0.3 held by StatefulSet default/set-0 ordinal 1",
+            Some(1),
+            None,
+        ),
     ];
     assert_eq!(intervals.iter().map(brief).collect::<Vec<_>>(), expected);
-    let pod = store.history_of_owner("pod/default/set-0-1", None, 100).unwrap();
+    let pod = store
+        .history_of_owner("pod/default/set-0-1", None, 100)
+        .unwrap();
     assert_eq!(pod.iter().map(brief).collect::<Vec<_>>(), expected[..2]);
 }
 
@@ -97,7 +163,15 @@ fn history_lists_the_addresses_and_pods_of_an_ordinal() {
 fn history_lists_the_attachments_of_an_address() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    apply(&store, 1, vec![put_pool(PoolKind::IpPool, 0), put_node(0, true), put_agent()]);
+    apply(
+        &store,
+        1,
+        vec![
+            put_pool(PoolKind::IpPool, 0),
+            put_node(0, true),
+            put_agent(),
+        ],
+    );
     apply(&store, 2, vec![attach(0)]);
     apply(&store, 3, vec![attach(1)]);
     apply(&store, 4, vec![detach(0), detach(7)]);
@@ -106,14 +180,21 @@ fn history_lists_the_attachments_of_an_address() {
     let all_find = |expected: &[(String, Option<u64>, Option<u64>)]| {
         for found in [
             store.history_of_address(address(2), None, 100).unwrap(),
-            store.history_of_owner("pod/default/web", None, 100).unwrap(),
+            store
+                .history_of_owner("pod/default/web", None, 100)
+                .unwrap(),
             store.history_of_owner("node/node-0", None, 100).unwrap(),
         ] {
-            let attached = found.iter().filter(|interval| matches!(interval.subject, Subject::Attached { .. }));
+            let attached = found
+                .iter()
+                .filter(|interval| matches!(interval.subject, Subject::Attached { .. }));
             assert_eq!(attached.map(brief).collect::<Vec<_>>(), expected);
         }
     };
-    let both = [of("10.0.0.2 in container-1", Some(3), None), of("10.0.0.2 in container-0", Some(2), Some(4))];
+    let both = [
+        of("10.0.0.2 in container-1", Some(3), None),
+        of("10.0.0.2 in container-0", Some(2), Some(4)),
+    ];
     all_find(&both);
 
     // The one that lasts is known from its row when the history has dropped its change.
@@ -128,7 +209,15 @@ fn history_lists_the_attachments_of_an_address() {
 fn a_long_history_is_found_page_by_page_and_dropped_by_its_bounds() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = open(dir.path());
-    apply(&store, 1, vec![put_pool(PoolKind::IpPool, 0), grant("lasting", 0), grant("ended", 0)]);
+    apply(
+        &store,
+        1,
+        vec![
+            put_pool(PoolKind::IpPool, 0),
+            grant("lasting", 0),
+            grant("ended", 0),
+        ],
+    );
     for index in 2..=1_700 {
         apply(&store, index, vec![grant("a", 0), release("a")]);
     }
@@ -161,17 +250,33 @@ fn a_long_history_is_found_page_by_page_and_dropped_by_its_bounds() {
     assert_eq!(store.history_extent().count(), 1_000);
     assert_eq!(store.check().unwrap(), store.meta());
     let oldest = store.history_extent().first;
-    assert!(matches!(store.changes(oldest - 2, 5), Err(StoreError::TooOld { oldest: o, .. }) if o == oldest));
+    assert!(
+        matches!(store.changes(oldest - 2, 5), Err(StoreError::TooOld { oldest: o, .. }) if o == oldest)
+    );
     let changes = store.changes(oldest - 1, usize::MAX).unwrap();
-    assert!(changes.iter().map(|change| change.revision).eq(oldest..oldest + 1_000));
+    assert!(
+        changes
+            .iter()
+            .map(|change| change.revision)
+            .eq(oldest..oldest + 1_000)
+    );
 
     // What began before the history: known from its row while it lasts, and not known once it ended.
     let lasting = store.history_of_owner("named/lasting", None, 10).unwrap();
-    assert_eq!(lasting.iter().map(brief).collect::<Vec<_>>(), [of("10.0.0.2 held by lasting", Some(1), None)]);
+    assert_eq!(
+        lasting.iter().map(brief).collect::<Vec<_>>(),
+        [of("10.0.0.2 held by lasting", Some(1), None)]
+    );
     assert_eq!(lasting[0].from.as_ref().unwrap().cause, None);
-    assert_eq!(store.history_of_address(address(2), None, 10).unwrap(), lasting);
+    assert_eq!(
+        store.history_of_address(address(2), None, 10).unwrap(),
+        lasting
+    );
     let ended = store.history_of_owner("named/ended", None, 10).unwrap();
-    assert_eq!(ended.iter().map(brief).collect::<Vec<_>>(), [of("10.0.0.3 held by ended", None, Some(1_703))]);
+    assert_eq!(
+        ended.iter().map(brief).collect::<Vec<_>>(),
+        [of("10.0.0.3 held by ended", None, Some(1_703))]
+    );
 
     // By age: everything, but for what the entry itself adds.
     let mut late = entry(1_705, vec![settings(None, Some(60_000))]);
@@ -179,7 +284,13 @@ fn a_long_history_is_found_page_by_page_and_dropped_by_its_bounds() {
     store.apply(&late, b"").unwrap();
     assert_eq!(store.history_extent().count(), 1);
     assert_eq!(store.check().unwrap(), store.meta());
-    let Subject::Held { holder: Holder::Named { name, .. }, .. } = &lasting[0].subject else { panic!("{lasting:?}") };
+    let Subject::Held {
+        holder: Holder::Named { name, .. },
+        ..
+    } = &lasting[0].subject
+    else {
+        panic!("{lasting:?}")
+    };
     assert_eq!(&**name, "lasting");
 }
 
@@ -189,7 +300,10 @@ fn changes_resume_without_a_gap() {
     let store = open(dir.path());
     let mut all = Vec::new();
     for index in 1..200 {
-        let actions = vec![put_pool(PoolKind::IpPool, 0), grant(&format!("owner-{index}"), 0)];
+        let actions = vec![
+            put_pool(PoolKind::IpPool, 0),
+            grant(&format!("owner-{index}"), 0),
+        ];
         all.extend(store.apply(&entry(index, actions), b"").unwrap().changes);
     }
     for limit in [1, 7, 1_000] {
@@ -212,12 +326,22 @@ fn changes_resume_without_a_gap() {
 fn long_entries_do_not_make_the_history_grow() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    apply(&store, 1, vec![settings(Some(1_000), None), put_pool(PoolKind::IpPool, 0)]);
+    apply(
+        &store,
+        1,
+        vec![settings(Some(1_000), None), put_pool(PoolKind::IpPool, 0)],
+    );
     for index in 2..=6 {
-        let actions = (0..1_500).flat_map(|_| [grant("a", 0), release("a")]).collect();
+        let actions = (0..1_500)
+            .flat_map(|_| [grant("a", 0), release("a")])
+            .collect();
         apply(&store, index, actions);
         // An entry never drops what it has made itself.
-        assert!(store.history_extent().count() <= 3_500, "{:?}", store.history_extent());
+        assert!(
+            store.history_extent().count() <= 3_500,
+            "{:?}",
+            store.history_extent()
+        );
     }
     let mut index = 7;
     while store.history_extent().count() > 1_000 {
@@ -236,10 +360,19 @@ fn long_entries_do_not_make_the_history_grow() {
 fn every_history_query_matches_a_scan_of_the_changes() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = Arc::new(open(dir.path()));
-    apply(&store, 1, vec![settings(Some(20_000), None), put_pool(PoolKind::IpPool, 0)]);
+    apply(
+        &store,
+        1,
+        vec![settings(Some(20_000), None), put_pool(PoolKind::IpPool, 0)],
+    );
     let owner = |n: u64| format!("owner-{}", (n * 7_919) % 200);
     for index in 2..=700 {
-        let actions = (0..30).flat_map(|n| [grant(&owner(index * 30 + n), 0), release(&owner(index * 17 + n))]);
+        let actions = (0..30).flat_map(|n| {
+            [
+                grant(&owner(index * 30 + n), 0),
+                release(&owner(index * 17 + n)),
+            ]
+        });
         apply(&store, index, actions.collect());
         if index % 100 == 0 {
             let kept = store.history_extent();
@@ -249,15 +382,26 @@ fn every_history_query_matches_a_scan_of_the_changes() {
                 let granted = changes
                     .iter()
                     .filter(|change| matches!(&change.event, Event::Granted { holder, .. } if of_owner(holder)));
-                let found = store.history_of_owner(&format!("named/{owner}"), None, usize::MAX).unwrap();
+                let found = store
+                    .history_of_owner(&format!("named/{owner}"), None, usize::MAX)
+                    .unwrap();
                 let known = found.iter().filter_map(|interval| interval.from.as_ref());
-                let known = known.map(|edge| edge.revision).filter(|revision| *revision >= kept.first);
-                assert!(known.eq(granted.rev().map(|change| change.revision)), "{owner} at {kept:?}");
+                let known = known
+                    .map(|edge| edge.revision)
+                    .filter(|revision| *revision >= kept.first);
+                assert!(
+                    known.eq(granted.rev().map(|change| change.revision)),
+                    "{owner} at {kept:?}"
+                );
             }
             assert_eq!(store.check().unwrap(), store.meta());
             drop(store);
             store = Arc::new(open(dir.path()));
         }
     }
-    assert!(store.history_extent().first > 1 && store.history_extent().last() > 24_000, "{:?}", store.meta());
+    assert!(
+        store.history_extent().first > 1 && store.history_extent().last() > 24_000,
+        "{:?}",
+        store.meta()
+    );
 }

@@ -34,13 +34,21 @@ fn with_rules(record: &[u8], rules: u32) -> Vec<u8> {
 }
 
 /// Opens a store of a newer build, twice: the first time has changed nothing. Then puts back what was replaced.
-fn is_left_alone(dir: &Path, key: &[u8], before: Vec<u8>, meta: &Meta, is_right: impl Fn(&StoreError) -> bool) {
+fn is_left_alone(
+    dir: &Path,
+    key: &[u8],
+    before: Vec<u8>,
+    meta: &Meta,
+    is_right: impl Fn(&StoreError) -> bool,
+) {
     for _ in 0..2 {
         let refused = Store::open(dir, options()).expect_err("it is of a newer build");
         assert!(refused.is_newer() && is_right(&refused), "{refused}");
     }
     let beside = fs::read_dir(dir.parent().unwrap()).unwrap();
-    let names: Vec<_> = beside.map(|item| item.unwrap().file_name().into_string().unwrap()).collect();
+    let names: Vec<_> = beside
+        .map(|item| item.unwrap().file_name().into_string().unwrap())
+        .collect();
     assert!(names.iter().all(|name| !name.contains("bad")), "{names:?}");
     replace(dir, key, |_| before);
     assert_eq!(open(dir).meta(), *meta);
@@ -53,7 +61,10 @@ fn a_store_of_a_newer_cluster_version_is_left_untouched() {
     let meta = make(&dir);
     let before = replace(&dir, &META, |record| with_rules(record, NEWEST + 1));
     is_left_alone(&dir, &META, before, &meta, |error| {
-        let text = format!("the data is at cluster version {}; this build supports up to version {NEWEST}", NEWEST + 1);
+        let text = format!(
+            "the data is at cluster version {}; this build supports up to version {NEWEST}",
+            NEWEST + 1
+        );
         matches!(error, StoreError::Rules { found, known } if (*found, *known) == (NEWEST + 1, NEWEST))
             && error.to_string() == text
     });
@@ -67,7 +78,13 @@ fn a_store_with_a_value_of_a_newer_format_is_left_untouched() {
     for key in [META.to_vec(), grant_key()] {
         let before = replace(&dir, &key, |value| of_version(value, 9));
         is_left_alone(&dir, &key, before, &meta, |error| {
-            matches!(error, StoreError::Value { source: CodecError::Version { found: 9, .. }, .. })
+            matches!(
+                error,
+                StoreError::Value {
+                    source: CodecError::Version { found: 9, .. },
+                    ..
+                }
+            )
         });
     }
 }
@@ -78,12 +95,23 @@ fn a_cluster_version_that_differs_from_the_clock_is_corruption() {
     let dir = root.path().join("state");
     make(&dir);
     replace(&dir, &META, |record| with_rules(record, 0));
-    let aside = Store::open(&dir, options()).unwrap().set_aside.expect("set aside");
-    assert!(matches!(&aside.why, StoreError::Damaged(why) if why.contains("at version 0")), "{}", aside.why);
+    let aside = Store::open(&dir, options())
+        .unwrap()
+        .set_aside
+        .expect("set aside");
+    assert!(
+        matches!(&aside.why, StoreError::Damaged(why) if why.contains("at version 0")),
+        "{}",
+        aside.why
+    );
 }
 
 /// A snapshot whose header is the one that is made of its own.
-fn snapshot_with(root: &Path, store: &Arc<Store>, change: impl FnOnce(SnapshotInfo) -> Vec<u8>) -> PathBuf {
+fn snapshot_with(
+    root: &Path,
+    store: &Arc<Store>,
+    change: impl FnOnce(SnapshotInfo) -> Vec<u8>,
+) -> PathBuf {
     let file = root.join("snapshot");
     let info = store.begin_snapshot().write_to(&file).unwrap();
     let bytes = fs::read(&file).unwrap();
@@ -111,15 +139,25 @@ fn a_snapshot_of_a_newer_build_is_refused() {
     let store = Arc::new(open(&dir));
     let before = store.meta();
     let file = snapshot_with(root.path(), &store, |info| {
-        let meta = Meta { rules: NEWEST + 1, ..info.meta };
+        let meta = Meta {
+            rules: NEWEST + 1,
+            ..info.meta
+        };
         codec::encode(Kind::SnapshotHeader, &SnapshotInfo { meta, ..info }).unwrap()
     });
     let is_right = |error: &StoreError| matches!(error, StoreError::Rules { .. });
-    assert!(is_right(&snapshot::verify(&file).unwrap_err()) && is_right(&store.install(&file).unwrap_err()));
-    let file =
-        snapshot_with(root.path(), &store, |info| of_version(&codec::encode(Kind::SnapshotHeader, &info).unwrap(), 2));
+    assert!(
+        is_right(&snapshot::verify(&file).unwrap_err())
+            && is_right(&store.install(&file).unwrap_err())
+    );
+    let file = snapshot_with(root.path(), &store, |info| {
+        of_version(&codec::encode(Kind::SnapshotHeader, &info).unwrap(), 2)
+    });
     let refused = snapshot::verify(&file).unwrap_err();
-    assert!(refused.is_newer() && matches!(refused, StoreError::Value { .. }), "{refused}");
+    assert!(
+        refused.is_newer() && matches!(refused, StoreError::Value { .. }),
+        "{refused}"
+    );
     assert!(store.install(&file).is_err());
     assert_eq!(store.check().unwrap(), before);
 }
@@ -132,14 +170,29 @@ fn an_envelope_yields_its_snapshot_only_if_it_is_intact() {
     let store = Arc::new(open(&dir));
     let plain = root.path().join("plain");
     store.begin_snapshot().write_to(&plain).unwrap();
-    assert!(Envelope::wrap(&plain).unwrap().is_none(), "a rollback may need a snapshot of an earlier version");
+    assert!(
+        Envelope::wrap(&plain).unwrap().is_none(),
+        "a rollback may need a snapshot of an earlier version"
+    );
 
-    apply_all(&store, &[entry(200, vec![Action::RaiseRules(RaiseRules { to: NEWEST })])]);
-    let entries: Vec<_> = (201..1_000).map(|n| entry(n, vec![grant(&format!("owner-{n}"), 0)])).collect();
+    apply_all(
+        &store,
+        &[entry(
+            200,
+            vec![Action::RaiseRules(RaiseRules { to: NEWEST })],
+        )],
+    );
+    let entries: Vec<_> = (201..1_000)
+        .map(|n| entry(n, vec![grant(&format!("owner-{n}"), 0)]))
+        .collect();
     apply_all(&store, &entries);
     let info = store.begin_snapshot().write_to(&plain).unwrap();
     let mut bytes = Vec::new();
-    Envelope::wrap(&plain).unwrap().expect("it needs one").read_to_end(&mut bytes).unwrap();
+    Envelope::wrap(&plain)
+        .unwrap()
+        .expect("it needs one")
+        .read_to_end(&mut bytes)
+        .unwrap();
 
     let wrapped = root.path().join("wrapped");
     fs::write(&wrapped, &bytes).unwrap();
@@ -149,9 +202,17 @@ fn an_envelope_yields_its_snapshot_only_if_it_is_intact() {
 
     let flip = |at: usize| [&bytes[..at], &[!bytes[at]], &bytes[at + 1..]].concat();
     let last = bytes.len() - 1;
-    for damaged in [flip(30), flip(last / 2), flip(last), bytes[..last].to_vec(), [&bytes[..], &[0]].concat()] {
+    for damaged in [
+        flip(30),
+        flip(last / 2),
+        flip(last),
+        bytes[..last].to_vec(),
+        [&bytes[..], &[0]].concat(),
+    ] {
         fs::write(&wrapped, damaged).unwrap();
-        assert!(snapshot::verify(&wrapped).is_err() && snapshot::verify_checksums(&wrapped).is_err());
+        assert!(
+            snapshot::verify(&wrapped).is_err() && snapshot::verify_checksums(&wrapped).is_err()
+        );
     }
 }
 
@@ -169,7 +230,10 @@ fn a_store_of_a_newer_layout_is_left_alone() {
     let bytes = || fs::read(dir.join("rows-1/db")).unwrap();
     let before = bytes();
     let refused = Store::open(&dir, options()).expect_err("it is of a newer build");
-    assert!(refused.is_newer() && matches!(refused, StoreError::Layout { found: 2, known: 1 }), "{refused}");
+    assert!(
+        refused.is_newer() && matches!(refused, StoreError::Layout { found: 2, known: 1 }),
+        "{refused}"
+    );
     assert!(bytes() == before && !current.exists());
 
     // A database without the file has layout 1.

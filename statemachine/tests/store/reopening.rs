@@ -5,7 +5,9 @@ use holdfast_statemachine::store::KindDigests;
 use holdfast_statemachine::{Action, Ledger, PoolKind, Store, StoreError};
 use proptest::prelude::*;
 
-use crate::fixture::{any_entries, apply_all, entry, grant, name, open, options, pool_id, position, put_pool};
+use crate::fixture::{
+    any_entries, apply_all, entry, grant, name, open, options, pool_id, position, put_pool,
+};
 
 fn rows(ledger: &Ledger) -> Vec<(holdfast_statemachine::Key, holdfast_statemachine::Row)> {
     ledger.tables().rows().collect()
@@ -58,11 +60,16 @@ fn the_digest_depends_on_the_rows_and_not_on_their_history() {
     let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (a, b) = (open(a.path()), open(b.path()));
     assert_eq!(a.digest(), 0);
-    let commands = [put_pool(PoolKind::IpPool, 0), grant("one", 0), grant("two", 0)];
+    let commands = [
+        put_pool(PoolKind::IpPool, 0),
+        grant("one", 0),
+        grant("two", 0),
+    ];
     a.apply(&entry(1, commands.to_vec()), b"x").unwrap();
     b.apply(&entry(1, commands[..2].to_vec()), b"x").unwrap();
     assert_ne!(a.digest(), b.digest());
-    b.apply(&entry(1, commands[2..].to_vec()), b"another position").unwrap();
+    b.apply(&entry(1, commands[2..].to_vec()), b"another position")
+        .unwrap();
     assert_eq!(a.digest(), b.digest());
 }
 
@@ -70,10 +77,20 @@ fn the_digest_depends_on_the_rows_and_not_on_their_history() {
 #[test]
 fn kinds_of_row_have_digests_of_their_own() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let sum = |store: &Store| store.kind_digests().sums().fold(0_u128, |sum, (_, digest)| sum.wrapping_add(digest));
+    let sum = |store: &Store| {
+        store
+            .kind_digests()
+            .sums()
+            .fold(0_u128, |sum, (_, digest)| sum.wrapping_add(digest))
+    };
     let store = open(dir.path());
     assert_eq!(store.kind_digests(), KindDigests::default());
-    store.apply(&entry(1, vec![put_pool(PoolKind::IpPool, 0), grant("one", 0)]), b"x").unwrap();
+    store
+        .apply(
+            &entry(1, vec![put_pool(PoolKind::IpPool, 0), grant("one", 0)]),
+            b"x",
+        )
+        .unwrap();
     let before = store.kind_digests();
     store.apply(&entry(1, vec![grant("two", 0)]), b"x").unwrap();
     let kinds = store.kind_digests();
@@ -83,7 +100,10 @@ fn kinds_of_row_have_digests_of_their_own() {
     let file = dir.path().join("a.snapshot");
     Arc::new(store).begin_snapshot().write_to(&file).unwrap();
     installed.install(&file).unwrap();
-    assert_eq!((installed.kind_digests(), sum(&installed)), (kinds.clone(), installed.digest()));
+    assert_eq!(
+        (installed.kind_digests(), sum(&installed)),
+        (kinds.clone(), installed.digest())
+    );
     drop(installed);
     assert_eq!(open(other.path()).kind_digests(), kinds);
 }
@@ -96,14 +116,20 @@ fn a_position_alone_is_kept() {
         assert_eq!(store.position(), None);
         store.advance(b"a membership").unwrap();
     }
-    assert_eq!(open(dir.path()).position().as_deref(), Some(&b"a membership"[..]));
+    assert_eq!(
+        open(dir.path()).position().as_deref(),
+        Some(&b"a membership"[..])
+    );
 }
 
 #[test]
 fn a_store_in_use_is_not_opened_again_and_not_set_aside() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    assert!(matches!(Store::open(dir.path(), options()), Err(StoreError::InUse { .. })));
+    assert!(matches!(
+        Store::open(dir.path(), options()),
+        Err(StoreError::InUse { .. })
+    ));
     drop(store);
     open(dir.path());
 }
@@ -132,11 +158,16 @@ fn long_rows_are_kept_whole() {
         let store = Arc::new(open(dir.path()));
         let scan = store.begin_snapshot();
         let before = store.meta();
-        store.apply(&entry(index, vec![put(ranges)]), &position(index)).unwrap();
+        store
+            .apply(&entry(index, vec![put(ranges)]), &position(index))
+            .unwrap();
         assert_eq!(store.check().unwrap(), store.meta());
         let file = dir.path().with_added_extension("snapshot");
         scan.write_to(&file).unwrap();
-        assert_eq!(holdfast_statemachine::snapshot::verify(&file).unwrap().meta, before);
+        assert_eq!(
+            holdfast_statemachine::snapshot::verify(&file).unwrap().meta,
+            before
+        );
         let other = tempfile::tempdir().unwrap();
         let other = Arc::new(open(other.path()));
         other.install(&file).unwrap();

@@ -10,7 +10,11 @@ use std::path::Path;
 use sled::{Batch, Db};
 
 fn open(path: &Path) -> Db {
-    sled::Config::new().path(path).flush_every_ms(None).open().unwrap()
+    sled::Config::new()
+        .path(path)
+        .flush_every_ms(None)
+        .open()
+        .unwrap()
 }
 
 /// The files in which sled keeps what does not fit into its log.
@@ -51,7 +55,11 @@ fn a_flush_writes_everything_to_the_files() {
             db.flush().unwrap();
             let there = copy.path().join(n.to_string());
             fs::create_dir(&there).unwrap();
-            for item in fs::read_dir(root.path()).unwrap().map(Result::unwrap).filter(|item| item.path().is_file()) {
+            for item in fs::read_dir(root.path())
+                .unwrap()
+                .map(Result::unwrap)
+                .filter(|item| item.path().is_file())
+            {
                 fs::copy(item.path(), there.join(item.file_name())).unwrap();
             }
             assert_eq!(open(&there).len(), n as usize + 1);

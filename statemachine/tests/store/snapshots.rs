@@ -6,17 +6,26 @@ use holdfast_statemachine::store::Options;
 use holdfast_statemachine::{Entry, PoolKind, Store, StoreError, snapshot};
 use proptest::prelude::*;
 
-use crate::fixture::{any_entries, apply_all, entry, grant, open, options, position, put_pool, release};
+use crate::fixture::{
+    any_entries, apply_all, entry, grant, open, options, position, put_pool, release,
+};
 
 /// Entries that give and take addresses all over a pool, so that rows before and behind any reader change.
 fn churn(entries: u64) -> Vec<Entry> {
-    let mut all = vec![entry(1, vec![put_pool(PoolKind::IpPool, 0), put_pool(PoolKind::IpPool, 1)])];
+    let mut all = vec![entry(
+        1,
+        vec![put_pool(PoolKind::IpPool, 0), put_pool(PoolKind::IpPool, 1)],
+    )];
     for index in 2..=entries {
         let owner = |n: u64| format!("owner-{}", (n * 7_919) % 400);
         let pool = u8::try_from(index % 2).unwrap();
         all.push(entry(
             index,
-            vec![grant(&owner(index), pool), release(&owner(index + 200)), grant(&owner(index * 3), pool)],
+            vec![
+                grant(&owner(index), pool),
+                release(&owner(index + 200)),
+                grant(&owner(index * 3), pool),
+            ],
         ));
     }
     all
@@ -73,7 +82,12 @@ fn a_snapshot_taken_while_the_index_is_merged_is_of_one_entry() {
     let owner = |n: u64| format!("owner-{}", (n * 7_919) % 100);
     let mut entries = vec![entry(1, vec![put_pool(PoolKind::IpPool, 0)])];
     entries.extend((2..450).map(|index| {
-        let some = (0..50).flat_map(|n| [grant(&owner(index * 50 + n), 0), release(&owner(index * 23 + n))]);
+        let some = (0..50).flat_map(|n| {
+            [
+                grant(&owner(index * 50 + n), 0),
+                release(&owner(index * 23 + n)),
+            ]
+        });
         entry(index, some.collect())
     }));
     let store = Arc::new(open(&dir.path().join("a")));
@@ -85,7 +99,11 @@ fn a_snapshot_taken_while_the_index_is_merged_is_of_one_entry() {
         done += 1;
         let last = store.history_extent().last();
         // Right before sixteen runs are there, in the midst of their merge, and behind it.
-        if begun.is_none() && [16_300, 16_700, 18_000].iter().any(|at| (*at..*at + 100).contains(&last)) {
+        if begun.is_none()
+            && [16_300, 16_700, 18_000]
+                .iter()
+                .any(|at| (*at..*at + 100).contains(&last))
+        {
             begun = Some((store.begin_snapshot(), store.meta(), done));
         }
         if let Some((scan, expected, at)) = begun.take_if(|(.., at)| done >= *at + 12) {
@@ -98,12 +116,20 @@ fn a_snapshot_taken_while_the_index_is_merged_is_of_one_entry() {
             assert_eq!(other.meta(), store.meta());
             assert_eq!(other.check().unwrap(), store.check().unwrap());
             for n in 0..100 {
-                let of = |store: &Store| store.history_of_owner(&format!("named/owner-{n}"), None, usize::MAX).unwrap();
+                let of = |store: &Store| {
+                    store
+                        .history_of_owner(&format!("named/owner-{n}"), None, usize::MAX)
+                        .unwrap()
+                };
                 assert_eq!(of(&other), of(&store));
             }
         }
     }
-    assert!(begun.is_none() && store.history_extent().last() > 18_500, "{:?}", store.history_extent());
+    assert!(
+        begun.is_none() && store.history_extent().last() > 18_500,
+        "{:?}",
+        store.history_extent()
+    );
 }
 
 #[test]
@@ -117,7 +143,10 @@ fn a_change_of_any_snapshot_byte_is_detected() {
     let bad = dir.path().join("bad");
     let refused = |bytes: &[u8], what: &str| {
         fs::write(&bad, bytes).unwrap();
-        assert!(matches!(snapshot::verify(&bad), Err(StoreError::Snapshot { .. })), "{what}");
+        assert!(
+            matches!(snapshot::verify(&bad), Err(StoreError::Snapshot { .. })),
+            "{what}"
+        );
     };
     for at in 0..bytes.len() {
         let mut flipped = bytes.clone();
@@ -137,7 +166,15 @@ fn a_change_of_any_snapshot_byte_is_detected() {
 #[test]
 fn a_snapshot_that_would_take_too_much_memory_fails_alone() {
     let dir = tempfile::tempdir().unwrap();
-    let store = Store::open(&dir.path().join("a"), Options { aside_bytes: 4_000, ..options() }).unwrap().store;
+    let store = Store::open(
+        &dir.path().join("a"),
+        Options {
+            aside_bytes: 4_000,
+            ..options()
+        },
+    )
+    .unwrap()
+    .store;
     let store = Arc::new(store);
     let entries = churn(300);
     apply_all(&store, &entries[..200]);
@@ -145,8 +182,15 @@ fn a_snapshot_that_would_take_too_much_memory_fails_alone() {
     apply_all(&store, &entries[200..]);
     assert!(scan.aside_bytes() > 4_000);
     let file = dir.path().join("snapshot");
-    assert!(matches!(scan.write_to(&file), Err(StoreError::SnapshotOverrun { .. })));
-    assert!(fs::read_dir(dir.path()).unwrap().all(|item| item.unwrap().path().is_dir() || !file.exists()));
+    assert!(matches!(
+        scan.write_to(&file),
+        Err(StoreError::SnapshotOverrun { .. })
+    ));
+    assert!(
+        fs::read_dir(dir.path())
+            .unwrap()
+            .all(|item| item.unwrap().path().is_dir() || !file.exists())
+    );
     store.begin_snapshot().write_to(&file).unwrap();
     assert_eq!(snapshot::info(&file).unwrap().meta, store.meta());
 }
@@ -160,7 +204,10 @@ fn a_snapshot_of_a_store_that_was_replaced_fails() {
     store.begin_snapshot().write_to(&file).unwrap();
     let scan = store.begin_snapshot();
     store.install(&file).unwrap();
-    assert!(matches!(scan.write_to(&dir.path().join("late")), Err(StoreError::SnapshotReplaced)));
+    assert!(matches!(
+        scan.write_to(&dir.path().join("late")),
+        Err(StoreError::SnapshotReplaced)
+    ));
 }
 
 #[test]

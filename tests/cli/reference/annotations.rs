@@ -118,7 +118,10 @@ pub const ALL: [Annotation; 27] = [
     },
     Annotation {
         name: annotations::EXCLUDE,
-        examples: &["10.0.1.12,10.0.2.2-10.0.2.9,fd00::2-fd00::9", "10.0.1.0-10.0.3.20"],
+        examples: &[
+            "10.0.1.12,10.0.2.2-10.0.2.9,fd00::2-fd00::9",
+            "10.0.1.0-10.0.3.20",
+        ],
         objects: POOLS,
         text: "IPs that the pool does not allocate: up to 1,024 addresses, CIDRs and `FIRST-LAST` ranges, comma-separated.",
         default: "none",
@@ -251,11 +254,31 @@ pub const ALL: [Annotation; 27] = [
 
 #[test]
 fn the_page_is_current() {
-    assert_eq!(BTreeSet::from(ALL.map(|it| it.name)), annotations::names().collect::<BTreeSet<_>>());
-    let rows = ALL.map(|it| [code(it.name), it.objects.into(), it.text.into(), it.default.into(), it.fallback.into()]);
+    assert_eq!(
+        BTreeSet::from(ALL.map(|it| it.name)),
+        annotations::names().collect::<BTreeSet<_>>()
+    );
+    let rows = ALL.map(|it| {
+        [
+            code(it.name),
+            it.objects.into(),
+            it.text.into(),
+            it.default.into(),
+            it.fallback.into(),
+        ]
+    });
     let page = format!(
         include_str!("annotations.md.in"),
-        table = table(["Annotation", "Set on", "Description", "Default", "If invalid"], rows),
+        table = table(
+            [
+                "Annotation",
+                "Set on",
+                "Description",
+                "Default",
+                "If invalid"
+            ],
+            rows
+        ),
         longest = duration::format(duration::LONGEST),
     );
     assert_page("annotations", &page);

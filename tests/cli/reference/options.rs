@@ -22,9 +22,16 @@ fn flag_tables(name: &str) -> String {
     }
     let section = |heading: Option<&str>| {
         let flags = flag_table(arguments(&command).filter(|arg| arg.get_help_heading() == heading));
-        heading.map(|heading| format!("### {heading}\n\n")).unwrap_or_default() + &flags
+        heading
+            .map(|heading| format!("### {heading}\n\n"))
+            .unwrap_or_default()
+            + &flags
     };
-    headings.into_iter().map(section).collect::<Vec<_>>().join("\n\n")
+    headings
+        .into_iter()
+        .map(section)
+        .collect::<Vec<_>>()
+        .join("\n\n")
 }
 
 fn settings() -> String {
@@ -47,7 +54,12 @@ fn settings() -> String {
         [name, code(default), text]
     };
     let command = subcommand(&["settings", "set"]);
-    table(["Flag", "Default", "Description"], arguments(&command).filter(|arg| !arg.is_global_set()).map(setting))
+    table(
+        ["Flag", "Default", "Description"],
+        arguments(&command)
+            .filter(|arg| !arg.is_global_set())
+            .map(setting),
+    )
 }
 
 fn ipam() -> String {
@@ -68,18 +80,32 @@ fn ipam() -> String {
     .map(|(key, default, text)| [code(key), default.to_owned(), text.to_owned()]);
     // The keys that the plugin reads are the string patterns of `Ipam::read`.
     let source = read("node/cni/src/ipam.rs");
-    let arms = source.lines().map(str::trim).filter(|line| line.starts_with('"'));
+    let arms = source
+        .lines()
+        .map(str::trim)
+        .filter(|line| line.starts_with('"'));
     let arms = arms.filter(|arm| !arm.contains(" if "));
-    let patterns = arms.filter_map(|arm| arm.split_once(" => ")).flat_map(|(patterns, _)| patterns.split(" | "));
-    let known: BTreeSet<String> = patterns.map(|pattern| code(pattern.trim_matches('"'))).collect();
-    assert_eq!(keys.iter().map(|row| row[0].clone()).collect::<BTreeSet<_>>(), known);
+    let patterns = arms
+        .filter_map(|arm| arm.split_once(" => "))
+        .flat_map(|(patterns, _)| patterns.split(" | "));
+    let known: BTreeSet<String> = patterns
+        .map(|pattern| code(pattern.trim_matches('"')))
+        .collect();
+    assert_eq!(
+        keys.iter()
+            .map(|row| row[0].clone())
+            .collect::<BTreeSet<_>>(),
+        known
+    );
     table(["Key of `ipam`", "Default", "Description"], keys)
 }
 
 /// Turns a path such as `docs/install.md#storage` into a link.
 fn linked(word: &str) -> String {
     let path = word.trim_end_matches(['.', ',']);
-    let Some(page) = path.strip_prefix("docs/") else { return word.to_owned() };
+    let Some(page) = path.strip_prefix("docs/") else {
+        return word.to_owned();
+    };
     word.replace(path, &format!("[{page}](../{page})"))
 }
 
@@ -93,11 +119,17 @@ fn chart_values() -> String {
             comment.extend(words.split_whitespace().map(linked));
             continue;
         }
-        let (key, value) = content.split_once(':').expect("each line has a key: write lists in flow style");
+        let (key, value) = content
+            .split_once(':')
+            .expect("each line has a key: write lists in flow style");
         path.truncate((line.len() - content.len()) / 2);
         path.push(key);
         if !value.is_empty() || !comment.is_empty() {
-            rows.push([code(path.join(".")), code(value.trim()), prose(&comment.join(" "))]);
+            rows.push([
+                code(path.join(".")),
+                code(value.trim()),
+                prose(&comment.join(" ")),
+            ]);
         }
         comment.clear();
     }
@@ -122,9 +154,16 @@ fn the_page_is_current() {
 fn passing_a_documented_default_to_serve_changes_nothing() {
     let serve = subcommand(&["serve"]);
     let config = |flag: Option<String>| {
-        let base = "serve --name=a --data-dir=data --kubernetes --egress-gateway=on --archive=archive";
-        let matches = serve.clone().try_get_matches_from(base.split(' ').chain(flag.as_deref())).expect("parses");
-        format!("{:?}", Config::load(Flags::from_arg_matches(&matches).expect("flags")).expect("is valid"))
+        let base =
+            "serve --name=a --data-dir=data --kubernetes --egress-gateway=on --archive=archive";
+        let matches = serve
+            .clone()
+            .try_get_matches_from(base.split(' ').chain(flag.as_deref()))
+            .expect("parses");
+        format!(
+            "{:?}",
+            Config::load(Flags::from_arg_matches(&matches).expect("flags")).expect("is valid")
+        )
     };
     let mut checked = 0;
     for arg in arguments(&serve) {

@@ -18,7 +18,11 @@ impl Clock {
     pub fn real() -> Clock {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join("offset");
-        let clock = Clock { preloaded: faketime(), directory, file };
+        let clock = Clock {
+            preloaded: faketime(),
+            directory,
+            file,
+        };
         clock.set("+0");
         clock
     }

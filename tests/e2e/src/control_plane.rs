@@ -120,9 +120,17 @@ pub fn control_plane() -> Exclusive {
 /// Starts a control plane that no other test has used, and installs Holdfast's CRDs.
 pub fn new_control_plane() -> ControlPlane {
     static STARTED: AtomicUsize = AtomicUsize::new(0);
-    let directory = log_directory(&format!("control-plane-{}", STARTED.fetch_add(1, Ordering::Relaxed)));
+    let directory = log_directory(&format!(
+        "control-plane-{}",
+        STARTED.fetch_add(1, Ordering::Relaxed)
+    ));
     let addresses = <[String; 3]>::try_from(free_addresses(3)).expect("as many as it asks for");
-    let setup = Setup { directory, addresses, users: &[], manager: &[CONTROLLERS] };
+    let setup = Setup {
+        directory,
+        addresses,
+        users: &[],
+        manager: &[CONTROLLERS],
+    };
     let control_plane = ControlPlane::start(setup).expect("a control plane");
     control_plane.install_crds();
     control_plane
@@ -131,25 +139,46 @@ pub fn new_control_plane() -> ControlPlane {
 impl ControlPlane {
     /// Starts the servers one after the other, and waits until they are ready. The cluster has nothing of Holdfast.
     pub fn start(setup: Setup) -> Result<ControlPlane, String> {
-        let Setup { directory, addresses: [etcd_client, etcd_peer, api], .. } = setup;
-        let key = rcgen::KeyPair::generate().map_err(|error| format!("a key for tokens: {error}"))?;
-        write(&directory.join("service-accounts.key"), &key.serialize_pem());
-        write(&directory.join("service-accounts.pub"), &key.public_key_pem());
+        let Setup {
+            directory,
+            addresses: [etcd_client, etcd_peer, api],
+            ..
+        } = setup;
+        let key =
+            rcgen::KeyPair::generate().map_err(|error| format!("a key for tokens: {error}"))?;
+        write(
+            &directory.join("service-accounts.key"),
+            &key.serialize_pem(),
+        );
+        write(
+            &directory.join("service-accounts.pub"),
+            &key.public_key_pem(),
+        );
         write(&directory.join("audit-policy.yaml"), AUDIT_POLICY);
         link_programs(&directory.join("bin"));
         let url = url(&api);
         let mut tokens = String::new();
-        for (user, group) in [("admin", "system:masters"), (MANAGER, "")].iter().chain(setup.users) {
+        for (user, group) in [("admin", "system:masters"), (MANAGER, "")]
+            .iter()
+            .chain(setup.users)
+        {
             let token = format!("{:032x}", rand::random::<u128>());
-            writeln!(tokens, "{token},{user},{user},{group}").expect("writing to a string cannot fail");
+            writeln!(tokens, "{token},{user},{user},{group}")
+                .expect("writing to a string cannot fail");
             write_kubeconfig(&directory, &url, user, &token);
         }
         write(&directory.join("tokens.csv"), &tokens);
         let start = |part: &str, args: &[String]| {
-            Server::start(Command::new(tool(part)).args(args), &directory.join(format!("{part}.log")))
+            Server::start(
+                Command::new(tool(part)).args(args),
+                &directory.join(format!("{part}.log")),
+            )
         };
         let etcd = start("etcd", &etcd_args(&directory, &etcd_client, &etcd_peer));
-        let mut api_server = start("kube-apiserver", &api_server_args(&directory, &etcd_client, &api));
+        let mut api_server = start(
+            "kube-apiserver",
+            &api_server_args(&directory, &etcd_client, &api),
+        );
         let kubeconfig = kubeconfig_of(&directory, "admin");
         let ready = || tried(&mut kubectl(&kubeconfig, &["get", "--raw", "/readyz"]));
         wait(ready, &mut api_server)?;
@@ -157,7 +186,12 @@ impl ControlPlane {
         manager_args.extend(setup.manager.iter().map(ToString::to_string));
         let mut manager = start("kube-controller-manager", &manager_args);
         // A Pod cannot be created before its namespace has a ServiceAccount.
-        let working = || tried(&mut kubectl(&kubeconfig, &["get", "serviceaccount", "default"]));
+        let working = || {
+            tried(&mut kubectl(
+                &kubeconfig,
+                &["get", "serviceaccount", "default"],
+            ))
+        };
         wait(working, &mut manager)?;
         let one = ControlPlane {
             directory,
@@ -171,7 +205,10 @@ impl ControlPlane {
             base: Once::new(),
             etcd: Mutex::new(etcd),
         };
-        eprintln!("a control plane runs at {url}, its logs are in {}", one.directory.display());
+        eprintln!(
+            "a control plane runs at {url}, its logs are in {}",
+            one.directory.display()
+        );
         Ok(one)
     }
 
@@ -179,15 +216,20 @@ impl ControlPlane {
     pub fn install_foreign_crd(&self, file: &str) -> String {
         let path = format!("{}/{file}", env!("CARGO_MANIFEST_DIR"));
         self.kubectl(&["apply", "-f", &path]).expect(0);
-        self.kubectl(&["wait", "--for=condition=Established", "-f", &path]).expect(0);
+        self.kubectl(&["wait", "--for=condition=Established", "-f", &path])
+            .expect(0);
         path
     }
 
     /// Applies the kustomize base `deploy`, unless an earlier test has.
     pub fn apply_base(&self) {
         let base = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
-        self.base
-            .call_once(|| drop(self.kubectl(&["apply", "--server-side", "--validate=strict", "-k", base]).expect(0)));
+        self.base.call_once(|| {
+            drop(
+                self.kubectl(&["apply", "--server-side", "--validate=strict", "-k", base])
+                    .expect(0),
+            )
+        });
     }
 
     /// Applies the CRDs as an operator does, who may also do so again.
@@ -199,7 +241,14 @@ impl ControlPlane {
     /// Applies the CRDs, and waits until they are served.
     pub fn install_crds(&self) {
         self.apply_crds().expect(0);
-        self.kubectl(&["wait", "--for=condition=Established", "--timeout=60s", "crds", "--all"]).expect(0);
+        self.kubectl(&[
+            "wait",
+            "--for=condition=Established",
+            "--timeout=60s",
+            "crds",
+            "--all",
+        ])
+        .expect(0);
     }
 
     /// Runs kubectl as the administrator.
@@ -218,7 +267,10 @@ impl ControlPlane {
     #[track_caller]
     pub fn shell(&self, directory: &Path, script: &str) -> Ran {
         let mut shell = Command::new("bash");
-        shell.args(["-euo", "pipefail", "-c", script]).current_dir(directory).stdin(Stdio::null());
+        shell
+            .args(["-euo", "pipefail", "-c", script])
+            .current_dir(directory)
+            .stdin(Stdio::null());
         run(shell
             .env("PATH", self.search_path())
             .env("KUBECONFIG", &self.kubeconfig)
@@ -227,7 +279,11 @@ impl ControlPlane {
 
     /// Where a shell finds kubectl, Helm and holdfast.
     pub fn search_path(&self) -> String {
-        format!("{}:{}", self.directory.join("bin").display(), std::env::var("PATH").unwrap_or_default())
+        format!(
+            "{}:{}",
+            self.directory.join("bin").display(),
+            std::env::var("PATH").unwrap_or_default()
+        )
     }
 
     /// A client of the administrator. It must be used in the runtime that creates it.
@@ -239,27 +295,53 @@ impl ControlPlane {
     pub async fn client_of(&self, namespace: &str, service_account: &str) -> Client {
         let token = self.token_of(namespace, service_account, None).await;
         let name = format!("{namespace}-{service_account}");
-        client(&write_kubeconfig(&self.directory, &url(&self.address), &name, &token)).await
+        client(&write_kubeconfig(
+            &self.directory,
+            &url(&self.address),
+            &name,
+            &token,
+        ))
+        .await
     }
 
     /// A token of a ServiceAccount, like those of its Pods. A token that is bound to a Secret is valid as long as the
     /// Secret exists.
-    pub async fn token_of(&self, namespace: &str, account: &str, bound: Option<BoundObjectReference>) -> String {
+    pub async fn token_of(
+        &self,
+        namespace: &str,
+        account: &str,
+        bound: Option<BoundObjectReference>,
+    ) -> String {
         let accounts = Api::<ServiceAccount>::namespaced(self.client().await, namespace);
         let spec = TokenRequestSpec {
             bound_object_ref: bound,
             expiration_seconds: Some(3_600),
             ..TokenRequestSpec::default()
         };
-        let request = TokenRequest { spec: Some(spec), ..TokenRequest::default() };
-        let given = accounts.create_token_request(account, &PostParams::default(), &request).await;
-        given.expect("a token").status.expect("is given").token.expect("is a text")
+        let request = TokenRequest {
+            spec: Some(spec),
+            ..TokenRequest::default()
+        };
+        let given = accounts
+            .create_token_request(account, &PostParams::default(), &request)
+            .await;
+        given
+            .expect("a token")
+            .status
+            .expect("is given")
+            .token
+            .expect("is a text")
     }
 
     /// A kubeconfig for the user whose token this file has.
     pub fn kubeconfig_for(&self, token_file: &Path) -> String {
-        kubeconfig(&self.directory.join(CERTIFICATE), &url(&self.address), "file", &json!({"tokenFile": token_file}))
-            .to_string()
+        kubeconfig(
+            &self.directory.join(CERTIFICATE),
+            &url(&self.address),
+            "file",
+            &json!({"tokenFile": token_file}),
+        )
+        .to_string()
     }
 
     /// Stops the API server. All watches break off.
@@ -273,7 +355,10 @@ impl ControlPlane {
     pub fn start_api_server(&self) {
         let args = api_server_args(&self.directory, &self.etcd_address, &self.address);
         let mut command = Command::new(tool("kube-apiserver"));
-        let mut server = Server::start(command.args(args), &self.directory.join("kube-apiserver-again.log"));
+        let mut server = Server::start(
+            command.args(args),
+            &self.directory.join("kube-apiserver-again.log"),
+        );
         let ready = || tried(&mut kubectl(&self.kubeconfig, &["get", "--raw", "/readyz"]));
         wait(ready, &mut server).expect("it starts again");
         *self.api_server.lock() = Some(server);
@@ -281,13 +366,19 @@ impl ControlPlane {
 
     /// Makes etcd forget all earlier versions, so that no watch can resume from one.
     pub fn compact_etcd(&self) {
-        self.ask_etcd("kv/compaction", &json!({"revision": self.etcd_revision().to_string(), "physical": true}));
+        self.ask_etcd(
+            "kv/compaction",
+            &json!({"revision": self.etcd_revision().to_string(), "physical": true}),
+        );
     }
 
     fn etcd_revision(&self) -> u64 {
         // "AA==" is the key of one zero byte. There is no such key, so the answer has only the current revision.
         let answer = self.ask_etcd("kv/range", &json!({"key": "AA=="}));
-        answer["header"]["revision"].as_str().and_then(|it| it.parse().ok()).expect("a number in a text")
+        answer["header"]["revision"]
+            .as_str()
+            .and_then(|it| it.parse().ok())
+            .expect("a number in a text")
     }
 
     /// Keeps a copy of all objects. The API server must be stopped.
@@ -332,17 +423,24 @@ impl ControlPlane {
     /// The size of etcd's data in bytes, without the pages that are free.
     pub fn etcd_in_use(&self) -> u64 {
         let status = self.ask_etcd("maintenance/status", &json!({}));
-        status["dbSizeInUse"].as_str().and_then(|size| size.parse().ok()).expect("a number in a text")
+        status["dbSizeInUse"]
+            .as_str()
+            .and_then(|size| size.parse().ok())
+            .expect("a number in a text")
     }
 
     /// Sends a request to the JSON gateway of etcd, as in `kv/range` or `kv/txn`.
     pub fn ask_etcd(&self, verb: &str, body: &Value) -> Value {
-        self.try_etcd(verb, body).unwrap_or_else(|why| panic!("{verb}: {why}"))
+        self.try_etcd(verb, body)
+            .unwrap_or_else(|why| panic!("{verb}: {why}"))
     }
 
     fn try_etcd(&self, verb: &str, body: &Value) -> Result<Value, String> {
         let body = body.to_string();
-        let head = format!("POST /v3/{verb} HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
+        let head = format!(
+            "POST /v3/{verb} HTTP/1.0\r\nContent-Length: {}\r\n\r\n",
+            body.len()
+        );
         let ask = || {
             let mut stream = TcpStream::connect(&self.etcd_address)?;
             stream.write_all((head + &body).as_bytes())?;
@@ -351,7 +449,12 @@ impl ControlPlane {
         };
         let answer = ask().map_err(|error: io::Error| error.to_string())?;
         match answer.split_once("\r\n\r\n") {
-            Some((head, body)) if head.lines().next().is_some_and(|line| line.contains(" 200 ")) => {
+            Some((head, body))
+                if head
+                    .lines()
+                    .next()
+                    .is_some_and(|line| line.contains(" 200 ")) =>
+            {
                 Ok(serde_json::from_str(body).expect("JSON"))
             }
             _ => Err(answer),
@@ -361,25 +464,37 @@ impl ControlPlane {
     /// The largest resident size of all its servers together, in bytes.
     pub fn most_memory(&self) -> u64 {
         let api_server = self.api_server.lock().as_ref().map(Server::id);
-        let servers = api_server.into_iter().chain([self.manager.id(), self.etcd.lock().id()]);
+        let servers = api_server
+            .into_iter()
+            .chain([self.manager.id(), self.etcd.lock().id()]);
         servers.map(most_memory_of).sum()
     }
 
     /// How many bytes the API server's record of requests has so far.
     pub fn audit_length(&self) -> u64 {
-        fs::metadata(self.directory.join("audit.log")).expect("there is a record").len()
+        fs::metadata(self.directory.join("audit.log"))
+            .expect("there is a record")
+            .len()
     }
 
     /// The requests of ServiceAccounts that were recorded since the record had this length.
     pub fn audit_since(&self, length: u64) -> Vec<Value> {
-        let mut record = BufReader::new(fs::File::open(self.directory.join("audit.log")).expect("there is a record"));
+        let mut record = BufReader::new(
+            fs::File::open(self.directory.join("audit.log")).expect("there is a record"),
+        );
         // A line may have been incomplete then, and the last one may be now.
         if let Some(last_byte) = length.checked_sub(1) {
-            record.seek(SeekFrom::Start(last_byte)).and_then(|_| record.skip_until(b'\n')).expect("it is read");
+            record
+                .seek(SeekFrom::Start(last_byte))
+                .and_then(|_| record.skip_until(b'\n'))
+                .expect("it is read");
         }
         let text = io::read_to_string(record).expect("it is read");
         let whole = text.rfind('\n').map_or("", |end| &text[..end]);
-        whole.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect()
+        whole
+            .lines()
+            .map(|line| serde_json::from_str(line).expect("a line of JSON"))
+            .collect()
     }
 }
 
@@ -396,7 +511,9 @@ fn tried(command: &mut Command) -> Result<(), String> {
 
 async fn client(kubeconfig: &Path) -> Client {
     let read = Kubeconfig::read_from(kubeconfig).expect("is a kubeconfig");
-    let config = Config::from_custom_kubeconfig(read, &KubeConfigOptions::default()).await.expect("is complete");
+    let config = Config::from_custom_kubeconfig(read, &KubeConfigOptions::default())
+        .await
+        .expect("is complete");
     Client::try_from(config).expect("a client")
 }
 
@@ -418,9 +535,11 @@ fn wait(done: impl Fn() -> Result<(), String>, server: &mut Server) -> Result<()
 /// Links `kubectl`, `helm` and `holdfast` into a directory, for the `PATH` of shells.
 fn link_programs(bin: &Path) {
     fs::create_dir_all(bin).expect("a directory for programs");
-    for (name, program) in
-        [("kubectl", tool("kubectl")), ("helm", tool("helm")), ("holdfast", holdfast_test_support::binary())]
-    {
+    for (name, program) in [
+        ("kubectl", tool("kubectl")),
+        ("helm", tool("helm")),
+        ("holdfast", holdfast_test_support::binary()),
+    ] {
         std::os::unix::fs::symlink(program, bin.join(name)).expect("a link");
     }
 }
@@ -437,7 +556,10 @@ pub fn kubeconfig_of(directory: &Path, user: &str) -> PathBuf {
 fn write_kubeconfig(directory: &Path, url: &str, name: &str, token: &str) -> PathBuf {
     let path = kubeconfig_of(directory, name);
     // The path is relative to the kubeconfig, because Nodes see this directory in another place.
-    write(&path, &kubeconfig(Path::new(CERTIFICATE), url, name, &json!({"token": token})).to_string());
+    write(
+        &path,
+        &kubeconfig(Path::new(CERTIFICATE), url, name, &json!({"token": token})).to_string(),
+    );
     path
 }
 
@@ -462,8 +584,15 @@ fn url(address: &str) -> String {
 /// The largest resident size that a process ever had, in bytes.
 pub fn most_memory_of(process: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux says so");
-    let kibibytes: u64 = line.trim().trim_end_matches(" kB").parse().expect("a number");
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))
+        .expect("Linux says so");
+    let kibibytes: u64 = line
+        .trim()
+        .trim_end_matches(" kB")
+        .parse()
+        .expect("a number");
     kibibytes << 10
 }
 
@@ -486,10 +615,18 @@ fn etcd_args(directory: &Path, client: &str, peer: &str) -> Vec<String> {
 fn api_server_args(directory: &Path, etcd: &str, address: &str) -> Vec<String> {
     let (host, port) = address.rsplit_once(':').expect("has a port");
     let host = host.trim_matches(['[', ']']);
-    let services = if host.contains(':') { "fd96::/112" } else { "10.96.0.0/16" };
+    let services = if host.contains(':') {
+        "fd96::/112"
+    } else {
+        "10.96.0.0/16"
+    };
     let file = |name: &str| directory.join(name).display().to_string();
     // Endpoints must not contain an address of loopback.
-    let endpoints = if host.starts_with("127.") { "none" } else { "lease" };
+    let endpoints = if host.starts_with("127.") {
+        "none"
+    } else {
+        "lease"
+    };
     vec![
         format!("--etcd-servers=http://{etcd}"),
         format!("--secure-port={port}"),
@@ -498,8 +635,14 @@ fn api_server_args(directory: &Path, etcd: &str, address: &str) -> Vec<String> {
         format!("--endpoint-reconciler-type={endpoints}"),
         format!("--cert-dir={}", file("certificates")),
         "--service-account-issuer=https://kubernetes.default.svc".to_owned(),
-        format!("--service-account-key-file={}", file("service-accounts.pub")),
-        format!("--service-account-signing-key-file={}", file("service-accounts.key")),
+        format!(
+            "--service-account-key-file={}",
+            file("service-accounts.pub")
+        ),
+        format!(
+            "--service-account-signing-key-file={}",
+            file("service-accounts.key")
+        ),
         format!("--token-auth-file={}", file("tokens.csv")),
         // One file has the whole record, so that a place in it stays valid.
         "--audit-log-maxsize=100000".to_owned(),

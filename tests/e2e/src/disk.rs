@@ -17,7 +17,11 @@ pub struct Disk {
 impl Disk {
     /// A file system in memory.
     pub fn in_memory(at: &Path, bytes: u64) -> Disk {
-        Disk::mount(Command::new("mount").args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"]), at, None)
+        Disk::mount(
+            Command::new("mount").args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"]),
+            at,
+            None,
+        )
     }
 
     /// An ext4 in a file.
@@ -25,19 +29,31 @@ impl Disk {
         let image = NamedTempFile::new().expect("a file");
         image.as_file().set_len(bytes).expect("there is room");
         // If this fails, so does the mount.
-        run(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(image.path()));
+        run(Command::new("mkfs.ext4")
+            .args(["-q", "-m", "0"])
+            .arg(image.path()));
         Disk::of_image(at, image)
     }
 
     fn of_image(at: &Path, image: NamedTempFile) -> Disk {
         let path = image.path().to_owned();
-        Disk::mount(Command::new("mount").args(["-o", "loop"]).arg(path), at, Some(image))
+        Disk::mount(
+            Command::new("mount").args(["-o", "loop"]).arg(path),
+            at,
+            Some(image),
+        )
     }
 
     fn mount(mount: &mut Command, at: &Path, image: Option<NamedTempFile>) -> Disk {
         fs::create_dir_all(at).expect("creates");
-        assert!(run(mount.arg(at)), "{mount:?} failed: this test needs root, tmpfs and loop devices");
-        Disk { at: at.to_owned(), image }
+        assert!(
+            run(mount.arg(at)),
+            "{mount:?} failed: this test needs root, tmpfs and loop devices"
+        );
+        Disk {
+            at: at.to_owned(),
+            image,
+        }
     }
 
     /// The file that takes up space.
@@ -47,7 +63,11 @@ impl Disk {
 
     /// Grows the filler until only this many bytes are free.
     pub fn leave(&self, free: u64) {
-        let mut filler = File::options().create(true).append(true).open(self.filler()).expect("it is mounted");
+        let mut filler = File::options()
+            .create(true)
+            .append(true)
+            .open(self.filler())
+            .expect("it is mounted");
         let block = vec![0; 64 << 10];
         while let Some(more) = self.free().checked_sub(free).filter(|more| *more > 0) {
             let part = usize::try_from(more).unwrap_or(usize::MAX).min(block.len());
@@ -62,21 +82,31 @@ impl Disk {
     pub fn empty(&self) {
         fs::remove_file(self.filler()).expect("it is there");
         // ext4 uses freed blocks again only after its journal says that they are free.
-        File::open(&self.at).and_then(|root| root.sync_all()).expect("syncs");
+        File::open(&self.at)
+            .and_then(|root| root.sync_all())
+            .expect("syncs");
     }
 
     /// Writes to an ext4 wait from now on, and none fails.
     pub fn hang(&self) {
-        assert!(run(Command::new("fsfreeze").arg("--freeze").arg(&self.at)), "it is mounted");
+        assert!(
+            run(Command::new("fsfreeze").arg("--freeze").arg(&self.at)),
+            "it is mounted"
+        );
     }
 
     pub fn go_on(&self) {
-        assert!(run(Command::new("fsfreeze").arg("--unfreeze").arg(&self.at)), "it hangs");
+        assert!(
+            run(Command::new("fsfreeze").arg("--unfreeze").arg(&self.at)),
+            "it hangs"
+        );
     }
 
     /// An ext4 gives up as after an error of its device. Every write fails from now on.
     pub fn fail(&self) {
-        run(Command::new("mount").args(["-o", "remount,abort"]).arg(&self.at));
+        run(Command::new("mount")
+            .args(["-o", "remount,abort"])
+            .arg(&self.at));
         assert!(fs::write(self.filler(), "").is_err(), "it has failed");
     }
 
@@ -84,7 +114,11 @@ impl Disk {
     #[must_use]
     pub fn repaired(self) -> Disk {
         let (at, copy) = (self.at.clone(), NamedTempFile::new().expect("a file"));
-        fs::copy(self.image.as_ref().expect("it is an ext4").path(), copy.path()).expect("copies");
+        fs::copy(
+            self.image.as_ref().expect("it is an ext4").path(),
+            copy.path(),
+        )
+        .expect("copies");
         drop(self);
         Disk::of_image(&at, copy)
     }

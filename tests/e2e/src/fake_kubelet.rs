@@ -5,7 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::{Binding, Namespace, ObjectReference, Pod};
-use kube::api::{DeleteParams, DynamicObject, ObjectMeta, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{
+    DeleteParams, DynamicObject, ObjectMeta, Patch, PatchParams, PostParams, Preconditions,
+};
 use kube::runtime::watcher::Event;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
@@ -47,7 +49,13 @@ impl Kubelet {
     fn run(client: Client, pods: Api<Pod>, addresses: Addresses) -> Kubelet {
         let everywhere = pods.resource_url().ends_with("/v1/pods");
         let pools = harness::Api::new(client.clone()).of(Kind::IpPool, "");
-        let node = Tending { client, addresses, given: 0, waiting: BTreeMap::new(), pools: BTreeMap::new() };
+        let node = Tending {
+            client,
+            addresses,
+            given: 0,
+            waiting: BTreeMap::new(),
+            pools: BTreeMap::new(),
+        };
         Kubelet(tokio::spawn(async move {
             let mut node = node;
             let config = watcher::Config::default;
@@ -56,12 +64,16 @@ impl Kubelet {
                 .applied_objects()
                 .map_ok(|pod| Seen::Pod(Box::new(pod)))
                 .boxed();
-            let pools = watcher(pools, config()).default_backoff().map_ok(|event| Seen::Pool(Box::new(event))).boxed();
+            let pools = watcher(pools, config())
+                .default_backoff()
+                .map_ok(|event| Seen::Pool(Box::new(event)))
+                .boxed();
             let mut seen = futures::stream::select(pods, pools);
             while let Some(seen) = seen.next().await {
                 match seen {
                     Ok(Seen::Pod(pod))
-                        if !everywhere || pod.namespace().is_some_and(|it| it.starts_with("harness-")) =>
+                        if !everywhere
+                            || pod.namespace().is_some_and(|it| it.starts_with("harness-")) =>
                     {
                         node.tend(*pod).await;
                     }
@@ -112,13 +124,27 @@ impl Tending {
         self.waiting.remove(&key);
         let done = if pod.metadata.deletion_timestamp.is_some() {
             // Another Pod may have the name by now.
-            let it = Preconditions { uid: pod.metadata.uid.clone(), resource_version: None };
-            let now =
-                DeleteParams { grace_period_seconds: Some(0), preconditions: Some(it), ..DeleteParams::default() };
+            let it = Preconditions {
+                uid: pod.metadata.uid.clone(),
+                resource_version: None,
+            };
+            let now = DeleteParams {
+                grace_period_seconds: Some(0),
+                preconditions: Some(it),
+                ..DeleteParams::default()
+            };
             pods.delete(&name, &now).await.map(drop)
-        } else if pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_none()) {
+        } else if pod
+            .spec
+            .as_ref()
+            .is_some_and(|spec| spec.node_name.is_none())
+        {
             bind(&pods, &name).await
-        } else if pod.status.as_ref().is_none_or(|status| status.pod_ip.is_none()) {
+        } else if pod
+            .status
+            .as_ref()
+            .is_none_or(|status| status.pod_ip.is_none())
+        {
             self.waiting.insert(key, pod);
             self.give().await;
             Ok(())
@@ -132,9 +158,18 @@ impl Tending {
         let entry = |entry: &Value| {
             let set = &entry["owner"]["statefulSet"];
             let pod = format!("{}-{}", set["name"].as_str()?, set["index"].as_u64()?);
-            Some((set["namespace"].as_str()?.to_owned(), pod, entry["ipAddress"].as_str()?.parse().ok()?))
+            Some((
+                set["namespace"].as_str()?.to_owned(),
+                pod,
+                entry["ipAddress"].as_str()?.parse().ok()?,
+            ))
         };
-        let entries = pool.data["status"]["ipAddresses"].as_array().into_iter().flatten().filter_map(entry).collect();
+        let entries = pool.data["status"]["ipAddresses"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(entry)
+            .collect();
         let first = &pool.data["spec"]["ipRanges"][0];
         let v4 = !first.to_string().contains("::");
         self.pools.insert(pool.name_any(), (v4, entries));
@@ -154,7 +189,14 @@ impl Tending {
             });
             if !addresses.is_empty() {
                 self.waiting.remove(&key);
-                accept(run(&Api::namespaced(self.client.clone(), &key.0), &pod, &addresses).await);
+                accept(
+                    run(
+                        &Api::namespaced(self.client.clone(), &key.0),
+                        &pod,
+                        &addresses,
+                    )
+                    .await,
+                );
             }
         }
     }
@@ -167,20 +209,39 @@ impl Tending {
             own.clone()
         } else {
             let namespaces = Api::<Namespace>::all(self.client.clone());
-            namespaces.get_opt(&namespace).await.ok()??.annotations().get(POOLS)?.clone()
+            namespaces
+                .get_opt(&namespace)
+                .await
+                .ok()??
+                .annotations()
+                .get(POOLS)?
+                .clone()
         };
-        let named: Vec<_> = annotation.split(',').map(str::trim).filter(|pool| !pool.is_empty()).collect();
+        let named: Vec<_> = annotation
+            .split(',')
+            .map(str::trim)
+            .filter(|pool| !pool.is_empty())
+            .collect();
         let mut families = BTreeMap::<bool, Option<IpAddr>>::new();
         for pool in &named {
-            let Some((v4, entries)) = self.pools.get(*pool) else { return Some(Vec::new()) };
-            let own = entries.iter().find(|(space, pod, _)| *space == namespace && *pod == name);
+            let Some((v4, entries)) = self.pools.get(*pool) else {
+                return Some(Vec::new());
+            };
+            let own = entries
+                .iter()
+                .find(|(space, pod, _)| *space == namespace && *pod == name);
             let family = families.entry(!*v4).or_default();
             *family = family.or(own.map(|(_, _, address)| *address));
         }
         if families.is_empty() {
             return None;
         }
-        Some(families.into_values().collect::<Option<Vec<_>>>().unwrap_or_default())
+        Some(
+            families
+                .into_values()
+                .collect::<Option<Vec<_>>>()
+                .unwrap_or_default(),
+        )
     }
 }
 
@@ -189,21 +250,38 @@ fn accept(done: Result<(), kube::Error>) {
         // The Pod was changed or deleted meanwhile. The watch will show it.
         Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => {}
         // The API server is unreachable. Once it is back, the watcher shows the Pod again.
-        Err(error @ (kube::Error::HyperError(_) | kube::Error::Service(_))) => eprintln!("kubelet: {error}"),
+        Err(error @ (kube::Error::HyperError(_) | kube::Error::Service(_))) => {
+            eprintln!("kubelet: {error}")
+        }
         done => done.expect("the API server takes it"),
     }
 }
 
 async fn bind(pods: &Api<Pod>, name: &str) -> Result<(), kube::Error> {
-    let node = ObjectReference { kind: Some("Node".into()), name: Some("node".into()), ..ObjectReference::default() };
-    let metadata = ObjectMeta { name: Some(name.into()), ..ObjectMeta::default() };
-    let binding = Binding { metadata, target: node };
-    let _: Value = pods.create_subresource("binding", name, &PostParams::default(), &binding).await?;
+    let node = ObjectReference {
+        kind: Some("Node".into()),
+        name: Some("node".into()),
+        ..ObjectReference::default()
+    };
+    let metadata = ObjectMeta {
+        name: Some(name.into()),
+        ..ObjectMeta::default()
+    };
+    let binding = Binding {
+        metadata,
+        target: node,
+    };
+    let _: Value = pods
+        .create_subresource("binding", name, &PostParams::default(), &binding)
+        .await?;
     Ok(())
 }
 
 async fn run(pods: &Api<Pod>, pod: &Pod, addresses: &[IpAddr]) -> Result<(), kube::Error> {
-    let all: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
+    let all: Vec<_> = addresses
+        .iter()
+        .map(|address| json!({"ip": address}))
+        .collect();
     // Another Pod, with other pools, may have the name by now.
     let status = json!({"metadata": {"resourceVersion": pod.resource_version()}, "status": {
         "phase": "Running",
@@ -211,5 +289,11 @@ async fn run(pods: &Api<Pod>, pod: &Pod, addresses: &[IpAddr]) -> Result<(), kub
         "podIPs": all,
         "conditions": [{"type": "Ready", "status": "True"}],
     }});
-    pods.patch_status(&pod.name_any(), &PatchParams::default(), &Patch::Merge(status)).await.map(drop)
+    pods.patch_status(
+        &pod.name_any(),
+        &PatchParams::default(),
+        &Patch::Merge(status),
+    )
+    .await
+    .map(drop)
 }

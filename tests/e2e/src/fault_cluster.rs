@@ -66,7 +66,10 @@ impl FaultCluster {
 
     /// The same, but only the first `founders` replicas form the cluster. The others wait to be added.
     pub fn with_founders(founders: usize, size: usize, options: &[&str]) -> FaultCluster {
-        let dir = tempfile::Builder::new().prefix("holdfast-faults-").tempdir().expect("a temporary directory");
+        let dir = tempfile::Builder::new()
+            .prefix("holdfast-faults-")
+            .tempdir()
+            .expect("a temporary directory");
         let addresses = loopback_addresses(size);
         let replicas: Vec<_> = addresses
             .into_iter()
@@ -78,14 +81,24 @@ impl FaultCluster {
                 data: dir.path().join(format!("r{number}")),
                 program: binary(),
                 options: options.iter().map(ToString::to_string).collect(),
-                environment: SLOW_ELECTIONS.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec(),
+                environment: SLOW_ELECTIONS
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                    .to_vec(),
                 child: None,
                 log: dir.path().join(format!("r{number}.log")),
             })
             .collect();
-        let members = replicas.iter().take(founders).map(|it| format!("{}={}", it.name, it.address));
+        let members = replicas
+            .iter()
+            .take(founders)
+            .map(|it| format!("{}={}", it.name, it.address));
         let members = members.collect::<Vec<_>>().join(",");
-        FaultCluster { replicas, access: Access::default(), _dir: dir, members }
+        FaultCluster {
+            replicas,
+            access: Access::default(),
+            _dir: dir,
+            members,
+        }
     }
 
     /// Starts replicas and waits until they have a leader.
@@ -115,16 +128,37 @@ impl FaultCluster {
     pub fn start(&mut self, number: usize) {
         let replica = &mut self.replicas[number];
         assert!(replica.child.is_none(), "{} runs already", replica.name);
-        let log = File::options().create(true).append(true).open(&replica.log).expect("a log file");
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&replica.log)
+            .expect("a log file");
         let mut command = Command::new(&replica.program);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("HOLDFAST_")) {
             command.env_remove(name);
         }
         let child = command
-            .envs(replica.environment.iter().map(|(name, value)| (name, value)))
+            .envs(
+                replica
+                    .environment
+                    .iter()
+                    .map(|(name, value)| (name, value)),
+            )
             .arg("serve")
-            .args(["--name", &replica.name, "--listen", &replica.listen, "--advertise", &replica.address])
-            .args(["--initial-members", &self.members, "--cluster-token", "faults"])
+            .args([
+                "--name",
+                &replica.name,
+                "--listen",
+                &replica.listen,
+                "--advertise",
+                &replica.address,
+            ])
+            .args([
+                "--initial-members",
+                &self.members,
+                "--cluster-token",
+                "faults",
+            ])
             .arg("--data-dir")
             .arg(&replica.data)
             .args(&replica.options)
@@ -149,7 +183,8 @@ impl FaultCluster {
         let pid = Pid::from_child(self.replicas[number].child.as_ref().expect("it runs"));
         kill_process(pid, signal).expect("our own child");
         if signal == Signal::STOP {
-            let stopped_or_ended = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            let stopped_or_ended =
+                WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             waitid(WaitId::Pid(pid), stopped_or_ended).expect("our own child");
         }
     }
@@ -162,7 +197,10 @@ impl FaultCluster {
     /// Waits until a replica has ended by itself.
     pub async fn ended(&mut self, number: usize) -> ExitStatus {
         let mut child = self.replicas[number].child.take().expect("it runs");
-        eventually("the process ends", async || child.try_wait().expect("our own child")).await
+        eventually("the process ends", async || {
+            child.try_wait().expect("our own child")
+        })
+        .await
     }
 
     /// Whether a replica's process runs.
@@ -178,7 +216,10 @@ impl FaultCluster {
 
     /// The endpoints of all replicas.
     pub fn endpoints(&self) -> Vec<String> {
-        self.replicas.iter().map(|replica| replica.address.clone()).collect()
+        self.replicas
+            .iter()
+            .map(|replica| replica.address.clone())
+            .collect()
     }
 
     /// A client of all replicas, with connections of its own.
@@ -189,18 +230,25 @@ impl FaultCluster {
     /// Runs a subcommand against all replicas.
     pub async fn holdfast(&self, args: &[&str]) -> Ran {
         let mut verb = command();
-        verb.args(args).env("HOLDFAST_ENDPOINTS", self.endpoints().join(","));
-        tokio::task::spawn_blocking(move || run(&mut verb)).await.expect("no panic")
+        verb.args(args)
+            .env("HOLDFAST_ENDPOINTS", self.endpoints().join(","));
+        tokio::task::spawn_blocking(move || run(&mut verb))
+            .await
+            .expect("no panic")
     }
 
     /// A client of one replica.
     pub fn client_of(&self, number: usize) -> Client {
-        Client::with_access([&self.replicas[number].address], &self.access).expect("a good endpoint")
+        Client::with_access([&self.replicas[number].address], &self.access)
+            .expect("a good endpoint")
     }
 
     /// A replica's status, if it answers.
     pub async fn status(&self, number: usize) -> Result<StatusResponse, ClientError> {
-        self.client_of(number).with_timeout(Duration::from_secs(2)).status(StatusRequest {}).await
+        self.client_of(number)
+            .with_timeout(Duration::from_secs(2))
+            .status(StatusRequest {})
+            .await
     }
 
     /// Waits for a leader that a quorum confirms, and returns its number.
@@ -214,9 +262,16 @@ impl FaultCluster {
             if self.replicas[number].child.is_none() {
                 continue;
             }
-            let Ok(status) = self.status(number).await else { continue };
+            let Ok(status) = self.status(number).await else {
+                continue;
+            };
             let client = self.client_of(number).with_timeout(Duration::from_secs(2));
-            if status.role == "Leader" && client.get_settings(GetSettingsRequest::default()).await.is_ok() {
+            if status.role == "Leader"
+                && client
+                    .get_settings(GetSettingsRequest::default())
+                    .await
+                    .is_ok()
+            {
                 return Some(number);
             }
         }
@@ -228,7 +283,9 @@ impl FaultCluster {
     pub async fn quiescent(&self) -> Vec<StatusResponse> {
         eventually("all replicas have applied the same", async || {
             let mut all = Vec::new();
-            for number in (0..self.replicas.len()).filter(|number| self.replicas[*number].child.is_some()) {
+            for number in
+                (0..self.replicas.len()).filter(|number| self.replicas[*number].child.is_some())
+            {
                 all.push(self.status(number).await.ok()?);
             }
             let last = all.iter().map(|status| status.last_log_index).max()?;
@@ -242,13 +299,33 @@ impl FaultCluster {
     pub async fn assert_equal_digests(&self) -> Vec<StatusResponse> {
         let all = self.quiescent().await;
         for status in &all {
-            assert_eq!(status.digest, all[0].digest, "{} and {}: {all:?}", status.name, all[0].name);
+            assert_eq!(
+                status.digest, all[0].digest,
+                "{} and {}: {all:?}",
+                status.name, all[0].name
+            );
             let history = |it: &StatusResponse| (it.history_first_revision, it.history_rows);
-            assert_eq!(history(status), history(&all[0]), "{} and {}", status.name, all[0].name);
-            let address = &self.replicas.iter().find(|it| it.name == status.name).expect("one of ours").address;
+            assert_eq!(
+                history(status),
+                history(&all[0]),
+                "{} and {}",
+                status.name,
+                all[0].name
+            );
+            let address = &self
+                .replicas
+                .iter()
+                .find(|it| it.name == status.name)
+                .expect("one of ours")
+                .address;
             // On a busy machine this may take many seconds for a large ledger.
-            let client = Client::with_access([address], &self.access).expect("a good endpoint").with_timeout(PATIENCE);
-            let check = client.check(CheckRequest {}).await.expect("a replica that runs answers");
+            let client = Client::with_access([address], &self.access)
+                .expect("a good endpoint")
+                .with_timeout(PATIENCE);
+            let check = client
+                .check(CheckRequest {})
+                .await
+                .expect("a replica that runs answers");
             assert_eq!(check.findings, Vec::<String>::new(), "{}", status.name);
             // A new cluster may have raised its version since the status.
             assert_eq!(check.recomputed_digest, check.digest, "{}", status.name);

@@ -34,7 +34,9 @@ pub type Case<F> = (&'static str, fn(&mut F));
 #[macro_export]
 macro_rules! case {
     (async $function:path) => {
-        (stringify!($function), |it| $crate::lan::RUNTIME.block_on($function(it)))
+        (stringify!($function), |it| {
+            $crate::lan::RUNTIME.block_on($function(it))
+        })
     };
     ($function:path) => {
         (stringify!($function), |it| $function(it))
@@ -72,7 +74,9 @@ impl Suite {
                 }
                 let began = Instant::now();
                 let start = || F::start(directory().expect("cases run on a LAN"));
-                let outcome = catch_unwind(AssertUnwindSafe(|| fixture.get_or_insert_with(start).run(case)));
+                let outcome = catch_unwind(AssertUnwindSafe(|| {
+                    fixture.get_or_insert_with(start).run(case)
+                }));
                 print!("({:.0?}) ", began.elapsed());
                 *failures += usize::from(outcome.is_err());
                 outcome.map_err(|_| "it panicked: see above".into())
@@ -81,13 +85,20 @@ impl Suite {
         let trials = cases.iter().map(trial).collect();
         // The fixture ends with the namespaces. Dropping it would only take time.
         std::mem::forget(shared);
-        Suite { name, trials, runs_alone: false }
+        Suite {
+            name,
+            trials,
+            runs_alone: false,
+        }
     }
 
     /// Gives the suite the whole machine, after the suites that run in parallel.
     #[must_use]
     pub fn alone(self) -> Suite {
-        Suite { runs_alone: true, ..self }
+        Suite {
+            runs_alone: true,
+            ..self
+        }
     }
 }
 
@@ -95,20 +106,37 @@ impl Suite {
 pub fn main(suites: Vec<Suite>) -> ExitCode {
     let mut arguments = Arguments::from_args();
     if arguments.list {
-        return libtest_mimic::run(&arguments, suites.into_iter().flat_map(|it| it.trials).collect()).exit_code();
+        return libtest_mimic::run(
+            &arguments,
+            suites.into_iter().flat_map(|it| it.trials).collect(),
+        )
+        .exit_code();
     }
     if let Some(directory) = directory() {
-        let suite = suites.into_iter().find(|suite| directory.ends_with(suite.name)).expect("the LAN is of a suite");
+        let suite = suites
+            .into_iter()
+            .find(|suite| directory.ends_with(suite.name))
+            .expect("the LAN is of a suite");
         arguments.test_threads = Some(1);
         return libtest_mimic::run(&arguments, suite.trials).exit_code();
     }
 
-    let selected = suites.iter().filter(|suite| suite.trials.iter().any(|trial| !arguments.is_filtered_out(trial)));
-    let (serial, parallel): (Vec<&Suite>, Vec<&Suite>) = selected.partition(|suite| suite.runs_alone);
+    let selected = suites.iter().filter(|suite| {
+        suite
+            .trials
+            .iter()
+            .any(|trial| !arguments.is_filtered_out(trial))
+    });
+    let (serial, parallel): (Vec<&Suite>, Vec<&Suite>) =
+        selected.partition(|suite| suite.runs_alone);
     let concurrency = arguments.test_threads.unwrap_or(parallel.len()).max(1);
 
     let failures = run_suites(&parallel, concurrency) + run_suites(&serial, 1);
-    if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if failures == 0 {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 /// The same for suites that each need the whole machine.
@@ -118,13 +146,27 @@ pub fn main_serially(suites: Vec<Suite>) -> ExitCode {
 
 /// Runs each suite on its own LAN, and returns how many have failed.
 fn run_suites(suites: &[&Suite], concurrency: usize) -> usize {
-    let queue = Mutex::new(suites.iter().map(|suite| suite.name).collect::<VecDeque<_>>());
+    let queue = Mutex::new(
+        suites
+            .iter()
+            .map(|suite| suite.name)
+            .collect::<VecDeque<_>>(),
+    );
     let take_next = || queue.lock().pop_front();
-    let count_failures = || std::iter::from_fn(take_next).filter(|name| !run_again(name)).count();
+    let count_failures = || {
+        std::iter::from_fn(take_next)
+            .filter(|name| !run_again(name))
+            .count()
+    };
 
     std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..concurrency).map(|_| scope.spawn(count_failures)).collect();
-        workers.into_iter().map(|worker| worker.join().unwrap_or_else(|panic| resume_unwind(panic))).sum()
+        let workers: Vec<_> = (0..concurrency)
+            .map(|_| scope.spawn(count_failures))
+            .collect();
+        workers
+            .into_iter()
+            .map(|worker| worker.join().unwrap_or_else(|panic| resume_unwind(panic)))
+            .sum()
     })
 }
 
@@ -147,17 +189,36 @@ fn run_again(name: &str) -> bool {
     let directory = log_directory(name);
     let mut again = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/namespaces"));
     // The script removes the cgroups of this name when it exits, so the name must be unique on this machine.
-    again.arg(format!("holdfast-{:08x}", rand::random::<u32>())).arg(std::env::current_exe().expect("this program"));
-    again.args(std::env::args_os().skip(1)).env(DIRECTORY, &directory);
+    again
+        .arg(format!("holdfast-{:08x}", rand::random::<u32>()))
+        .arg(std::env::current_exe().expect("this program"));
+    again
+        .args(std::env::args_os().skip(1))
+        .env(DIRECTORY, &directory);
     // In its own process group it gets no SIGINT from Ctrl-C. It cleans up and exits when its input is closed.
-    let mut again = again.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0).spawn().expect("bash");
+    let mut again = again
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .process_group(0)
+        .spawn()
+        .expect("bash");
     let _input = again.stdin.take();
     // Whole lines keep the output of parallel suites readable.
-    for line in BufReader::new(again.stdout.take().expect("is piped")).split(b'\n').map_while(Result::ok) {
+    for line in BufReader::new(again.stdout.take().expect("is piped"))
+        .split(b'\n')
+        .map_while(Result::ok)
+    {
         println!("{}", String::from_utf8_lossy(&line));
     }
     let passed = again.wait().expect("it can be waited for").success();
-    for large in ["images", "etcd", "node1/disk", "node2/disk", "node3/disk", "node4/disk"] {
+    for large in [
+        "images",
+        "etcd",
+        "node1/disk",
+        "node2/disk",
+        "node3/disk",
+        "node4/disk",
+    ] {
         drop(std::fs::remove_dir_all(directory.join(large)));
     }
     if !passed {

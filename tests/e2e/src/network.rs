@@ -40,9 +40,18 @@ impl Network {
         let processes = Arc::new(Mutex::new(vec![None; group.replicas.len()]));
         let mut proxies = JoinSet::new();
         for (number, replica) in group.replicas.iter_mut().enumerate() {
-            proxies.spawn(serve(number, stand_before(replica).await, isolated.clone(), processes.clone()));
+            proxies.spawn(serve(
+                number,
+                stand_before(replica).await,
+                isolated.clone(),
+                processes.clone(),
+            ));
         }
-        Network { isolated, processes, _proxies: proxies }
+        Network {
+            isolated,
+            processes,
+            _proxies: proxies,
+        }
     }
 
     /// Starts a replica that is down.
@@ -55,13 +64,16 @@ impl Network {
 
     /// Cuts every link of these replicas to others, both ways, and heals all other links.
     pub fn isolate(&self, replicas: &[usize]) {
-        self.isolated.send_replace(replicas.iter().copied().collect());
+        self.isolated
+            .send_replace(replicas.iter().copied().collect());
     }
 }
 
 /// Binds the address of a replica, and moves the replica behind it.
 async fn stand_before(replica: &mut Replica) -> (TcpListener, String) {
-    let listener = TcpListener::bind(&replica.address).await.expect("the address is the replica's own");
+    let listener = TcpListener::bind(&replica.address)
+        .await
+        .expect("the address is the replica's own");
     let (host, _) = replica.address.rsplit_once(':').expect("a port");
     replica.listen = format!("{host}:{BEHIND}");
     (listener, replica.listen.clone())
@@ -75,11 +87,15 @@ async fn serve(
 ) {
     let mut links = JoinSet::new();
     while let Ok((client, from)) = listener.accept().await {
-        let Ok(server) = TcpStream::connect(&replica).await else { continue };
+        let Ok(server) = TcpStream::connect(&replica).await else {
+            continue;
+        };
         let here = listener.local_addr().expect("it is bound");
         let known = processes.lock().clone();
         // A connection of a replica must never pass for one of the test's, which no cut affects.
-        let Some(owner) = (0..LOOKS).find_map(|_| owner_of(from, here, &known)) else { continue };
+        let Some(owner) = (0..LOOKS).find_map(|_| owner_of(from, here, &known)) else {
+            continue;
+        };
         let from = known.iter().position(|process| *process == Some(owner));
         let (from_client, to_client) = client.into_split();
         let (from_server, to_server) = server.into_split();
@@ -105,7 +121,10 @@ async fn pass(
 ) {
     let mut buffer = vec![0; 64 << 10];
     while let Ok(read @ 1..) = from.read(&mut buffer).await {
-        let is_healed = isolated.wait_for(|isolated| !is_cut(isolated)).await.is_ok();
+        let is_healed = isolated
+            .wait_for(|isolated| !is_cut(isolated))
+            .await
+            .is_ok();
         if !is_healed || to.write_all(&buffer[..read]).await.is_err() {
             return;
         }
@@ -116,17 +135,36 @@ async fn pass(
 pub fn owner_of(client: SocketAddr, server: SocketAddr, processes: &[Option<u32>]) -> Option<u32> {
     // Connections to different servers may have the same local port, so both ends must match.
     let ends = [client, server].map(|end| {
-        let SocketAddr::V4(end) = end else { panic!("{end} is not on loopback") };
+        let SocketAddr::V4(end) = end else {
+            panic!("{end} is not on loopback")
+        };
         // The kernel writes the address as one number in the order of this machine's bytes.
-        format!("{:08X}:{:04X}", u32::from_ne_bytes(end.ip().octets()), end.port())
+        format!(
+            "{:08X}:{:04X}",
+            u32::from_ne_bytes(end.ip().octets()),
+            end.port()
+        )
     });
     let connections = std::fs::read_to_string("/proc/net/tcp").expect("Linux has it");
-    let mut lines = connections.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let socket = format!("socket:[{}]", lines.find(|fields| fields[1..3] == ends && fields[9] != "0")?[9]);
-    processes.iter().flatten().copied().chain([std::process::id()]).find(|process| {
-        let files = std::fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
-        files
-            .filter_map(|file| std::fs::read_link(file.path()).ok())
-            .any(|target| target.as_os_str() == socket.as_str())
-    })
+    let mut lines = connections
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let socket = format!(
+        "socket:[{}]",
+        lines.find(|fields| fields[1..3] == ends && fields[9] != "0")?[9]
+    );
+    processes
+        .iter()
+        .flatten()
+        .copied()
+        .chain([std::process::id()])
+        .find(|process| {
+            let files = std::fs::read_dir(format!("/proc/{process}/fd"))
+                .into_iter()
+                .flatten()
+                .flatten();
+            files
+                .filter_map(|file| std::fs::read_link(file.path()).ok())
+                .any(|target| target.as_os_str() == socket.as_str())
+        })
 }

@@ -14,9 +14,13 @@ pub fn log_directory(name: &str) -> PathBuf {
     static OF_PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
         let path = std::env::current_exe().expect("this program");
         let file = path.file_name().expect("a file").to_string_lossy();
-        let root = Path::new(holdfast_test_support::ROOT).canonicalize().expect("the repository");
+        let root = Path::new(holdfast_test_support::ROOT)
+            .canonicalize()
+            .expect("the repository");
         // Cargo appends a hash to the name.
-        let directory = root.join("target/e2e").join(file.split('-').next().unwrap_or_default());
+        let directory = root
+            .join("target/e2e")
+            .join(file.split('-').next().unwrap_or_default());
         drop(std::fs::remove_dir_all(&directory));
         directory
     });
@@ -38,12 +42,25 @@ impl Server {
         let file = File::create(log).expect("a file for the log");
         let both = file.try_clone().expect("a file for the log");
         // The server is in a process group of its own, so Ctrl-C reaches only the test. The guard then ends the server.
-        let child = command.stdin(Stdio::null()).stdout(file).stderr(both).process_group(0).spawn();
-        let child = child.unwrap_or_else(|error| panic!("{}: {error}", command.get_program().display()));
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(file)
+            .stderr(both)
+            .process_group(0)
+            .spawn();
+        let child =
+            child.unwrap_or_else(|error| panic!("{}: {error}", command.get_program().display()));
         let mut guard = Command::new("sh");
-        guard.args(["-c", GUARD, "guard", &child.id().to_string()]).stdin(Stdio::piped()).process_group(0);
+        guard
+            .args(["-c", GUARD, "guard", &child.id().to_string()])
+            .stdin(Stdio::piped())
+            .process_group(0);
         let guard = guard.spawn().expect("a shell");
-        Server { child, guard, log: log.to_owned() }
+        Server {
+            child,
+            guard,
+            log: log.to_owned(),
+        }
     }
 
     /// The process's id.
@@ -76,6 +93,9 @@ impl Server {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(20)..].join("\n");
-        Some(format!("{status}; {} ends with:\n{last}", self.log.display()))
+        Some(format!(
+            "{status}; {} ends with:\n{last}",
+            self.log.display()
+        ))
     }
 }

@@ -9,28 +9,40 @@ pub const HELMS: [&str; 3] = ["helm", "helm4/helm", "oldest-helm/helm"];
 
 /// The directory of the pinned tools.
 pub fn tools() -> PathBuf {
-    std::env::var_os("HOLDFAST_TOOLS").expect("the tools are unknown: run this through `cargo xtask`").into()
+    std::env::var_os("HOLDFAST_TOOLS")
+        .expect("the tools are unknown: run this through `cargo xtask`")
+        .into()
 }
 
 /// A pinned tool, such as `kubectl`.
 #[track_caller]
 pub fn tool(name: &str) -> PathBuf {
     let path = tools().join(name);
-    assert!(path.exists(), "{} is missing: `cargo xtask tools` installs it", path.display());
+    assert!(
+        path.exists(),
+        "{} is missing: `cargo xtask tools` installs it",
+        path.display()
+    );
     path
 }
 
 /// The path of libfaketime, which replaces the system's clock.
 pub fn faketime() -> PathBuf {
     let found = std::env::var_os("HOLDFAST_FAKETIME");
-    found.expect("libfaketime is unknown: install that package, and run this through `cargo xtask`").into()
+    found
+        .expect("libfaketime is unknown: install that package, and run this through `cargo xtask`")
+        .into()
 }
 
 /// A file that is built beside the `holdfast` binary, such as `holdfast-ipam`.
 #[track_caller]
 pub fn built(name: &str) -> PathBuf {
     let path = binary().with_file_name(name);
-    assert!(path.exists(), "{} is missing: run this through `cargo xtask`, which builds it", path.display());
+    assert!(
+        path.exists(),
+        "{} is missing: run this through `cargo xtask`, which builds it",
+        path.display()
+    );
     path
 }
 
@@ -45,11 +57,32 @@ pub struct Release {
 }
 
 impl Release {
-    pub const FIRST: Release = Release { commit: "9f02e8c", version: 1, tag: "0.1.0" };
-    pub const SECOND: Release = Release { commit: "727ea03", version: 2, tag: "0.1.0" };
-    pub const THIRD: Release = Release { commit: "9183eb3", version: 3, tag: "0.3.0" };
-    pub const LAST: Release = Release { commit: "dfcd73b", version: 4, tag: "0.4.0" };
-    pub const ALL: [Release; 4] = [Release::FIRST, Release::SECOND, Release::THIRD, Release::LAST];
+    pub const FIRST: Release = Release {
+        commit: "9f02e8c",
+        version: 1,
+        tag: "0.1.0",
+    };
+    pub const SECOND: Release = Release {
+        commit: "727ea03",
+        version: 2,
+        tag: "0.1.0",
+    };
+    pub const THIRD: Release = Release {
+        commit: "9183eb3",
+        version: 3,
+        tag: "0.3.0",
+    };
+    pub const LAST: Release = Release {
+        commit: "dfcd73b",
+        version: 4,
+        tag: "0.4.0",
+    };
+    pub const ALL: [Release; 4] = [
+        Release::FIRST,
+        Release::SECOND,
+        Release::THIRD,
+        Release::LAST,
+    ];
 
     /// Its `holdfast`. Its image `holdfast.tar` and its `deploy` lie beside it.
     #[track_caller]

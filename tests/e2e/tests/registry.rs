@@ -17,8 +17,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// containerd takes plain HTTP only from loopback. So each Node serves the same storage on its own.
 const REGISTRY: &str = "127.0.0.1:5000";
 /// The storage is relative to the cluster's directory, which Nodes see under another path.
-const SETTINGS: &str =
-    "{version: 0.1, storage: {filesystem: {rootdirectory: registry}}, http: {addr: '127.0.0.1:5000'}}";
+const SETTINGS: &str = "{version: 0.1, storage: {filesystem: {rootdirectory: registry}}, http: {addr: '127.0.0.1:5000'}}";
 
 struct Release {
     cluster: Cluster,
@@ -30,18 +29,28 @@ impl Fixture for Release {
         let cluster = Cluster::without_nodes(directory).with_nodes();
         std::fs::write(cluster.directory.join("registry.yaml"), SETTINGS).expect("writes");
         let mut serve = Command::new(tool("docker-registry"));
-        serve.args(["serve", "registry.yaml"]).current_dir(&cluster.directory);
+        serve
+            .args(["serve", "registry.yaml"])
+            .current_dir(&cluster.directory);
         let registry = Server::start(&mut serve, &cluster.directory.join("registry.log"));
         for node in NODES {
-            let serve = format!("docker-registry serve registry.yaml < /dev/null &> node{node}/registry.log");
-            cluster.on(node, &format!("cd /run/cluster; setsid --fork {serve}")).expect(0);
+            let serve = format!(
+                "docker-registry serve registry.yaml < /dev/null &> node{node}/registry.log"
+            );
+            cluster
+                .on(node, &format!("cd /run/cluster; setsid --fork {serve}"))
+                .expect(0);
         }
-        Release { cluster, _registry: registry }
+        Release {
+            cluster,
+            _registry: registry,
+        }
     }
 }
 
 fn push(cluster: &Cluster, artifacts: &Path) {
-    let buildah = "buildah --storage-driver vfs --root $PWD/buildah/storage --runroot $PWD/buildah/run";
+    let buildah =
+        "buildah --storage-driver vfs --root $PWD/buildah/storage --runroot $PWD/buildah/run";
     let artifacts = artifacts.display();
     let script = format!(
         "{buildah} manifest create index
@@ -49,15 +58,27 @@ fn push(cluster: &Cluster, artifacts: &Path) {
          {buildah} manifest push --all --tls-verify=false index docker://{REGISTRY}/holdfast:{VERSION}"
     );
     cluster.shell(&cluster.directory, &script).expect(0);
-    let (chart, to) = (format!("{artifacts}/holdfast-{VERSION}.tgz"), format!("oci://{REGISTRY}/charts"));
-    cluster.helm(&["push", "--plain-http", &chart, &to]).expect(0);
+    let (chart, to) = (
+        format!("{artifacts}/holdfast-{VERSION}.tgz"),
+        format!("oci://{REGISTRY}/charts"),
+    );
+    cluster
+        .helm(&["push", "--plain-http", &chart, &to])
+        .expect(0);
 }
 
 async fn a_release_installs_from_a_registry(release: &Release) {
     let cluster = &release.cluster;
-    let artifacts = PathBuf::from(std::env::var_os("HOLDFAST_ARTIFACTS").expect("run `cargo xtask registry`"));
-    run(Command::new("sha256sum").args(["--check", "--strict", "SHA256SUMS"]).current_dir(&artifacts)).expect(0);
-    eventually("the registry listens", async || TcpStream::connect(REGISTRY).ok()).await;
+    let artifacts =
+        PathBuf::from(std::env::var_os("HOLDFAST_ARTIFACTS").expect("run `cargo xtask registry`"));
+    run(Command::new("sha256sum")
+        .args(["--check", "--strict", "SHA256SUMS"])
+        .current_dir(&artifacts))
+    .expect(0);
+    eventually("the registry listens", async || {
+        TcpStream::connect(REGISTRY).ok()
+    })
+    .await;
     push(cluster, &artifacts);
 
     let image = format!("{REGISTRY}/holdfast:{VERSION}");
@@ -78,16 +99,34 @@ async fn a_release_installs_from_a_registry(release: &Release) {
         "install holdfast oci://{REGISTRY}/charts/holdfast --plain-http --version {VERSION} \
          --namespace holdfast --create-namespace --wait --values"
     );
-    cluster.helm(&install.split(' ').chain(file.to_str()).collect::<Vec<_>>()).expect(0);
+    cluster
+        .helm(&install.split(' ').chain(file.to_str()).collect::<Vec<_>>())
+        .expect(0);
 
-    let pulled =
-        cluster.kube("-n holdfast get pod/holdfast-0 --output=jsonpath={.status.containerStatuses[0].imageID}");
-    assert!(pulled.starts_with(&format!("{REGISTRY}/holdfast@sha256:")), "{pulled}");
-    cluster.kubectl(&["apply", "--filename", &format!("{ROOT}/deploy/agent/example/db.yaml")]).expect(0);
+    let pulled = cluster.kube(
+        "-n holdfast get pod/holdfast-0 --output=jsonpath={.status.containerStatuses[0].imageID}",
+    );
+    assert!(
+        pulled.starts_with(&format!("{REGISTRY}/holdfast@sha256:")),
+        "{pulled}"
+    );
+    cluster
+        .kubectl(&[
+            "apply",
+            "--filename",
+            &format!("{ROOT}/deploy/agent/example/db.yaml"),
+        ])
+        .expect(0);
     assert_eq!(cluster.running("db-0").await, ["10.88.100.10"]);
-    eventually("the Pod answers", async || is_reachable("10.88.100.10").then_some(())).await;
+    eventually("the Pod answers", async || {
+        is_reachable("10.88.100.10").then_some(())
+    })
+    .await;
 }
 
 fn main() -> ExitCode {
-    lan::main(vec![Suite::new::<Release>("registry", &[case!(async a_release_installs_from_a_registry)])])
+    lan::main(vec![Suite::new::<Release>(
+        "registry",
+        &[case!(async a_release_installs_from_a_registry)],
+    )])
 }

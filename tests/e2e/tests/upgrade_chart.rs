@@ -15,15 +15,28 @@ use holdfast_test_support::{ROOT, eventually};
 use serde_json::Value;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const NETWORK: &str = r"--set-file 'agent.networks.00-pods\.conflist=deploy/agent/example/10-pods.conflist'";
+const NETWORK: &str =
+    r"--set-file 'agent.networks.00-pods\.conflist=deploy/agent/example/10-pods.conflist'";
 
 fn main() -> ExitCode {
     lan::main_serially(vec![
         Suite::new::<Site>("chart-first", &[case!(async the_first_release_with_ipam)]),
-        Suite::new::<Site>("chart-pod-network", &[case!(async the_first_release_in_the_pod_network)]),
-        Suite::new::<Site>("chart-second", &[case!(async the_second_release_on_local_storage_with_helm_4)]),
-        Suite::new::<Site>("chart-third", &[case!(async the_third_release_on_local_storage)]),
-        Suite::new::<Site>("chart-last", &[case!(async the_last_release_on_local_storage)]),
+        Suite::new::<Site>(
+            "chart-pod-network",
+            &[case!(async the_first_release_in_the_pod_network)],
+        ),
+        Suite::new::<Site>(
+            "chart-second",
+            &[case!(async the_second_release_on_local_storage_with_helm_4)],
+        ),
+        Suite::new::<Site>(
+            "chart-third",
+            &[case!(async the_third_release_on_local_storage)],
+        ),
+        Suite::new::<Site>(
+            "chart-last",
+            &[case!(async the_last_release_on_local_storage)],
+        ),
     ])
 }
 
@@ -41,24 +54,39 @@ async fn the_first_release_in_the_pod_network(site: &Site) {
 
 async fn the_second_release_on_local_storage_with_helm_4(site: &mut Site) {
     site.helm = HELMS[1];
-    site.install(Release::SECOND, &format!("--set storage.local.enabled=true {NETWORK}"));
+    site.install(
+        Release::SECOND,
+        &format!("--set storage.local.enabled=true {NETWORK}"),
+    );
     site.upgrade_and_roll_back(Release::SECOND).await;
 
     // These kubelets keep that release's volumes in memory.
-    let count_warnings = || site.shell("holdfast status --kubernetes").matches("data is on tmpfs").count();
+    let count_warnings = || {
+        site.shell("holdfast status --kubernetes")
+            .matches("data is on tmpfs")
+            .count()
+    };
     assert_eq!(count_warnings(), 3);
     site.shell(documented("Move local storage out of the kubelet"));
     assert_eq!(count_warnings(), 2);
-    site.cluster.on(3, "test -f /var/lib/holdfast/identity").expect(0);
+    site.cluster
+        .on(3, "test -f /var/lib/holdfast/identity")
+        .expect(0);
 }
 
 async fn the_third_release_on_local_storage(site: &Site) {
-    site.install(Release::THIRD, &format!("--set storage.local.enabled=true {NETWORK}"));
+    site.install(
+        Release::THIRD,
+        &format!("--set storage.local.enabled=true {NETWORK}"),
+    );
     site.upgrade_and_roll_back(Release::THIRD).await;
 }
 
 async fn the_last_release_on_local_storage(site: &Site) {
-    site.install(Release::LAST, &format!("--set storage.local.enabled=true {NETWORK}"));
+    site.install(
+        Release::LAST,
+        &format!("--set storage.local.enabled=true {NETWORK}"),
+    );
     site.upgrade_and_roll_back(Release::LAST).await;
 
     let mut terminal = Terminal::new(&site.cluster, ROOT.as_ref());
@@ -70,7 +98,10 @@ async fn the_last_release_on_local_storage(site: &Site) {
 fn documented(heading: &str) -> &'static str {
     let page = include_str!("../../../docs/operations/upgrade.md");
     let section = page.split_once(&format!("# {heading}\n")).expect(heading).1;
-    section.split_once("```bash\n").and_then(|(_, rest)| rest.split("```").next()).expect("a block")
+    section
+        .split_once("```bash\n")
+        .and_then(|(_, rest)| rest.split("```").next())
+        .expect("a block")
 }
 
 /// A cluster, and its operator's version of Helm.
@@ -81,23 +112,35 @@ struct Site {
 
 impl Fixture for Site {
     fn start(directory: PathBuf) -> Site {
-        Site { cluster: Cluster::without_nodes(directory).with_ordinary_nodes(), helm: HELMS[0] }
+        Site {
+            cluster: Cluster::without_nodes(directory).with_ordinary_nodes(),
+            helm: HELMS[0],
+        }
     }
 }
 
 impl Site {
     #[track_caller]
     fn shell(&self, script: &str) -> String {
-        let script = format!("helm() {{ '{}' \"$@\"; }}\n{script}", tool(self.helm).display());
+        let script = format!(
+            "helm() {{ '{}' \"$@\"; }}\n{script}",
+            tool(self.helm).display()
+        );
         self.cluster.shell(Path::new(ROOT), &script).expect(0).out
     }
 
     /// Installs a release as its own manual says, and applies the example manifests.
     fn install(&self, release: Release, values: &str) {
-        let [image, deploy] = ["holdfast.tar", "deploy"].map(|name| release.binary().with_file_name(name));
+        let [image, deploy] =
+            ["holdfast.tar", "deploy"].map(|name| release.binary().with_file_name(name));
         std::fs::copy(image, self.cluster.directory.join("images/released.tar")).expect("copies");
         for node in NODES {
-            self.cluster.on(node, "ctr --namespace k8s.io image import /run/cluster/images/released.tar").expect(0);
+            self.cluster
+                .on(
+                    node,
+                    "ctr --namespace k8s.io image import /run/cluster/images/released.tar",
+                )
+                .expect(0);
         }
         let deploy = deploy.display();
         if release.version == Release::FIRST.version {
@@ -122,7 +165,10 @@ impl Site {
             let traffic = Traffic::start(&self.cluster, &pods, [10, 88, 200, 10].into());
             self.shell(documented(heading));
             self.expect_versions(version, cluster_version).await;
-            println!("{heading}: {} datagrams, none lost", traffic.expect_no_loss());
+            println!(
+                "{heading}: {} datagrams, none lost",
+                traffic.expect_no_loss()
+            );
         }
         self.shell("kubectl scale statefulset/db --replicas=4");
         self.cluster.running("db-3").await;
@@ -132,9 +178,14 @@ impl Site {
     /// Checks the Pods, the CRDs and the cluster version. A rollback keeps the CRDs that kubectl has installed.
     async fn expect_versions(&self, version: &str, cluster_version: u32) {
         let pods = "kubectl -n holdfast get pods -l 'app.kubernetes.io/name in (holdfast, holdfast-agent)'";
-        let images = self.shell(&format!("{pods} -o jsonpath='{{.items[*].spec.containers[0].image}}'"));
+        let images = self.shell(&format!(
+            "{pods} -o jsonpath='{{.items[*].spec.containers[0].image}}'"
+        ));
         // Earlier charts have the short name.
-        assert_eq!(images.replace("docker.io/library/", ""), vec![format!("holdfast:{version}"); 6].join(" "));
+        assert_eq!(
+            images.replace("docker.io/library/", ""),
+            vec![format!("holdfast:{version}"); 6].join(" ")
+        );
         // Helm 3 does not wait for the last agent.
         self.shell("kubectl -n holdfast rollout status daemonset/holdfast-agent --timeout 2m");
         if version == VERSION {
@@ -144,7 +195,8 @@ impl Site {
         eventually("the status shows the versions", async || {
             let text = self.shell("holdfast status --kubernetes -o json");
             let status: Value = serde_json::from_str(&text).expect("JSON");
-            let is_right = |it: &&Value| it["version"] == version && it["rules"]["inForce"] == cluster_version;
+            let is_right =
+                |it: &&Value| it["version"] == version && it["rules"]["inForce"] == cluster_version;
             let count = status["items"].as_array()?.iter().filter(is_right).count();
             (count == 3 && text.contains("--rollback-window") == is_window_open).then_some(())
         })

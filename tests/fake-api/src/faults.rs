@@ -58,19 +58,39 @@ struct State {
 
 impl State {
     /// The injected response to a request, if there is one.
-    fn inject(&mut self, method: &Method, path: &str, is_list: bool) -> Option<axum::response::Response> {
+    fn inject(
+        &mut self,
+        method: &Method,
+        path: &str,
+        is_list: bool,
+    ) -> Option<axum::response::Response> {
         let status = |code| StatusCode::from_u16(code).expect("is a code");
-        if let Some((_, body)) = self.proxied.as_ref().filter(|(part, _)| path.contains(part.as_str())) {
+        if let Some((_, body)) = self
+            .proxied
+            .as_ref()
+            .filter(|(part, _)| path.contains(part.as_str()))
+        {
             return Some(respond(StatusCode::NOT_FOUND, body.clone()));
         }
         if method == Method::GET {
-            let code = is_list.then(|| self.lists.pop_front())?.filter(|code| *code != 200)?;
+            let code = is_list
+                .then(|| self.lists.pop_front())?
+                .filter(|code| *code != 200)?;
             return Some(refuse(status(code), &Value::Null));
         }
-        if let Some(at) = self.answers.iter().position(|(of, ..)| path.starts_with(of.as_str())) {
-            return self.answers.remove(at).map(|(_, code, details)| refuse(status(code), &details));
+        if let Some(at) = self
+            .answers
+            .iter()
+            .position(|(of, ..)| path.starts_with(of.as_str()))
+        {
+            return self
+                .answers
+                .remove(at)
+                .map(|(_, code, details)| refuse(status(code), &details));
         }
-        self.refused_specs.get(path).map(|code| refuse(status(*code), &Value::Null))
+        self.refused_specs
+            .get(path)
+            .map(|code| refuse(status(*code), &Value::Null))
     }
 }
 
@@ -98,10 +118,21 @@ impl Api {
         let service = tower::service_fn(move |request: Request<Body>| {
             let api = api.clone();
             async move {
-                if request.uri().query().is_some_and(|query| query.contains("watch=true")) {
-                    return Ok(api.0.store.answer(request.method(), request.uri(), Value::Null, |_| {}));
+                if request
+                    .uri()
+                    .query()
+                    .is_some_and(|query| query.contains("watch=true"))
+                {
+                    return Ok(api.0.store.answer(
+                        request.method(),
+                        request.uri(),
+                        Value::Null,
+                        |_| {},
+                    ));
                 }
-                api.answer(request).await.map(|response| response.map(axum::body::Body::new))
+                api.answer(request)
+                    .await
+                    .map(|response| response.map(axum::body::Body::new))
             }
         });
         Client::new(service, "default")
@@ -114,9 +145,15 @@ impl Api {
 
     /// Locks the collection of an object, and passes the object's key.
     fn with<T>(&self, path: &str, work: impl FnOnce(&mut Collection, String) -> T) -> T {
-        let path = if path.starts_with('/') { path.to_owned() } else { format!("{ROOT}{path}") };
+        let path = if path.starts_with('/') {
+            path.to_owned()
+        } else {
+            format!("{ROOT}{path}")
+        };
         let target = Target::parse(&path).expect("the path of an object");
-        self.0.store.with(target.plural, |collection| work(collection, target.key()))
+        self.0
+            .store
+            .with(target.plural, |collection| work(collection, target.key()))
     }
 
     /// Writes an object as another client would, and returns the result.
@@ -130,12 +167,16 @@ impl Api {
 
     /// Simulates an etcd restore: resets an object, including its `resourceVersion`.
     pub fn restore(&self, path: &str, object: Value) {
-        self.with(path, |collection, key| collection.objects.insert(key, object));
+        self.with(path, |collection, key| {
+            collection.objects.insert(key, object)
+        });
     }
 
     /// The object at a path, or null.
     pub fn get(&self, path: &str) -> Value {
-        self.with(path, |collection, key| collection.objects.get(&key).cloned().unwrap_or_default())
+        self.with(path, |collection, key| {
+            collection.objects.get(&key).cloned().unwrap_or_default()
+        })
     }
 
     /// Deletes an object without a request.
@@ -147,7 +188,8 @@ impl Api {
     pub fn delete(&self, path: &str) {
         self.with(path, |collection, key| {
             if let Some(mut object) = collection.objects.remove(&key) {
-                object["metadata"]["resourceVersion"] = (collection.version() + 1).to_string().into();
+                object["metadata"]["resourceVersion"] =
+                    (collection.version() + 1).to_string().into();
                 collection.send_event("DELETED", &object.to_string());
             }
         });
@@ -155,12 +197,20 @@ impl Api {
 
     /// Makes the next write of an object fail.
     pub fn fail_next(&self, path: &str, code: u16, details: Value) {
-        self.0.state.lock().answers.push_back((path.to_owned(), code, details));
+        self.0
+            .state
+            .lock()
+            .answers
+            .push_back((path.to_owned(), code, details));
     }
 
     /// Refuses all writes of an object's spec with this code, as a webhook or a policy does. Its status can be written.
     pub fn refuse_spec(&self, path: &str, code: u16) {
-        self.0.state.lock().refused_specs.insert(path.to_owned(), code);
+        self.0
+            .state
+            .lock()
+            .refused_specs
+            .insert(path.to_owned(), code);
     }
 
     /// Ends [`Api::refuse_spec`].
@@ -196,7 +246,10 @@ impl Api {
     async fn answer(&self, request: Request<Body>) -> Result<Response<Body>, kube::Error> {
         let (Parts { method, uri, .. }, body) = request.into_parts();
         let body: Value = serde_json::from_slice(&body.collect_bytes().await?).unwrap_or_default();
-        let (path, query) = (uri.path().strip_prefix(ROOT).unwrap_or(uri.path()), uri.query().unwrap_or_default());
+        let (path, query) = (
+            uri.path().strip_prefix(ROOT).unwrap_or(uri.path()),
+            uri.query().unwrap_or_default(),
+        );
         let target = Target::parse(uri.path());
         let is_watch = query.contains("watch=true");
         let is_list = target.as_ref().is_some_and(|it| it.name.is_none()) && !is_watch;
@@ -205,29 +258,59 @@ impl Api {
             return std::future::pending().await;
         }
         let admit = |object: &mut Value| {
-            if let (Some(Value::Object(status)), Some(field)) = (object.get_mut("status"), self.0.state.lock().pruned) {
+            if let (Some(Value::Object(status)), Some(field)) =
+                (object.get_mut("status"), self.0.state.lock().pruned)
+            {
                 status.remove(field);
             }
             let manager = query.split_once("fieldManager=").map_or("", |(_, it)| it);
-            sign(object, manager, if target.is_some_and(|it| it.is_status) { "status" } else { "spec" });
+            sign(
+                object,
+                manager,
+                if target.is_some_and(|it| it.is_status) {
+                    "status"
+                } else {
+                    "spec"
+                },
+            );
         };
-        let (head, answer) =
-            injected.unwrap_or_else(|| self.0.store.answer(&method, &uri, body.clone(), admit)).into_parts();
-        self.0
-            .made
-            .send_modify(|made| made.push(Made { method, path: path.to_owned(), body, code: head.status.as_u16() }));
-        Ok(Response::from_parts(head, to_bytes(answer, usize::MAX).await.expect("it is in memory").into()))
+        let (head, answer) = injected
+            .unwrap_or_else(|| self.0.store.answer(&method, &uri, body.clone(), admit))
+            .into_parts();
+        self.0.made.send_modify(|made| {
+            made.push(Made {
+                method,
+                path: path.to_owned(),
+                body,
+                code: head.status.as_u16(),
+            })
+        });
+        Ok(Response::from_parts(
+            head,
+            to_bytes(answer, usize::MAX)
+                .await
+                .expect("it is in memory")
+                .into(),
+        ))
     }
 }
 
 /// Records `manager` as the owner of all fields of `part` in `managedFields`.
 pub fn sign(object: &mut Value, manager: &str, part: &str) {
     let subresource = if part == "status" { "status" } else { "" };
-    let fields: Vec<String> = object[part].as_object().into_iter().flatten().map(|(name, _)| name.clone()).collect();
+    let fields: Vec<String> = object[part]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, _)| name.clone())
+        .collect();
     let mut owned = serde_json::Map::new();
     for field in fields {
-        let inner =
-            if field == "holdfast" { json!({"f:cluster": {}, "f:index": {}, "f:revision": {}}) } else { json!({}) };
+        let inner = if field == "holdfast" {
+            json!({"f:cluster": {}, "f:index": {}, "f:revision": {}})
+        } else {
+            json!({})
+        };
         owned.insert(format!("f:{field}"), inner);
     }
     let entry = json!({
@@ -248,5 +331,6 @@ pub fn sign(object: &mut Value, manager: &str, part: &str) {
 
 /// Whether an Event with this reason was created.
 pub fn has_event(made: &[Made], reason: &str) -> bool {
-    made.iter().any(|made| made.path.contains("events.k8s.io") && made.body["reason"] == reason)
+    made.iter()
+        .any(|made| made.path.contains("events.k8s.io") && made.body["reason"] == reason)
 }

@@ -24,22 +24,42 @@ impl Store {
             "users": [{"name": "fake", "user": {}}],
             "contexts": [{"name": "fake", "context": {"cluster": "fake", "user": "fake"}}],
         });
-        let (path, routes) = (directory.join("kubeconfig"), Router::new().fallback(answer).with_state(self.clone()));
+        let (path, routes) = (
+            directory.join("kubeconfig"),
+            Router::new().fallback(answer).with_state(self.clone()),
+        );
         std::fs::write(&path, config.to_string())?;
         tokio::spawn(async move { axum::serve(listener, routes).await });
         Ok(path)
     }
 }
 
-async fn answer(State(store): State<Arc<Store>>, method: Method, uri: Uri, body: Bytes) -> Response {
+async fn answer(
+    State(store): State<Arc<Store>>,
+    method: Method,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
     match Target::parse(uri.path()) {
-        Some(Target { plural: "customresourcedefinitions", name: Some(name), .. }) => {
+        Some(Target {
+            plural: "customresourcedefinitions",
+            name: Some(name),
+            ..
+        }) => {
             let metadata = json!({"name": name, "labels": {"holdfast.dev/crds": "standalone"}});
             let crd = json!({"apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadata", "metadata": metadata});
             respond(StatusCode::OK, crd.to_string())
         }
         // Before a replica has the keys, it asks for a review. The agent then tries again.
-        Some(Target { plural: "tokenreviews", .. }) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
-        _ => store.answer(&method, &uri, serde_json::from_slice(&body).unwrap_or_default(), |_| {}),
+        Some(Target {
+            plural: "tokenreviews",
+            ..
+        }) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
+        _ => store.answer(
+            &method,
+            &uri,
+            serde_json::from_slice(&body).unwrap_or_default(),
+            |_| {},
+        ),
     }
 }

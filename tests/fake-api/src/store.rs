@@ -69,9 +69,18 @@ impl Target<'_> {
             ["apis", group, _, ref rest @ ..] => (group, rest),
             _ => return None,
         };
-        let (namespace, rest) =
-            if rest.len() > 2 && rest[0] == "namespaces" { (rest[1], &rest[2..]) } else { ("", rest) };
-        Some(Target { group, namespace, plural: rest.first()?, name: rest.get(1).copied(), is_status: rest.len() > 2 })
+        let (namespace, rest) = if rest.len() > 2 && rest[0] == "namespaces" {
+            (rest[1], &rest[2..])
+        } else {
+            ("", rest)
+        };
+        Some(Target {
+            group,
+            namespace,
+            plural: rest.first()?,
+            name: rest.get(1).copied(),
+            is_status: rest.len() > 2,
+        })
     }
 
     pub(crate) fn key(&self) -> String {
@@ -82,7 +91,10 @@ impl Target<'_> {
 impl Store {
     /// A store with only generated Pods.
     pub fn with_pods(pod_count: u32, generate_pod: PodGenerator) -> Arc<Store> {
-        Arc::new(Store { generated_pods: Some((pod_count, generate_pod)), ..Store::default() })
+        Arc::new(Store {
+            generated_pods: Some((pod_count, generate_pod)),
+            ..Store::default()
+        })
     }
 
     /// Sets the response for a path that is no collection or object.
@@ -92,7 +104,10 @@ impl Store {
 
     /// Creates or replaces an object.
     pub fn put(&self, plural: &str, object: Value) {
-        let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default().to_owned();
+        let namespace = object["metadata"]["namespace"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned();
         self.with(plural, |it| it.put(&namespace, object));
     }
 
@@ -103,13 +118,27 @@ impl Store {
 
     /// Locks a collection, which is created if it is missing.
     pub fn with<T>(&self, plural: &str, work: impl FnOnce(&mut Collection) -> T) -> T {
-        let empty =
-            || Collection { objects: BTreeMap::new(), events: watch::Sender::default(), written: Instant::now() };
-        work(self.collections.lock().entry(plural.to_owned()).or_insert_with(empty))
+        let empty = || Collection {
+            objects: BTreeMap::new(),
+            events: watch::Sender::default(),
+            written: Instant::now(),
+        };
+        work(
+            self.collections
+                .lock()
+                .entry(plural.to_owned())
+                .or_insert_with(empty),
+        )
     }
 
     /// Answers a request. `admit` may change an object that is about to be updated.
-    pub(crate) fn answer(&self, method: &Method, uri: &Uri, body: Value, admit: impl FnOnce(&mut Value)) -> Response {
+    pub(crate) fn answer(
+        &self,
+        method: &Method,
+        uri: &Uri,
+        body: Value,
+        admit: impl FnOnce(&mut Value),
+    ) -> Response {
         let found = |object: &Value| respond(StatusCode::OK, object.to_string());
         let Some(target) = Target::parse(uri.path()) else {
             return self
@@ -119,7 +148,8 @@ impl Store {
                 .map_or_else(|| refuse(StatusCode::NOT_FOUND, &Value::Null), found);
         };
         if target.name.is_none() && method == Method::GET {
-            let Query(parameters): Query<Parameters> = Query::try_from_uri(uri).expect("a valid query");
+            let Query(parameters): Query<Parameters> =
+                Query::try_from_uri(uri).expect("a valid query");
             return if parameters.watch {
                 self.watch(target.plural, &parameters)
             } else {
@@ -127,41 +157,85 @@ impl Store {
             };
         }
         match self.with(target.plural, |it| it.serve(method, &target, body, admit)) {
-            Ok(object) if method == Method::POST => respond(StatusCode::CREATED, object.to_string()),
+            Ok(object) if method == Method::POST => {
+                respond(StatusCode::CREATED, object.to_string())
+            }
             Ok(object) => found(&object),
-            Err(code) => refuse(code, &json!({"name": target.name, "group": target.group, "kind": target.plural})),
+            Err(code) => refuse(
+                code,
+                &json!({"name": target.name, "group": target.group, "kind": target.plural}),
+            ),
         }
     }
 
     /// One page. Its token has the offset of the next, and the version of the first, from which the watch begins.
-    fn list(&self, &Target { plural, namespace, .. }: &Target, parameters: &Parameters) -> Response {
-        let token = parameters.from.as_ref().and_then(|token| token.split_once('-'));
-        let token = token.and_then(|(from, version)| from.parse::<usize>().ok().zip(version.parse::<usize>().ok()));
+    fn list(
+        &self,
+        &Target {
+            plural, namespace, ..
+        }: &Target,
+        parameters: &Parameters,
+    ) -> Response {
+        let token = parameters
+            .from
+            .as_ref()
+            .and_then(|token| token.split_once('-'));
+        let token = token.and_then(|(from, version)| {
+            from.parse::<usize>()
+                .ok()
+                .zip(version.parse::<usize>().ok())
+        });
         let (from, version) = token.unwrap_or_else(|| (0, self.with(plural, |it| it.version())));
         let limit = parameters.limit.unwrap_or(usize::MAX);
         let items: Vec<String> = match &self.generated_pods {
-            Some((count, generate)) if plural == "pods" => {
-                (0..*count).skip(from).take(limit).map(|it| generate(it, version)).collect()
-            }
+            Some((count, generate)) if plural == "pods" => (0..*count)
+                .skip(from)
+                .take(limit)
+                .map(|it| generate(it, version))
+                .collect(),
             _ => self.with(plural, |it| {
-                let prefix = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
-                let all = it.objects.iter().filter(|(key, _)| key.starts_with(&prefix));
-                all.skip(from).take(limit).map(|(_, object)| object.to_string()).collect()
+                let prefix = if namespace.is_empty() {
+                    String::new()
+                } else {
+                    format!("{namespace}/")
+                };
+                let all = it
+                    .objects
+                    .iter()
+                    .filter(|(key, _)| key.starts_with(&prefix));
+                all.skip(from)
+                    .take(limit)
+                    .map(|(_, object)| object.to_string())
+                    .collect()
             }),
         };
-        let next = if items.len() == limit { format!("{}-{version}", from + limit) } else { String::new() };
+        let next = if items.len() == limit {
+            format!("{}-{version}", from + limit)
+        } else {
+            String::new()
+        };
         let metadata = json!({"resourceVersion": version.to_string(), "continue": next});
         respond(
             StatusCode::OK,
-            format!(r#"{{"apiVersion":"v1","kind":"List","metadata":{metadata},"items":[{}]}}"#, items.join(",")),
+            format!(
+                r#"{{"apiVersion":"v1","kind":"List","metadata":{metadata},"items":[{}]}}"#,
+                items.join(",")
+            ),
         )
     }
 
     fn watch(&self, plural: &str, parameters: &Parameters) -> Response {
         let (events, newest) = self.with(plural, |it| (it.events.subscribe(), it.version()));
-        let sent = parameters.resource_version.unwrap_or(newest).saturating_sub(1);
+        let sent = parameters
+            .resource_version
+            .unwrap_or(newest)
+            .saturating_sub(1);
         let lines = stream::unfold((events, sent), |(mut events, sent)| async move {
-            let line = events.wait_for(|all| all.len() > sent).await.ok().map(|all| all[sent].clone())?;
+            let line = events
+                .wait_for(|all| all.len() > sent)
+                .await
+                .ok()
+                .map(|all| all[sent].clone())?;
             Some((Ok::<_, Infallible>(line), (events, sent + 1)))
         });
         let timeout = Duration::from_secs(parameters.timeout_seconds.unwrap_or(1_800));
@@ -183,15 +257,24 @@ impl Collection {
 
     /// Stores an object with the metadata that the API server maintains, and returns it.
     fn put(&mut self, namespace: &str, mut object: Value) -> Value {
-        let key = format!("{namespace}/{}", object["metadata"]["name"].as_str().unwrap_or_default());
+        let key = format!(
+            "{namespace}/{}",
+            object["metadata"]["name"].as_str().unwrap_or_default()
+        );
         let before = self.objects.get(&key).unwrap_or(&Value::Null);
-        let generation =
-            before["metadata"]["generation"].as_u64().unwrap_or(0) + u64::from(before["spec"] != object["spec"]);
+        let generation = before["metadata"]["generation"].as_u64().unwrap_or(0)
+            + u64::from(before["spec"] != object["spec"]);
         let uid = format!("0b7ec700-0000-4000-8000-{:012}", self.version() + 1);
         let metadata = &mut object["metadata"];
-        for (field, first) in [("uid", uid), ("creationTimestamp", jiff::Timestamp::now().to_string())] {
+        for (field, first) in [
+            ("uid", uid),
+            ("creationTimestamp", jiff::Timestamp::now().to_string()),
+        ] {
             if metadata[field].is_null() {
-                metadata[field] = before["metadata"].get(field).cloned().unwrap_or_else(|| first.into());
+                metadata[field] = before["metadata"]
+                    .get(field)
+                    .cloned()
+                    .unwrap_or_else(|| first.into());
             }
         }
         metadata["generation"] = generation.max(1).into();
@@ -201,10 +284,27 @@ impl Collection {
     /// Stores an object with no other change than a new resourceVersion, and returns it.
     pub(crate) fn put_new_version(&mut self, key: String, mut object: Value) -> Value {
         object["metadata"]["resourceVersion"] = (self.version() + 1).to_string().into();
-        self.send_event(if self.objects.contains_key(&key) { "MODIFIED" } else { "ADDED" }, &object.to_string());
-        let essence =
-            |it: &Value| [&it["spec"], &it["status"]["conditions"], &it["status"]["egressNode"]].map(Value::clone);
-        if self.objects.insert(key, object.clone()).is_none_or(|before| essence(&before) != essence(&object)) {
+        self.send_event(
+            if self.objects.contains_key(&key) {
+                "MODIFIED"
+            } else {
+                "ADDED"
+            },
+            &object.to_string(),
+        );
+        let essence = |it: &Value| {
+            [
+                &it["spec"],
+                &it["status"]["conditions"],
+                &it["status"]["egressNode"],
+            ]
+            .map(Value::clone)
+        };
+        if self
+            .objects
+            .insert(key, object.clone())
+            .is_none_or(|before| essence(&before) != essence(&object))
+        {
             self.written = Instant::now();
         }
         object
@@ -220,12 +320,18 @@ impl Collection {
     ) -> Result<Value, StatusCode> {
         let name = target.name.or(body["metadata"]["name"].as_str());
         let key = Target { name, ..*target }.key();
-        let required =
-            if method == Method::DELETE { &body["preconditions"] } else { &body["metadata"] }.get("resourceVersion");
+        let required = if method == Method::DELETE {
+            &body["preconditions"]
+        } else {
+            &body["metadata"]
+        }
+        .get("resourceVersion");
         let Some(mut object) = self.objects.get(&key).cloned() else {
             return match method.as_str() {
                 "POST" => Ok(self.put(target.namespace, body)),
-                "PUT" if target.plural == "leases" && required.is_some() => Err(StatusCode::CONFLICT),
+                "PUT" if target.plural == "leases" && required.is_some() => {
+                    Err(StatusCode::CONFLICT)
+                }
                 "PUT" if target.plural == "leases" => Ok(self.put(target.namespace, body)),
                 _ => Err(StatusCode::NOT_FOUND),
             };

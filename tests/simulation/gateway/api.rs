@@ -11,7 +11,8 @@ use holdfast_k8s_selection::PodAddress;
 use holdfast_k8s_status::{Realisation, Realised};
 use holdfast_statemachine::adopt::AdoptItem;
 use holdfast_statemachine::command::{
-    DeleteEgress, DeleteNode, EgressItem, Kubelet, PutEgress, PutNode, PutPool, RangeSpec, Selector, Tenants, Undrain,
+    DeleteEgress, DeleteNode, EgressItem, Kubelet, PutEgress, PutNode, PutPool, RangeSpec,
+    Selector, Tenants, Undrain,
 };
 use holdfast_statemachine::{Action, Adopt, Ledger, Name, PoolId, PoolKind};
 use serde_json::{Value, json};
@@ -49,7 +50,13 @@ pub struct Api {
 impl Api {
     pub fn new(nodes: usize) -> Api {
         let nodes = (0..nodes).map(|_| NodeObject::default()).collect();
-        Api { nodes, generations: Default::default(), status: BTreeMap::new(), has_changed: true, cilium_gateway: None }
+        Api {
+            nodes,
+            generations: Default::default(),
+            status: BTreeMap::new(),
+            has_changed: true,
+            cilium_gateway: None,
+        }
     }
 
     pub fn edit_node(&mut self, number: usize) -> &mut NodeObject {
@@ -71,11 +78,15 @@ impl Api {
     pub fn update_policy(&mut self, ledger: &Ledger) -> Option<Name> {
         let annotations = json!({"holdfast.dev/external-ip-pool": "lan", "holdfast.dev/egress-ip": egress_ip(IPS - 1)});
         let spec = json!({"egressGateway": self.cilium_gateway.as_ref()?});
-        let policy = json!({"metadata": {"name": "policy", "annotations": annotations}, "spec": spec});
+        let policy =
+            json!({"metadata": {"name": "policy", "annotations": annotations}, "spec": spec});
         let (_, live) = CiliumPolicies::reduce_for_cache(policy).expect("it is a policy");
         let realised = |egress: &Name| {
             let own = self.status.iter().filter(|((of, _), _)| of == egress);
-            Some(own.map(|((_, address), it)| (*address, it.clone())).collect())
+            Some(
+                own.map(|((_, address), it)| (*address, it.clone()))
+                    .collect(),
+            )
         };
         self.cilium_gateway = Some(compute_gateway_update(ledger, &live, realised).0?);
         self.shown_host(IPS - 1)
@@ -83,11 +94,24 @@ impl Api {
 
     /// The Node that the status or the policy shows as an IP's host.
     pub fn shown_host(&self, ip: u8) -> Option<Name> {
-        if let Some(gateway) = self.cilium_gateway.as_ref().filter(|_| self.is_of_policy(ip)) {
-            return gateway["nodeSelector"]["matchLabels"][HOSTNAME].as_str().map(Name::from);
+        if let Some(gateway) = self
+            .cilium_gateway
+            .as_ref()
+            .filter(|_| self.is_of_policy(ip))
+        {
+            return gateway["nodeSelector"]["matchLabels"][HOSTNAME]
+                .as_str()
+                .map(Name::from);
         }
-        let state = &self.status.get(&(self.egress_name(ip), egress_ip(ip)))?.state;
-        if let Realised::On(node) = state { Some(node.clone()) } else { None }
+        let state = &self
+            .status
+            .get(&(self.egress_name(ip), egress_ip(ip)))?
+            .state;
+        if let Realised::On(node) = state {
+            Some(node.clone())
+        } else {
+            None
+        }
     }
 
     fn list_nodes(&self) -> impl Iterator<Item = (u8, Name, &NodeObject)> {
@@ -96,18 +120,34 @@ impl Api {
     }
 
     pub fn list_pods(&self) -> BTreeMap<IpAddr, PodAddress> {
-        let pods = self.list_nodes().flat_map(|(number, node, _)| (0..IPS).map(move |ip| (number, node.clone(), ip)));
+        let pods = self
+            .list_nodes()
+            .flat_map(|(number, node, _)| (0..IPS).map(move |ip| (number, node.clone(), ip)));
         let pod = |(number, node, ip)| {
             let address = IpAddr::from([10, number, ip, self.generations[usize::from(ip)]]);
             let (uid, egress) = (address.to_string().into(), Some(self.egress_name(ip)));
-            (address, PodAddress { node, uid, egress, ..PodAddress::default() })
+            (
+                address,
+                PodAddress {
+                    node,
+                    uid,
+                    egress,
+                    ..PodAddress::default()
+                },
+            )
         };
-        pods.filter(|(.., ip)| !self.is_of_policy(*ip)).map(pod).collect()
+        pods.filter(|(.., ip)| !self.is_of_policy(*ip))
+            .map(pod)
+            .collect()
     }
 
     /// The update for a coordinator that knows these Pods.
     pub fn build_update(&self, known: Option<&BTreeMap<IpAddr, PodAddress>>) -> Update {
-        let mut pods: BTreeMap<_, _> = known.into_iter().flat_map(BTreeMap::keys).map(|it| (*it, None)).collect();
+        let mut pods: BTreeMap<_, _> = known
+            .into_iter()
+            .flat_map(BTreeMap::keys)
+            .map(|it| (*it, None))
+            .collect();
         for (address, pod) in self.list_pods() {
             if pods.remove(&address).is_none() {
                 pods.insert(address, Some(pod));
@@ -125,26 +165,64 @@ impl Api {
                 },
             )
         });
-        let cluster = Some(Cluster { nodes: nodes.collect(), ..Cluster::default() });
-        Update { whole: known.is_none(), pods: pods.into_iter().collect(), cluster, awaited: Vec::new() }
+        let cluster = Some(Cluster {
+            nodes: nodes.collect(),
+            ..Cluster::default()
+        });
+        Update {
+            whole: known.is_none(),
+            pods: pods.into_iter().collect(),
+            cluster,
+            awaited: Vec::new(),
+        }
     }
 
     /// The commands that make a ledger match the objects. An import also takes the placements from the status.
     pub fn build_commands(&self, ledger: &Ledger) -> Vec<Action> {
         let tables = ledger.tables();
         let mut actions = vec![Action::PutPool(pool())];
-        for (name, row) in tables.nodes().iter().filter(|(name, _)| self.list_nodes().all(|it| it.1 != **name)) {
-            actions.push(Action::DeleteNode(DeleteNode { name: name.clone(), uid: row.uid.clone() }));
+        for (name, row) in tables
+            .nodes()
+            .iter()
+            .filter(|(name, _)| self.list_nodes().all(|it| it.1 != **name))
+        {
+            actions.push(Action::DeleteNode(DeleteNode {
+                name: name.clone(),
+                uid: row.uid.clone(),
+            }));
         }
         for (_, name, it) in self.list_nodes() {
-            let labels = it.is_no_witness.then(|| (NO_WITNESS_LABEL.into(), "true".into()));
-            let labels = labels.into_iter().chain([(HOSTNAME.into(), name.clone())]).collect();
-            let kubelet = if it.is_out_of_service { Kubelet::OutOfService } else { Kubelet::Ready };
+            let labels = it
+                .is_no_witness
+                .then(|| (NO_WITNESS_LABEL.into(), "true".into()));
+            let labels = labels
+                .into_iter()
+                .chain([(HOSTNAME.into(), name.clone())])
+                .collect();
+            let kubelet = if it.is_out_of_service {
+                Kubelet::OutOfService
+            } else {
+                Kubelet::Ready
+            };
             let (uid, ready) = (it.uid.to_string().into(), !it.is_out_of_service);
-            actions.push(Action::PutNode(PutNode { name, uid, labels, ready, capacity: None, kubelet }));
+            actions.push(Action::PutNode(PutNode {
+                name,
+                uid,
+                labels,
+                ready,
+                capacity: None,
+                kubelet,
+            }));
         }
-        for name in tables.egresses().keys().filter(|name| (0..IPS).all(|ip| self.egress_name(ip) != **name)) {
-            actions.push(Action::DeleteEgress(DeleteEgress { name: name.clone(), uid: name.clone() }));
+        for name in tables
+            .egresses()
+            .keys()
+            .filter(|name| (0..IPS).all(|ip| self.egress_name(ip) != **name))
+        {
+            actions.push(Action::DeleteEgress(DeleteEgress {
+                name: name.clone(),
+                uid: name.clone(),
+            }));
         }
         if tables.adoption().is_some_and(|it| it.complete) {
             actions.extend((0..IPS).map(|ip| Action::PutEgress(self.put_egress(ip))));
@@ -154,22 +232,39 @@ impl Api {
             let (put, host) = (self.put_egress(ip), self.shown_host(ip));
             actions.extend(host.clone().map(|node| Action::Undrain(Undrain { node })));
             let placed = host.map(|node| (egress_ip(ip), node)).into_iter().collect();
-            actions.push(Action::Adopt(Adopt::Held(vec![AdoptItem::Egress { put, chosen: Vec::new(), placed }])));
+            actions.push(Action::Adopt(Adopt::Held(vec![AdoptItem::Egress {
+                put,
+                chosen: Vec::new(),
+                placed,
+            }])));
         }
         actions.push(Action::Adopt(Adopt::End));
         actions
     }
 
     fn put_egress(&self, ip: u8) -> PutEgress {
-        let items = vec![EgressItem { pool: Some("lan".into()), address: Some(egress_ip(ip)) }];
+        let items = vec![EgressItem {
+            pool: Some("lan".into()),
+            address: Some(egress_ip(ip)),
+        }];
         let name = self.egress_name(ip);
-        PutEgress { uid: name.clone(), name, created: Some(0), plural: false, items, rest: Name::default() }
+        PutEgress {
+            uid: name.clone(),
+            name,
+            created: Some(0),
+            plural: false,
+            items,
+            rest: Name::default(),
+        }
     }
 }
 
 fn pool() -> PutPool {
     PutPool {
-        pool: PoolId { kind: PoolKind::ExternalIpPool, name: "lan".into() },
+        pool: PoolId {
+            kind: PoolKind::ExternalIpPool,
+            name: "lan".into(),
+        },
         uid: "lan".into(),
         ranges: vec![RangeSpec::Cidr("192.0.2.0/28".into())],
         subnet: None,

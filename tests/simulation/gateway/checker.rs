@@ -26,7 +26,9 @@ impl Checker {
             let (name, kernel) = (&machine.name, &machine.boot.kernel);
             let was_passing = self.passing.remove(&number);
             if was_passing && self.healthy.contains(&number) && kernel.lease_left().is_none() {
-                return Some(format!("the lease of the healthy holder {name} has expired"));
+                return Some(format!(
+                    "the lease of the healthy holder {name} has expired"
+                ));
             }
             for ip in machine.passing_ips() {
                 self.passing.insert(number);
@@ -47,14 +49,25 @@ impl Checker {
 
     /// Only the agents' routes tell a new leader which shared ports an IP has used. Call it when a leader is elected.
     pub fn forget_unrouted_ips(&mut self, machines: &[Machine]) {
-        let routes = || machines.iter().filter(|it| it.has_agent()).flat_map(|it| &it.boot.routes);
-        self.ports.retain(|ip, _| routes().any(|it| it.source == ip.to_string()));
+        let routes = || {
+            machines
+                .iter()
+                .filter(|it| it.has_agent())
+                .flat_map(|it| &it.boot.routes)
+        };
+        self.ports
+            .retain(|ip, _| routes().any(|it| it.source == ip.to_string()));
     }
 
     /// An Egress may use its IP until the next one does, and never again.
     fn find_wrong_source(&mut self, machine: &Machine, ip: IpAddr) -> Option<String> {
         let (source, newest) = (ip.to_string(), self.newest_users.entry(ip).or_default());
-        for route in machine.boot.routes.iter().filter(|it| it.source == source && *it.egress_node == *machine.name) {
+        for route in machine
+            .boot
+            .routes
+            .iter()
+            .filter(|it| it.source == source && *it.egress_node == *machine.name)
+        {
             if route.egress < *newest {
                 return Some(format!("{route:?}, after {newest}"));
             }

@@ -53,13 +53,25 @@ struct Deposed {
 
 impl Leader {
     /// Queues the requests that have arrived on the streams of its term, and renews leases.
-    fn run_renewer(&mut self, term: u64, is_leader: bool, machines: &[Machine], network: &mut Network) -> Option<()> {
+    fn run_renewer(
+        &mut self,
+        term: u64,
+        is_leader: bool,
+        machines: &[Machine],
+        network: &mut Network,
+    ) -> Option<()> {
         let now = network.now;
-        let is_heard: Vec<bool> = machines.iter().map(|it| it.reaches_leader(term, network)).collect();
+        let is_heard: Vec<bool> = machines
+            .iter()
+            .map(|it| it.reaches_leader(term, network))
+            .collect();
         loop {
-            let mut heard = network.streams.iter_mut().filter(|(_, it)| it.term == term && is_heard[it.machine]);
-            let (stream, machine, request) =
-                heard.find_map(|(id, it)| Some((*id, it.machine, pop_due(&mut it.requests, now)?)))?;
+            let mut heard = network
+                .streams
+                .iter_mut()
+                .filter(|(_, it)| it.term == term && is_heard[it.machine]);
+            let (stream, machine, request) = heard
+                .find_map(|(id, it)| Some((*id, it.machine, pop_due(&mut it.requests, now)?)))?;
             let node = machines[machine].name.clone();
 
             self.inputs.push_back(match request {
@@ -67,12 +79,18 @@ impl Leader {
                 Request::Close => Input::Closed { node, stream },
                 Request::Heartbeat(report) => {
                     let renewal = self.renewer.begin_renewal(stream, &report, now);
-                    if let Some(grant) =
-                        renewal.and_then(|it| self.renewer.finish_renewal(it, is_leader, self.last_turn, now))
-                    {
+                    if let Some(grant) = renewal.and_then(|it| {
+                        self.renewer
+                            .finish_renewal(it, is_leader, self.last_turn, now)
+                    }) {
                         network.send_response(stream, StreamOutput::Order(Box::new(grant)));
                     }
-                    Input::Heartbeat { node, stream, report, is_renewed: renewal.is_some() }
+                    Input::Heartbeat {
+                        node,
+                        stream,
+                        report,
+                        is_renewed: renewal.is_some(),
+                    }
                 }
             });
         }
@@ -87,17 +105,26 @@ impl Leader {
         network: &mut Network,
     ) -> Vec<Output> {
         let now = network.now;
-        let is_pod_running = |uid: &str| machines.iter().any(|it| *it.name == *uid && it.is_pod_running());
-        self.inputs.drain(..).for_each(|input| self.coordinator.handle_input(input, is_pod_running, now));
+        let is_pod_running = |uid: &str| {
+            machines
+                .iter()
+                .any(|it| *it.name == *uid && it.is_pod_running())
+        };
+        self.inputs
+            .drain(..)
+            .for_each(|input| self.coordinator.handle_input(input, is_pod_running, now));
         if let Some(ledger) = ledger.filter(|_| self.coordinator.needs_ledger()) {
             self.coordinator.read_ledger(ledger);
         }
 
         self.last_turn = now;
         let mut others = Vec::new();
-        for output in
-            self.coordinator.finish_turn(Turn { now, is_leader, wall_clock: network.wall_clock(), lag: Duration::ZERO })
-        {
+        for output in self.coordinator.finish_turn(Turn {
+            now,
+            is_leader,
+            wall_clock: network.wall_clock(),
+            lag: Duration::ZERO,
+        }) {
             if let Output::Stream(id, output) = output {
                 self.renewer.handle_output(id, &output);
                 network.send_response(id, output);
@@ -133,7 +160,8 @@ impl Controller {
             election: Duration::from_secs(1),
             vanish_share: 50,
         };
-        let (small_cluster, faults, failover_blocker, cluster_id, index, leader) = Default::default();
+        let (small_cluster, faults, failover_blocker, cluster_id, index, leader) =
+            Default::default();
         let mut controller = Controller {
             options,
             small_cluster,
@@ -156,9 +184,13 @@ impl Controller {
     }
 
     fn is_leading(&self) -> bool {
-        ![ControllerFault::NoLeader, ControllerFault::NoQuorum, ControllerFault::Paused]
-            .into_iter()
-            .any(|it| self.has_fault(it))
+        ![
+            ControllerFault::NoLeader,
+            ControllerFault::NoQuorum,
+            ControllerFault::Paused,
+        ]
+        .into_iter()
+        .any(|it| self.has_fault(it))
     }
 
     pub fn can_write(&self) -> bool {
@@ -172,8 +204,11 @@ impl Controller {
 
     /// Commits an entry. Returns whether the ledger has accepted all its commands.
     pub fn commit(&mut self, actions: Vec<Action>, network: &Network) -> bool {
-        let commands =
-            actions.into_iter().map(|action| Command { source: Source::Kubernetes, only_in_term: None, action });
+        let commands = actions.into_iter().map(|action| Command {
+            source: Source::Kubernetes,
+            only_in_term: None,
+            action,
+        });
         self.index += 1;
         let entry = Entry {
             index: self.index,
@@ -182,9 +217,18 @@ impl Controller {
             commands: commands.collect(),
         };
         let applied = self.ledger.apply(&entry);
-        applied.changes.iter().for_each(|change| network.trace(&change.event));
-        if applied.changes.iter().any(|it| Placements::is_affected_by(&it.event)) {
-            self.leader.iter_mut().for_each(|it| it.inputs.push_back(Input::LedgerChanged));
+        applied
+            .changes
+            .iter()
+            .for_each(|change| network.trace(&change.event));
+        if applied
+            .changes
+            .iter()
+            .any(|it| Placements::is_affected_by(&it.event))
+        {
+            self.leader
+                .iter_mut()
+                .for_each(|it| it.inputs.push_back(Input::LedgerChanged));
         }
         applied.outcomes.iter().all(Result::is_ok)
     }
@@ -202,7 +246,8 @@ impl Controller {
                 network.send_response(id, StreamOutput::Close);
             }
         }
-        self.faults.retain(|fault, _| *fault >= ControllerFault::DisksFull);
+        self.faults
+            .retain(|fault, _| *fault >= ControllerFault::DisksFull);
         self.faults.insert(ControllerFault::NoLeader, next_election);
         self.failover_blocker = None;
         self.term += 1;
@@ -212,11 +257,17 @@ impl Controller {
     /// Cuts the leader off from the quorum. With a slow clock, its own lease outlasts the next election by up to an
     /// election timeout.
     pub fn isolate_leader(&mut self, network: &mut Network) {
-        let Some(leader) = self.leader.take_if(|_| self.faults.is_empty()) else { return };
+        let Some(leader) = self.leader.take_if(|_| self.faults.is_empty()) else {
+            return;
+        };
         let next_election = network.draw_time(400) + self.options.election;
         let leads_until = next_election + (network.draw_time(950) - network.now);
 
-        self.deposed = Some(Deposed { leader, term: self.term, leads_until });
+        self.deposed = Some(Deposed {
+            leader,
+            term: self.term,
+            leads_until,
+        });
         self.faults.insert(ControllerFault::NoLeader, next_election);
         self.failover_blocker = None;
         self.term += 1;
@@ -225,41 +276,75 @@ impl Controller {
 
     /// The rows that `holdfast snapshot restore` makes of a backup of this moment.
     pub fn back_up(&self) -> Vec<(Key, Row)> {
-        restored_rows(self.ledger.tables(), self.ledger.tables().clock().revision + 1_000_000_000)
+        restored_rows(
+            self.ledger.tables(),
+            self.ledger.tables().clock().revision + 1_000_000_000,
+        )
     }
 
     /// Without a backup, this is a new install.
     pub fn restore(&mut self, backup: Option<Vec<(Key, Row)>>, network: &Network) {
         self.cluster_id += 1;
         self.deposed = None;
-        self.ledger = Ledger::from_rows(backup.unwrap_or_default()).expect("a ledger has written them");
+        self.ledger =
+            Ledger::from_rows(backup.unwrap_or_default()).expect("a ledger has written them");
         if self.ledger.tables().adoption().is_none() {
-            let begin = Action::Adopt(Adopt::Begin { mode: Mode::Standalone });
-            assert!(self.commit(vec![Action::RaiseRules(RaiseRules { to: self.version }), begin], network));
+            let begin = Action::Adopt(Adopt::Begin {
+                mode: Mode::Standalone,
+            });
+            assert!(self.commit(
+                vec![Action::RaiseRules(RaiseRules { to: self.version }), begin],
+                network
+            ));
         }
     }
 
     /// Ends faults, runs the bridge, and elects a leader.
     pub fn advance_time(&mut self, api: &mut Api, network: &mut Network) {
         self.faults.retain(|_, until| network.now < *until);
-        self.deposed.take_if(|it| network.now > it.leads_until + Duration::from_secs(10));
+        self.deposed
+            .take_if(|it| network.now > it.leads_until + Duration::from_secs(10));
         let has_api = self.is_leading() && !self.has_fault(ControllerFault::ApiDown);
-        let may_sync = has_api && self.can_write() && !self.has_fault(ControllerFault::ImportDelayed);
+        let may_sync =
+            has_api && self.can_write() && !self.has_fault(ControllerFault::ImportDelayed);
         let has_synced = may_sync && std::mem::take(&mut api.has_changed);
         if has_synced {
             assert!(self.commit(api.build_commands(&self.ledger), network));
-        } else if self.can_write() && self.ledger.next_deadline().is_some_and(|due| due <= network.wall_clock()) {
+        } else if self.can_write()
+            && self
+                .ledger
+                .next_deadline()
+                .is_some_and(|due| due <= network.wall_clock())
+        {
             self.commit(Vec::new(), network);
         }
-        if let Some(leader) = self.leader.as_mut().filter(|it| has_api && (has_synced || it.listed_pods.is_none())) {
-            leader.inputs.push_back(Input::Kubernetes(api.build_update(leader.listed_pods.as_ref())));
+        if let Some(leader) = self
+            .leader
+            .as_mut()
+            .filter(|it| has_api && (has_synced || it.listed_pods.is_none()))
+        {
+            leader.inputs.push_back(Input::Kubernetes(
+                api.build_update(leader.listed_pods.as_ref()),
+            ));
             leader.listed_pods = Some(api.list_pods());
         }
         if self.leader.is_none() && self.is_leading() && may_serve_agents(&self.ledger) {
-            let Controller { options, cluster_id, small_cluster, .. } = *self;
+            let Controller {
+                options,
+                cluster_id,
+                small_cluster,
+                ..
+            } = *self;
             let (seed, now) = (network.random.random(), network.now);
-            let coordinator =
-                Coordinator::new(options, Metrics::default(), &self.ledger, cluster_id, small_cluster, seed, now);
+            let coordinator = Coordinator::new(
+                options,
+                Metrics::default(),
+                &self.ledger,
+                cluster_id,
+                small_cluster,
+                seed,
+                now,
+            );
             let (inputs, proposals, listed_pods) = Default::default();
             self.leader = Some(Leader {
                 coordinator,
@@ -270,14 +355,29 @@ impl Controller {
                 listed_pods,
             });
             // A new leader has to list the Pods.
-            self.faults.entry(ControllerFault::ApiDown).or_insert_with(|| network.draw_time(800));
+            self.faults
+                .entry(ControllerFault::ApiDown)
+                .or_insert_with(|| network.draw_time(800));
         }
-        network.streams.retain(|_, it| it.is_open_at_agent || (it.term == self.term && !it.requests.is_empty()));
+        network.streams.retain(|_, it| {
+            it.is_open_at_agent || (it.term == self.term && !it.requests.is_empty())
+        });
     }
 
     /// Handles what has arrived. The coordinator takes a turn if there is an input, or in any case on a tick.
-    pub fn run_leader(&mut self, is_tick: bool, api: &mut Api, machines: &[Machine], network: &mut Network) {
-        if let Some(Deposed { leader, term, leads_until }) = &mut self.deposed {
+    pub fn run_leader(
+        &mut self,
+        is_tick: bool,
+        api: &mut Api,
+        machines: &[Machine],
+        network: &mut Network,
+    ) {
+        if let Some(Deposed {
+            leader,
+            term,
+            leads_until,
+        }) = &mut self.deposed
+        {
             let is_leader = network.now < *leads_until;
             leader.run_renewer(*term, is_leader, machines, network);
             leader.run_coordinator(None, is_leader, machines, network);
@@ -294,14 +394,22 @@ impl Controller {
         self.end_proposals(network);
 
         let is_stalled = self.has_fault(ControllerFault::Stalled);
-        let Some(leader) = self.leader.as_mut().filter(|it| !is_stalled && (is_tick || !it.inputs.is_empty())) else {
+        let Some(leader) = self
+            .leader
+            .as_mut()
+            .filter(|it| !is_stalled && (is_tick || !it.inputs.is_empty()))
+        else {
             return;
         };
         for output in leader.run_coordinator(Some(&self.ledger), is_leader, machines, network) {
             match output {
                 Output::Propose(rows, action) => {
                     let is_refused = self.faults.contains_key(&ControllerFault::DisksFull);
-                    let due = if is_refused { now + Duration::from_millis(500) } else { network.draw_arrival() };
+                    let due = if is_refused {
+                        now + Duration::from_millis(500)
+                    } else {
+                        network.draw_arrival()
+                    };
                     leader.proposals.push_back((due, (rows, *action)));
                 }
                 Output::Status(status) => api.status = status,
@@ -314,9 +422,19 @@ impl Controller {
     fn end_proposals(&mut self, network: &Network) -> Option<()> {
         while self.is_leading() {
             let (rows, action) = pop_due(&mut self.leader.as_mut()?.proposals, network.now)?;
-            let outcome = if self.can_write() { Proposal::Committed } else { Proposal::Refused };
-            assert!(outcome == Proposal::Refused || self.commit(vec![action], network), "it would be retried for ever");
-            self.leader.as_mut()?.inputs.push_back(Input::ProposalEnded(rows, outcome));
+            let outcome = if self.can_write() {
+                Proposal::Committed
+            } else {
+                Proposal::Refused
+            };
+            assert!(
+                outcome == Proposal::Refused || self.commit(vec![action], network),
+                "it would be retried for ever"
+            );
+            self.leader
+                .as_mut()?
+                .inputs
+                .push_back(Input::ProposalEnded(rows, outcome));
         }
         None
     }

@@ -90,8 +90,13 @@ impl History {
         let random = &mut world.network.random;
         // In a large cluster, the Nodes that are neither hosts nor witnesses are idle.
         world.controller.small_cluster = if random.random() { 0 } else { 64 };
-        let oldest_release = [Release::First, Release::Second, Release::Second, Release::Third, Release::Third]
-            [random.random_range(0..5)];
+        let oldest_release = [
+            Release::First,
+            Release::Second,
+            Release::Second,
+            Release::Third,
+            Release::Third,
+        ][random.random_range(0..5)];
         for machine in &mut world.machines {
             // This is just within the leader's margin.
             machine.timer_lag = Duration::from_millis(if random.random() { 480 } else { 0 });
@@ -101,11 +106,19 @@ impl History {
         world.checker.ignores_ports = oldest_release == Release::First;
         // Every third history has a Cilium policy, and half of those have agents without a tunnel or witnesses.
         world.api.cilium_gateway = seed.is_multiple_of(3).then(|| serde_json::json!({}));
-        world.machines.iter_mut().for_each(|it| it.is_cilium_mode = seed.is_multiple_of(6));
+        world
+            .machines
+            .iter_mut()
+            .for_each(|it| it.is_cilium_mode = seed.is_multiple_of(6));
         world.log_event(&(world.controller.small_cluster, oldest_release));
         world.expect_within(5_000, "the first placements", World::hosts_all_ips);
         world.run_for(3_000);
-        History { backup: world.controller.back_up(), world, damage: Damage::default(), oldest_release }
+        History {
+            backup: world.controller.back_up(),
+            world,
+            damage: Damage::default(),
+            oldest_release,
+        }
     }
 
     fn draw(&mut self, below: u64) -> u64 {
@@ -129,24 +142,48 @@ impl History {
             self.world.log_event(&event);
             self.record_damage(event);
             self.apply_event(event);
-            let pause = if self.draw(2) == 0 { self.draw(300) } else { self.draw(5_000) };
+            let pause = if self.draw(2) == 0 {
+                self.draw(300)
+            } else {
+                self.draw(5_000)
+            };
             self.world.run_for(pause);
         }
     }
 
     fn draw_event(&mut self, kind: u64) -> Event {
-        use NodeFault::{CommitsBlocked, CutFromLeader, CutFromPeers, CutToLeader, CutToPeers, Paused, SlowToPeers};
+        use NodeFault::{
+            CommitsBlocked, CutFromLeader, CutFromPeers, CutToLeader, CutToPeers, Paused,
+            SlowToPeers,
+        };
         let random = &mut self.world.network.random;
-        let (node, ip) = (random.random_range(0..self.world.machines.len()), random.random_range(0..IPS));
+        let (node, ip) = (
+            random.random_range(0..self.world.machines.len()),
+            random.random_range(0..IPS),
+        );
         let millis = random.random_range(0..12_000);
-        let fault = [CommitsBlocked, CutFromLeader, CutFromPeers, CutToLeader, CutToPeers, Paused, SlowToPeers]
-            [random.random_range(0..7)];
+        let fault = [
+            CommitsBlocked,
+            CutFromLeader,
+            CutFromPeers,
+            CutToLeader,
+            CutToPeers,
+            Paused,
+            SlowToPeers,
+        ][random.random_range(0..7)];
         match kind {
             0 => Event::Drain(node),
             1 | 27 => Event::Pin(ip, node),
             2 => Event::Cordon(node),
             3 => Event::ReplaceEgress(ip),
-            4 | 5 => Event::Upgrade(node, if random.random() { self.oldest_release } else { Release::Current }),
+            4 | 5 => Event::Upgrade(
+                node,
+                if random.random() {
+                    self.oldest_release
+                } else {
+                    Release::Current
+                },
+            ),
             6 => Event::Controller(ControllerFault::DisksFull, millis * 2),
             7 => Event::Controller(ControllerFault::ApiDown, millis),
             8 => Event::Controller(ControllerFault::Stalled, millis),
@@ -175,7 +212,10 @@ impl History {
         let now = world.network.now;
         match event {
             Event::Drain(node) => {
-                world.operate(Action::Drain(Drain { node: world.machines[node].name.clone(), force: false }));
+                world.operate(Action::Drain(Drain {
+                    node: world.machines[node].name.clone(),
+                    force: false,
+                }));
             }
             Event::Pin(ip, node) => _ = world.pin_ip(ip, node),
             Event::Cordon(node) => world.api.edit_node(node).is_cordoned ^= true,
@@ -188,17 +228,23 @@ impl History {
                 world.machines[node].terminate_agent(true, &mut world.network);
             }
             Event::Controller(fault, millis) => {
-                _ = world.controller.faults.insert(fault, now + Duration::from_millis(millis));
+                _ = world
+                    .controller
+                    .faults
+                    .insert(fault, now + Duration::from_millis(millis));
             }
             Event::LeaderChange(millis) => {
-                world.controller.depose_leader(now + Duration::from_millis(millis), &mut world.network);
+                world
+                    .controller
+                    .depose_leader(now + Duration::from_millis(millis), &mut world.network);
             }
             Event::LeaseChange(millis) => {
                 world.controller.options.lease = Duration::from_millis(millis);
                 world.controller.depose_leader(now, &mut world.network);
             }
             Event::Node(node, fault, millis) => world.add_fault(node, fault, millis),
-            Event::Crash(node, _) | Event::PowerCut(node, _) if !world.machines[node].has_agent() => {}
+            Event::Crash(node, _) | Event::PowerCut(node, _)
+                if !world.machines[node].has_agent() => {}
             Event::Crash(node, millis) => {
                 world.add_fault(node, NodeFault::Down, millis);
                 world.machines[node].kill_agent(&mut world.network);
@@ -219,13 +265,17 @@ impl History {
                     world.add_fault(node, NodeFault::InMinority, millis);
                 }
             }
-            Event::EndRollbackWindow => _ = world.operate(Action::RaiseRules(RaiseRules { to: NEWEST })),
+            Event::EndRollbackWindow => {
+                _ = world.operate(Action::RaiseRules(RaiseRules { to: NEWEST }))
+            }
             Event::TroubledMove(ip, node, millis) => self.trouble_move(ip, node, millis),
         }
     }
 
     fn trouble_move(&mut self, ip: u8, next: usize, millis: u64) {
-        let Some(holder) = self.world.find_host(ip) else { return };
+        let Some(holder) = self.world.find_host(ip) else {
+            return;
+        };
         self.world.pin_ip(ip, next);
         let trouble = match self.draw(4) {
             0 => Event::Node(holder, NodeFault::StalledDataPlane, millis),
@@ -251,10 +301,14 @@ impl History {
             | Event::EndRollbackWindow
             | Event::TroubledMove(..)
             | Event::Node(_, NodeFault::ConntrackFull, _) => {}
-            Event::Node(node, NodeFault::StalledDataPlane, _) => _ = damage.stalled_nodes.insert(node),
+            Event::Node(node, NodeFault::StalledDataPlane, _) => {
+                _ = damage.stalled_nodes.insert(node)
+            }
             Event::Partition(nodes, _) => {
                 damage.has_lost_leader = true;
-                damage.failed_nodes.extend((0..self.world.machines.len()).filter(|node| nodes >> node & 1 == 1));
+                damage
+                    .failed_nodes
+                    .extend((0..self.world.machines.len()).filter(|node| nodes >> node & 1 == 1));
             }
             Event::Upgrade(node, _) => _ = damage.restarted_nodes.insert(node),
             Event::Controller(fault, _) => {
@@ -275,8 +329,14 @@ impl History {
 
     /// A Node without a fault of its own keeps its lease while it has either the leader or the witnesses.
     fn update_healthy_nodes(&mut self) {
-        let Damage { failed_nodes, restarted_nodes, stalled_nodes, has_lost_leader, has_stalled, has_changed_lease } =
-            &self.damage;
+        let Damage {
+            failed_nodes,
+            restarted_nodes,
+            stalled_nodes,
+            has_lost_leader,
+            has_stalled,
+            has_changed_lease,
+        } = &self.damage;
         let has_first_release = self.oldest_release == Release::First;
         let has_leader = !(*has_lost_leader || (*has_changed_lease && *has_stalled));
         let has_witnesses = !self.world.machines[0].is_cilium_mode
@@ -288,7 +348,8 @@ impl History {
         let may_restart = !(*has_stalled || has_first_release);
         // An agent of an earlier release cannot say that its fence has closed.
         let bears_stall = |node: &usize| {
-            self.world.machines[*node].running_release() == Some(Release::Current) && !restarted_nodes.contains(node)
+            self.world.machines[*node].running_release() == Some(Release::Current)
+                && !restarted_nodes.contains(node)
         };
         let is_healthy = |node: &usize| {
             (has_leader || has_witnesses)
@@ -302,14 +363,28 @@ impl History {
 
     /// The replicas lose their data, and are restored or reinstalled.
     fn restore(&mut self) {
-        let (backup, outage, import) =
-            ((self.draw(4) > 0).then(|| self.backup.clone()), self.draw(8_000), self.draw(12_000));
-        self.world.log_event(&(if backup.is_some() { "restore" } else { "reinstall" }, outage, import));
+        let (backup, outage, import) = (
+            (self.draw(4) > 0).then(|| self.backup.clone()),
+            self.draw(8_000),
+            self.draw(12_000),
+        );
+        self.world.log_event(&(
+            if backup.is_some() {
+                "restore"
+            } else {
+                "reinstall"
+            },
+            outage,
+            import,
+        ));
         // Without witnesses, only the time that a restore takes ends the leases that its ledger lacks.
         let outage = outage + 7_000;
         self.record_damage(Event::LeaderChange(outage));
         self.apply_event(Event::LeaderChange(outage));
-        self.apply_event(Event::Controller(ControllerFault::ImportDelayed, outage + import));
+        self.apply_event(Event::Controller(
+            ControllerFault::ImportDelayed,
+            outage + import,
+        ));
         let world = &mut self.world;
         world.controller.restore(backup, &world.network);
         world.api.has_changed = true;
@@ -318,10 +393,19 @@ impl History {
 
     /// The `DaemonSet` leaves some Nodes at once, which stay Ready. Two keep their agents.
     fn deselect_nodes(&mut self) {
-        let (mut left, mut deselected) =
-            (self.world.machines.iter().filter(|it| !it.is_deselected).count(), Vec::new());
+        let (mut left, mut deselected) = (
+            self.world
+                .machines
+                .iter()
+                .filter(|it| !it.is_deselected)
+                .count(),
+            Vec::new(),
+        );
         for node in 0..self.world.machines.len() {
-            if left > 2 && self.draw(3) > 0 && !std::mem::replace(&mut self.world.machines[node].is_deselected, true) {
+            if left > 2
+                && self.draw(3) > 0
+                && !std::mem::replace(&mut self.world.machines[node].is_deselected, true)
+            {
                 self.record_damage(Event::Upgrade(node, Release::Current));
                 self.world.machines[node].terminate_agent(true, &mut self.world.network);
                 deselected.push(node);
@@ -338,21 +422,32 @@ impl History {
         world.log_event(&"recovery");
         // Only an agent that has not rebooted or run 0.1.0 can tell a restored leader that its witnesses have left.
         // Otherwise the status asks for their labels.
-        let has_forgotten =
-            |node: usize| world.machines[node].is_deselected || self.damage.failed_nodes.contains(&node);
-        let needs_labels = self.oldest_release == Release::First || (0..world.machines.len()).all(has_forgotten);
+        let has_forgotten = |node: usize| {
+            world.machines[node].is_deselected || self.damage.failed_nodes.contains(&node)
+        };
+        let needs_labels =
+            self.oldest_release == Release::First || (0..world.machines.len()).all(has_forgotten);
         world.controller.faults.clear();
         for node in 0..world.machines.len() {
             world.machines[node].faults.clear();
             let is_no_witness = needs_labels && world.machines[node].is_deselected;
             let object = world.api.edit_node(node);
-            *object =
-                NodeObject { uid: object.uid + u32::from(object.is_deleted), is_no_witness, ..NodeObject::default() };
-            world.operate(Action::Undrain(Undrain { node: world.machines[node].name.clone() }));
+            *object = NodeObject {
+                uid: object.uid + u32::from(object.is_deleted),
+                is_no_witness,
+                ..NodeObject::default()
+            };
+            world.operate(Action::Undrain(Undrain {
+                node: world.machines[node].name.clone(),
+            }));
         }
         world.expect_within(RECOVERY_MS, "every IP is hosted", World::hosts_all_ips);
         world.run_for(CALM_MS);
-        world.expect_within(RECOVERY_MS - CALM_MS, "every IP is still hosted", World::hosts_all_ips);
+        world.expect_within(
+            RECOVERY_MS - CALM_MS,
+            "every IP is still hosted",
+            World::hosts_all_ips,
+        );
     }
 
     fn lose_a_host(&mut self) {
@@ -361,7 +456,9 @@ impl History {
         self.record_damage(Event::PowerCut(host, FOREVER));
         self.world.log_event(&("loss", host));
         self.world.cut_power(host, FOREVER);
-        let lease = u64::try_from(self.world.controller.options.lease.as_millis()).expect("it is seconds");
-        self.world.expect_within(2 * lease + 3_000, "a failover", World::hosts_all_ips);
+        let lease =
+            u64::try_from(self.world.controller.options.lease.as_millis()).expect("it is seconds");
+        self.world
+            .expect_within(2 * lease + 3_000, "a failover", World::hosts_all_ips);
     }
 }

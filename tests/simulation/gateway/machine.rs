@@ -75,7 +75,11 @@ pub struct Machine {
 
 impl Machine {
     pub fn new(number: usize) -> Machine {
-        Machine { number, name: format!("n{number}").into(), ..Machine::default() }
+        Machine {
+            number,
+            name: format!("n{number}").into(),
+            ..Machine::default()
+        }
     }
 
     pub fn has_fault(&self, fault: NodeFault) -> bool {
@@ -96,18 +100,30 @@ impl Machine {
 
     /// The egress IPs that its kernel lets out.
     pub fn passing_ips(&self) -> Vec<IpAddr> {
-        self.boot.kernel.lease_left().map(|_| self.boot.kernel.carried_ips()).unwrap_or_default()
+        self.boot
+            .kernel
+            .lease_left()
+            .map(|_| self.boot.kernel.carried_ips())
+            .unwrap_or_default()
     }
 
     pub fn kill_agent(&mut self, network: &mut Network) {
-        self.open_streams(network).into_iter().for_each(|id| network.send_request(id, Request::Close));
+        self.open_streams(network)
+            .into_iter()
+            .for_each(|id| network.send_request(id, Request::Close));
         (self.process, self.stream) = (None, None);
-        self.faults.entry(NodeFault::Down).or_insert_with(|| network.draw_time(300));
+        self.faults
+            .entry(NodeFault::Down)
+            .or_insert_with(|| network.draw_time(300));
     }
 
     /// Its streams fall silent, and are not closed.
     pub fn cut_power(&mut self, network: &mut Network) {
-        network.streams.values_mut().filter(|it| it.machine == self.number).for_each(|it| it.is_open_at_agent = false);
+        network
+            .streams
+            .values_mut()
+            .filter(|it| it.machine == self.number)
+            .for_each(|it| it.is_open_at_agent = false);
         (self.boot, self.boots) = (Boot::default(), self.boots + 1);
         self.boot.kernel.set_time(network.now);
         self.kill_agent(network);
@@ -126,14 +142,24 @@ impl Machine {
         self.boot.kernel.set_time(now);
         self.boot.kernel.set_timer_lag(self.timer_lag);
         self.faults.retain(|_, until| now < *until);
-        self.boot.conntrack.set_full(self.has_fault(NodeFault::ConntrackFull));
+        self.boot
+            .conntrack
+            .set_full(self.has_fault(NodeFault::ConntrackFull));
         if !self.has_agent() && !self.is_deselected && !self.has_fault(NodeFault::Down) {
             self.start_agent(network);
         }
         let is_stalled = self.has_fault(NodeFault::StalledDataPlane);
-        self.process.iter_mut().for_each(|(process, _)| process.set_plane_stalled(is_stalled));
+        self.process
+            .iter_mut()
+            .for_each(|(process, _)| process.set_plane_stalled(is_stalled));
 
-        let Some((process, _)) = self.process.as_ref().filter(|_| !self.has_fault(NodeFault::Paused)) else { return };
+        let Some((process, _)) = self
+            .process
+            .as_ref()
+            .filter(|_| !self.has_fault(NodeFault::Paused))
+        else {
+            return;
+        };
         if process.is_timer_due(now) {
             self.stimulate(Stimulus::Timer, network);
         }
@@ -157,38 +183,67 @@ impl Machine {
             restart_lease: RESTART_LEASE,
             ..GatewayOptions::default()
         };
-        let process = Process::start(&self.name, options, &self.boot, network.random.random(), network.now);
-        (self.process, self.is_pod_deleted) = (Some((process.expect("the model does not fail"), self.release)), None);
+        let process = Process::start(
+            &self.name,
+            options,
+            &self.boot,
+            network.random.random(),
+            network.now,
+        );
+        (self.process, self.is_pod_deleted) = (
+            Some((process.expect("the model does not fail"), self.release)),
+            None,
+        );
         self.inbox.clear();
     }
 
     fn connect(&mut self, term: u64, network: &mut Network) {
-        let is_open =
-            network.streams.values().any(|it| (it.machine, it.term) == (self.number, term) && it.is_open_at_agent);
-        if !is_open && self.reaches_leader(term, network) && !self.has_fault(NodeFault::CutFromLeader) {
-            let agent =
-                PutAgent { node: self.name.clone(), machine: self.name.clone(), boot: self.boots.to_string().into() };
+        let is_open = network
+            .streams
+            .values()
+            .any(|it| (it.machine, it.term) == (self.number, term) && it.is_open_at_agent);
+        if !is_open
+            && self.reaches_leader(term, network)
+            && !self.has_fault(NodeFault::CutFromLeader)
+        {
+            let agent = PutAgent {
+                node: self.name.clone(),
+                machine: self.name.clone(),
+                boot: self.boots.to_string().into(),
+            };
             network.open_stream(
                 self.number,
                 term,
-                Hello { agent, pod_uid: Some(self.name.to_string()), node_uid: None, is_fresh: true },
+                Hello {
+                    agent,
+                    pod_uid: Some(self.name.to_string()),
+                    node_uid: None,
+                    is_fresh: true,
+                },
             );
         }
     }
 
     /// Whether its requests arrive at the leader of a term.
     pub fn reaches_leader(&self, term: u64, network: &Network) -> bool {
-        !self.has_fault(NodeFault::CutToLeader) && (term != network.term || !self.has_fault(NodeFault::InMinority))
+        !self.has_fault(NodeFault::CutToLeader)
+            && (term != network.term || !self.has_fault(NodeFault::InMinority))
     }
 
     fn open_streams(&self, network: &Network) -> Vec<u64> {
-        let open = network.streams.iter().filter(|(_, it)| it.machine == self.number && it.is_open_at_agent);
+        let open = network
+            .streams
+            .iter()
+            .filter(|(_, it)| it.machine == self.number && it.is_open_at_agent);
         open.map(|(id, _)| *id).collect()
     }
 
     /// Handles one thing that has arrived. Returns `None` if there is nothing.
     pub fn handle_next(&mut self, network: &mut Network) -> Option<()> {
-        let (process, _) = self.process.as_ref().filter(|_| !self.has_fault(NodeFault::Paused))?;
+        let (process, _) = self
+            .process
+            .as_ref()
+            .filter(|_| !self.has_fault(NodeFault::Paused))?;
         let stimulus = if process.has_transaction() && !self.has_fault(NodeFault::CommitsBlocked) {
             Stimulus::Commit
         } else if let Some(message) = self.inbox.pop() {
@@ -202,8 +257,13 @@ impl Machine {
 
     fn receive_response(&mut self, network: &mut Network) -> Option<Stimulus> {
         while !self.has_fault(NodeFault::CutFromLeader) {
-            let unreachable = self.has_fault(NodeFault::InMinority).then_some(network.term);
-            let own = network.streams.iter_mut().filter(|(_, it)| it.machine == self.number && it.is_open_at_agent);
+            let unreachable = self
+                .has_fault(NodeFault::InMinority)
+                .then_some(network.term);
+            let own = network
+                .streams
+                .iter_mut()
+                .filter(|(_, it)| it.machine == self.number && it.is_open_at_agent);
             let mut own = own.filter(|(_, it)| Some(it.term) != unreachable);
             match own.find_map(|(id, it)| Some((*id, pop_due(&mut it.responses, network.now)?)))? {
                 (id, StreamOutput::Welcome(mut welcome)) => {
@@ -211,12 +271,19 @@ impl Machine {
                         .hand_over_max
                         .filter(|_| self.running_release() == Some(Release::Current))
                         .unwrap_or(welcome.hand_over_max);
-                    self.stream.replace(id).into_iter().for_each(|it| network.send_request(it, Request::Close));
+                    self.stream
+                        .replace(id)
+                        .into_iter()
+                        .for_each(|it| network.send_request(it, Request::Close));
                     return Some(Stimulus::Welcome(welcome));
                 }
                 (_, StreamOutput::Order(order)) => return Some(Stimulus::Order(order)),
                 (id, end @ (StreamOutput::Refuse(_) | StreamOutput::Close)) => {
-                    let pause = if matches!(end, StreamOutput::Close) { 100 } else { 1_000 };
+                    let pause = if matches!(end, StreamOutput::Close) {
+                        100
+                    } else {
+                        1_000
+                    };
                     self.next_connect = Some(network.now + Duration::from_millis(pause));
                     network.send_request(id, Request::Close);
                     if self.stream.take_if(|it| *it == id).is_some() {
@@ -230,12 +297,20 @@ impl Machine {
     }
 
     fn stimulate(&mut self, mut stimulus: Stimulus, network: &mut Network) {
-        let Some(&mut (ref mut process, release)) = self.process.as_mut() else { return };
+        let Some(&mut (ref mut process, release)) = self.process.as_mut() else {
+            return;
+        };
         if let Stimulus::Order(order) = &mut stimulus
             && release < Release::Current
         {
-            order.hand_overs.iter_mut().for_each(|it| it.shared_block = None);
-            order.assignments.iter_mut().for_each(|it| it.awaited_hand_overs.clear());
+            order
+                .hand_overs
+                .iter_mut()
+                .for_each(|it| it.shared_block = None);
+            order
+                .assignments
+                .iter_mut()
+                .for_each(|it| it.awaited_hand_overs.clear());
         }
 
         for effect in process.handle_stimulus(stimulus, &mut self.boot, network.now) {
@@ -243,13 +318,22 @@ impl Machine {
                 Effect::Heartbeat(mut report) => {
                     remove_newer_fields(&mut report, release);
                     self.tamper.iter().for_each(|tamper| tamper(&mut report));
-                    network.send_request(self.stream.expect("the engine has a stream"), Request::Heartbeat(report));
+                    network.send_request(
+                        self.stream.expect("the engine has a stream"),
+                        Request::Heartbeat(report),
+                    );
                 }
-                Effect::CloseStream => network.send_request(self.stream.take().expect("it has one"), Request::Close),
-                Effect::Peer(..) if release == Release::First || self.has_fault(NodeFault::CutToPeers) => {}
+                Effect::CloseStream => {
+                    network.send_request(self.stream.take().expect("it has one"), Request::Close)
+                }
+                Effect::Peer(..)
+                    if release == Release::First || self.has_fault(NodeFault::CutToPeers) => {}
                 Effect::Peer(to, message) => {
-                    let arrival =
-                        if self.has_fault(NodeFault::SlowToPeers) { network.draw_time(6_000) } else { network.now };
+                    let arrival = if self.has_fault(NodeFault::SlowToPeers) {
+                        network.draw_time(6_000)
+                    } else {
+                        network.now
+                    };
                     network.datagrams.push(Datagram {
                         to,
                         message,
@@ -266,14 +350,29 @@ impl Machine {
 
 fn remove_newer_fields(report: &mut v1::NodeReport, release: Release) {
     if release <= Release::Third {
-        report.carried.iter_mut().for_each(|it| (it.is_released, it.kept_shared_block) = (false, 0));
-        report.hand_overs.iter_mut().for_each(|it| (it.epoch, it.shared_block) = (0, None));
+        report
+            .carried
+            .iter_mut()
+            .for_each(|it| (it.is_released, it.kept_shared_block) = (false, 0));
+        report
+            .hand_overs
+            .iter_mut()
+            .for_each(|it| (it.epoch, it.shared_block) = (0, None));
     }
     if release <= Release::Second {
         report.route_digests = None;
-        report.carried.iter_mut().for_each(|it| it.is_leased = false);
+        report
+            .carried
+            .iter_mut()
+            .for_each(|it| it.is_leased = false);
     }
     if release == Release::First {
-        (report.witness, report.health, report.applied, report.routes, report.topology_digests) = Default::default();
+        (
+            report.witness,
+            report.health,
+            report.applied,
+            report.routes,
+            report.topology_digests,
+        ) = Default::default();
     }
 }

@@ -42,15 +42,23 @@ fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
     let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", 48));
     let take_seed = || seeds.lock().next();
     let find_failures = || {
-        std::iter::from_fn(take_seed).filter(|seed| catch_unwind(|| run_history(*seed)).is_err()).collect::<Vec<u64>>()
+        std::iter::from_fn(take_seed)
+            .filter(|seed| catch_unwind(|| run_history(*seed)).is_err())
+            .collect::<Vec<u64>>()
     };
 
     let failed: Vec<u64> = thread::scope(|scope| {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let workers: Vec<_> = (0..cores).map(|_| scope.spawn(find_failures)).collect();
-        workers.into_iter().flat_map(|worker| worker.join().expect("it catches panics")).collect()
+        workers
+            .into_iter()
+            .flat_map(|worker| worker.join().expect("it catches panics"))
+            .collect()
     });
-    assert!(failed.is_empty(), "repeat each of {failed:?} with HOLDFAST_HISTORIES=1 HOLDFAST_SEED=SEED");
+    assert!(
+        failed.is_empty(),
+        "repeat each of {failed:?} with HOLDFAST_HISTORIES=1 HOLDFAST_SEED=SEED"
+    );
 }
 
 #[test]

@@ -12,7 +12,11 @@ const NEXT: usize = 0;
 /// Returns the cluster, and the shared ports of its first IP.
 fn start_with_connections(nodes: usize) -> (World, u32) {
     let mut world = start(nodes, Release::Current);
-    let usage = world.checker.ports.get_mut(&egress_ip(0)).expect("it has connections");
+    let usage = world
+        .checker
+        .ports
+        .get_mut(&egress_ip(0))
+        .expect("it has connections");
     usage.broken = 0;
 
     let block = usage.shared_block();
@@ -52,13 +56,21 @@ fn a_move_keeps_the_connections_and_the_shared_ports() {
 
 #[test]
 fn a_hand_over_outlasts_a_broken_stream_at_either_end() {
-    for (node, fault) in [(NEXT, NodeFault::CutFromLeader), (HOLDER, NodeFault::CutToLeader)] {
+    for (node, fault) in [
+        (NEXT, NodeFault::CutFromLeader),
+        (HOLDER, NodeFault::CutToLeader),
+    ] {
         let (mut world, block) = start_with_connections(3);
         world.begin_slow_move(900);
 
         world.add_fault(node, fault, 1_500);
         world.run_for(1_200);
-        world.network.streams.values_mut().filter(|it| it.machine == node).for_each(Stream::break_off);
+        world
+            .network
+            .streams
+            .values_mut()
+            .filter(|it| it.machine == node)
+            .for_each(Stream::break_off);
 
         assert_eq!(world.finish_move(NEXT, 4_000), (false, block), "{fault:?}");
     }
@@ -73,14 +85,20 @@ fn a_hand_over_outlasts_its_leader() {
         world.run_for(delay);
         world.change_leader();
 
-        assert_eq!(world.finish_move(NEXT, 5_000), (false, block), "after {delay} ms");
+        assert_eq!(
+            world.finish_move(NEXT, 5_000),
+            (false, block),
+            "after {delay} ms"
+        );
     }
 }
 
 #[test]
 fn after_a_partial_hand_over_the_next_node_uses_the_other_shared_ports() {
-    let causes: [fn(&mut World); 2] =
-        [|it| it.machines[HOLDER].hand_over_max = Some(1), |it| it.add_fault(NEXT, NodeFault::ConntrackFull, 10_000)];
+    let causes: [fn(&mut World); 2] = [
+        |it| it.machines[HOLDER].hand_over_max = Some(1),
+        |it| it.add_fault(NEXT, NodeFault::ConntrackFull, 10_000),
+    ];
     for cause in causes {
         let (mut world, block) = start_with_connections(3);
         cause(&mut world);
@@ -116,10 +134,16 @@ fn a_slow_release_costs_no_lease_and_within_its_limit_no_connection() {
         world.checker.healthy = (0..3).collect();
 
         world.begin_slow_move(stall);
-        world.expect_within(stall.min(10_500) + 1_000, "the move", |it| it.is_passing(NEXT));
+        world.expect_within(stall.min(10_500) + 1_000, "the move", |it| {
+            it.is_passing(NEXT)
+        });
         world.machines[HOLDER].faults.clear();
 
-        assert_eq!(world.finish_move(NEXT, 1_000), (is_lost, block ^ u32::from(is_lost)), "{stall} ms");
+        assert_eq!(
+            world.finish_move(NEXT, 1_000),
+            (is_lost, block ^ u32::from(is_lost)),
+            "{stall} ms"
+        );
         assert_eq!(world.find_host(1), Some(HOLDER));
     }
 }
@@ -127,7 +151,12 @@ fn a_slow_release_costs_no_lease_and_within_its_limit_no_connection() {
 #[test]
 fn the_late_report_of_a_release_still_counts() {
     let (mut world, _) = start_with_connections(3);
-    world.machines[HOLDER].tamper = Some(|report| report.carried.iter_mut().for_each(|it| it.is_released = false));
+    world.machines[HOLDER].tamper = Some(|report| {
+        report
+            .carried
+            .iter_mut()
+            .for_each(|it| it.is_released = false)
+    });
     world.checker.healthy = (0..3).collect();
 
     world.begin_slow_move(4_200);
@@ -170,7 +199,10 @@ fn a_move_that_comes_back_interrupts_nothing() {
 #[test]
 fn the_ports_of_a_host_count_even_if_the_ip_has_moved_on_before_its_report() {
     let (mut world, block) = start_with_connections(3);
-    world.machines.iter_mut().for_each(|it| it.hand_over_max = Some(1));
+    world
+        .machines
+        .iter_mut()
+        .for_each(|it| it.hand_over_max = Some(1));
     world.change_leader();
     world.run_for(5_000);
 

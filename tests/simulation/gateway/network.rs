@@ -29,7 +29,12 @@ pub struct Stream {
 impl Stream {
     /// Loses what is on its way, and ends the stream at both ends.
     pub fn break_off(&mut self) {
-        let first = self.requests.iter().map(|(at, _)| *at).chain(self.responses.iter().map(|(at, _)| *at)).min();
+        let first = self
+            .requests
+            .iter()
+            .map(|(at, _)| *at)
+            .chain(self.responses.iter().map(|(at, _)| *at))
+            .min();
         if let Some(at) = first {
             self.requests.clear();
             self.responses = [(at, StreamOutput::Close)].into();
@@ -84,16 +89,33 @@ impl Network {
 
     /// When something arrives that is sent now.
     pub fn draw_arrival(&mut self) -> Instant {
-        if self.random.random_ratio(1, 4) { self.draw_time(40) } else { self.now }
+        if self.random.random_ratio(1, 4) {
+            self.draw_time(40)
+        } else {
+            self.now
+        }
     }
 
     pub fn wall_clock(&self) -> u64 {
-        1_800_000_000_000 + u64::try_from((self.now - self.start).as_millis()).expect("it is minutes")
+        1_800_000_000_000
+            + u64::try_from((self.now - self.start).as_millis()).expect("it is minutes")
     }
 
     pub fn open_stream(&mut self, machine: usize, term: u64, hello: Hello) {
-        let (id, requests) = (self.random.random(), [(self.draw_arrival(), Request::Hello(hello))].into());
-        self.streams.insert(id, Stream { machine, term, is_open_at_agent: true, requests, responses: VecDeque::new() });
+        let (id, requests) = (
+            self.random.random(),
+            [(self.draw_arrival(), Request::Hello(hello))].into(),
+        );
+        self.streams.insert(
+            id,
+            Stream {
+                machine,
+                term,
+                is_open_at_agent: true,
+                requests,
+                responses: VecDeque::new(),
+            },
+        );
     }
 
     pub fn send_request(&mut self, id: u64, request: Request) {
@@ -114,7 +136,9 @@ impl Network {
             self.record_message(id, &**order);
         }
         let arrival = self.draw_arrival();
-        self.streams.entry(id).and_modify(|it| it.responses.push_back((arrival, response)));
+        self.streams
+            .entry(id)
+            .and_modify(|it| it.responses.push_back((arrival, response)));
     }
 
     fn record_message(&mut self, id: u64, message: &(impl Message + Debug)) {
@@ -136,5 +160,7 @@ impl Network {
 
 /// Takes the first item of a queue, if it has arrived.
 pub fn pop_due<T>(queue: &mut VecDeque<(Instant, T)>, now: Instant) -> Option<T> {
-    queue.pop_front_if(|(due, _)| *due <= now).map(|(_, item)| item)
+    queue
+        .pop_front_if(|(due, _)| *due <= now)
+        .map(|(_, item)| item)
 }

@@ -40,14 +40,19 @@ impl PortUsage {
         }
 
         let broken_before = self.broken;
-        for it in
-            self.connections.iter_mut().filter(|it| !it.is_broken && conntrack.find_pod(it.source) != Some(it.pod))
+        for it in self
+            .connections
+            .iter_mut()
+            .filter(|it| !it.is_broken && conntrack.find_pod(it.source) != Some(it.pod))
         {
             it.is_broken = true;
             self.broken += 1;
         }
         if self.broken > broken_before || block != self.block {
-            self.connections.iter_mut().filter(|it| it.is_broken).for_each(|it| it.failovers += 1);
+            self.connections
+                .iter_mut()
+                .filter(|it| it.is_broken)
+                .for_each(|it| it.failovers += 1);
             self.connections.retain(|it| it.failovers < 2);
         } else if self.host == *machine.name {
             return None;
@@ -64,8 +69,18 @@ impl PortUsage {
         let source = machine.boot.conntrack.open_connection(pod, ip)?;
 
         let is_taken = self.connections.iter().any(|it| it.source == source);
-        self.connections.push(Connection { source, pod, is_broken: false, failovers: 0 });
-        is_taken.then(|| format!("{} gives a Pod the replies to {source}, which are for another", machine.name))
+        self.connections.push(Connection {
+            source,
+            pod,
+            is_broken: false,
+            failovers: 0,
+        });
+        is_taken.then(|| {
+            format!(
+                "{} gives a Pod the replies to {source}, which are for another",
+                machine.name
+            )
+        })
     }
 
     pub fn shared_block(&self) -> u32 {
@@ -76,8 +91,14 @@ impl PortUsage {
 /// Whether an agent of 0.3.0 or earlier is routed to the other set than that of its connections, as after a lapsed lease.
 /// It cannot report that it has kept them. So no set is free for its successor, which the manual lists as a limit.
 fn uses_both_sets(machine: &Machine, ip: IpAddr, block: u32) -> bool {
-    let is_earlier = machine.running_release().is_some_and(|release| release < Release::Current);
-    let mut routes = machine.boot.routes.iter().filter(|it| *it.egress_node == *machine.name);
+    let is_earlier = machine
+        .running_release()
+        .is_some_and(|release| release < Release::Current);
+    let mut routes = machine
+        .boot
+        .routes
+        .iter()
+        .filter(|it| *it.egress_node == *machine.name);
 
     is_earlier && routes.any(|it| it.shared_block == block ^ 1 && it.source.parse() == Ok(ip))
 }

@@ -19,7 +19,10 @@ const FAILOVER: u64 = 4_500;
 pub fn start(nodes: usize, release: Release) -> World {
     let mut world = World::new(1, nodes);
     world.controller.small_cluster = 4;
-    world.machines.iter_mut().for_each(|it| it.release = release);
+    world
+        .machines
+        .iter_mut()
+        .for_each(|it| it.release = release);
     world.run_for(3_000);
     assert!((0..IPS).all(|ip| world.pin_ip(ip, nodes - 1)));
     world.run_for(10_000);
@@ -33,11 +36,21 @@ impl World {
     }
 
     fn count_sessions(&self, state: &str) -> usize {
-        self.controller.ledger.sessions().filter(|(_, it)| it.state.name() == state).count()
+        self.controller
+            .ledger
+            .sessions()
+            .filter(|(_, it)| it.state.name() == state)
+            .count()
     }
 
     fn count_witnesses(&self) -> Vec<usize> {
-        self.controller.ledger.witnesses().iter().flat_map(|it| &it.sets).map(|it| it.members.len()).collect()
+        self.controller
+            .ledger
+            .witnesses()
+            .iter()
+            .flat_map(|it| &it.sets)
+            .map(|it| it.members.len())
+            .collect()
     }
 
     fn count_heartbeats(&mut self, millis: u64) -> usize {
@@ -47,11 +60,14 @@ impl World {
     }
 
     fn impair_controller(&mut self, fault: ControllerFault, millis: u64) {
-        self.controller.faults.insert(fault, self.network.now + Duration::from_millis(millis));
+        self.controller
+            .faults
+            .insert(fault, self.network.now + Duration::from_millis(millis));
     }
 
     pub fn change_leader(&mut self) {
-        self.controller.depose_leader(self.network.now, &mut self.network);
+        self.controller
+            .depose_leader(self.network.now, &mut self.network);
     }
 
     fn reinstall(&mut self) {
@@ -63,7 +79,10 @@ impl World {
     #[track_caller]
     fn expect_blocker(&self, text: &str) {
         let blocker = &self.controller.failover_blocker;
-        assert!(blocker.as_ref().is_some_and(|it| it.contains(text)), "{blocker:?}");
+        assert!(
+            blocker.as_ref().is_some_and(|it| it.contains(text)),
+            "{blocker:?}"
+        );
     }
 }
 
@@ -92,12 +111,22 @@ fn a_new_leader_sends_only_the_routes_that_have_changed() {
         world.network.routes_sent = 0;
         world.change_leader();
         world.run_for(5_000);
-        assert!(unchanged.contains(&world.network.routes_sent), "{release:?}: {}", world.network.routes_sent);
+        assert!(
+            unchanged.contains(&world.network.routes_sent),
+            "{release:?}: {}",
+            world.network.routes_sent
+        );
         world.change_leader();
         (world.api.generations[0], world.api.has_changed) = (1, true);
         world.run_for(5_000);
         assert!(world.hosts_all_ips());
-        assert!(world.machines.iter().flat_map(|it| &it.boot.routes).all(|it| it.egress != "e0-000"));
+        assert!(
+            world
+                .machines
+                .iter()
+                .flat_map(|it| &it.boot.routes)
+                .all(|it| it.egress != "e0-000")
+        );
     }
 }
 
@@ -130,7 +159,9 @@ fn a_holder_that_reaches_only_the_witnesses_loses_its_ips_while_they_have_a_lead
         world.add_fault(3, NodeFault::CutToLeader, FOREVER);
         world.run_for(outage);
         assert_eq!(world.machines[3].passing_ips().len(), 3);
-        world.expect_within(grace + FAILOVER, "a failover", |it| it.find_host(0).is_some_and(|host| host != 3));
+        world.expect_within(grace + FAILOVER, "a failover", |it| {
+            it.find_host(0).is_some_and(|host| host != 3)
+        });
     }
 }
 
@@ -157,7 +188,10 @@ fn silent_witnesses_are_reported_and_a_label_replaces_them() {
     world.expect_blocker(NO_WITNESS_LABEL);
     world.api.edit_node(0).is_no_witness = true;
     world.run_for(15_000);
-    assert_eq!((&world.controller.failover_blocker, world.count_witnesses()), (&None, vec![0]));
+    assert_eq!(
+        (&world.controller.failover_blocker, world.count_witnesses()),
+        (&None, vec![0])
+    );
 }
 
 #[test]
@@ -168,7 +202,9 @@ fn a_holder_with_slow_timers_stops_before_the_next_begins() {
         world.run_for(offset);
 
         world.add_fault(2, NodeFault::CutToLeader, FOREVER);
-        world.expect_within(FAILOVER, "a failover", |it| it.find_host(0).is_some_and(|host| host != 2));
+        world.expect_within(FAILOVER, "a failover", |it| {
+            it.find_host(0).is_some_and(|host| host != 2)
+        });
     }
 }
 
@@ -181,7 +217,9 @@ fn a_deposed_leader_renews_no_lease_that_its_successor_does_not_wait_for() {
 
         world.controller.isolate_leader(&mut world.network);
         world.add_fault(2, NodeFault::InMinority, FOREVER);
-        world.expect_within(FAILOVER + 3_000, "a failover", |it| it.find_host(0).is_some_and(|host| host != 2));
+        world.expect_within(FAILOVER + 3_000, "a failover", |it| {
+            it.find_host(0).is_some_and(|host| host != 2)
+        });
     }
 }
 
@@ -195,19 +233,35 @@ fn the_witnesses_of_a_partition_give_an_ip_to_one_side() {
         assert_eq!(world.count_witnesses(), [5]);
 
         world.controller.isolate_leader(&mut world.network);
-        minority.clone().for_each(|node| world.add_fault(node, NodeFault::InMinority, FOREVER));
+        minority
+            .clone()
+            .for_each(|node| world.add_fault(node, NodeFault::InMinority, FOREVER));
         world.run_for(30_000);
 
         // Three witnesses go on renewing the lease, and two cannot.
-        assert_eq!(world.machines[4].passing_ips().contains(&egress_ip(0)), minority.len() == 3);
-        assert!(world.machines.iter().any(|it| it.passing_ips().contains(&egress_ip(0))));
+        assert_eq!(
+            world.machines[4].passing_ips().contains(&egress_ip(0)),
+            minority.len() == 3
+        );
+        assert!(
+            world
+                .machines
+                .iter()
+                .any(|it| it.passing_ips().contains(&egress_ip(0)))
+        );
     }
 }
 
 #[test]
 fn a_reinstalled_leader_waits_for_the_witnesses_that_its_ledger_lacks() {
     let mut world = start(4, Release::Current);
-    (1..4).for_each(|node| world.add_fault(node, NodeFault::CutToLeader, if node == 3 { FOREVER } else { 90_000 }));
+    (1..4).for_each(|node| {
+        world.add_fault(
+            node,
+            NodeFault::CutToLeader,
+            if node == 3 { FOREVER } else { 90_000 },
+        )
+    });
     world.reinstall();
     world.run_for(89_000);
     assert!(world.machines[3].passing_ips().contains(&egress_ip(0)));
@@ -222,7 +276,13 @@ fn a_restored_leader_that_no_agent_reaches_stays_in_doubt() {
     world.run_for(15_000);
     assert!(world.pin_ip(0, 3));
     world.run_for(2_000);
-    (0..4).for_each(|node| world.add_fault(node, NodeFault::CutToLeader, if node == 0 { 20_000 } else { 30_000 }));
+    (0..4).for_each(|node| {
+        world.add_fault(
+            node,
+            NodeFault::CutToLeader,
+            if node == 0 { 20_000 } else { 30_000 },
+        )
+    });
     world.change_leader();
     world.controller.restore(Some(backup), &world.network);
     world.api.has_changed = true;
@@ -245,7 +305,11 @@ fn a_restore_interrupts_no_ip_for_longer_than_a_move() {
     for _ in 0..300 {
         world.run_for(1);
         world.expect_within(500, "all IPs pass", |it| {
-            it.machines.iter().map(|it| it.passing_ips().len()).sum::<usize>() == 3
+            it.machines
+                .iter()
+                .map(|it| it.passing_ips().len())
+                .sum::<usize>()
+                == 3
         });
     }
     assert!(world.hosts_all_ips());
@@ -254,7 +318,10 @@ fn a_restore_interrupts_no_ip_for_longer_than_a_move() {
 #[test]
 fn without_witnesses_the_agents_that_left_after_a_backup_keep_no_ip() {
     let mut world = World::new(1, 5);
-    world.machines.iter_mut().for_each(|it| it.is_cilium_mode = true);
+    world
+        .machines
+        .iter_mut()
+        .for_each(|it| it.is_cilium_mode = true);
     world.run_for(3_000);
     assert!((0..IPS).all(|ip| world.pin_ip(ip, 4)));
     world.run_for(3_000);
@@ -288,7 +355,13 @@ fn sessions_that_end_at_once_vanish_and_those_that_end_in_turn_do_not() {
         world.cut_power(node, FOREVER);
     }
     world.run_for(FAILOVER);
-    assert_eq!((world.controller.ledger.sessions().count(), world.find_host(0)), (1, Some(0)));
+    assert_eq!(
+        (
+            world.controller.ledger.sessions().count(),
+            world.find_host(0)
+        ),
+        (1, Some(0))
+    );
 }
 
 #[test]
@@ -308,7 +381,9 @@ fn a_node_that_does_not_give_an_ip_up_loses_it() {
     world.pin_ip(0, 0);
     world.run_for(3_000);
     assert_eq!(world.find_host(0), None);
-    world.expect_within(FAILOVER + 1_000, "the move", |it| it.find_host(0) == Some(0));
+    world.expect_within(FAILOVER + 1_000, "the move", |it| {
+        it.find_host(0) == Some(0)
+    });
 }
 
 #[test]
@@ -319,7 +394,10 @@ fn with_full_disks_only_the_boot_in_the_ledger_gets_a_lease() {
     world.run_for(10_000);
     world.cut_power(0, 0);
     world.run_for(10_000);
-    assert_eq!([0, 3].map(|node| world.machines[node].boot.kernel.lease_left().is_some()), [false, true]);
+    assert_eq!(
+        [0, 3].map(|node| world.machines[node].boot.kernel.lease_left().is_some()),
+        [false, true]
+    );
 }
 
 #[test]
@@ -330,7 +408,9 @@ fn with_full_disks_a_new_leader_admits_idle_agents() {
     world.add_fault(9, NodeFault::CutToLeader, 8_000);
     world.change_leader();
     world.run_for(8_000);
-    world.expect_within(1_000, "its first grant", |it| it.machines[9].boot.kernel.lease_left().is_some());
+    world.expect_within(1_000, "its first grant", |it| {
+        it.machines[9].boot.kernel.lease_left().is_some()
+    });
 }
 
 #[test]
@@ -343,7 +423,10 @@ fn idle_agents_send_few_heartbeats_and_wake_for_an_ip() {
     world.expect_within(1_000, "the move", |it| it.find_host(0) == Some(38));
     world.run_for(2_000);
     world.power_off(38..39);
-    assert!(world.count_heartbeats(2_500) < 6 * 5 + 25, "the loss of a host calls no idle agent");
+    assert!(
+        world.count_heartbeats(2_500) < 6 * 5 + 25,
+        "the loss of a host calls no idle agent"
+    );
 }
 
 #[test]
@@ -360,11 +443,20 @@ fn a_dead_idle_node_is_lost_one_lease_after_it_gets_a_placement() {
 fn idle_agents_count_when_many_vanish_at_once() {
     let mut world = start(40, Release::Current);
     let witness = &world.controller.ledger.witnesses().unwrap().sets[0].members[0].node;
-    let witness = world.machines[..16].iter().position(|it| it.name == *witness).unwrap();
+    let witness = world.machines[..16]
+        .iter()
+        .position(|it| it.name == *witness)
+        .unwrap();
     world.cut_power(witness, FOREVER);
     world.power_off(16..40);
     world.run_for(30_000);
-    assert_eq!((world.count_sessions("active"), world.count_sessions("vanished")), (15, 25));
+    assert_eq!(
+        (
+            world.count_sessions("active"),
+            world.count_sessions("vanished")
+        ),
+        (15, 25)
+    );
 }
 
 #[test]
@@ -374,7 +466,9 @@ fn a_new_leader_waits_one_lease_for_an_idle_agent_and_keeps_its_session_for_long
     world.change_leader();
     world.run_for(1);
     assert!(world.pin_ip(0, 1));
-    world.expect_within(FAILOVER + 1_500, "the move", |it| it.find_host(0) == Some(1));
+    world.expect_within(FAILOVER + 1_500, "the move", |it| {
+        it.find_host(0) == Some(1)
+    });
     assert_eq!(world.count_sessions("active"), 40);
     world.expect_within(22_000, "the loss", |it| it.count_sessions("active") == 39);
 }
@@ -382,7 +476,12 @@ fn a_new_leader_waits_one_lease_for_an_idle_agent_and_keeps_its_session_for_long
 #[test]
 fn a_witness_that_claims_to_vouch_is_reported_and_a_label_overrules_it() {
     let mut world = start(3, Release::Current);
-    world.machines[1].tamper = Some(|report| report.witness.iter_mut().for_each(|it| it.vouches = report.lease.into()));
+    world.machines[1].tamper = Some(|report| {
+        report
+            .witness
+            .iter_mut()
+            .for_each(|it| it.vouches = report.lease.into())
+    });
     world.power_off(2..3);
     world.run_for(20_000);
     assert_eq!(world.find_host(0), None);
@@ -394,9 +493,16 @@ fn a_witness_that_claims_to_vouch_is_reported_and_a_label_overrules_it() {
 /// Restarts the agent of `n2`, in a cluster without witnesses, with a set that no leader has made.
 fn invent_witnesses(members: &[&str], generation: u64, lease_ms: u64) -> World {
     let mut world = start(4, Release::First);
-    let members = members.iter().map(|node| v1::witness_set::Member { node: (*node).into(), ..Default::default() });
+    let members = members.iter().map(|node| v1::witness_set::Member {
+        node: (*node).into(),
+        ..Default::default()
+    });
     let liar = &mut world.machines[2];
-    liar.boot.witnesses.lock().sets = vec![v1::WitnessSet { generation, lease_ms, members: members.collect() }];
+    liar.boot.witnesses.lock().sets = vec![v1::WitnessSet {
+        generation,
+        lease_ms,
+        members: members.collect(),
+    }];
     liar.release = Release::Current;
     liar.kill_agent(&mut world.network);
     world
@@ -404,7 +510,11 @@ fn invent_witnesses(members: &[&str], generation: u64, lease_ms: u64) -> World {
 
 #[test]
 fn an_invented_witness_set_blocks_no_failover() {
-    for (members, generation) in [(&["n2"][..], 1), (&["n1", "n2"], 1), (&["n1", "n2", "nobody"], u64::MAX)] {
+    for (members, generation) in [
+        (&["n2"][..], 1),
+        (&["n1", "n2"], 1),
+        (&["n1", "n2", "nobody"], u64::MAX),
+    ] {
         let mut world = invent_witnesses(members, generation, 3_000);
         world.run_for(1_000);
         world.power_off(3..4);
@@ -418,8 +528,12 @@ fn an_invented_lease_captures_no_ip_and_is_reported_until_a_label_ends_it() {
     // Only a Node's first report to this leader can claim an IP.
     world.add_fault(2, NodeFault::Down, 8_000);
     world.machines[2].tamper = Some(|report| {
-        let claim =
-            v1::CarriedAddress { address: egress_ip(0).to_string(), epoch: 1, is_leased: true, ..Default::default() };
+        let claim = v1::CarriedAddress {
+            address: egress_ip(0).to_string(),
+            epoch: 1,
+            is_leased: true,
+            ..Default::default()
+        };
         report.carried.extend((report.obeyed == 0).then_some(claim));
     });
     world.run_for(30_000);

@@ -46,12 +46,19 @@ impl World {
 
     pub fn log_event(&mut self, what: &dyn Debug) {
         self.network.trace(what);
-        self.log.push(format!("{:.1?} {what:?}", self.network.now - self.network.start));
+        self.log.push(format!(
+            "{:.1?} {what:?}",
+            self.network.now - self.network.start
+        ));
     }
 
     #[track_caller]
     pub fn fail(&self, why: &str) -> ! {
-        panic!("at {:.3?}, {why}: {}", self.network.now - self.network.start, self.log.join("; "))
+        panic!(
+            "at {:.3?}, {why}: {}",
+            self.network.now - self.network.start,
+            self.log.join("; ")
+        )
     }
 
     pub fn run_for(&mut self, millis: u64) {
@@ -77,21 +84,35 @@ impl World {
     fn step(&mut self) {
         self.network.now = self.network.draw_time(100) + Duration::from_millis(20);
         let previous_term = self.controller.serving_term();
-        self.controller.advance_time(&mut self.api, &mut self.network);
+        self.controller
+            .advance_time(&mut self.api, &mut self.network);
         let term = self.controller.serving_term();
         if term != previous_term {
             self.checker.forget_unrouted_ips(&self.machines);
         }
 
         self.update_policy();
-        self.machines.iter_mut().for_each(|it| it.advance_time(term, &mut self.network));
+        self.machines
+            .iter_mut()
+            .for_each(|it| it.advance_time(term, &mut self.network));
         for round in 0..1_000 {
             if let Some(violation) = self.checker.find_violation(&self.machines) {
                 self.fail(&violation);
             }
-            self.controller.run_leader(round == 0, &mut self.api, &self.machines, &mut self.network);
+            self.controller.run_leader(
+                round == 0,
+                &mut self.api,
+                &self.machines,
+                &mut self.network,
+            );
             self.deliver_datagrams();
-            if self.machines.iter_mut().filter_map(|it| it.handle_next(&mut self.network)).count() == 0 {
+            if self
+                .machines
+                .iter_mut()
+                .filter_map(|it| it.handle_next(&mut self.network))
+                .count()
+                == 0
+            {
                 return;
             }
         }
@@ -99,8 +120,16 @@ impl World {
     }
 
     fn deliver_datagrams(&mut self) {
-        for it in self.network.datagrams.extract_if(.., |it| it.arrival <= self.network.now) {
-            let machine = self.machines.iter_mut().find(|machine| *machine.name == it.to).expect("it is a Node");
+        for it in self
+            .network
+            .datagrams
+            .extract_if(.., |it| it.arrival <= self.network.now)
+        {
+            let machine = self
+                .machines
+                .iter_mut()
+                .find(|machine| *machine.name == it.to)
+                .expect("it is a Node");
             if !machine.has_fault(NodeFault::CutFromPeers)
                 && machine.has_fault(NodeFault::InMinority) == it.is_from_minority
             {
@@ -111,7 +140,10 @@ impl World {
 
     /// A Cilium policy may name a Node only after that Node has had the IP.
     fn update_policy(&mut self) {
-        let hosts = self.machines.iter().filter(|it| it.passing_ips().contains(&egress_ip(IPS - 1)));
+        let hosts = self
+            .machines
+            .iter()
+            .filter(|it| it.passing_ips().contains(&egress_ip(IPS - 1)));
         self.policy_ip_hosts.extend(hosts.map(|it| it.name.clone()));
         let can_write = self.controller.serving_term().is_some()
             && ![ControllerFault::ApiDown, ControllerFault::ImportDelayed]
@@ -121,22 +153,42 @@ impl World {
             && let Some(node) = self.api.update_policy(&self.controller.ledger)
             && !self.policy_ip_hosts.contains(&node)
         {
-            self.fail(&format!("the policy names {node}, which has not had its IP"));
+            self.fail(&format!(
+                "the policy names {node}, which has not had its IP"
+            ));
         }
     }
 
     /// The Node whose kernel passes an IP, if the status shows it, and all Nodes with agents route by it.
     pub fn find_host(&self, ip: u8) -> Option<usize> {
-        let host = self.machines.iter().position(|it| it.passing_ips().contains(&egress_ip(ip)))?;
-        let (name, egress, source) = (&self.machines[host].name, self.api.egress_name(ip), egress_ip(ip).to_string());
+        let host = self
+            .machines
+            .iter()
+            .position(|it| it.passing_ips().contains(&egress_ip(ip)))?;
+        let (name, egress, source) = (
+            &self.machines[host].name,
+            self.api.egress_name(ip),
+            egress_ip(ip).to_string(),
+        );
         let has_route = |at: &Machine, pods_node: &str| {
-            let mut routes = at.boot.routes.iter().filter(|it| it.node == pods_node && *it.egress == *egress);
+            let mut routes = at
+                .boot
+                .routes
+                .iter()
+                .filter(|it| it.node == pods_node && *it.egress == *egress);
             routes.any(|it| it.source == source && *it.egress_node == **name)
         };
-        let mut running = self.machines.iter().filter(|it| it.has_agent() && it.faults.is_empty());
+        let mut running = self
+            .machines
+            .iter()
+            .filter(|it| it.has_agent() && it.faults.is_empty());
         let is_routed = self.api.is_of_policy(ip)
-            || running.all(|it| has_route(it, &it.name) && has_route(&self.machines[host], &it.name));
-        (is_routed && self.machines[host].has_agent() && self.api.shown_host(ip).as_ref() == Some(name)).then_some(host)
+            || running
+                .all(|it| has_route(it, &it.name) && has_route(&self.machines[host], &it.name));
+        (is_routed
+            && self.machines[host].has_agent()
+            && self.api.shown_host(ip).as_ref() == Some(name))
+        .then_some(host)
     }
 
     pub fn hosts_all_ips(&self) -> bool {
@@ -144,7 +196,9 @@ impl World {
     }
 
     pub fn add_fault(&mut self, node: usize, fault: NodeFault, millis: u64) {
-        self.machines[node].faults.insert(fault, self.network.now + Duration::from_millis(millis));
+        self.machines[node]
+            .faults
+            .insert(fault, self.network.now + Duration::from_millis(millis));
     }
 
     pub fn cut_power(&mut self, node: usize, millis: u64) {
@@ -159,6 +213,10 @@ impl World {
 
     pub fn pin_ip(&mut self, ip: u8, node: usize) -> bool {
         let (egress, node) = (self.api.egress_name(ip), self.machines[node].name.clone());
-        self.operate(Action::Pin(Pin { egress, address: None, node }))
+        self.operate(Action::Pin(Pin {
+            egress,
+            address: None,
+            node,
+        }))
     }
 }

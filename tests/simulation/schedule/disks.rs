@@ -43,7 +43,10 @@ impl Schedule {
 
             schedule.return_needed_disks(&mut loose)?;
             schedule.recover()?;
-            schedule.until("every replica is a voter, and nobody else is a member", Schedule::is_repaired)?;
+            schedule.until(
+                "every replica is a voter, and nobody else is a member",
+                Schedule::is_repaired,
+            )?;
             schedule.check()
         })
     }
@@ -55,29 +58,45 @@ impl Schedule {
             return;
         }
 
-        let own: Vec<usize> = (0..loose.len()).filter(|at| loose[*at].host == host).collect();
-        let returning = (!own.is_empty() && self.dice.one_in(2)).then(|| own[self.dice.below(own.len())]);
+        let own: Vec<usize> = (0..loose.len())
+            .filter(|at| loose[*at].host == host)
+            .collect();
+        let returning =
+            (!own.is_empty() && self.dice.one_in(2)).then(|| own[self.dice.below(own.len())]);
         self.swap_disk(host, returning, loose);
     }
 
     /// Replaces a host's disk, unless all hosts would then have empty ones. That cannot be told from a first install,
     /// so the replicas would bootstrap a new cluster. A returning disk is empty if its replica never joined.
     fn swap_disk(&mut self, host: usize, returning: Option<usize>, loose: &mut Vec<LooseDisk>) {
-        let others = self.hosts.iter().filter(|other| other.index != host).map(|other| *other.disk_owner.lock());
+        let others = self
+            .hosts
+            .iter()
+            .filter(|other| other.index != host)
+            .map(|other| *other.disk_owner.lock());
         let mut owners = others.chain(returning.map(|at| loose[at].node));
         if !owners.any(|node| self.nodes_with_data.contains(&node)) {
             return;
         }
 
         let returning = returning.map(|at| loose.remove(at));
-        let node =
-            std::mem::replace(&mut *self.hosts[host].disk_owner.lock(), returning.as_ref().map_or(0, |it| it.node));
-        let next =
-            returning.as_ref().map_or_else(|| "an empty one".to_owned(), |disk| format!("that of {:x}", disk.node));
-        self.note(format!("{} loses the disk of {node:x}, and gets {next}", self.name(host)));
+        let node = std::mem::replace(
+            &mut *self.hosts[host].disk_owner.lock(),
+            returning.as_ref().map_or(0, |it| it.node),
+        );
+        let next = returning.as_ref().map_or_else(
+            || "an empty one".to_owned(),
+            |disk| format!("that of {:x}", disk.node),
+        );
+        self.note(format!(
+            "{} loses the disk of {node:x}, and gets {next}",
+            self.name(host)
+        ));
 
         self.die(host, Death::PowerCut);
-        let path = self.root.join(format!("loose-{host}-{}", self.now.as_millis()));
+        let path = self
+            .root
+            .join(format!("loose-{host}-{}", self.now.as_millis()));
         self.hosts[host].swap_disk(&path, returning.as_ref().map(|disk| disk.path.as_path()));
         loose.push(LooseDisk { path, host, node });
     }
@@ -87,7 +106,9 @@ impl Schedule {
         let mut last_leaderless = self.now;
         for _ in 0..200 {
             let give_up = self.now + Duration::from_secs(15);
-            self.until("it is repaired, or time passes", |it| it.is_repaired() || it.now > give_up)?;
+            self.until("it is repaired, or time passes", |it| {
+                it.is_repaired() || it.now > give_up
+            })?;
             if self.is_repaired() {
                 return Ok(());
             }
@@ -99,17 +120,23 @@ impl Schedule {
             }
             last_leaderless = self.now;
 
-            let wanted: Vec<usize> =
-                (0..loose.len()).filter(|at| self.last_members.contains_key(&loose[*at].node)).collect();
-            let at =
-                if wanted.is_empty() { self.dice.below(loose.len()) } else { wanted[self.dice.below(wanted.len())] };
+            let wanted: Vec<usize> = (0..loose.len())
+                .filter(|at| self.last_members.contains_key(&loose[*at].node))
+                .collect();
+            let at = if wanted.is_empty() {
+                self.dice.below(loose.len())
+            } else {
+                wanted[self.dice.below(wanted.len())]
+            };
             self.swap_disk(loose[at].host, Some(at), loose);
         }
         Err("the cluster does not repair itself".to_owned())
     }
 
     fn is_repaired(&self) -> bool {
-        let running = (0..self.hosts.len()).map(|host| Some((self.node(host)?, true))).collect();
+        let running = (0..self.hosts.len())
+            .map(|host| Some((self.node(host)?, true)))
+            .collect();
         let Some(voters) = running else { return false };
         (0..self.hosts.len()).any(|host| self.leads(host))
             && self.hosts.iter().all(|host| host.view().members == voters)

@@ -10,9 +10,23 @@ use crate::host::{Request, address};
 use crate::workload::Fate;
 
 /// Removes a member whose data is lost and adds an empty replica of its name. Every step may have been made before.
-async fn add_anew(node: &Node, name: &str, former: NodeId, deadline: Instant) -> Result<(), MemberError> {
-    node.read_index(deadline).await.map_err(|error| MemberError::NotReady { why: error.to_string() })?;
-    if node.members().await.iter().any(|member| member.id.node == former) {
+async fn add_anew(
+    node: &Node,
+    name: &str,
+    former: NodeId,
+    deadline: Instant,
+) -> Result<(), MemberError> {
+    node.read_index(deadline)
+        .await
+        .map_err(|error| MemberError::NotReady {
+            why: error.to_string(),
+        })?;
+    if node
+        .members()
+        .await
+        .iter()
+        .any(|member| member.id.node == former)
+    {
         node.remove(name, deadline).await?;
     }
     node.add_learner(name, &address(name), deadline).await?;
@@ -29,7 +43,10 @@ impl Schedule {
         self.hosts[host].view().done.remove(&Request::Other);
         self.hosts[host].request(Request::Other, what);
         self.until("the request is complete", |schedule| {
-            schedule.hosts[host].view().done.contains_key(&Request::Other)
+            schedule.hosts[host]
+                .view()
+                .done
+                .contains_key(&Request::Other)
         })?;
         let done = self.hosts[host].view().done.remove(&Request::Other);
         done.unwrap_or(Ok(()))
@@ -38,11 +55,16 @@ impl Schedule {
     /// Requests a replica to transfer its leadership. [`has_answered`](Schedule::has_answered) says when that has ended.
     pub fn transfer_leadership(&mut self, host: usize, to: usize) {
         let to = self.name(to);
-        self.note(format!("{} is requested to transfer leadership to {to}", self.name(host)));
+        self.note(format!(
+            "{} is requested to transfer leadership to {to}",
+            self.name(host)
+        ));
         self.hosts[host].view().done.remove(&Request::Other);
         self.hosts[host].request(Request::Other, move |node| async move {
             let deadline = Instant::now() + Duration::from_secs(3);
-            node.transfer_leadership(Some(&to), deadline).await.map_err(|error| error.to_string())
+            node.transfer_leadership(Some(&to), deadline)
+                .await
+                .map_err(|error| error.to_string())
         });
         self.calm = None;
     }
@@ -51,7 +73,9 @@ impl Schedule {
     /// became of it.
     pub fn write_on(&mut self, host: usize, name: &str, bytes: usize, patience: Duration) {
         let client = self.hosts[host].view().client.clone();
-        let (Some(client), name) = (client, name.to_owned()) else { return };
+        let (Some(client), name) = (client, name.to_owned()) else {
+            return;
+        };
         self.hosts[host].request(Request::Other, move |_| async move {
             client.write(name, bytes, patience).await;
             Ok(())
@@ -62,11 +86,14 @@ impl Schedule {
     pub fn failed_calls(&self, from: Duration, to: Duration) -> Vec<String> {
         let calls = self.world.history.calls();
         let failed = calls.writes.iter().filter(|(_, write)| {
-            let was_in_progress = write.began_at <= to && write.answered_at.is_none_or(|at| at >= from);
+            let was_in_progress =
+                write.began_at <= to && write.answered_at.is_none_or(|at| at >= from);
             let had_time = write.deadline > to + Duration::from_millis(500);
             was_in_progress && had_time && !matches!(write.answer, Some((_, Fate::Done(_))))
         });
-        failed.map(|(name, write)| format!("{name}: {write:?}")).collect()
+        failed
+            .map(|(name, write)| format!("{name}: {write:?}"))
+            .collect()
     }
 
     /// Whether the last request to a replica has ended.
@@ -77,12 +104,21 @@ impl Schedule {
     /// The outcome that a caller received for its command.
     pub fn fate(&self, name: &str) -> Option<Fate> {
         let calls = self.world.history.calls();
-        calls.writes.get(name)?.answer.as_ref().map(|(_, fate)| fate.clone())
+        calls
+            .writes
+            .get(name)?
+            .answer
+            .as_ref()
+            .map(|(_, fate)| fate.clone())
     }
 
     /// The id of a host's replica, while it runs.
     pub fn node(&self, host: usize) -> Option<NodeId> {
-        self.hosts[host].view().client.as_ref().map(|client| client.node.id())
+        self.hosts[host]
+            .view()
+            .client
+            .as_ref()
+            .map(|client| client.node.id())
     }
 
     /// A host loses its data. It is not replaced before [`replace`](Schedule::replace) is called.

@@ -8,13 +8,19 @@ pub const PATIENCE: (&str, &str) = ("HOLDFAST_TIMEOUT", "60s");
 
 /// The election timeouts of replicas, unless a test gives flags. They are longer than the defaults, so that a leader
 /// keeps its lease on such a machine.
-pub const SLOW_ELECTIONS: [(&str, &str); 2] =
-    [("HOLDFAST_ELECTION_MIN", "1500ms"), ("HOLDFAST_ELECTION_MAX", "2500ms")];
+pub const SLOW_ELECTIONS: [(&str, &str); 2] = [
+    ("HOLDFAST_ELECTION_MIN", "1500ms"),
+    ("HOLDFAST_ELECTION_MAX", "2500ms"),
+];
 
 /// The binary under test. Cargo names it for the root package's tests, and `cargo xtask` for all others.
 pub fn binary() -> PathBuf {
-    let named = ["HOLDFAST_TEST_BINARY", "CARGO_BIN_EXE_holdfast"].into_iter().find_map(std::env::var_os);
-    named.expect("the holdfast binary is unknown: run this through `cargo xtask`, which builds it").into()
+    let named = ["HOLDFAST_TEST_BINARY", "CARGO_BIN_EXE_holdfast"]
+        .into_iter()
+        .find_map(std::env::var_os);
+    named
+        .expect("the holdfast binary is unknown: run this through `cargo xtask`, which builds it")
+        .into()
 }
 
 /// The binary, without the `HOLDFAST_...` variables of this environment.
@@ -73,7 +79,9 @@ pub fn holdfast(args: &[&str]) -> Ran {
 
 /// Runs a command and waits for its end.
 pub fn run(command: &mut Command) -> Ran {
-    let output = command.output().unwrap_or_else(|error| panic!("{}: {error}", command.get_program().display()));
+    let output = command
+        .output()
+        .unwrap_or_else(|error| panic!("{}: {error}", command.get_program().display()));
     Ran {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8(output.stdout).expect("text"),

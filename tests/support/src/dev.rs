@@ -28,12 +28,23 @@ impl Dev {
     pub fn start_with(directory: &Path, options: &[&str]) -> Dev {
         let temporary = tempfile::tempdir().expect("a temporary directory");
         let mut dev = command();
-        dev.arg("dev").arg(directory).args(options).env("TMPDIR", temporary.path());
+        dev.arg("dev")
+            .arg(directory)
+            .args(options)
+            .env("TMPDIR", temporary.path());
         let mut process = Process::start(&mut dev);
         let line = process.line(|line| line.starts_with("listening on "));
-        let endpoints = line.trim_start_matches("listening on ").split(',').map(str::to_owned).collect();
+        let endpoints = line
+            .trim_start_matches("listening on ")
+            .split(',')
+            .map(str::to_owned)
+            .collect();
         process.line(|line| line.starts_with("watching "));
-        Dev { process, endpoints, _temporary: temporary }
+        Dev {
+            process,
+            endpoints,
+            _temporary: temporary,
+        }
     }
 
     /// Runs a client subcommand against it.
@@ -45,7 +56,9 @@ impl Dev {
     /// The command that runs a client subcommand against it.
     pub fn client(&self, args: &[&str]) -> std::process::Command {
         let mut client = command();
-        client.args(args).env("HOLDFAST_ENDPOINTS", self.endpoints.join(","));
+        client
+            .args(args)
+            .env("HOLDFAST_ENDPOINTS", self.endpoints.join(","));
         client
     }
 }

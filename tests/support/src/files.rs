@@ -18,7 +18,11 @@ pub fn copied_examples() -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     for entry in examples().read_dir().expect("the examples are there") {
         let path = entry.expect("a file").path();
-        std::fs::copy(&path, directory.path().join(path.file_name().expect("a name"))).expect("copies");
+        std::fs::copy(
+            &path,
+            directory.path().join(path.file_name().expect("a name")),
+        )
+        .expect("copies");
     }
     directory
 }
@@ -32,8 +36,14 @@ pub fn manifests(text: &str) -> tempfile::TempDir {
 
 /// The certificates in a directory that `holdfast certs` has made.
 pub fn credentials(directory: &Path, with_own: bool) -> Arc<Credentials> {
-    let own = KeyPairFiles { certificate: directory.join("tls.crt"), key: directory.join("tls.key") };
-    let files = CredentialFiles { authorities: directory.join("ca.crt"), own: with_own.then_some(own) };
+    let own = KeyPairFiles {
+        certificate: directory.join("tls.crt"),
+        key: directory.join("tls.key"),
+    };
+    let files = CredentialFiles {
+        authorities: directory.join("ca.crt"),
+        own: with_own.then_some(own),
+    };
     Arc::new(Credentials::read(files).expect("they are right"))
 }
 

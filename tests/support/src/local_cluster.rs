@@ -38,7 +38,11 @@ impl LocalCluster {
 
     /// Starts one replica at each of these addresses.
     #[track_caller]
-    pub fn start_at(endpoints: Vec<String>, options: &[&str], environment: &[(&str, &str)]) -> LocalCluster {
+    pub fn start_at(
+        endpoints: Vec<String>,
+        options: &[&str],
+        environment: &[(&str, &str)],
+    ) -> LocalCluster {
         let text = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let size = endpoints.len();
         let mut group = LocalCluster {
@@ -77,12 +81,30 @@ impl LocalCluster {
     /// Starts it with these options besides those of the cluster.
     #[track_caller]
     pub fn start_replica_with(&mut self, at: usize, options: &[&str]) {
-        let members: Vec<String> =
-            NAMES.iter().zip(&self.endpoints).map(|(name, endpoint)| format!("{name}={endpoint}")).collect();
+        let members: Vec<String> = NAMES
+            .iter()
+            .zip(&self.endpoints)
+            .map(|(name, endpoint)| format!("{name}={endpoint}"))
+            .collect();
         let mut serve = command_of(&self.binary);
-        serve.args(["serve", "--name", NAMES[at], "--listen", &self.endpoints[at], "--cluster-token", "test"]);
-        serve.arg("--data-dir").arg(self.data(at)).args(["--initial-members", &members.join(",")]);
-        serve.args(["--log-format", "json"]).env("HOLDFAST_DISK_WATERMARK", "0").args(&self.options).args(options);
+        serve.args([
+            "serve",
+            "--name",
+            NAMES[at],
+            "--listen",
+            &self.endpoints[at],
+            "--cluster-token",
+            "test",
+        ]);
+        serve
+            .arg("--data-dir")
+            .arg(self.data(at))
+            .args(["--initial-members", &members.join(",")]);
+        serve
+            .args(["--log-format", "json"])
+            .env("HOLDFAST_DISK_WATERMARK", "0")
+            .args(&self.options)
+            .args(options);
         serve.envs(self.environment.iter().map(|(name, value)| (name, value)));
         let mut process = Process::start(&mut serve);
         process.line(|line| line.contains("\"started\""));
@@ -92,14 +114,19 @@ impl LocalCluster {
     /// Runs a client subcommand against all replicas.
     #[track_caller]
     pub fn holdfast(&self, args: &[&str]) -> Ran {
-        run(command().args(args).env("HOLDFAST_ENDPOINTS", self.endpoints.join(",")))
+        run(command()
+            .args(args)
+            .env("HOLDFAST_ENDPOINTS", self.endpoints.join(",")))
     }
 
     /// The replica that leads.
     #[track_caller]
     pub fn leader(&self) -> usize {
         let name = self.holdfast(&["leader", "show"]).expect(0).out;
-        NAMES.iter().position(|known| *known == name.trim()).expect("a member leads")
+        NAMES
+            .iter()
+            .position(|known| *known == name.trim())
+            .expect("a member leads")
     }
 
     /// Kills a replica as a crash would.
@@ -117,5 +144,7 @@ pub fn free_addresses(count: usize) -> Vec<String> {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
     let call = 10 + CALLS.fetch_add(1, Ordering::Relaxed) % 240;
     let [.., high, low] = std::process::id().to_be_bytes();
-    (0..count).map(|at| format!("127.{call}.{high}.{low}:{}", 7601 + at)).collect()
+    (0..count)
+        .map(|at| format!("127.{call}.{high}.{low}:{}", 7601 + at))
+        .collect()
 }

@@ -35,7 +35,11 @@ pub async fn eventually_within<T>(
 #[track_caller]
 pub fn http_get(at: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(at).expect("listens");
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {at}\r\nConnection: close\r\n\r\n").expect("is read");
+    write!(
+        stream,
+        "GET {path} HTTP/1.1\r\nHost: {at}\r\nConnection: close\r\n\r\n"
+    )
+    .expect("is read");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("answers");
     answer
@@ -50,7 +54,10 @@ pub fn http_until(at: &str, path: &str, texts: &[&str]) {
         if texts.iter().all(|text| answer.contains(text)) {
             return;
         }
-        assert!(Instant::now() < deadline, "{path} does not come to have {texts:?}: {answer}");
+        assert!(
+            Instant::now() < deadline,
+            "{path} does not come to have {texts:?}: {answer}"
+        );
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -28,7 +28,15 @@ const FIRST_TIER_ONLY: &[&str] = &[
 /// The test code that the system tiers share.
 const HARNESS: &[&str] = &["tests/e2e/src", "tests/support"];
 /// The simulations run libraries, without the binary or anything around it.
-const NOT_SIMULATED: &[&str] = &["cli", "deploy", "server", "src", "tests/e2e", "tests/fake-api", "tests/support"];
+const NOT_SIMULATED: &[&str] = &[
+    "cli",
+    "deploy",
+    "server",
+    "src",
+    "tests/e2e",
+    "tests/fake-api",
+    "tests/support",
+];
 
 /// The hash of a git tree.
 #[derive(Deserialize, Serialize)]
@@ -37,8 +45,14 @@ pub struct Tree(String);
 impl Tree {
     pub fn of_commit(sh: &Shell, commit: &str) -> Result<Tree> {
         let revision = format!("{commit}^{{tree}}");
-        let hash = cmd!(sh, "git rev-parse --verify --quiet --end-of-options {revision}").read().ok();
-        hash.map(Tree).with_context(|| format!("{commit:?} is unknown: expected a commit, a branch or a tag"))
+        let hash = cmd!(
+            sh,
+            "git rev-parse --verify --quiet --end-of-options {revision}"
+        )
+        .read()
+        .ok();
+        hash.map(Tree)
+            .with_context(|| format!("{commit:?} is unknown: expected a commit, a branch or a tag"))
     }
 
     /// Includes changes that are not committed, and new files that are not ignored. It leaves git's index alone.
@@ -64,8 +78,15 @@ pub enum Inputs {
 }
 
 /// Whether a step that passes with one tree can fail with another.
-pub fn can_affect(sh: &Shell, Tree(before): &Tree, Tree(after): &Tree, inputs: &Inputs) -> Result<bool> {
-    let Inputs::Tiers(tiers) = inputs else { return Ok(before != after) };
+pub fn can_affect(
+    sh: &Shell,
+    Tree(before): &Tree,
+    Tree(after): &Tree,
+    inputs: &Inputs,
+) -> Result<bool> {
+    let Inputs::Tiers(tiers) = inputs else {
+        return Ok(before != after);
+    };
     let changed = cmd!(sh, "git diff-tree -r -z --name-only {before} {after}").read()?;
     for file in changed.split_terminator('\0') {
         for tier in tiers {
@@ -93,13 +114,26 @@ pub fn is_input(sh: &Shell, file: &Path, tier: &Tier) -> Result<bool> {
     if tier.name == SIMULATION.name {
         return Ok(!is_page && !is_under(NOT_SIMULATED));
     }
-    if is_page { is_named_by_tests(sh, file, tier) } else { Ok(true) }
+    if is_page {
+        is_named_by_tests(sh, file, tier)
+    } else {
+        Ok(true)
+    }
 }
 
 /// System tests run the commands of the manual's pages, which they name by their whole path.
 fn is_named_by_tests(sh: &Shell, page: &Path, tier: &Tier) -> Result<bool> {
     const NO_MATCH: i32 = 1;
     let literal = format!("{}\"", page.display());
-    let search = cmd!(sh, "grep --quiet --recursive --fixed-strings -e {literal} -- {HARNESS...}");
-    Ok(search.args(tier.sources).ignore_status().output()?.status.code() != Some(NO_MATCH))
+    let search = cmd!(
+        sh,
+        "grep --quiet --recursive --fixed-strings -e {literal} -- {HARNESS...}"
+    );
+    Ok(search
+        .args(tier.sources)
+        .ignore_status()
+        .output()?
+        .status
+        .code()
+        != Some(NO_MATCH))
 }

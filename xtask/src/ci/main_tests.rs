@@ -62,5 +62,8 @@ pub fn list_tiers() -> Vec<&'static Tier> {
 }
 
 pub fn find_filters(tier: &Tier) -> &'static [&'static str] {
-    MAIN_TESTS.iter().find(|(listed, _)| listed.name == tier.name).map_or(&[], |(_, filters)| filters)
+    MAIN_TESTS
+        .iter()
+        .find(|(listed, _)| listed.name == tier.name)
+        .map_or(&[], |(_, filters)| filters)
 }

@@ -63,23 +63,45 @@ impl Ci {
             std::env::var_os("HOLDFAST_TEST_BINARY").is_none(),
             "HOLDFAST_TEST_BINARY is set, but `ci` tests this checkout: unset it, or run a tier by its name"
         );
-        let since = self.since.as_deref().map(|commit| Tree::of_commit(sh, commit).context("--since")).transpose()?;
-        let mut progress = self.open_progress(&build::target_dir(), since.as_ref(), seed::read_requested(sh)?)?;
+        let since = self
+            .since
+            .as_deref()
+            .map(|commit| Tree::of_commit(sh, commit).context("--since"))
+            .transpose()?;
+        let mut progress = self.open_progress(
+            &build::target_dir(),
+            since.as_ref(),
+            seed::read_requested(sh)?,
+        )?;
         seed::export(sh, progress.seed());
 
         let mut table = Table::default();
-        let outcome = self.run_steps(sh, &steps::list(self.full), since.as_ref(), &mut progress, &mut table);
+        let outcome = self.run_steps(
+            sh,
+            &steps::list(self.full),
+            since.as_ref(),
+            &mut progress,
+            &mut table,
+        );
         println!("\n{table}");
         outcome
     }
 
-    fn open_progress(&self, target_dir: &Path, since: Option<&Tree>, requested_seed: Option<u64>) -> Result<Progress> {
+    fn open_progress(
+        &self,
+        target_dir: &Path,
+        since: Option<&Tree>,
+        requested_seed: Option<u64>,
+    ) -> Result<Progress> {
         if !self.full {
             return Ok(Progress::new(None, requested_seed.unwrap_or(MAIN_SEED)));
         }
 
         // A run with `--since` must not end one without it.
-        let name = since.map_or_else(|| "full.json".to_owned(), |tree| format!("since-{tree}.json"));
+        let name = since.map_or_else(
+            || "full.json".to_owned(),
+            |tree| format!("since-{tree}.json"),
+        );
         let file = target_dir.join("ci").join(name);
         if !self.restart
             && let Some(saved) = Progress::load(&file)?
@@ -88,15 +110,21 @@ impl Ci {
             println!("resuming the full run; --restart starts it again");
             return Ok(saved);
         }
-        Ok(Progress::new(Some(file), requested_seed.unwrap_or_else(seed::generate)))
+        Ok(Progress::new(
+            Some(file),
+            requested_seed.unwrap_or_else(seed::generate),
+        ))
     }
 
     fn select_steps<'a>(&self, steps: &'a [Step]) -> Result<&'a [Step]> {
-        let Some(name) = &self.step else { return Ok(steps) };
+        let Some(name) = &self.step else {
+            return Ok(steps);
+        };
 
         let names: Vec<&str> = steps.iter().map(|step| step.name.as_str()).collect();
         let step = steps.iter().find(|step| step.name == *name);
-        step.map(std::slice::from_ref).with_context(|| format!("--step {name:?} is unknown: expected one of {names:?}"))
+        step.map(std::slice::from_ref)
+            .with_context(|| format!("--step {name:?} is unknown: expected one of {names:?}"))
     }
 
     fn run_steps(
@@ -129,7 +157,12 @@ impl Ci {
 }
 
 /// A release relies on the full run, so it succeeds only if every step has passed with the files as they are now.
-fn require_current_passes(sh: &Shell, steps: &[Step], since: Option<&Tree>, progress: &Progress) -> Result<()> {
+fn require_current_passes(
+    sh: &Shell,
+    steps: &[Step],
+    since: Option<&Tree>,
+    progress: &Progress,
+) -> Result<()> {
     let tree = Tree::of_working_tree(sh)?;
     for step in steps {
         ensure!(
@@ -161,7 +194,13 @@ fn decide<'a>(
     Ok(Decision::Run)
 }
 
-fn run_step(sh: &Shell, step: &Step, tree: Tree, progress: &mut Progress, table: &mut Table) -> Result<()> {
+fn run_step(
+    sh: &Shell,
+    step: &Step,
+    tree: Tree,
+    progress: &mut Progress,
+    table: &mut Table,
+) -> Result<()> {
     let name = &step.name;
     println!("\n== {name}");
     progress.record_start(name)?;
@@ -174,7 +213,12 @@ fn run_step(sh: &Shell, step: &Step, tree: Tree, progress: &mut Progress, table:
     let verdict = if outcome.is_ok() { "ok" } else { "FAILED" };
     println!("== {name}: {verdict}, {times}");
     table.add(name, verdict, Some(times));
-    outcome.with_context(|| format!("the step `{name}` failed with HOLDFAST_SEED={}", progress.seed()))?;
+    outcome.with_context(|| {
+        format!(
+            "the step `{name}` failed with HOLDFAST_SEED={}",
+            progress.seed()
+        )
+    })?;
     progress.record_pass(name, Pass { tree, times })
 }
 

@@ -32,7 +32,12 @@ pub struct Pass {
 
 impl Progress {
     pub fn new(file: Option<PathBuf>, seed: u64) -> Progress {
-        Progress { file, is_saved: false, seed, passes: BTreeMap::new() }
+        Progress {
+            file,
+            is_saved: false,
+            seed,
+            passes: BTreeMap::new(),
+        }
     }
 
     /// Reads the progress of an unfinished run, if there is one.
@@ -42,7 +47,11 @@ impl Progress {
         }
         let saved: Progress = serde_json::from_slice(&fs::read(file)?)
             .with_context(|| format!("cannot resume from {}: pass --restart", file.display()))?;
-        Ok(Some(Progress { file: Some(file.to_owned()), is_saved: true, ..saved }))
+        Ok(Some(Progress {
+            file: Some(file.to_owned()),
+            is_saved: true,
+            ..saved
+        }))
     }
 
     pub fn seed(&self) -> u64 {
@@ -81,14 +90,17 @@ impl Progress {
         lock.lock()?;
         if self.is_saved {
             let saved = Progress::load(file)?.filter(|saved| saved.seed == self.seed);
-            self.passes = saved.context("another process has finished or restarted this full run")?.passes;
+            self.passes = saved
+                .context("another process has finished or restarted this full run")?
+                .passes;
         }
         update(&mut self.passes);
         self.is_saved = true;
 
         // A run may be killed at any moment.
         let draft = file.with_extension("new");
-        fs::write(&draft, serde_json::to_vec_pretty(self)?).with_context(|| draft.display().to_string())?;
+        fs::write(&draft, serde_json::to_vec_pretty(self)?)
+            .with_context(|| draft.display().to_string())?;
         Ok(fs::rename(draft, file)?)
     }
 }

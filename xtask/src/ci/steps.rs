@@ -28,7 +28,11 @@ pub struct Step {
 
 impl Step {
     pub fn new(name: &str, inputs: Inputs, run: impl Fn(&Shell) -> Result<()> + 'static) -> Step {
-        Step { name: name.to_owned(), inputs, run: Box::new(run) }
+        Step {
+            name: name.to_owned(),
+            inputs,
+            run: Box::new(run),
+        }
     }
 }
 
@@ -37,7 +41,9 @@ pub fn list(is_full: bool) -> Vec<Step> {
     let mut steps = list_main_steps();
     if is_full {
         steps.push(Step::new("rustdoc", Inputs::AllFiles, lint::run_rustdoc));
-        steps.push(Step::new("released crates", Inputs::AllFiles, |sh| released_crates::check(sh, releases::LAST)));
+        steps.push(Step::new("released crates", Inputs::AllFiles, |sh| {
+            released_crates::check(sh, releases::LAST)
+        }));
         steps.extend(tiers::ALL.into_iter().flat_map(list_remaining_steps));
     }
     steps
@@ -47,14 +53,26 @@ fn list_main_steps() -> Vec<Step> {
     let mut steps = vec![
         Step::new("quick lints", Inputs::AllFiles, lint::run_quick_lints),
         Step::new("clippy", Inputs::AllFiles, lint::run_clippy),
-        Step::new("build", Inputs::AllFiles, |sh| Ok(cmd!(sh, "cargo test --workspace --locked --no-run").run()?)),
+        Step::new("build", Inputs::AllFiles, |sh| {
+            Ok(cmd!(sh, "cargo test --workspace --locked --no-run").run()?)
+        }),
         Step::new("cargo test --workspace", Inputs::AllFiles, run_first_tier),
-        Step::new("packages and tools", Inputs::Tiers(main_tests::list_tiers()), install_main_tools),
-        Step::new("build system tests", Inputs::Tiers(main_tests::list_tiers()), build_main_tests),
+        Step::new(
+            "packages and tools",
+            Inputs::Tiers(main_tests::list_tiers()),
+            install_main_tools,
+        ),
+        Step::new(
+            "build system tests",
+            Inputs::Tiers(main_tests::list_tiers()),
+            build_main_tests,
+        ),
     ];
     for &(tier, filters) in MAIN_TESTS {
         let name = format!("{}, main", tier.name);
-        steps.push(Step::new(&name, Inputs::Tiers(vec![tier]), move |sh| run_main_tests(sh, tier, filters)));
+        steps.push(Step::new(&name, Inputs::Tiers(vec![tier]), move |sh| {
+            run_main_tests(sh, tier, filters)
+        }));
     }
     steps
 }
@@ -76,7 +94,9 @@ fn list_remaining_steps(tier: &'static Tier) -> Vec<Step> {
             Step::new("kernel 6.12", inputs(), run_on(tiers::LINUX_6_12)),
         ]
     } else if tier.name == REGISTRY.name {
-        vec![Step::new("dist and registry", inputs(), move |sh| Dist::default().run(sh).and_then(|()| run(sh)))]
+        vec![Step::new("dist and registry", inputs(), move |sh| {
+            Dist::default().run(sh).and_then(|()| run(sh))
+        })]
     } else if tier.name == FLEET.name {
         vec![Step::new(tier.name, inputs(), smoke_test_fleet)]
     } else {
@@ -86,39 +106,61 @@ fn list_remaining_steps(tier: &'static Tier) -> Vec<Step> {
 
 fn run_first_tier(sh: &Shell) -> Result<()> {
     // The README's command must work without these variables.
-    let test =
-        cmd!(sh, "cargo test --workspace --locked").env_remove("HOLDFAST_TOOLS").env_remove("HOLDFAST_TEST_BINARY");
+    let test = cmd!(sh, "cargo test --workspace --locked")
+        .env_remove("HOLDFAST_TOOLS")
+        .env_remove("HOLDFAST_TEST_BINARY");
     while_installing(sh, &[Tool::Etcd, Tool::Containerd], || Ok(test.run()?))
 }
 
 /// Runs tests, and builds tools for later steps in the CPU time that the tests leave idle.
-fn while_installing(sh: &Shell, tools: &'static [Tool], test: impl FnOnce() -> Result<()>) -> Result<()> {
+fn while_installing(
+    sh: &Shell,
+    tools: &'static [Tool],
+    test: impl FnOnce() -> Result<()>,
+) -> Result<()> {
     let sh = sh.clone();
     let installer = thread::spawn(move || {
         // A scheduling policy belongs to one thread, and passes to the processes that it starts.
         let thread = std::fs::read_link("/proc/thread-self")?;
-        cmd!(sh, "chrt --idle --pid 0").args(thread.file_name()).quiet().run()?;
+        cmd!(sh, "chrt --idle --pid 0")
+            .args(thread.file_name())
+            .quiet()
+            .run()?;
         tools::install(&sh, tools)
     });
 
     // This waits even after a failure, because a compiler that is left behind would race with the next run.
     let outcome = test();
-    outcome.and(installer.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    outcome.and(
+        installer
+            .join()
+            .unwrap_or_else(|panic| resume_unwind(panic)),
+    )
 }
 
 fn install_main_tools(sh: &Shell) -> Result<()> {
     let tiers = main_tests::list_tiers();
-    let prerequisites: Vec<_> = tiers.iter().flat_map(|tier| tier.prerequisites).copied().collect();
+    let prerequisites: Vec<_> = tiers
+        .iter()
+        .flat_map(|tier| tier.prerequisites)
+        .copied()
+        .collect();
     prerequisites::install(sh, &prerequisites)?;
 
     // The last release is built during the Egress tests.
-    let needed = tiers.iter().flat_map(|tier| tier.tools).copied().filter(|tool| !matches!(tool, Tool::LastRelease));
+    let needed = tiers
+        .iter()
+        .flat_map(|tier| tier.tools)
+        .copied()
+        .filter(|tool| !matches!(tool, Tool::LastRelease));
     tools::install(sh, &needed.collect::<Vec<_>>())
 }
 
 /// One call of cargo keeps all cores busy, which one call for each tier would not.
 fn build_main_tests(sh: &Shell) -> Result<()> {
-    let targets = main_tests::list_tiers().into_iter().flat_map(|tier| tier.selection.split(' '));
+    let targets = main_tests::list_tiers()
+        .into_iter()
+        .flat_map(|tier| tier.selection.split(' '));
     cmd!(sh, "cargo test --workspace --locked --no-run {targets...}").run()?;
     build::build_binaries(sh)
 }
@@ -131,17 +173,34 @@ fn run_main_tests(sh: &Shell, tier: &Tier, filters: &[&str]) -> Result<()> {
     let tests = tier.list_tests(sh, &[])?;
     for filter in filters {
         let has_match = tests.iter().any(|test| test.contains(filter));
-        ensure!(has_match, "xtask/src/ci/main_tests.rs: no test of the tier {} matches `{filter}`", tier.name);
+        ensure!(
+            has_match,
+            "xtask/src/ci/main_tests.rs: no test of the tier {} matches `{filter}`",
+            tier.name
+        );
     }
 
     // libtest-mimic takes only one filter, but any number of tests to skip.
-    let others = tests.iter().filter(|test| !filters.iter().any(|filter| test.contains(filter)));
+    let others = tests
+        .iter()
+        .filter(|test| !filters.iter().any(|filter| test.contains(filter)));
     let skipped = others.map(|test| format!("--skip={test}"));
-    let test = tier.cargo_test(sh).args(["--", THREADS, "--exact"]).args(skipped);
+    let test = tier
+        .cargo_test(sh)
+        .args(["--", THREADS, "--exact"])
+        .args(skipped);
 
-    let later_tools: &[Tool] = if tier.name == EGRESS.name { &[Tool::LastRelease] } else { &[] };
+    let later_tools: &[Tool] = if tier.name == EGRESS.name {
+        &[Tool::LastRelease]
+    } else {
+        &[]
+    };
     while_installing(sh, later_tools, || {
-        ensure!(Command::from(test).status()?.success(), "`cargo xtask {} NAME` repeats a test that failed", tier.name);
+        ensure!(
+            Command::from(test).status()?.success(),
+            "`cargo xtask {} NAME` repeats a test that failed",
+            tier.name
+        );
         Ok(())
     })
 }
@@ -150,12 +209,21 @@ fn run_remaining_tests(sh: &Shell, tier: &Tier) -> Result<()> {
     prerequisites::install(sh, tier.prerequisites)?;
     tier.prepare(sh)?;
 
-    let skipped = main_tests::find_filters(tier).iter().map(|filter| format!("--skip={filter}"));
-    Ok(tier.cargo_test(sh).args(["--", THREADS]).args(skipped).run()?)
+    let skipped = main_tests::find_filters(tier)
+        .iter()
+        .map(|filter| format!("--skip={filter}"));
+    Ok(tier
+        .cargo_test(sh)
+        .args(["--", THREADS])
+        .args(skipped)
+        .run()?)
 }
 
 /// Runs every step of the benchmark with 20 agents on the debug build. Its figures are not checked.
 fn smoke_test_fleet(sh: &Shell) -> Result<()> {
     FLEET.prepare(sh)?;
-    Ok(FLEET.cargo_test(sh).args(["--", "--quick", "--alone", "--nodes=20"]).run()?)
+    Ok(FLEET
+        .cargo_test(sh)
+        .args(["--", "--quick", "--alone", "--nodes=20"])
+        .run()?)
 }

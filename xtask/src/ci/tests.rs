@@ -14,41 +14,76 @@ use crate::tiers::{self, APISERVER, EGRESS, FAULTS};
 #[test]
 fn every_test_is_in_the_first_tier_or_in_a_step_of_the_full_run() {
     let sh = open_checkout().unwrap();
-    let metadata = cmd!(sh, "cargo metadata --no-deps --format-version=1").read().unwrap();
+    let metadata = cmd!(sh, "cargo metadata --no-deps --format-version=1")
+        .read()
+        .unwrap();
     let metadata: Value = serde_json::from_str(&metadata).unwrap();
-    let targets = metadata["packages"].as_array().unwrap().iter().flat_map(|it| it["targets"].as_array().unwrap());
+    let targets = metadata["packages"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .flat_map(|it| it["targets"].as_array().unwrap());
 
     for target in targets.filter(|it| it["test"] == false || it["required-features"].is_array()) {
         let name = target["name"].as_str().unwrap();
-        let source = Path::new(target["src_path"].as_str().unwrap()).strip_prefix(sh.current_dir()).unwrap();
+        let source = Path::new(target["src_path"].as_str().unwrap())
+            .strip_prefix(sh.current_dir())
+            .unwrap();
         if target["kind"][0] == "test" {
-            let tier = tiers::ALL.into_iter().find(|tier| tier.selection.split(' ').any(|word| word == name));
+            let tier = tiers::ALL
+                .into_iter()
+                .find(|tier| tier.selection.split(' ').any(|word| word == name));
             let tier = tier.unwrap_or_else(|| panic!("no tier runs the test target {name}"));
-            assert!(tier.sources.iter().any(|path| source.starts_with(path)), "{} lacks its sources", tier.name);
+            assert!(
+                tier.sources.iter().any(|path| source.starts_with(path)),
+                "{} lacks its sources",
+                tier.name
+            );
         } else if target["kind"][0] != "custom-build" {
-            let modules = source.parent().filter(|folder| !sh.path_exists(folder.join("Cargo.toml")));
+            let modules = source
+                .parent()
+                .filter(|folder| !sh.path_exists(folder.join("Cargo.toml")));
             let search = cmd!(sh, "grep -rlE '^ *#.(tokio::)?test'").arg(modules.unwrap_or(source));
-            assert_eq!(search.ignore_status().read().unwrap(), "", "{name} has tests, but `test = false`");
+            assert_eq!(
+                search.ignore_status().read().unwrap(),
+                "",
+                "{name} has tests, but `test = false`"
+            );
         }
     }
 
     let remaining = steps::list(true).split_off(steps::list(false).len());
     for tier in tiers::ALL {
-        assert!(remaining.iter().any(|step| step.name.contains(tier.name)), "{}", tier.name);
+        assert!(
+            remaining.iter().any(|step| step.name.contains(tier.name)),
+            "{}",
+            tier.name
+        );
     }
 }
 
 #[test]
 fn the_main_run_has_a_system_test_for_each_invariant() {
-    let page = open_checkout().unwrap().read_file("ARCHITECTURE.md").unwrap();
-    let rows = page.lines().skip_while(|line| !line.starts_with("| invariant |")).skip(2);
+    let page = open_checkout()
+        .unwrap()
+        .read_file("ARCHITECTURE.md")
+        .unwrap();
+    let rows = page
+        .lines()
+        .skip_while(|line| !line.starts_with("| invariant |"))
+        .skip(2);
     let rows: Vec<&str> = rows.take_while(|line| line.starts_with('|')).collect();
     assert!(!rows.is_empty());
 
     for row in rows {
         for test in row.split('|').nth(3).unwrap().split(',') {
             let (name, filter) = test.trim_matches([' ', '`']).split_once(' ').expect(row);
-            assert!(MAIN_TESTS.iter().any(|(tier, filters)| tier.name == name && filters.contains(&filter)), "{row}");
+            assert!(
+                MAIN_TESTS
+                    .iter()
+                    .any(|(tier, filters)| tier.name == name && filters.contains(&filter)),
+                "{row}"
+            );
         }
     }
 }
@@ -79,8 +114,14 @@ fn a_file_affects_the_tiers_that_use_it() {
         ("CHANGELOG.md", ""),
         ("tests/cli/help.rs", ""),
     ] {
-        let affected = tiers::ALL.into_iter().filter(|tier| changes::is_input(&sh, Path::new(file), tier).unwrap());
-        assert_eq!(affected.map(|tier| tier.name).collect::<Vec<_>>().join(" "), expected, "{file}");
+        let affected = tiers::ALL
+            .into_iter()
+            .filter(|tier| changes::is_input(&sh, Path::new(file), tier).unwrap());
+        assert_eq!(
+            affected.map(|tier| tier.name).collect::<Vec<_>>().join(" "),
+            expected,
+            "{file}"
+        );
     }
 }
 
@@ -97,8 +138,13 @@ impl Repository {
         sh.change_dir(directory.path());
         sh.set_var("GIT_CONFIG_GLOBAL", "/dev/null");
         sh.write_file(".gitignore", "/target").unwrap();
-        sh.write_file("tests/e2e/tests/faults/kill.rs", "a test").unwrap();
-        for args in ["init --quiet", "add --all", "-c user.name=test -c user.email= commit --quiet --message=first"] {
+        sh.write_file("tests/e2e/tests/faults/kill.rs", "a test")
+            .unwrap();
+        for args in [
+            "init --quiet",
+            "add --all",
+            "-c user.name=test -c user.email= commit --quiet --message=first",
+        ] {
             sh.cmd("git").args(args.split(' ')).run().unwrap();
         }
         Repository { sh, directory }
@@ -115,14 +161,31 @@ impl Repository {
                 Ok(())
             })
         });
-        let since = ci.since.as_ref().map(|commit| Tree::of_commit(&self.sh, commit).unwrap());
-        let mut progress = ci.open_progress(&self.directory.path().join("target"), since.as_ref(), None).unwrap();
-        let outcome = ci.run_steps(&self.sh, &steps, since.as_ref(), &mut progress, &mut Table::default());
+        let since = ci
+            .since
+            .as_ref()
+            .map(|commit| Tree::of_commit(&self.sh, commit).unwrap());
+        let mut progress = ci
+            .open_progress(&self.directory.path().join("target"), since.as_ref(), None)
+            .unwrap();
+        let outcome = ci.run_steps(
+            &self.sh,
+            &steps,
+            since.as_ref(),
+            &mut progress,
+            &mut Table::default(),
+        );
         (ran.take().join(" "), outcome.is_ok(), progress.seed())
     }
 }
 
-const FULL: Ci = Ci { full: true, since: None, restart: false, step: None, dry_run: false };
+const FULL: Ci = Ci {
+    full: true,
+    since: None,
+    restart: false,
+    step: None,
+    dry_run: false,
+};
 const BROKEN: &str = "tests/e2e/tests/apiserver/broken";
 
 #[test]
@@ -131,13 +194,38 @@ fn a_full_run_stops_at_a_failure_and_resumes_there_with_its_seed() {
     repository.sh.write_file(BROKEN, "").unwrap();
     let (ran, has_passed, seed) = repository.run(&FULL);
     assert_eq!((ran.as_str(), has_passed), ("faults apiserver", false));
-    assert_eq!(repository.run(&Ci { dry_run: true, ..FULL }).0, "");
+    assert_eq!(
+        repository
+            .run(&Ci {
+                dry_run: true,
+                ..FULL
+            })
+            .0,
+        ""
+    );
     assert_eq!(repository.run(&FULL), ("apiserver".into(), false, seed));
 
     repository.sh.remove_path(BROKEN).unwrap();
-    assert_eq!(repository.run(&Ci { full: false, ..FULL }), ("faults apiserver egress".into(), true, MAIN_SEED));
-    assert_eq!(repository.run(&Ci { since: Some("HEAD".into()), ..FULL }).0, "");
-    assert_eq!(repository.run(&FULL), ("apiserver egress".into(), true, seed));
+    assert_eq!(
+        repository.run(&Ci {
+            full: false,
+            ..FULL
+        }),
+        ("faults apiserver egress".into(), true, MAIN_SEED)
+    );
+    assert_eq!(
+        repository
+            .run(&Ci {
+                since: Some("HEAD".into()),
+                ..FULL
+            })
+            .0,
+        ""
+    );
+    assert_eq!(
+        repository.run(&FULL),
+        ("apiserver egress".into(), true, seed)
+    );
 
     let (ran, _, next_seed) = repository.run(&FULL);
     assert_eq!(ran, "faults apiserver egress");
@@ -147,34 +235,68 @@ fn a_full_run_stops_at_a_failure_and_resumes_there_with_its_seed() {
 #[test]
 fn a_step_that_has_passed_alone_is_not_repeated() {
     let repository = Repository::new();
-    let run_alone = |name: &str| repository.run(&Ci { step: Some(name.into()), ..FULL });
+    let run_alone = |name: &str| {
+        repository.run(&Ci {
+            step: Some(name.into()),
+            ..FULL
+        })
+    };
 
     let (ran, has_passed, seed) = run_alone("egress");
     assert_eq!((ran.as_str(), has_passed), ("egress", true));
     assert_eq!(run_alone("egres"), (String::new(), false, seed));
-    assert_eq!(repository.run(&FULL), ("faults apiserver".into(), true, seed));
+    assert_eq!(
+        repository.run(&FULL),
+        ("faults apiserver".into(), true, seed)
+    );
 }
 
 #[test]
 fn steps_that_run_side_by_side_keep_both_passes() {
     let repository = Rc::new(Repository::new());
-    let select = |name: &str| Ci { step: Some(name.into()), ..FULL };
+    let select = |name: &str| Ci {
+        step: Some(name.into()),
+        ..FULL
+    };
     let beside = repository.clone();
-    let steps = [Step::new("faults", Inputs::Tiers(vec![&FAULTS]), move |_| {
-        assert_eq!(beside.run(&select("egress")).0, "egress");
-        Ok(())
-    })];
-    let mut progress = FULL.open_progress(&repository.directory.path().join("target"), None, None).unwrap();
+    let steps = [Step::new(
+        "faults",
+        Inputs::Tiers(vec![&FAULTS]),
+        move |_| {
+            assert_eq!(beside.run(&select("egress")).0, "egress");
+            Ok(())
+        },
+    )];
+    let mut progress = FULL
+        .open_progress(&repository.directory.path().join("target"), None, None)
+        .unwrap();
 
-    select("faults").run_steps(&repository.sh, &steps, None, &mut progress, &mut Table::default()).unwrap();
+    select("faults")
+        .run_steps(
+            &repository.sh,
+            &steps,
+            None,
+            &mut progress,
+            &mut Table::default(),
+        )
+        .unwrap();
     assert_eq!(repository.run(&FULL).0, "apiserver");
 }
 
 #[test]
 fn a_late_step_revives_no_run_that_is_finished_or_restarted() {
-    for other in [FULL, Ci { restart: true, step: Some("egress".into()), ..FULL }] {
+    for other in [
+        FULL,
+        Ci {
+            restart: true,
+            step: Some("egress".into()),
+            ..FULL
+        },
+    ] {
         let repository = Repository::new();
-        let mut late = FULL.open_progress(&repository.directory.path().join("target"), None, None).unwrap();
+        let mut late = FULL
+            .open_progress(&repository.directory.path().join("target"), None, None)
+            .unwrap();
         late.record_start("faults").unwrap();
         repository.run(&other);
 
@@ -188,8 +310,19 @@ fn passed_steps_run_again_after_a_change_of_the_product_or_a_restart() {
     let repository = Repository::new();
     repository.sh.write_file(BROKEN, "").unwrap();
     repository.run(&FULL);
-    assert_eq!(repository.run(&Ci { restart: true, ..FULL }).0, "faults apiserver");
-    repository.sh.write_file("raft/src/lib.rs", "a fix").unwrap();
+    assert_eq!(
+        repository
+            .run(&Ci {
+                restart: true,
+                ..FULL
+            })
+            .0,
+        "faults apiserver"
+    );
+    repository
+        .sh
+        .write_file("raft/src/lib.rs", "a fix")
+        .unwrap();
     assert_eq!(repository.run(&FULL).0, "faults apiserver");
 }
 
@@ -198,11 +331,23 @@ fn a_full_run_fails_if_an_edit_outdates_a_passed_step() {
     let repository = Repository::new();
     let steps = [
         Step::new("faults", Inputs::Tiers(vec![&FAULTS]), |_| Ok(())),
-        Step::new("egress", Inputs::Tiers(vec![&EGRESS]), |sh| Ok(sh.write_file("tests/e2e/tests/faults/a.rs", "")?)),
+        Step::new("egress", Inputs::Tiers(vec![&EGRESS]), |sh| {
+            Ok(sh.write_file("tests/e2e/tests/faults/a.rs", "")?)
+        }),
     ];
-    let mut progress = FULL.open_progress(&repository.directory.path().join("target"), None, None).unwrap();
+    let mut progress = FULL
+        .open_progress(&repository.directory.path().join("target"), None, None)
+        .unwrap();
 
-    let error = FULL.run_steps(&repository.sh, &steps, None, &mut progress, &mut Table::default()).unwrap_err();
+    let error = FULL
+        .run_steps(
+            &repository.sh,
+            &steps,
+            None,
+            &mut progress,
+            &mut Table::default(),
+        )
+        .unwrap_err();
     assert!(error.to_string().contains("the step `faults`"), "{error}");
     assert_eq!(repository.run(&FULL).0, "faults apiserver");
 }
@@ -212,8 +357,20 @@ fn since_sees_both_ends_of_a_move_that_is_not_committed() {
     let repository = Repository::new();
     let sh = &repository.sh;
     sh.remove_path("tests/e2e/tests/faults/kill.rs").unwrap();
-    sh.write_file("tests/e2e/tests/egress/größe 1.rs", "a test").unwrap();
-    assert_eq!(repository.run(&Ci { since: Some("HEAD".into()), ..FULL }).0, "faults egress");
-    assert_eq!(cmd!(sh, "git diff --cached --name-only").read().unwrap(), "");
+    sh.write_file("tests/e2e/tests/egress/größe 1.rs", "a test")
+        .unwrap();
+    assert_eq!(
+        repository
+            .run(&Ci {
+                since: Some("HEAD".into()),
+                ..FULL
+            })
+            .0,
+        "faults egress"
+    );
+    assert_eq!(
+        cmd!(sh, "git diff --cached --name-only").read().unwrap(),
+        ""
+    );
     assert!(Tree::of_commit(sh, "nothing").is_err());
 }

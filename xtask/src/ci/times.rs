@@ -17,7 +17,12 @@ pub struct Times {
 
 impl Display for Times {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        write!(out, "wall {}, CPU {}", format_minutes(self.wall), format_minutes(self.cpu))
+        write!(
+            out,
+            "wall {}, CPU {}",
+            format_minutes(self.wall),
+            format_minutes(self.cpu)
+        )
     }
 }
 
@@ -28,11 +33,17 @@ pub struct Stopwatch {
 
 impl Stopwatch {
     pub fn start() -> Result<Stopwatch> {
-        Ok(Stopwatch { started: Instant::now(), cpu_before: read_machine_cpu()? })
+        Ok(Stopwatch {
+            started: Instant::now(),
+            cpu_before: read_machine_cpu()?,
+        })
     }
 
     pub fn read(&self) -> Result<Times> {
-        Ok(Times { wall: self.started.elapsed(), cpu: read_machine_cpu()?.saturating_sub(self.cpu_before) })
+        Ok(Times {
+            wall: self.started.elapsed(),
+            cpu: read_machine_cpu()?.saturating_sub(self.cpu_before),
+        })
     }
 }
 
@@ -40,7 +51,11 @@ impl Stopwatch {
 /// being waited for.
 fn read_machine_cpu() -> Result<Duration> {
     let stat = std::fs::read_to_string("/proc/stat")?;
-    let ticks: Vec<u64> = stat.split_whitespace().skip(1).map_while(|field| field.parse().ok()).collect();
+    let ticks: Vec<u64> = stat
+        .split_whitespace()
+        .skip(1)
+        .map_while(|field| field.parse().ok())
+        .collect();
     let [user, nice, system, _idle, _iowait, irq, softirq, ..] = ticks[..] else {
         bail!("/proc/stat does not begin with the CPU times")
     };
@@ -70,13 +85,25 @@ impl Table {
 
 impl Display for Table {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        writeln!(out, "{:<24} {:<13} {:>7} {:>7}", "STEP", "RESULT", "WALL", "CPU")?;
-        self.rows.iter().try_for_each(|row| writeln!(out, "{row}"))?;
+        writeln!(
+            out,
+            "{:<24} {:<13} {:>7} {:>7}",
+            "STEP", "RESULT", "WALL", "CPU"
+        )?;
+        self.rows
+            .iter()
+            .try_for_each(|row| writeln!(out, "{row}"))?;
         write!(out, "{}", format_row("total", "", Some(self.total)))
     }
 }
 
 fn format_row(step: &str, verdict: &str, times: Option<Times>) -> String {
-    let Some(times) = times else { return format!("{step:<24} {verdict}") };
-    format!("{step:<24} {verdict:<13} {:>7} {:>7}", format_minutes(times.wall), format_minutes(times.cpu))
+    let Some(times) = times else {
+        return format!("{step:<24} {verdict}");
+    };
+    format!(
+        "{step:<24} {verdict:<13} {:>7} {:>7}",
+        format_minutes(times.wall),
+        format_minutes(times.cpu)
+    )
 }

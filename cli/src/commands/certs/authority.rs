@@ -4,12 +4,14 @@
 //! propagated, it reissues all certificates. Once those have propagated, the previous CA is removed from the bundles.
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
 };
 use time::{Duration, OffsetDateTime};
 
 use super::bundle::{
-    AUTHORITIES, AUTHORITY, CERTIFICATE, CertificateSpec, Files, KEY, NEXT_CERTIFICATE, NEXT_KEY, PREVIOUS_CERTIFICATE,
+    AUTHORITIES, AUTHORITY, CERTIFICATE, CertificateSpec, Files, KEY, NEXT_CERTIFICATE, NEXT_KEY,
+    PREVIOUS_CERTIFICATE,
 };
 use super::issued::CertificateInfo;
 use crate::failure::Failure;
@@ -50,24 +52,38 @@ impl PemKeyPair {
         let key = KeyPair::generate().map_err(rcgen_error("generating the CA key"))?;
         let mut params = CertificateParams::default();
         (params.not_before, params.not_after) = (now - CLOCK_SKEW, now + CA_LIFETIME);
-        params.distinguished_name.push(DnType::CommonName, "holdfast");
+        params
+            .distinguished_name
+            .push(DnType::CommonName, "holdfast");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate = params.self_signed(&key).map_err(rcgen_error("signing the CA certificate"))?;
-        Ok(PemKeyPair { certificate: certificate.pem(), key: key.serialize_pem() })
+        let certificate = params
+            .self_signed(&key)
+            .map_err(rcgen_error("signing the CA certificate"))?;
+        Ok(PemKeyPair {
+            certificate: certificate.pem(),
+            key: key.serialize_pem(),
+        })
     }
 }
 
 impl Authority {
     pub fn from_files(files: Option<Files>) -> Result<Authority, Failure> {
         let mut files = files.unwrap_or_default();
-        let mut pair = |certificate: &str, key: &str| match (files.remove(certificate), files.remove(key)) {
-            (Some(certificate), Some(key)) => Ok(Some(PemKeyPair { certificate, key })),
-            (None, None) => Ok(None),
-            _ => Err(Failure::Usage(format!("{AUTHORITY}: only one of {certificate} and {key} exists"))),
-        };
+        let mut pair =
+            |certificate: &str, key: &str| match (files.remove(certificate), files.remove(key)) {
+                (Some(certificate), Some(key)) => Ok(Some(PemKeyPair { certificate, key })),
+                (None, None) => Ok(None),
+                _ => Err(Failure::Usage(format!(
+                    "{AUTHORITY}: only one of {certificate} and {key} exists"
+                ))),
+            };
         let (current, next) = (pair(CERTIFICATE, KEY)?, pair(NEXT_CERTIFICATE, NEXT_KEY)?);
-        Ok(Authority { current, next, previous: files.remove(PREVIOUS_CERTIFICATE) })
+        Ok(Authority {
+            current,
+            next,
+            previous: files.remove(PREVIOUS_CERTIFICATE),
+        })
     }
 
     /// Creates the CA, or takes the next step of a rotation that is due or requested. Returns the lines to print.
@@ -87,14 +103,24 @@ impl Authority {
         };
         let key = current.parse_certificate()?.subject_key_id;
         let is_reissued = |files: &&Files| {
-            let issued = files.get(CERTIFICATE).and_then(|pem| CertificateInfo::from_pem(pem));
-            issued.is_some_and(|issued| issued.authority_key_id == key && has_propagated(&issued, now))
+            let issued = files
+                .get(CERTIFICATE)
+                .and_then(|pem| CertificateInfo::from_pem(pem));
+            issued.is_some_and(|issued| {
+                issued.authority_key_id == key && has_propagated(&issued, now)
+            })
         };
         if all.iter().all(is_reissued) && self.previous.take().is_some() {
-            messages.push(format!("{AUTHORITY}: rotation complete; the previous CA is no longer trusted"));
+            messages.push(format!(
+                "{AUTHORITY}: rotation complete; the previous CA is no longer trusted"
+            ));
         }
         if let Some(next) = &self.next {
-            let trusts = |files: &&Files| files.get(AUTHORITIES).is_some_and(|it| it.contains(next.certificate.trim()));
+            let trusts = |files: &&Files| {
+                files
+                    .get(AUTHORITIES)
+                    .is_some_and(|it| it.contains(next.certificate.trim()))
+            };
             if all.iter().all(trusts) && has_propagated(&next.parse_certificate()?, now) {
                 let previous = std::mem::replace(&mut self.current, self.next.take());
                 self.previous = previous.map(|previous| previous.certificate);
@@ -113,20 +139,30 @@ impl Authority {
 
     pub fn to_files(&self) -> Files {
         let mut files = Files::from([(AUTHORITIES.to_owned(), self.trust_bundle())]);
-        let pairs = [(&self.current, CERTIFICATE, KEY), (&self.next, NEXT_CERTIFICATE, NEXT_KEY)];
+        let pairs = [
+            (&self.current, CERTIFICATE, KEY),
+            (&self.next, NEXT_CERTIFICATE, NEXT_KEY),
+        ];
         for (pair, certificate, key) in pairs {
             if let Some(pair) = pair {
                 files.insert(certificate.to_owned(), pair.certificate.clone());
                 files.insert(key.to_owned(), pair.key.clone());
             }
         }
-        files.extend(self.previous.clone().map(|previous| (PREVIOUS_CERTIFICATE.to_owned(), previous)));
+        files.extend(
+            self.previous
+                .clone()
+                .map(|previous| (PREVIOUS_CERTIFICATE.to_owned(), previous)),
+        );
         files
     }
 
     /// The CA bundle to trust.
     pub fn trust_bundle(&self) -> String {
-        let pairs = [&self.current, &self.next].into_iter().flatten().map(|pair| pair.certificate.as_str());
+        let pairs = [&self.current, &self.next]
+            .into_iter()
+            .flatten()
+            .map(|pair| pair.certificate.as_str());
         pairs.chain(self.previous.as_deref()).collect()
     }
 
@@ -145,10 +181,15 @@ impl Authority {
         let why = match issued {
             None => "created",
             Some(issued) if issued.needs_renewal(now) => "renewed",
-            Some(issued) if issued.authority_key_id != current.parse_certificate()?.subject_key_id => {
+            Some(issued)
+                if issued.authority_key_id != current.parse_certificate()?.subject_key_id =>
+            {
                 "reissued by the new CA"
             }
-            Some(issued) if issued.hosts != hosts || issued.organizations != [wanted.organization.as_str()] => {
+            Some(issued)
+                if issued.hosts != hosts
+                    || issued.organizations != [wanted.organization.as_str()] =>
+            {
                 "reissued, because its hosts or organization changed"
             }
             Some(_) => {
@@ -178,19 +219,28 @@ fn issue_certificate(
     let is_replica = !hosts.is_empty();
     let mut params = CertificateParams::new(hosts).map_err(failed)?;
     (params.not_before, params.not_after) = (now - CLOCK_SKEW, now + LEAF_LIFETIME);
-    params.distinguished_name.push(DnType::CommonName, wanted.name.as_str());
-    params.distinguished_name.push(DnType::OrganizationName, wanted.organization.as_str());
+    params
+        .distinguished_name
+        .push(DnType::CommonName, wanted.name.as_str());
+    params
+        .distinguished_name
+        .push(DnType::OrganizationName, wanted.organization.as_str());
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     if is_replica {
-        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        params
+            .extended_key_usages
+            .push(ExtendedKeyUsagePurpose::ServerAuth);
     }
     let issuer_key = KeyPair::from_pem(&authority.key).map_err(failed)?;
     let issuer = Issuer::from_ca_cert_pem(&authority.certificate, issuer_key).map_err(failed)?;
     let key = KeyPair::generate().map_err(failed)?;
     let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
-    Ok(Files::from([(CERTIFICATE.to_owned(), certificate.pem()), (KEY.to_owned(), key.serialize_pem())]))
+    Ok(Files::from([
+        (CERTIFICATE.to_owned(), certificate.pem()),
+        (KEY.to_owned(), key.serialize_pem()),
+    ]))
 }
 
 #[cfg(test)]
@@ -198,25 +248,48 @@ mod tests {
     use super::*;
 
     fn wanted() -> CertificateSpec {
-        CertificateSpec::parse_replica("a=a.example,10.0.0.1").expect("is right").with_organization("holdfast:replicas")
+        CertificateSpec::parse_replica("a=a.example,10.0.0.1")
+            .expect("is right")
+            .with_organization("holdfast:replicas")
     }
 
-    fn renewed(authority: &Authority, existing: Option<&Files>, now: OffsetDateTime) -> Option<(Files, &'static str)> {
-        authority.renew_if_needed(&wanted(), existing, now).expect("can be issued")
+    fn renewed(
+        authority: &Authority,
+        existing: Option<&Files>,
+        now: OffsetDateTime,
+    ) -> Option<(Files, &'static str)> {
+        authority
+            .renew_if_needed(&wanted(), existing, now)
+            .expect("can be issued")
     }
 
     #[test]
     fn a_certificate_is_renewed_when_two_thirds_of_its_life_are_over() {
         let now = OffsetDateTime::now_utc();
         let mut authority = Authority::from_files(None).expect("nothing is there");
-        assert_eq!(authority.advance_rotation(now, false, &[]).expect("is made").len(), 1);
+        assert_eq!(
+            authority
+                .advance_rotation(now, false, &[])
+                .expect("is made")
+                .len(),
+            1
+        );
         let (files, why) = renewed(&authority, None, now).expect("there is none");
         assert_eq!(why, "created");
-        assert_eq!(renewed(&authority, Some(&files), now + Duration::days(240)), None);
-        let (_, why) = renewed(&authority, Some(&files), now + Duration::days(245)).expect("it is due");
+        assert_eq!(
+            renewed(&authority, Some(&files), now + Duration::days(240)),
+            None
+        );
+        let (_, why) =
+            renewed(&authority, Some(&files), now + Duration::days(245)).expect("it is due");
         assert_eq!(why, "renewed");
-        let other = CertificateSpec { hosts: vec!["b.example".to_owned()], ..wanted() };
-        let reissued = authority.renew_if_needed(&other, Some(&files), now).expect("can be issued");
+        let other = CertificateSpec {
+            hosts: vec!["b.example".to_owned()],
+            ..wanted()
+        };
+        let reissued = authority
+            .renew_if_needed(&other, Some(&files), now)
+            .expect("can be issued");
         assert!(reissued.is_some_and(|(_, why)| why.starts_with("reissued, because")));
     }
 
@@ -224,32 +297,51 @@ mod tests {
     fn rotation_trusts_the_next_ca_before_it_issues_and_the_previous_one_until_it_is_unused() {
         let now = OffsetDateTime::now_utc();
         let mut authority = Authority::from_files(None).expect("nothing is there");
-        authority.advance_rotation(now, false, &[]).expect("is made");
+        authority
+            .advance_rotation(now, false, &[])
+            .expect("is made");
         let (first, _) = renewed(&authority, None, now).expect("there is none");
-        authority.advance_rotation(now, true, &[]).expect("the next is made");
+        authority
+            .advance_rotation(now, true, &[])
+            .expect("the next is made");
         let (second, why) = renewed(&authority, Some(&first), now).expect("it trusts another");
-        assert_eq!((why, &second[CERTIFICATE]), ("CA bundle updated", &first[CERTIFICATE]));
+        assert_eq!(
+            (why, &second[CERTIFICATE]),
+            ("CA bundle updated", &first[CERTIFICATE])
+        );
         // Everything is read from the store in each run.
         let mut authority = Authority::from_files(Some(authority.to_files())).expect("can be read");
-        assert_eq!(authority.advance_rotation(now, true, &[]).expect("it is too early"), Vec::<String>::new());
+        assert_eq!(
+            authority
+                .advance_rotation(now, true, &[])
+                .expect("it is too early"),
+            Vec::<String>::new()
+        );
         assert_eq!(
             authority
                 .advance_rotation(now + PROPAGATION_DELAY, false, &[&first, &second])
                 .expect("somebody does not trust it"),
             Vec::<String>::new()
         );
-        authority.advance_rotation(now + PROPAGATION_DELAY, false, &[&second]).expect("it is time");
-        let (third, why) =
-            renewed(&authority, Some(&second), now + PROPAGATION_DELAY).expect("the authority is another");
+        authority
+            .advance_rotation(now + PROPAGATION_DELAY, false, &[&second])
+            .expect("it is time");
+        let (third, why) = renewed(&authority, Some(&second), now + PROPAGATION_DELAY)
+            .expect("the authority is another");
         assert_eq!(why, "reissued by the new CA");
-        assert!(third[AUTHORITIES].contains(first[AUTHORITIES].trim()), "the former one is trusted");
+        assert!(
+            third[AUTHORITIES].contains(first[AUTHORITIES].trim()),
+            "the former one is trusted"
+        );
         for (hours, all) in [(1, [&third, &third]), (2, [&third, &second])] {
             let messages = authority
                 .advance_rotation(now + PROPAGATION_DELAY * hours, false, &all)
                 .expect("somebody needs the former one");
             assert_eq!(messages, Vec::<String>::new());
         }
-        authority.advance_rotation(now + PROPAGATION_DELAY * 2, false, &[&third]).expect("nobody needs the former one");
+        authority
+            .advance_rotation(now + PROPAGATION_DELAY * 2, false, &[&third])
+            .expect("nobody needs the former one");
         assert!(!authority.trust_bundle().contains(first[AUTHORITIES].trim()));
     }
 }

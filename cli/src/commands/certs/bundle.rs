@@ -65,14 +65,24 @@ impl CertificateSpec {
         }
         // Probes and local clients use these.
         let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
-        Ok(CertificateSpec { name, organization: String::new(), hosts: hosts.into_iter().chain(local).collect() })
+        Ok(CertificateSpec {
+            name,
+            organization: String::new(),
+            hosts: hosts.into_iter().chain(local).collect(),
+        })
     }
 
     /// Reads `NAME=ORGANIZATION`.
     pub fn parse_user(text: &str) -> Result<CertificateSpec, BadSubject> {
         let (name, organizations) = parse_name_and_values(text, "ORGANIZATION")?;
-        let [organization] = organizations.try_into().map_err(|_| BadSubject::Organizations)?;
-        Ok(CertificateSpec { name, organization, hosts: Vec::new() })
+        let [organization] = organizations
+            .try_into()
+            .map_err(|_| BadSubject::Organizations)?;
+        Ok(CertificateSpec {
+            name,
+            organization,
+            hosts: Vec::new(),
+        })
     }
 
     pub fn with_organization(mut self, organization: &str) -> CertificateSpec {
@@ -81,10 +91,18 @@ impl CertificateSpec {
     }
 }
 
-fn parse_name_and_values(text: &str, what: &'static str) -> Result<(String, Vec<String>), BadSubject> {
-    let (name, values) = text.split_once('=').ok_or(BadSubject::Syntax { values: what })?;
+fn parse_name_and_values(
+    text: &str,
+    what: &'static str,
+) -> Result<(String, Vec<String>), BadSubject> {
+    let (name, values) = text
+        .split_once('=')
+        .ok_or(BadSubject::Syntax { values: what })?;
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    let values: Vec<String> = values.split(',').map(|value| value.trim().to_owned()).collect();
+    let values: Vec<String> = values
+        .split(',')
+        .map(|value| value.trim().to_owned())
+        .collect();
     // The name becomes that of a directory or a Secret, and two of these have another purpose.
     let is_taken = [AUTHORITY, CLUSTER_TOKEN.0].contains(&name);
     let is_name = !name.is_empty() && !is_taken && name.chars().all(is_allowed);

@@ -26,25 +26,41 @@ impl CertificateInfo {
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
         let (_, certificate) = X509Certificate::from_der(&der).ok()?;
         let names = certificate.subject_alternative_name().ok().flatten();
-        let names = names.map(|names| names.value.general_names.clone()).unwrap_or_default();
+        let names = names
+            .map(|names| names.value.general_names.clone())
+            .unwrap_or_default();
         let mut hosts: Vec<String> = names.iter().filter_map(san_to_host).collect();
         hosts.sort();
         let organizations = certificate.subject().iter_organization();
-        let organizations = organizations.filter_map(|name| name.as_str().ok().map(str::to_owned)).collect();
+        let organizations = organizations
+            .filter_map(|name| name.as_str().ok().map(str::to_owned))
+            .collect();
         let (mut authority_key_id, mut subject_key_id) = (None, None);
         for extension in certificate.extensions() {
             match extension.parsed_extension() {
                 x509_parser::prelude::ParsedExtension::AuthorityKeyIdentifier(id) => {
                     authority_key_id = id.key_identifier.as_ref().map(|id| id.0.to_vec());
                 }
-                x509_parser::prelude::ParsedExtension::SubjectKeyIdentifier(id) => subject_key_id = Some(id.0.to_vec()),
+                x509_parser::prelude::ParsedExtension::SubjectKeyIdentifier(id) => {
+                    subject_key_id = Some(id.0.to_vec())
+                }
                 _ => {}
             }
         }
         let validity = certificate.validity();
         let time = |at: i64| OffsetDateTime::from_unix_timestamp(at).ok();
-        let (not_before, not_after) = (time(validity.not_before.timestamp())?, time(validity.not_after.timestamp())?);
-        Some(CertificateInfo { not_before, not_after, hosts, organizations, authority_key_id, subject_key_id })
+        let (not_before, not_after) = (
+            time(validity.not_before.timestamp())?,
+            time(validity.not_after.timestamp())?,
+        );
+        Some(CertificateInfo {
+            not_before,
+            not_after,
+            hosts,
+            organizations,
+            authority_key_id,
+            subject_key_id,
+        })
     }
 
     /// Whether less than a third of its lifetime is left.
@@ -58,7 +74,9 @@ fn san_to_host(name: &GeneralName<'_>) -> Option<String> {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => {
             let v4 = <[u8; 4]>::try_from(*bytes).map(std::net::IpAddr::from);
-            v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(std::net::IpAddr::from)).ok().map(|it| it.to_string())
+            v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(std::net::IpAddr::from))
+                .ok()
+                .map(|it| it.to_string())
         }
         _ => None,
     }

@@ -37,7 +37,12 @@ Example, for three replicas on three machines:
   holdfast serve --cert-file certs/a/tls.crt --key-file certs/a/tls.key --trusted-ca-file certs/a/ca.crt ...")]
 pub struct CertsArgs {
     /// Store the certificates in this directory, one subdirectory each
-    #[arg(long, value_name = "DIR", required_unless_present = "secrets", conflicts_with = "secrets")]
+    #[arg(
+        long,
+        value_name = "DIR",
+        required_unless_present = "secrets",
+        conflicts_with = "secrets"
+    )]
     dir: Option<PathBuf>,
     /// Store the certificates as Secrets named holdfast-NAME in this namespace
     #[arg(long, value_name = "NAMESPACE", value_parser = parse_object_name)]
@@ -48,7 +53,11 @@ pub struct CertsArgs {
     #[arg(long = "replica", value_name = "NAME=HOST,...", required = true, value_parser = CertificateSpec::parse_replica)]
     replicas: Vec<CertificateSpec>,
     /// Issue a client certificate with this user (CN) and group (O); repeatable
-    #[arg(long = "user", value_name = "NAME=ORGANIZATION", default_value = "admin=holdfast:admins")]
+    #[arg(
+        long = "user",
+        value_name = "NAME=ORGANIZATION",
+        default_value = "admin=holdfast:admins"
+    )]
     #[arg(value_parser = CertificateSpec::parse_user)]
     users: Vec<CertificateSpec>,
     /// The organization (O) of replica certificates
@@ -62,37 +71,56 @@ pub struct CertsArgs {
 /// Creates and renews certificates.
 pub async fn run(args: CertsArgs) -> Result<(), Failure> {
     let mut names = BTreeSet::new();
-    if let Some(CertificateSpec { name, .. }) =
-        args.replicas.iter().chain(&args.users).find(|it| !names.insert(&it.name))
+    if let Some(CertificateSpec { name, .. }) = args
+        .replicas
+        .iter()
+        .chain(&args.users)
+        .find(|it| !names.insert(&it.name))
     {
         let why = "each --replica and --user needs a unique name, and the default user is admin";
-        return Err(Failure::Usage(format!("two certificates are named {name}: {why}")));
+        return Err(Failure::Usage(format!(
+            "two certificates are named {name}: {why}"
+        )));
     }
     if args.dir.is_some() && args.kubeconfig.is_given() {
-        return Err(Failure::Usage("--kubeconfig and --context require --secrets".to_owned()));
+        return Err(Failure::Usage(
+            "--kubeconfig and --context require --secrets".to_owned(),
+        ));
     }
     let now = OffsetDateTime::now_utc();
     let store = match (args.dir, args.secrets) {
         (Some(dir), _) => Store::Directory(dir),
-        (None, namespace) => Store::connect_to_secrets(&args.kubeconfig, namespace.unwrap_or_default()).await?,
+        (None, namespace) => {
+            Store::connect_to_secrets(&args.kubeconfig, namespace.unwrap_or_default()).await?
+        }
     };
     let mut previous = store.read(AUTHORITY).await?;
     let mut authority = Authority::from_files(previous.files.take())?;
-    let replicas = args.replicas.into_iter().map(|wanted| wanted.with_organization(&args.replica_organization));
+    let replicas = args
+        .replicas
+        .into_iter()
+        .map(|wanted| wanted.with_organization(&args.replica_organization));
     let mut all = Vec::new();
     for wanted in replicas.chain(args.users) {
         let existing = store.read(&wanted.name).await?;
         all.push((wanted, existing));
     }
-    let files: Vec<&Files> = all.iter().filter_map(|(_, existing)| existing.files.as_ref()).collect();
+    let files: Vec<&Files> = all
+        .iter()
+        .filter_map(|(_, existing)| existing.files.as_ref())
+        .collect();
     let mut messages = authority.advance_rotation(now, args.rotate_authority, &files)?;
     // The CA bundle is written before the first certificate that needs it.
-    store.write(AUTHORITY, authority.to_files(), &previous).await?;
+    store
+        .write(AUTHORITY, authority.to_files(), &previous)
+        .await?;
     store.publish_ca_bundle(&authority.trust_bundle()).await?;
     // Replicas may start as soon as they have a certificate, so the token comes before that.
     messages.extend(ensure_cluster_token(&store).await?);
     for (wanted, existing) in all {
-        if let Some((bundle, why)) = authority.renew_if_needed(&wanted, existing.files.as_ref(), now)? {
+        if let Some((bundle, why)) =
+            authority.renew_if_needed(&wanted, existing.files.as_ref(), now)?
+        {
             store.write(&wanted.name, bundle, &existing).await?;
             messages.push(format!("{}: {why}", wanted.name));
         }
@@ -112,6 +140,8 @@ async fn ensure_cluster_token(store: &Store) -> Result<Option<String>, Failure> 
         return Ok(None);
     }
     let token = format!("{:032x}", rand::random::<u128>());
-    store.write(name, Files::from([(file.to_owned(), token)]), &previous).await?;
+    store
+        .write(name, Files::from([(file.to_owned(), token)]), &previous)
+        .await?;
     Ok(Some(format!("{name}: created")))
 }

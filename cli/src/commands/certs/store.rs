@@ -13,7 +13,8 @@ use kube::{Api, Client};
 use serde_json::json;
 
 use super::bundle::{
-    AUTHORITIES, CA_CONFIG_MAP, CERTIFICATE, Files, NEXT_CERTIFICATE, NEXT_KEY, PREVIOUS_CERTIFICATE, SECRET_PREFIX,
+    AUTHORITIES, CA_CONFIG_MAP, CERTIFICATE, Files, NEXT_CERTIFICATE, NEXT_KEY,
+    PREVIOUS_CERTIFICATE, SECRET_PREFIX,
 };
 use crate::failure::Failure;
 
@@ -39,65 +40,113 @@ pub struct StoredBundle {
 }
 
 impl Store {
-    pub async fn connect_to_secrets(kubeconfig: &Kubeconfig, namespace: String) -> Result<Store, Failure> {
-        Ok(Store::Secrets { client: kubeconfig.client().await?, namespace })
+    pub async fn connect_to_secrets(
+        kubeconfig: &Kubeconfig,
+        namespace: String,
+    ) -> Result<Store, Failure> {
+        Ok(Store::Secrets {
+            client: kubeconfig.client().await?,
+            namespace,
+        })
     }
 
     /// Reads a bundle.
     pub async fn read(&self, name: &str) -> Result<StoredBundle, Failure> {
         match self {
-            Store::Directory(root) => {
-                Ok(StoredBundle { files: read_directory(&root.join(name))?, version: String::new() })
-            }
+            Store::Directory(root) => Ok(StoredBundle {
+                files: read_directory(&root.join(name))?,
+                version: String::new(),
+            }),
             Store::Secrets { client, namespace } => {
                 let name = format!("{SECRET_PREFIX}{name}");
                 let secrets = Api::<Secret>::namespaced(client.clone(), namespace);
-                let secret = secrets.get_opt(&name).await.map_err(|error| api_error("Secret", &name, &error))?;
+                let secret = secrets
+                    .get_opt(&name)
+                    .await
+                    .map_err(|error| api_error("Secret", &name, &error))?;
                 let Some(secret) = secret else {
-                    return Ok(StoredBundle { files: None, version: NO_VERSION.to_owned() });
+                    return Ok(StoredBundle {
+                        files: None,
+                        version: NO_VERSION.to_owned(),
+                    });
                 };
                 let text = |(key, ByteString(value)): (String, ByteString)| {
                     let value = String::from_utf8(value);
-                    value.map(|value| (key, value)).map_err(|_| Failure::Usage(format!("Secret {name} is not UTF-8")))
+                    value
+                        .map(|value| (key, value))
+                        .map_err(|_| Failure::Usage(format!("Secret {name} is not UTF-8")))
                 };
-                let files: Result<Files, Failure> = secret.data.unwrap_or_default().into_iter().map(text).collect();
-                Ok(StoredBundle { files: Some(files?), version: secret.metadata.resource_version.unwrap_or_default() })
+                let files: Result<Files, Failure> = secret
+                    .data
+                    .unwrap_or_default()
+                    .into_iter()
+                    .map(text)
+                    .collect();
+                Ok(StoredBundle {
+                    files: Some(files?),
+                    version: secret.metadata.resource_version.unwrap_or_default(),
+                })
             }
         }
     }
 
     /// Replaces a bundle. Fails if its Secret has changed since it was read, which means that another process is
     /// renewing certificates.
-    pub async fn write(&self, name: &str, files: Files, previous: &StoredBundle) -> Result<(), Failure> {
+    pub async fn write(
+        &self,
+        name: &str,
+        files: Files,
+        previous: &StoredBundle,
+    ) -> Result<(), Failure> {
         match self {
             Store::Directory(root) => Ok(write_directory(&root.join(name), &files)?),
             Store::Secrets { client, namespace } => {
                 let name = format!("{SECRET_PREFIX}{name}");
                 let secrets = Api::<Secret>::namespaced(client.clone(), namespace);
-                let of_type = if files.contains_key(CERTIFICATE) { "kubernetes.io/tls" } else { "Opaque" };
-                let data: BTreeMap<String, ByteString> =
-                    files.into_iter().map(|(key, value)| (key, ByteString(value.into_bytes()))).collect();
+                let of_type = if files.contains_key(CERTIFICATE) {
+                    "kubernetes.io/tls"
+                } else {
+                    "Opaque"
+                };
+                let data: BTreeMap<String, ByteString> = files
+                    .into_iter()
+                    .map(|(key, value)| (key, ByteString(value.into_bytes())))
+                    .collect();
                 // With server-side apply, the request names the object that it creates. So RBAC can limit `create` to
                 // certain names.
                 let patch = Patch::Apply(json!({
                     "apiVersion": "v1", "kind": "Secret", "type": of_type,
                     "metadata": {"name": name, "resourceVersion": previous.version}, "data": data,
                 }));
-                let written = secrets.patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &patch).await;
-                written.map(drop).map_err(|error| api_error("Secret", &name, &error))
+                let written = secrets
+                    .patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &patch)
+                    .await;
+                written
+                    .map(drop)
+                    .map_err(|error| api_error("Secret", &name, &error))
             }
         }
     }
 
     /// Publishes the CA bundle as a ConfigMap. A directory needs none, because its `ca.crt` files are world-readable.
     pub async fn publish_ca_bundle(&self, authorities: &str) -> Result<(), Failure> {
-        let Store::Secrets { client, namespace } = self else { return Ok(()) };
+        let Store::Secrets { client, namespace } = self else {
+            return Ok(());
+        };
         let maps = Api::<ConfigMap>::namespaced(client.clone(), namespace);
         let patch = Patch::Apply(json!({
             "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CA_CONFIG_MAP}, "data": {AUTHORITIES: authorities},
         }));
-        let written = maps.patch(CA_CONFIG_MAP, &PatchParams::apply(FIELD_MANAGER).force(), &patch).await;
-        written.map(drop).map_err(|error| api_error("ConfigMap", CA_CONFIG_MAP, &error))
+        let written = maps
+            .patch(
+                CA_CONFIG_MAP,
+                &PatchParams::apply(FIELD_MANAGER).force(),
+                &patch,
+            )
+            .await;
+        written
+            .map(drop)
+            .map_err(|error| api_error("ConfigMap", CA_CONFIG_MAP, &error))
     }
 }
 
@@ -117,9 +166,16 @@ fn read_directory(directory: &Path) -> Result<Option<Files>, Failure> {
     let mut files = Files::new();
     for entry in entries {
         let path = entry?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let name = path
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
         let text = std::fs::read_to_string(&path);
-        files.insert(name, text.map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?);
+        files.insert(
+            name,
+            text.map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?,
+        );
     }
     Ok(Some(files))
 }
@@ -128,16 +184,27 @@ fn read_directory(directory: &Path) -> Result<Option<Files>, Failure> {
 fn write_directory(directory: &Path, files: &Files) -> std::io::Result<()> {
     std::fs::create_dir_all(directory)?;
     for (name, text) in files {
-        let mut file = tempfile::Builder::new().prefix(".new-").tempfile_in(directory)?;
+        let mut file = tempfile::Builder::new()
+            .prefix(".new-")
+            .tempfile_in(directory)?;
         file.write_all(text.as_bytes())?;
-        let mode = if Path::new(name).extension().is_some_and(|of| of == "crt") { 0o644 } else { 0o600 };
-        file.as_file().set_permissions(std::fs::Permissions::from_mode(mode))?;
+        let mode = if Path::new(name).extension().is_some_and(|of| of == "crt") {
+            0o644
+        } else {
+            0o600
+        };
+        file.as_file()
+            .set_permissions(std::fs::Permissions::from_mode(mode))?;
         file.as_file().sync_all()?;
         file.persist(directory.join(name))?;
     }
     // Remove the files of a finished rotation. Any other file may be the user's.
-    let unwanted =
-        [NEXT_CERTIFICATE, NEXT_KEY, PREVIOUS_CERTIFICATE].into_iter().filter(|name| !files.contains_key(*name));
-    unwanted.map(|name| directory.join(name)).filter(|path| path.exists()).try_for_each(std::fs::remove_file)?;
+    let unwanted = [NEXT_CERTIFICATE, NEXT_KEY, PREVIOUS_CERTIFICATE]
+        .into_iter()
+        .filter(|name| !files.contains_key(*name));
+    unwanted
+        .map(|name| directory.join(name))
+        .filter(|path| path.exists())
+        .try_for_each(std::fs::remove_file)?;
     Ok(())
 }

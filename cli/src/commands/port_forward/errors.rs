@@ -27,7 +27,9 @@ pub fn role_binding_remedy(namespace: &str) -> String {
 /// Converts an API error. A 403 gets the remedy.
 pub fn api_error(what: &str, error: &kube::Error, remedy: &str) -> Failure {
     match error {
-        kube::Error::Api(status) if status.code == 403 => Failure::Refused(format!("{}; {remedy}", status.message)),
+        kube::Error::Api(status) if status.code == 403 => {
+            Failure::Refused(format!("{}; {remedy}", status.message))
+        }
         kube::Error::Api(_) => Failure::Refused(format!("{what}: {}", cause(error))),
         _ => unreachable_error(cause(error)),
     }
@@ -38,5 +40,8 @@ pub fn timeout_error(waited: Duration) -> Failure {
 }
 
 fn unreachable_error(why: String) -> Failure {
-    ClientError::Unreachable { tried: vec![("the Kubernetes API".to_owned(), why)] }.into()
+    ClientError::Unreachable {
+        tried: vec![("the Kubernetes API".to_owned(), why)],
+    }
+    .into()
 }

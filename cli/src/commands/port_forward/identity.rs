@@ -29,13 +29,17 @@ pub async fn fetch_client_certificate(
     secret: Option<&str>,
 ) -> Result<Credentials, Failure> {
     let secrets = Api::<Secret>::namespaced(client.clone(), namespace);
-    let names =
-        secret.map_or_else(|| ROLES.map(|role| format!("{SECRET_PREFIX}{role}")).to_vec(), |it| vec![it.to_owned()]);
+    let names = secret.map_or_else(
+        || ROLES.map(|role| format!("{SECRET_PREFIX}{role}")).to_vec(),
+        |it| vec![it.to_owned()],
+    );
     let answers = join_all(names.iter().map(|name| secrets.get_opt(name))).await;
     let (mut forbidden, mut missing) = (Vec::new(), Vec::new());
     for (name, answer) in names.iter().zip(answers) {
         match answer {
-            Ok(Some(secret)) => return credentials_from_secret(&format!("Secret {namespace}/{name}"), secret),
+            Ok(Some(secret)) => {
+                return credentials_from_secret(&format!("Secret {namespace}/{name}"), secret);
+            }
             Ok(None) => missing.push(name.as_str()),
             Err(error) if is_forbidden(&error) => forbidden.push(name.as_str()),
             Err(error) => return Err(api_error(&format!("Secret {name}"), &error, "")),
@@ -45,37 +49,62 @@ pub async fn fetch_client_certificate(
         let missing = missing.join(" or ");
         format!("Secret {missing} not found; the CronJob {namespace}/holdfast-certs creates one for each --user")
     });
-    let forbidden = (!forbidden.is_empty())
-        .then(|| format!("you may not read the Secret {}; {}", forbidden.join(" or "), role_binding_remedy(namespace)));
+    let forbidden = (!forbidden.is_empty()).then(|| {
+        format!(
+            "you may not read the Secret {}; {}",
+            forbidden.join(" or "),
+            role_binding_remedy(namespace)
+        )
+    });
     let why: Vec<String> = missing.into_iter().chain(forbidden).collect();
-    Err(Failure::Refused(format!("no client certificate in namespace {namespace}: {}", why.join("; "))))
+    Err(Failure::Refused(format!(
+        "no client certificate in namespace {namespace}: {}",
+        why.join("; ")
+    )))
 }
 
 fn credentials_from_secret(from: &str, secret: Secret) -> Result<Credentials, Failure> {
     let mut data = secret.data.unwrap_or_default();
-    let own = (take_pem(&mut data, from, CERTIFICATE)?, take_pem(&mut data, from, KEY)?);
+    let own = (
+        take_pem(&mut data, from, CERTIFICATE)?,
+        take_pem(&mut data, from, KEY)?,
+    );
     let authorities = take_pem(&mut data, from, AUTHORITIES)?;
     Credentials::of(authorities, Some(own)).map_err(|error| Failure::Refused(error.to_string()))
 }
 
-fn take_pem(data: &mut BTreeMap<String, ByteString>, from: &str, key: &str) -> Result<PemText, Failure> {
-    let text = data.remove(key).ok_or_else(|| Failure::Refused(format!("{from} has no {key}")))?;
-    Ok(PemText { path: PathBuf::from(format!("{from}, {key}")), text: text.0 })
+fn take_pem(
+    data: &mut BTreeMap<String, ByteString>,
+    from: &str,
+    key: &str,
+) -> Result<PemText, Failure> {
+    let text = data
+        .remove(key)
+        .ok_or_else(|| Failure::Refused(format!("{from} has no {key}")))?;
+    Ok(PemText {
+        path: PathBuf::from(format!("{from}, {key}")),
+        text: text.0,
+    })
 }
 
 /// The published CA bundle, for clients that authenticate with a token.
 pub async fn fetch_ca_bundle(client: &Client, namespace: &str) -> Result<Credentials, Failure> {
     let maps = Api::<ConfigMap>::namespaced(client.clone(), namespace);
     let from = format!("ConfigMap {namespace}/{CA_CONFIG_MAP}");
-    let map =
-        maps.get_opt(CA_CONFIG_MAP).await.map_err(|error| api_error(&from, &error, &role_binding_remedy(namespace)))?;
+    let map = maps
+        .get_opt(CA_CONFIG_MAP)
+        .await
+        .map_err(|error| api_error(&from, &error, &role_binding_remedy(namespace)))?;
     let text = map.and_then(|map| map.data?.remove(AUTHORITIES)).ok_or_else(|| {
         Failure::Refused(format!(
             "CA bundle {AUTHORITIES} not found in {from}: create it with \
              `kubectl -n {namespace} create job renew --from=cronjob/holdfast-certs`, or pass --certificate-authority"
         ))
     })?;
-    let authorities = PemText { path: PathBuf::from(from), text: text.into_bytes() };
+    let authorities = PemText {
+        path: PathBuf::from(from),
+        text: text.into_bytes(),
+    };
     Credentials::of(authorities, None).map_err(|error| Failure::Refused(error.to_string()))
 }
 
@@ -88,14 +117,22 @@ pub async fn request_token(client: &Client, account: &Namespaced) -> Result<Stri
         expiration_seconds: Some(TOKEN_LIFETIME_SECONDS),
         ..TokenRequestSpec::default()
     };
-    let request = TokenRequest { spec: Some(spec), ..TokenRequest::default() };
+    let request = TokenRequest {
+        spec: Some(spec),
+        ..TokenRequest::default()
+    };
     let what = format!("a token of the ServiceAccount {namespace}/{name}");
     let remedy = format!(
         "a cluster administrator can grant the permission: kubectl create role NAME -n {namespace} --verb=create \
          --resource=serviceaccounts/token --resource-name={name}, and a RoleBinding"
     );
-    let given = accounts.create_token_request(name, &PostParams::default(), &request).await;
+    let given = accounts
+        .create_token_request(name, &PostParams::default(), &request)
+        .await;
     let given = given.map_err(|error| api_error(&what, &error, &remedy))?;
-    let token = given.status.and_then(|status| status.token).filter(|token| !token.is_empty());
+    let token = given
+        .status
+        .and_then(|status| status.token)
+        .filter(|token| !token.is_empty());
     token.ok_or_else(|| Failure::Refused(format!("{what}: the API server returned no token")))
 }

@@ -28,7 +28,9 @@ pub fn connector(client: Client, namespace: String) -> Connect {
             let stream = opened.map_err(|error| {
                 io::Error::other(match error {
                     error if is_forbidden(&error) => {
-                        let may_not = format!("you may not forward ports of Pods in the Namespace {namespace}");
+                        let may_not = format!(
+                            "you may not forward ports of Pods in the Namespace {namespace}"
+                        );
                         format!("{may_not}; {}", role_binding_remedy(&namespace))
                     }
                     // The kubelet's error has only a message.
@@ -48,8 +50,14 @@ async fn open_port_forward(pods: &Api<Pod>, address: &str) -> Result<Forwarded, 
     let port = port.parse().expect("`replicas::endpoints` gives a port");
     let mut forwarder = pods.portforward(pod, &[port]).await?;
     let taken = "the stream of a port is taken once";
-    let (stream, error) = (forwarder.take_stream(port).expect(taken), forwarder.take_error(port).expect(taken));
-    Ok(Forwarded { stream, error: Some(error.boxed()) })
+    let (stream, error) = (
+        forwarder.take_stream(port).expect(taken),
+        forwarder.take_error(port).expect(taken),
+    );
+    Ok(Forwarded {
+        stream,
+        error: Some(error.boxed()),
+    })
 }
 
 /// A connection to a Pod's port. A read returns the kubelet's error instead of a bare EOF.
@@ -60,7 +68,11 @@ struct Forwarded {
 }
 
 impl AsyncRead for Forwarded {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         if let Some(Poll::Ready(said)) = self.error.as_mut().map(|error| error.poll_unpin(cx)) {
             self.error = None;
             if let Some(why) = said {
@@ -72,7 +84,11 @@ impl AsyncRead for Forwarded {
 }
 
 impl AsyncWrite for Forwarded {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, from: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        from: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, from)
     }
 

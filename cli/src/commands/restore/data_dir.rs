@@ -31,10 +31,20 @@ impl DataDir {
     /// Locks a directory that is empty or a replica's, so that a mistyped path moves nothing.
     pub fn lock(path: &Path) -> Result<DataDir, Failure> {
         DataDir::require_empty_or_replica(path)?;
-        let lock = File::options().create(true).truncate(false).write(true).open(path.join(LOCK))?;
+        let lock = File::options()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(path.join(LOCK))?;
         match lock.try_lock() {
-            Ok(()) => Ok(DataDir { path: path.to_owned(), _lock: lock }),
-            Err(TryLockError::WouldBlock) => Err(holdfast_raft::Error::InUse { path: path.to_owned() }.into()),
+            Ok(()) => Ok(DataDir {
+                path: path.to_owned(),
+                _lock: lock,
+            }),
+            Err(TryLockError::WouldBlock) => Err(holdfast_raft::Error::InUse {
+                path: path.to_owned(),
+            }
+            .into()),
             Err(TryLockError::Error(error)) => Err(error.into()),
         }
     }
@@ -43,11 +53,17 @@ impl DataDir {
     pub fn require_empty_or_replica(path: &Path) -> Result<(), Failure> {
         let refused = |why: &str| Failure::Usage(format!("--data-dir {}: {why}", path.display()));
         let names = list_names(path).map_err(|error| refused(&error.to_string()))?;
-        let marks = [LOCK, "identity"].iter().filter(|name| path.join(name).is_file()).count();
-        let is_foreign =
-            |name: &&String| *name != "lost+found" && (marks == 0 || (marks == 1 && !is_replica_file(name)));
+        let marks = [LOCK, "identity"]
+            .iter()
+            .filter(|name| path.join(name).is_file())
+            .count();
+        let is_foreign = |name: &&String| {
+            *name != "lost+found" && (marks == 0 || (marks == 1 && !is_replica_file(name)))
+        };
         match names.iter().find(is_foreign) {
-            Some(name) => Err(refused(&format!("this is not the data directory of a replica: it has {name}"))),
+            Some(name) => Err(refused(&format!(
+                "this is not the data directory of a replica: it has {name}"
+            ))),
             None => Ok(()),
         }
     }
@@ -56,10 +72,17 @@ impl DataDir {
     pub fn prepare_staging(&self) -> Result<PathBuf, Failure> {
         let staging = self.path.join(STAGING);
         if staging.exists() {
-            let is_ours = if staging.join(LOCK).is_file() { is_replica_file } else { is_temporary };
+            let is_ours = if staging.join(LOCK).is_file() {
+                is_replica_file
+            } else {
+                is_temporary
+            };
             if let Some(name) = list_names(&staging)?.iter().find(|name| !is_ours(name)) {
                 let path = staging.join(name);
-                return Err(Failure::Usage(format!("{} is not from a restore: move it elsewhere", path.display())));
+                return Err(Failure::Usage(format!(
+                    "{} is not from a restore: move it elsewhere",
+                    path.display()
+                )));
             }
             fs::remove_dir_all(&staging)?;
         }
@@ -68,7 +91,10 @@ impl DataDir {
 
     /// Moves the replica's data into a new subdirectory, so that the replica starts empty.
     pub fn set_aside(&self) -> Result<(), Failure> {
-        let aside = self.path.join(format!("{REPLACED_PREFIX}{}", jiff::Timestamp::now().as_millisecond()));
+        let aside = self.path.join(format!(
+            "{REPLACED_PREFIX}{}",
+            jiff::Timestamp::now().as_millisecond()
+        ));
         if move_data(&self.path, &aside)? {
             eprint_line(format_args!("the previous data is in {}", aside.display()));
         }
@@ -85,13 +111,21 @@ impl DataDir {
 }
 
 fn list_names(directory: &Path) -> io::Result<Vec<String>> {
-    directory.read_dir()?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    directory
+        .read_dir()?
+        .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+        .collect()
 }
 
 pub(super) fn is_replica_file(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
-    REPLICA_FILES.split(' ').chain([LOCK, STAGING]).any(|it| it == name)
-        || [REPLACED_PREFIX, "ledger.bad-"].iter().any(|it| name.starts_with(it))
+    REPLICA_FILES
+        .split(' ')
+        .chain([LOCK, STAGING])
+        .any(|it| it == name)
+        || [REPLACED_PREFIX, "ledger.bad-"]
+            .iter()
+            .any(|it| name.starts_with(it))
         || is_temporary(name)
 }
 
@@ -102,7 +136,9 @@ fn is_temporary(name: &str) -> bool {
 
 /// Moves a replica's files durably. Returns whether there were any.
 fn move_data(from: &Path, to: &Path) -> io::Result<bool> {
-    let mut names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    let mut names = fs::read_dir(from)?
+        .map(|entry| Ok(entry?.file_name()))
+        .collect::<io::Result<Vec<_>>>()?;
     names.retain(|name| {
         let name = name.to_string_lossy();
         ![LOCK, STAGING, "lost+found"].contains(&&*name) && !name.starts_with(REPLACED_PREFIX)
@@ -111,7 +147,11 @@ fn move_data(from: &Path, to: &Path) -> io::Result<bool> {
         return Ok(false);
     }
     fs::create_dir_all(to)?;
-    names.iter().try_for_each(|name| fs::rename(from.join(name), to.join(name)))?;
-    [to, from].iter().try_for_each(|directory| File::open(directory)?.sync_all())?;
+    names
+        .iter()
+        .try_for_each(|name| fs::rename(from.join(name), to.join(name)))?;
+    [to, from]
+        .iter()
+        .try_for_each(|directory| File::open(directory)?.sync_all())?;
     Ok(true)
 }

@@ -20,7 +20,9 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{
     Container, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod, PodSpec, Volume,
 };
-use kube::api::{AttachParams, DeleteParams, LogParams, ObjectMeta, Patch, PatchParams, PostParams};
+use kube::api::{
+    AttachParams, DeleteParams, LogParams, ObjectMeta, Patch, PatchParams, PostParams,
+};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
@@ -42,7 +44,8 @@ const DATA_DIR: &str = "--data-dir=$(HOLDFAST_DATA_DIR)";
 /// The transfer and the restore itself have no limit.
 const STEP_TIMEOUT: Duration = Duration::from_mins(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const STOPPED_HINT: &str = "the replicas are still stopped: fix the error and run this command again";
+const STOPPED_HINT: &str =
+    "the replicas are still stopped: fix the error and run this command again";
 /// The bytes of a snapshot that are buffered on their way to a Pod.
 const STDIN_BUFFER_BYTES: usize = 64 << 10;
 
@@ -74,31 +77,56 @@ impl Target {
     /// Refuses the flags that select a Kubernetes cluster if no StatefulSet is restored.
     pub fn check_flags(&self) -> Result<(), Failure> {
         if self.kubernetes.is_none() && self.kubeconfig.is_given() {
-            return Err(Failure::Usage("--kubeconfig and --context cannot be used with --data-dir".to_owned()));
+            return Err(Failure::Usage(
+                "--kubeconfig and --context cannot be used with --data-dir".to_owned(),
+            ));
         }
         Ok(())
     }
 
     /// Runs all steps. If the plan names no first member, the first Pod's name is passed as `--name`.
     pub async fn restore(&self, plan: Plan<'_>) -> Result<(), Failure> {
-        let name = self.kubernetes.as_ref().expect("clap requires it without --data-dir");
+        let name = self
+            .kubernetes
+            .as_ref()
+            .expect("clap requires it without --data-dir");
         let replicas = Replicas::read(self.kubeconfig.retrying_client().await?, name).await?;
         let names = replicas.pod_names();
-        let Plan { first_member, mut args, input } = plan;
+        let Plan {
+            first_member,
+            mut args,
+            input,
+        } = plan;
         let first_member = first_member.unwrap_or_else(|| {
             args.push(format!("--name={}", names[0]));
             names[0].clone()
         });
         if !names.contains(&first_member) {
-            return Err(Failure::Usage(format!("survivor: {first_member} is not one of {}", names.join(", "))));
+            return Err(Failure::Usage(format!(
+                "survivor: {first_member} is not one of {}",
+                names.join(", ")
+            )));
         }
-        if let Some(first_member) = replicas.set.annotations().get(FIRST_MEMBER_ANNOTATION).filter(|_| !self.force) {
+        if let Some(first_member) = replicas
+            .set
+            .annotations()
+            .get(FIRST_MEMBER_ANNOTATION)
+            .filter(|_| !self.force)
+        {
             eprint_line(format_args!(
                 "resuming an interrupted restore: {first_member} keeps the data that it was given then"
             ));
-            return replicas.add_other_members(first_member, &replicas.client_for(first_member).await?).await;
+            return replicas
+                .add_other_members(first_member, &replicas.client_for(first_member).await?)
+                .await;
         }
-        if !self.force && replicas.set.status.as_ref().is_some_and(|status| status.ready_replicas > Some(0)) {
+        if !self.force
+            && replicas
+                .set
+                .status
+                .as_ref()
+                .is_some_and(|status| status.ready_replicas > Some(0))
+        {
             return Err(Failure::Refused(format!(
                 "StatefulSet {} has ready replicas, so it has a quorum, and a restore would discard its newer data: \
                  use `holdfast member replace` for a lost replica, or add --force",
@@ -113,7 +141,12 @@ impl Target {
             replicas.stop().await?;
             replicas.run_restore_pod(&first_member, args, input).await
         };
-        let start = format!("kubectl -n {} scale statefulset/{} --replicas={}", name.namespace, name.name, names.len());
+        let start = format!(
+            "kubectl -n {} scale statefulset/{} --replicas={}",
+            name.namespace,
+            name.name,
+            names.len()
+        );
         found.await.map_err(|why| {
             Failure::Replica(format!(
                 "{why}\n{STOPPED_HINT}. To abort, if {first_member} was never restored: `{start}`"
@@ -121,13 +154,20 @@ impl Target {
         })?;
         let empty_others = async {
             for other in names.iter().filter(|name| **name != first_member) {
-                replicas.run_restore_pod(other, vec!["snapshot".into(), "set-aside".into()], None).await?;
+                replicas
+                    .run_restore_pod(other, vec!["snapshot".into(), "set-aside".into()], None)
+                    .await?;
             }
             replicas
-                .scale(replicas.size, json!({REPLICAS_ANNOTATION: null, FIRST_MEMBER_ANNOTATION: first_member}))
+                .scale(
+                    replicas.size,
+                    json!({REPLICAS_ANNOTATION: null, FIRST_MEMBER_ANNOTATION: first_member}),
+                )
                 .await
         };
-        empty_others.await.map_err(|why| Failure::Replica(format!("{why}\n{STOPPED_HINT}")))?;
+        empty_others
+            .await
+            .map_err(|why| Failure::Replica(format!("{why}\n{STOPPED_HINT}")))?;
         replicas.add_other_members(&first_member, &client).await
     }
 }
@@ -143,28 +183,74 @@ struct Replicas {
 }
 
 impl Replicas {
-    async fn read(client: kube::Client, Namespaced { namespace, name }: &Namespaced) -> Result<Replicas, Failure> {
+    async fn read(
+        client: kube::Client,
+        Namespaced { namespace, name }: &Namespaced,
+    ) -> Result<Replicas, Failure> {
         let what = format!("StatefulSet {name} in the Namespace {namespace}");
-        let set: StatefulSet = Api::namespaced(client.clone(), namespace).get(name).await.map_err(api_error(&what))?;
-        let noted = || set.annotations().get(REPLICAS_ANNOTATION)?.parse::<i32>().ok();
-        let size = set.spec.replicas.filter(|size| *size > 0).or_else(noted).filter(|size| *size > 0);
-        let size = size.ok_or_else(|| Failure::Refused(format!("{what} has 0 replicas: scale it back up first")))?;
-        let container = set.spec.template.spec.iter().flat_map(|pod| &pod.containers).find_map(|container| {
-            let port = container.ports.iter().flatten().find(|port| port.name.as_deref() == Some("grpc"))?;
-            Some((container.clone(), port.container_port))
-        });
-        let container = container.ok_or_else(|| Failure::Refused(format!("{what} has no port named grpc")))?;
-        Ok(Replicas { client, namespace: namespace.clone(), set, size, container })
+        let set: StatefulSet = Api::namespaced(client.clone(), namespace)
+            .get(name)
+            .await
+            .map_err(api_error(&what))?;
+        let noted = || {
+            set.annotations()
+                .get(REPLICAS_ANNOTATION)?
+                .parse::<i32>()
+                .ok()
+        };
+        let size = set
+            .spec
+            .replicas
+            .filter(|size| *size > 0)
+            .or_else(noted)
+            .filter(|size| *size > 0);
+        let size = size.ok_or_else(|| {
+            Failure::Refused(format!("{what} has 0 replicas: scale it back up first"))
+        })?;
+        let container = set
+            .spec
+            .template
+            .spec
+            .iter()
+            .flat_map(|pod| &pod.containers)
+            .find_map(|container| {
+                let port = container
+                    .ports
+                    .iter()
+                    .flatten()
+                    .find(|port| port.name.as_deref() == Some("grpc"))?;
+                Some((container.clone(), port.container_port))
+            });
+        let container =
+            container.ok_or_else(|| Failure::Refused(format!("{what} has no port named grpc")))?;
+        Ok(Replicas {
+            client,
+            namespace: namespace.clone(),
+            set,
+            size,
+            container,
+        })
     }
 
     fn pod_names(&self) -> Vec<String> {
-        let first = self.set.spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
-        (first..first + self.size).map(|ordinal| format!("{}-{ordinal}", self.set.name_any())).collect()
+        let first = self
+            .set
+            .spec
+            .ordinals
+            .as_ref()
+            .and_then(|ordinals| ordinals.start)
+            .unwrap_or(0);
+        (first..first + self.size)
+            .map(|ordinal| format!("{}-{ordinal}", self.set.name_any()))
+            .collect()
     }
 
     fn address(&self, replica: &str) -> String {
         let service = self.set.spec.service_name.as_deref().unwrap_or_default();
-        format!("{replica}.{service}.{}.svc:{}", self.namespace, self.container.1)
+        format!(
+            "{replica}.{service}.{}.svc:{}",
+            self.namespace, self.container.1
+        )
     }
 
     fn pods(&self) -> Api<Pod> {
@@ -173,24 +259,35 @@ impl Replicas {
 
     /// A client of one replica, which connects at its first call.
     async fn client_for(&self, replica: &str) -> Result<Client, Failure> {
-        let credentials =
-            port_forward::fetch_client_certificate(&self.client, &self.namespace, Some("holdfast-admin")).await?;
+        let credentials = port_forward::fetch_client_certificate(
+            &self.client,
+            &self.namespace,
+            Some("holdfast-admin"),
+        )
+        .await?;
         let access = Access {
             credentials: Some(Arc::new(credentials)),
             connect: port_forward::connector(self.client.clone(), self.namespace.clone()),
             connect_timeout: Some(port_forward::CONNECT_TIMEOUT),
             ..Access::default()
         };
-        Ok(Client::with_access([self.address(replica)], &access)?.with_timeout(Duration::from_secs(30)))
+        Ok(Client::with_access([self.address(replica)], &access)?
+            .with_timeout(Duration::from_secs(30)))
     }
 
     /// The Pods of a restore have no anti-affinity to each other, so they must not decide where a volume is.
     async fn check_claims(&self) -> Result<(), Failure> {
         let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), &self.namespace);
-        for name in self.pod_names().iter().map(|replica| format!("{VOLUME}-{replica}")) {
+        for name in self
+            .pod_names()
+            .iter()
+            .map(|replica| format!("{VOLUME}-{replica}"))
+        {
             let what = format!("PersistentVolumeClaim {name}");
             let claim = claims.get_opt(&name).await.map_err(api_error(&what))?;
-            let phase = claim.and_then(|claim| claim.status?.phase).unwrap_or_else(|| "missing".to_owned());
+            let phase = claim
+                .and_then(|claim| claim.status?.phase)
+                .unwrap_or_else(|| "missing".to_owned());
             if phase != "Bound" {
                 return Err(Failure::Refused(format!(
                     "{what} is {phase}: each replica needs a Bound PVC, even if empty"
@@ -205,7 +302,13 @@ impl Replicas {
         let names = self.pod_names();
         for other in names.iter().filter(|name| *name != first_member) {
             eprint_line(format_args!("adding {other}"));
-            let promote = async || client.member_promote(v1::MemberPromoteRequest { name: other.clone() }).await;
+            let promote = async || {
+                client
+                    .member_promote(v1::MemberPromoteRequest {
+                        name: other.clone(),
+                    })
+                    .await
+            };
             let joined = async || {
                 let members = client.member_list(v1::MemberListRequest {}).await?.items;
                 match members.iter().find(|member| member.name == *other) {
@@ -213,7 +316,12 @@ impl Replicas {
                     Some(_) => {}
                     None => {
                         let address = self.address(other);
-                        client.member_add(v1::MemberAddRequest { name: other.clone(), address }).await?;
+                        client
+                            .member_add(v1::MemberAddRequest {
+                                name: other.clone(),
+                                address,
+                            })
+                            .await?;
                     }
                 }
                 promote().await.map(drop)
@@ -222,22 +330,36 @@ impl Replicas {
         }
         let read = async || client.member_list(v1::MemberListRequest {}).await.map(drop);
         retry("holdfast member list", read).await?;
-        self.scale(self.size, json!({FIRST_MEMBER_ANNOTATION: null})).await?;
-        print_lines(format_args!("restored: the members are {}", names.join(", ")))
+        self.scale(self.size, json!({FIRST_MEMBER_ANNOTATION: null}))
+            .await?;
+        print_lines(format_args!(
+            "restored: the members are {}",
+            names.join(", ")
+        ))
     }
 
     async fn scale(&self, to: i32, annotations: Value) -> Result<(), Failure> {
-        let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}, "spec": {"replicas": to}}));
+        let patch = Patch::Merge(
+            json!({"metadata": {"annotations": annotations}, "spec": {"replicas": to}}),
+        );
         let sets = Api::<StatefulSet>::namespaced(self.client.clone(), &self.namespace);
         let name = self.set.name_any();
-        sets.patch(&name, &PatchParams::default(), &patch).await.map_err(api_error(&format!("StatefulSet {name}")))?;
+        sets.patch(&name, &PatchParams::default(), &patch)
+            .await
+            .map_err(api_error(&format!("StatefulSet {name}")))?;
         Ok(())
     }
 
     /// Stops the replicas, and the Pods of an interrupted restore.
     async fn stop(&self) -> Result<(), Failure> {
-        eprint_line("stopping the replicas. If a Node is off, delete its Pod with `kubectl delete pod --force`");
-        self.scale(0, json!({REPLICAS_ANNOTATION: self.size.to_string(), FIRST_MEMBER_ANNOTATION: null})).await?;
+        eprint_line(
+            "stopping the replicas. If a Node is off, delete its Pod with `kubectl delete pod --force`",
+        );
+        self.scale(
+            0,
+            json!({REPLICAS_ANNOTATION: self.size.to_string(), FIRST_MEMBER_ANNOTATION: null}),
+        )
+        .await?;
         for replica in self.pod_names() {
             self.delete_pod(&format!("{replica}-restore")).await?;
             self.await_pod_deletion(&replica).await?;
@@ -265,26 +387,46 @@ impl Replicas {
     async fn await_pod_start(&self, pod: &str) -> Result<String, Failure> {
         let started = async || {
             let read = self.pods().get(pod).await.map_err(PodWaitError::Api)?;
-            let phase = read.status.and_then(|status| status.phase).filter(|phase| phase != "Pending");
-            phase.ok_or_else(|| PodWaitError::Pending { namespace: self.namespace.clone(), pod: pod.to_owned() })
+            let phase = read
+                .status
+                .and_then(|status| status.phase)
+                .filter(|phase| phase != "Pending");
+            phase.ok_or_else(|| PodWaitError::Pending {
+                namespace: self.namespace.clone(),
+                pod: pod.to_owned(),
+            })
         };
         retry(&format!("Pod {pod}"), started).await
     }
 
     /// Runs `holdfast` with a replica's volume, and prints its log.
-    async fn run_restore_pod(&self, replica: &str, args: Vec<String>, input: Option<&Path>) -> Result<(), Failure> {
+    async fn run_restore_pod(
+        &self,
+        replica: &str,
+        args: Vec<String>,
+        input: Option<&Path>,
+    ) -> Result<(), Failure> {
         let pod = self.build_restore_pod(replica, args, input.is_some());
         let (name, pods) = (pod.name_any(), self.pods());
         let what = format!("Pod {name}");
         eprint_line(format_args!("running {what}"));
-        pods.create(&PostParams::default(), &pod).await.map_err(api_error(&what))?;
+        pods.create(&PostParams::default(), &pod)
+            .await
+            .map_err(api_error(&what))?;
         let mut phase = self.await_pod_start(&name).await?;
         // The connection has to stay open until the Pod has read everything.
         let mut attached = None;
         if let Some(file) = input.filter(|_| phase == "Running") {
-            let streams = AttachParams::default().stdin(true).stderr(false).max_stdin_buf_size(STDIN_BUFFER_BYTES);
+            let streams = AttachParams::default()
+                .stdin(true)
+                .stderr(false)
+                .max_stdin_buf_size(STDIN_BUFFER_BYTES);
             let streams = streams.container(&self.container.0.name);
-            let process = attached.insert(pods.attach(&name, &streams).await.map_err(api_error(&what))?);
+            let process = attached.insert(
+                pods.attach(&name, &streams)
+                    .await
+                    .map_err(api_error(&what))?,
+            );
             let mut stdin = process.stdin().expect("it was asked for");
             let mut file = tokio::fs::File::open(file).await?;
             let send = async {
@@ -302,11 +444,22 @@ impl Replicas {
             phase = self.await_pod_start(&name).await?;
         }
         drop(attached);
-        let params = LogParams { container: Some(self.container.0.name.clone()), ..LogParams::default() };
-        let log = pods.logs(&name, &params).await.unwrap_or_else(|error| format!("no log: {}", cause(&error)));
-        log.lines().for_each(|line| eprint_line(format_args!("  {line}")));
+        let params = LogParams {
+            container: Some(self.container.0.name.clone()),
+            ..LogParams::default()
+        };
+        let log = pods
+            .logs(&name, &params)
+            .await
+            .unwrap_or_else(|error| format!("no log: {}", cause(&error)));
+        log.lines()
+            .for_each(|line| eprint_line(format_args!("  {line}")));
         self.delete_pod(&name).await?;
-        if phase == "Succeeded" { Ok(()) } else { Err(Failure::Replica(format!("{what}: {phase}"))) }
+        if phase == "Succeeded" {
+            Ok(())
+        } else {
+            Err(Failure::Replica(format!("{what}: {phase}")))
+        }
     }
 
     /// A Pod with a replica's image, user, environment and volume. It has no labels, so no Service selects it.
@@ -330,12 +483,30 @@ impl Replicas {
             termination_grace_period_seconds: Some(1),
             ..template.spec.clone().unwrap_or_default()
         };
-        let claim = PersistentVolumeClaimVolumeSource { claim_name: format!("{VOLUME}-{replica}"), read_only: None };
-        let volume = Volume { name: VOLUME.to_owned(), persistent_volume_claim: Some(claim), ..Volume::default() };
+        let claim = PersistentVolumeClaimVolumeSource {
+            claim_name: format!("{VOLUME}-{replica}"),
+            read_only: None,
+        };
+        let volume = Volume {
+            name: VOLUME.to_owned(),
+            persistent_volume_claim: Some(claim),
+            ..Volume::default()
+        };
         spec.volumes.get_or_insert_default().push(volume);
-        let annotations = template.metadata.as_ref().and_then(|metadata| metadata.annotations.clone());
-        let metadata = ObjectMeta { name: Some(format!("{replica}-restore")), annotations, ..ObjectMeta::default() };
-        Pod { metadata, spec: Some(spec), status: None }
+        let annotations = template
+            .metadata
+            .as_ref()
+            .and_then(|metadata| metadata.annotations.clone());
+        let metadata = ObjectMeta {
+            name: Some(format!("{replica}-restore")),
+            annotations,
+            ..ObjectMeta::default()
+        };
+        Pod {
+            metadata,
+            spec: Some(spec),
+            status: None,
+        }
     }
 }
 
@@ -355,12 +526,17 @@ enum PodWaitError {
 }
 
 /// Repeats an attempt until it succeeds, or fails with its last error after [`STEP_TIMEOUT`].
-async fn retry<T, E: Display>(what: &str, attempt: impl AsyncFn() -> Result<T, E>) -> Result<T, Failure> {
+async fn retry<T, E: Display>(
+    what: &str,
+    attempt: impl AsyncFn() -> Result<T, E>,
+) -> Result<T, Failure> {
     let deadline = Instant::now() + STEP_TIMEOUT;
     loop {
         match attempt().await {
             Ok(done) => return Ok(done),
-            Err(why) if Instant::now() > deadline => return Err(Failure::Replica(format!("{what}: {why}"))),
+            Err(why) if Instant::now() > deadline => {
+                return Err(Failure::Replica(format!("{what}: {why}")));
+            }
             Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }

@@ -28,14 +28,30 @@ pub async fn migrate(args: MigrateArgs) -> Result<(), Failure> {
     let staging = data_dir.prepare_staging()?;
     let founded = async {
         let remains = original.convert(&staging, args.address)?;
-        Ok::<_, Failure>((remains.summary()?.members, remains.found_group(DEFAULT_RAISE).await?))
+        Ok::<_, Failure>((
+            remains.summary()?.members,
+            remains.found_group(DEFAULT_RAISE).await?,
+        ))
     };
-    let (members, Summary { name, cluster, revision, .. }) =
-        founded.await.inspect_err(|_| drop(data_dir.prepare_staging()))?;
+    let (
+        members,
+        Summary {
+            name,
+            cluster,
+            revision,
+            ..
+        },
+    ) = founded
+        .await
+        .inspect_err(|_| drop(data_dir.prepare_staging()))?;
     data_dir.commit_staging()?;
     if members.len() > 1 {
-        eprint_line("WARNING: never start another previous member with its old data: it could allocate duplicate IPs");
+        eprint_line(
+            "WARNING: never start another previous member with its old data: it could allocate duplicate IPs",
+        );
     }
     let group = cluster.map(|id| id.to_string()).unwrap_or_default();
-    print_lines(format_args!("{name} is the only member of the new cluster {group}: revision {revision}"))
+    print_lines(format_args!(
+        "{name} is the only member of the new cluster {group}: revision {revision}"
+    ))
 }

@@ -42,7 +42,12 @@ const STDIN: &str = "-";
 #[derive(Args, Clone, Debug)]
 struct FirstMember {
     /// The data directory; its replica must be stopped
-    #[arg(long, visible_alias = "data", value_name = "DIR", required_unless_present = "kubernetes")]
+    #[arg(
+        long,
+        visible_alias = "data",
+        value_name = "DIR",
+        required_unless_present = "kubernetes"
+    )]
     data_dir: Option<PathBuf>,
     /// The address at which other replicas will reach this one [default: its previous address]
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
@@ -71,13 +76,23 @@ pub struct RecoverArgs {
     #[arg(long)]
     force_new_group: bool,
     /// Restore this snapshot file into an empty data directory, like `snapshot restore`
-    #[arg(long, value_name = "FILE", requires = "force_new_group", conflicts_with = "kubernetes")]
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "force_new_group",
+        conflicts_with = "kubernetes"
+    )]
     from: Option<PathBuf>,
     /// The replica's name, with --from [default: the first member by name]
     #[arg(long, requires = "from", conflicts_with = "kubernetes", value_parser = member_name)]
     name: Option<String>,
     /// The Pod whose data is kept
-    #[arg(long, help_heading = "Kubernetes", value_name = "POD", conflicts_with = "data_dir")]
+    #[arg(
+        long,
+        help_heading = "Kubernetes",
+        value_name = "POD",
+        conflicts_with = "data_dir"
+    )]
     #[arg(required_unless_present = "data_dir")]
     survivor: Option<String>,
     #[command(flatten)]
@@ -117,7 +132,14 @@ fn parse_address(text: &str) -> Result<String, wire::Invalid> {
 
 /// Runs `recover`.
 pub async fn recover(args: RecoverArgs) -> Result<(), Failure> {
-    let RecoverArgs { first_member, force_new_group, from, name, survivor, target } = args;
+    let RecoverArgs {
+        first_member,
+        force_new_group,
+        from,
+        name,
+        survivor,
+        target,
+    } = args;
     target.check_flags()?;
     first_member.check_storage()?;
     let unchanged = || {
@@ -128,8 +150,18 @@ pub async fn recover(args: RecoverArgs) -> Result<(), Failure> {
         if !force_new_group {
             return unchanged();
         }
-        let args = vec!["recover".into(), "--force-new-group".into(), format!("--raise={}", first_member.raise)];
-        return target.restore(Plan { first_member: survivor, args, input: None }).await;
+        let args = vec![
+            "recover".into(),
+            "--force-new-group".into(),
+            format!("--raise={}", first_member.raise),
+        ];
+        return target
+            .restore(Plan {
+                first_member: survivor,
+                args,
+                input: None,
+            })
+            .await;
     };
 
     let _owner = OwnerGuard(data_dir);
@@ -165,7 +197,9 @@ pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
 /// Builds the arguments for the same restore in a Pod. A file is verified first, because the replicas are stopped for
 /// it.
 fn build_pod_plan(args: &RestoreArgs) -> Result<Plan<'_>, Failure> {
-    let mut words = ["snapshot", "restore", "--replace"].map(String::from).to_vec();
+    let mut words = ["snapshot", "restore", "--replace"]
+        .map(String::from)
+        .to_vec();
     words.push(format!("--raise={}", args.first_member.raise));
     match args.file.as_deref() {
         Some(file) if file == STDIN || file.metadata().is_ok_and(|found| !found.is_file()) => {
@@ -180,17 +214,36 @@ fn build_pod_plan(args: &RestoreArgs) -> Result<Plan<'_>, Failure> {
         }
         None => {}
     }
-    words.extend(args.archive.iter().map(|archive| format!("--archive={archive}")));
+    words.extend(
+        args.archive
+            .iter()
+            .map(|archive| format!("--archive={archive}")),
+    );
     words.extend(args.group.iter().map(|group| format!("--group={group}")));
     words.extend(args.partial.then(|| "--partial".to_owned()));
-    Ok(Plan { first_member: None, args: words, input: args.file.as_deref() })
+    Ok(Plan {
+        first_member: None,
+        args: words,
+        input: args.file.as_deref(),
+    })
 }
 
 async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure> {
-    let RestoreArgs { file, archive, group, partial, name, first_member, .. } = args;
-    let unpack = |file: &Path| Remains::from_snapshot(file, data_dir, name.clone(), first_member.address.clone());
+    let RestoreArgs {
+        file,
+        archive,
+        group,
+        partial,
+        name,
+        first_member,
+        ..
+    } = args;
+    let unpack = |file: &Path| {
+        Remains::from_snapshot(file, data_dir, name.clone(), first_member.address.clone())
+    };
     // A container may have nowhere else to write.
-    let temporary = || std::fs::create_dir_all(data_dir).and_then(|()| backup_file::create_partial(data_dir));
+    let temporary =
+        || std::fs::create_dir_all(data_dir).and_then(|()| backup_file::create_partial(data_dir));
     let Some(archive) = archive else {
         let file = file.as_deref().expect("it is required without --archive");
         let remains = if let Some(mut stream) = backup_file::open_if_stream(file)? {
@@ -207,15 +260,27 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
     let index = fetch_snapshot(&folder, copy.path()).await?;
     let remains = unpack(copy.path())?;
     drop(copy);
-    let later = stream::iter(folder.segments.iter().copied().filter(|(_, last)| *last > index));
-    let mut segments = later.map(|range| folder.get_segment(range)).buffered(DOWNLOAD_CONCURRENCY);
+    let later = stream::iter(
+        folder
+            .segments
+            .iter()
+            .copied()
+            .filter(|(_, last)| *last > index),
+    );
+    let mut segments = later
+        .map(|range| folder.get_segment(range))
+        .buffered(DOWNLOAD_CONCURRENCY);
     while let Some(segment) = segments.next().await {
         match remains.replay(&segment?).await {
             Err(why @ (Error::ArchiveGap { .. } | Error::Undecodable { .. })) => {
                 if !partial {
-                    return Err(Failure::Refused(format!("archive: {why}: use --partial to restore up to that point")));
+                    return Err(Failure::Refused(format!(
+                        "archive: {why}: use --partial to restore up to that point"
+                    )));
                 }
-                eprint_line(format_args!("warning: skipping the rest of the archive's log: {why}"));
+                eprint_line(format_args!(
+                    "warning: skipping the rest of the archive's log: {why}"
+                ));
                 break;
             }
             replayed => replayed?,
@@ -227,7 +292,8 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
 /// Opens the archive's folder of this Raft cluster, or of its only one.
 async fn open_archive_folder(archive: &Location, group: Option<String>) -> Result<Folder, Failure> {
     if let Location::Directory(path) = archive {
-        path.read_dir().map_err(|error| Failure::Usage(format!("--archive {}: {error}", path.display())))?;
+        path.read_dir()
+            .map_err(|error| Failure::Usage(format!("--archive {}: {error}", path.display())))?;
     }
     let groups = archive.groups().await?;
     if groups.is_empty() {
@@ -240,11 +306,16 @@ async fn open_archive_folder(archive: &Location, group: Option<String>) -> Resul
     if let Some(group) = group.or(only).filter(|group| groups.contains(group)) {
         return Ok(Folder::open(archive, &group).await?);
     }
-    let mut lines = vec![format!("--group must name one of the {} Raft clusters in the archive", groups.len())];
+    let mut lines = vec![format!(
+        "--group must name one of the {} Raft clusters in the archive",
+        groups.len()
+    )];
     for group in groups {
         if let Some((index, at)) = Folder::open(archive, &group).await?.snapshots.pop_last() {
             let at = jiff::Timestamp::try_from(at).unwrap_or_default();
-            lines.push(format!("  {group}: newest snapshot at log index {index}, taken {at}"));
+            lines.push(format!(
+                "  {group}: newest snapshot at log index {index}, taken {at}"
+            ));
         }
     }
     Err(Failure::Usage(lines.join("\n")))
@@ -257,12 +328,16 @@ async fn fetch_snapshot(folder: &Folder, to: &Path) -> Result<u64, Failure> {
         match Contents::read(to) {
             Ok(contents) => return Ok(contents.index),
             Err(Error::Store(why)) => {
-                eprint_line(format_args!("warning: the snapshot of entry {index} is damaged: {why}"));
+                eprint_line(format_args!(
+                    "warning: the snapshot of entry {index} is damaged: {why}"
+                ));
             }
             Err(error) => return Err(error.into()),
         }
     }
-    Err(Failure::Refused("archive: no intact snapshot of this Raft cluster".to_owned()))
+    Err(Failure::Refused(
+        "archive: no intact snapshot of this Raft cluster".to_owned(),
+    ))
 }
 
 impl FirstMember {
@@ -275,7 +350,13 @@ impl FirstMember {
 
     async fn bootstrap_cluster(&self, remains: Remains) -> Result<(), Failure> {
         eprint_lines(describe_recovery(&remains.summary()?));
-        let Summary { name, cluster, last_log, revision, .. } = remains.found_group(self.raise).await?;
+        let Summary {
+            name,
+            cluster,
+            last_log,
+            revision,
+            ..
+        } = remains.found_group(self.raise).await?;
         eprint_line(
             "WARNING: restore only one replica, and never start another with its old data: both could allocate one IP",
         );
@@ -294,9 +375,21 @@ impl FirstMember {
 
 /// Describes the surviving data, and which writes are lost.
 fn describe_recovery(summary: &Summary) -> String {
-    let Summary { name, cluster, members, last_log, term, applied, revision, time } = summary;
+    let Summary {
+        name,
+        cluster,
+        members,
+        last_log,
+        term,
+        applied,
+        revision,
+        time,
+    } = summary;
     let (members, time) = (members.join(", "), words::time(*time));
-    let group = cluster.map_or_else(|| "a snapshot".to_owned(), |cluster| format!("cluster {cluster}"));
+    let group = cluster.map_or_else(
+        || "a snapshot".to_owned(),
+        |cluster| format!("cluster {cluster}"),
+    );
     format!(
         "{name} has the data of {group} with the members {members}\n\
          the log ends with entry {last_log} of term {term}\n\

@@ -17,7 +17,12 @@ impl Drop for OwnerGuard<'_> {
     fn drop(&mut self) {
         match restore_owner(self.0) {
             // Only root may give files away, and other users write none of root's.
-            Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+            Err(error)
+                if !matches!(
+                    error.kind(),
+                    ErrorKind::NotFound | ErrorKind::PermissionDenied
+                ) =>
+            {
                 eprint_line(format_args!(
                     "warning: cannot give the files in {} to its owner: {error}",
                     self.0.display()

@@ -50,9 +50,14 @@ impl BgpController {
 
     /// Runs until the future is dropped or the Node informer ends.
     pub async fn run(self, client: Client, nodes: mpsc::UnboundedReceiver<WatchEvent>) {
-        let resource = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(GROUP, VERSION, KIND), PLURAL);
+        let resource =
+            ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(GROUP, VERSION, KIND), PLURAL);
         let api = Api::<DynamicObject>::all_with(client.clone(), &resource);
-        let of_policies = Watcher { api: api.clone(), fields: None, what: "BGPPolicies" };
+        let of_policies = Watcher {
+            api: api.clone(),
+            fields: None,
+            what: "BGPPolicies",
+        };
         let secret_name = format!("{}/{SECRET}", client.default_namespace());
         let of_secret = Watcher {
             api: Api::default_namespaced_with(client, &ApiResource::erase::<Secret>(&())),
@@ -99,32 +104,51 @@ impl BgpController {
             for event in batch {
                 self.handle_node_event(event);
             }
-            let Some(objects) = self.policies.objects.as_ref().filter(|_| self.has_nodes) else { continue };
+            let Some(objects) = self.policies.objects.as_ref().filter(|_| self.has_nodes) else {
+                continue;
+            };
             if self.index.has_changed() {
-                self.view.put_speakers(self.source, self.index.take_changes());
+                self.view
+                    .put_speakers(self.source, self.index.take_changes());
                 needs_reports = true;
             }
             // A new leader does not report on the Secret before it has tried to read it.
             let was_asked = self.index.passwords().is_some() || self.secret_failure.is_some();
             if was_asked && std::mem::take(&mut needs_reports) {
-                let state = SecretState { name: secret_name, failure: self.secret_failure.as_deref() };
-                let all = objects.values().filter_map(|object| PolicyReport::new(object, &self.index, &state));
-                reports.send_replace(all.map(|it| it.with_conflicts(&conflicts.borrow())).collect());
+                let state = SecretState {
+                    name: secret_name,
+                    failure: self.secret_failure.as_deref(),
+                };
+                let all = objects
+                    .values()
+                    .filter_map(|object| PolicyReport::new(object, &self.index, &state));
+                reports.send_replace(
+                    all.map(|it| it.with_conflicts(&conflicts.borrow()))
+                        .collect(),
+                );
             }
         }
     }
 
     fn handle_policies(&mut self, listing: Listing) {
         let objects = listing.objects.iter().flatten();
-        self.index
-            .put_policies(objects.map(|(name, it)| (Name::from(name.as_str()), Policy::from_object(it))).collect());
+        self.index.put_policies(
+            objects
+                .map(|(name, it)| (Name::from(name.as_str()), Policy::from_object(it)))
+                .collect(),
+        );
         self.policies = listing;
     }
 
     fn handle_secret(&mut self, listing: &Listing) {
         if let Some(objects) = &listing.objects {
             let passwords = Passwords::from_secret(objects.get(SECRET).map(Arc::as_ref));
-            if !passwords.has_secret && self.index.passwords().is_some_and(|before| before.has_secret) {
+            if !passwords.has_secret
+                && self
+                    .index
+                    .passwords()
+                    .is_some_and(|before| before.has_secret)
+            {
                 warn!("Secret {SECRET} was deleted; BGP sessions no longer have passwords");
             }
             self.index.put_passwords(passwords);

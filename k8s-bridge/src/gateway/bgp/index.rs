@@ -32,7 +32,10 @@ pub struct PolicyIndex {
 
 impl PolicyIndex {
     pub fn put_node(&mut self, node: &Node) {
-        let (name, now) = (&node.metadata.name, (node.metadata.labels.clone(), router_id(node)));
+        let (name, now) = (
+            &node.metadata.name,
+            (node.metadata.labels.clone(), router_id(node)),
+        );
         if self.nodes.get(name) != Some(&now) {
             self.nodes.insert(name.clone(), now);
             self.stale.insert(name.clone());
@@ -49,10 +52,25 @@ impl PolicyIndex {
         let differing = |(name, policy): &(&Name, &Policy)| {
             self.policies.get(*name) != Some(*policy) || now.get(*name) != Some(*policy)
         };
-        let changed: Vec<&Policy> = self.policies.iter().chain(&now).filter(differing).map(|(_, it)| it).collect();
+        let changed: Vec<&Policy> = self
+            .policies
+            .iter()
+            .chain(&now)
+            .filter(differing)
+            .map(|(_, it)| it)
+            .collect();
         if !changed.is_empty() {
-            let is_concerned = |labels: &Labels| changed.iter().any(|it| it.selector.is_none() || it.selects(labels));
-            self.stale.extend(self.nodes.iter().filter(|(_, it)| is_concerned(&it.0)).map(|(name, _)| name.clone()));
+            let is_concerned = |labels: &Labels| {
+                changed
+                    .iter()
+                    .any(|it| it.selector.is_none() || it.selects(labels))
+            };
+            self.stale.extend(
+                self.nodes
+                    .iter()
+                    .filter(|(_, it)| is_concerned(&it.0))
+                    .map(|(name, _)| name.clone()),
+            );
         }
         self.policies = now;
     }
@@ -90,8 +108,9 @@ impl PolicyIndex {
                 changes.extend(self.configs.remove(&node).map(|_| (node, None)));
                 continue;
             };
-            if let Some(config) =
-                self.compute_config(&node, *router_id).filter(|it| self.configs.get(&node) != Some(it))
+            if let Some(config) = self
+                .compute_config(&node, *router_id)
+                .filter(|it| self.configs.get(&node) != Some(it))
             {
                 self.configs.insert(node.clone(), config.clone());
                 changes.push((node, Some(config)));
@@ -104,19 +123,32 @@ impl PolicyIndex {
         let before = self.matches.remove(node).unwrap_or_default();
         for policy in &before {
             let winners = self.winners.entry(policy.clone()).or_default();
-            winners.entry(before[0].clone()).and_modify(|count| *count -= 1);
+            winners
+                .entry(before[0].clone())
+                .and_modify(|count| *count -= 1);
             winners.retain(|_, count| *count > 0);
             if winners.is_empty() {
                 self.winners.remove(policy);
             }
         }
-        let Some((labels, _)) = self.nodes.get(node) else { return };
-        let mut now: Vec<_> = self.policies.iter().filter(|(_, policy)| policy.selects(labels)).collect();
+        let Some((labels, _)) = self.nodes.get(node) else {
+            return;
+        };
+        let mut now: Vec<_> = self
+            .policies
+            .iter()
+            .filter(|(_, policy)| policy.selects(labels))
+            .collect();
         // The sort is stable, so the name decides between policies of the same second.
         now.sort_by_key(|(_, policy)| policy.created);
         let now: Vec<Name> = now.into_iter().map(|(name, _)| name.clone()).collect();
         for policy in &now {
-            *self.winners.entry(policy.clone()).or_default().entry(now[0].clone()).or_default() += 1;
+            *self
+                .winners
+                .entry(policy.clone())
+                .or_default()
+                .entry(now[0].clone())
+                .or_default() += 1;
         }
         if !now.is_empty() {
             self.matches.insert(node.clone(), now);
@@ -128,7 +160,9 @@ impl PolicyIndex {
         let lacks_selector = |policy: &Policy| policy.selector.is_none();
         let name = self.matches.get(node).and_then(|all| all.first());
         let may_be_of_invalid = match self.configs.get(node) {
-            Some(SpeakerConfig::On { policy, .. }) => self.policies.get(policy).is_some_and(lacks_selector),
+            Some(SpeakerConfig::On { policy, .. }) => {
+                self.policies.get(policy).is_some_and(lacks_selector)
+            }
             Some(SpeakerConfig::Off) => false,
             // A previous leader may have configured it.
             None => name.is_none() && self.policies.values().any(lacks_selector),
@@ -142,20 +176,41 @@ impl PolicyIndex {
         if !policy.advertises_egress || (policy.peers.is_empty() && policy.problems.is_empty()) {
             return Some(SpeakerConfig::Off);
         }
-        let passwords = self.passwords.as_ref().filter(|_| policy.problems.is_empty())?;
-        let peers =
-            policy.peers.iter().map(|peer| BgpPeer { password: passwords.for_peer(peer).cloned(), ..peer.clone() });
-        Some(SpeakerConfig::On { policy: name.clone(), local_asn: policy.local_asn, router_id, peers: peers.collect() })
+        let passwords = self
+            .passwords
+            .as_ref()
+            .filter(|_| policy.problems.is_empty())?;
+        let peers = policy.peers.iter().map(|peer| BgpPeer {
+            password: passwords.for_peer(peer).cloned(),
+            ..peer.clone()
+        });
+        Some(SpeakerConfig::On {
+            policy: name.clone(),
+            local_asn: policy.local_asn,
+            router_id,
+            peers: peers.collect(),
+        })
     }
 }
 
 /// As in Antrea: the Node's annotation, or else its IPv4 address, or else the FNV-1a hash of its name.
 fn router_id(node: &Node) -> Ipv4Addr {
     let annotated = node.metadata.annotations.get(annotations::ROUTER_ID);
-    let of_kind = |kind: &'static str| node.status.addresses.iter().filter(move |it| &*it.kind == kind);
-    let addresses = of_kind("InternalIP").chain(of_kind("ExternalIP")).map(|it| &it.address);
-    annotated.into_iter().chain(addresses).find_map(|text| annotations::router_id(text).ok()).unwrap_or_else(|| {
-        let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-        Ipv4Addr::from(node.metadata.name.bytes().fold(0x811c_9dc5, step).max(1))
-    })
+    let of_kind = |kind: &'static str| {
+        node.status
+            .addresses
+            .iter()
+            .filter(move |it| &*it.kind == kind)
+    };
+    let addresses = of_kind("InternalIP")
+        .chain(of_kind("ExternalIP"))
+        .map(|it| &it.address);
+    annotated
+        .into_iter()
+        .chain(addresses)
+        .find_map(|text| annotations::router_id(text).ok())
+        .unwrap_or_else(|| {
+            let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+            Ipv4Addr::from(node.metadata.name.bytes().fold(0x811c_9dc5, step).max(1))
+        })
 }

@@ -33,17 +33,24 @@ pub struct Watcher {
 impl Watcher {
     /// Keeps the listing up to date, until the future is dropped.
     pub async fn run(self, absence_check: AbsenceCheck, listing: watch::Sender<Listing>) {
-        let mut resource = OptionalResource::new(self.api.clone(), self.fields.clone(), absence_check);
+        let mut resource =
+            OptionalResource::new(self.api.clone(), self.fields.clone(), absence_check);
         loop {
             match resource.probe_after_backoff(None).await {
                 Availability::Served => self.follow(&listing).await,
                 Availability::Missing => {
-                    listing.send_replace(Listing { objects: Some(BTreeMap::new()), failure: None });
+                    listing.send_replace(Listing {
+                        objects: Some(BTreeMap::new()),
+                        failure: None,
+                    });
                 }
                 Availability::Unknown(error) => {
                     let why = error.to_string();
                     if listing.borrow().failure.as_ref() != Some(&why) {
-                        warn!(why, "cannot watch {}; agents keep their BGP configuration", self.what);
+                        warn!(
+                            why,
+                            "cannot watch {}; agents keep their BGP configuration", self.what
+                        );
                         listing.send_modify(|it| it.failure = Some(why));
                     }
                 }
@@ -53,21 +60,33 @@ impl Watcher {
 
     /// Lists and watches until a request fails.
     async fn follow(&self, listing: &watch::Sender<Listing>) {
-        let config = Config { field_selector: self.fields.clone(), ..Config::default() };
+        let config = Config {
+            field_selector: self.fields.clone(),
+            ..Config::default()
+        };
         let mut events = pin!(watcher(self.api.clone(), config));
         let mut listed = BTreeMap::new();
         while let Some(event) = events.next().await {
             match event {
                 Ok(Event::Init) => listed.clear(),
-                Ok(Event::InitApply(object)) => _ = listed.insert(object.name_any(), Arc::new(object)),
+                Ok(Event::InitApply(object)) => {
+                    _ = listed.insert(object.name_any(), Arc::new(object))
+                }
                 Ok(Event::InitDone) => {
-                    listing.send_replace(Listing { objects: Some(std::mem::take(&mut listed)), failure: None });
+                    listing.send_replace(Listing {
+                        objects: Some(std::mem::take(&mut listed)),
+                        failure: None,
+                    });
                 }
                 Ok(Event::Apply(object)) => listing.send_modify(|it| {
-                    it.objects.get_or_insert_default().insert(object.name_any(), Arc::new(object));
+                    it.objects
+                        .get_or_insert_default()
+                        .insert(object.name_any(), Arc::new(object));
                 }),
                 Ok(Event::Delete(object)) => listing.send_modify(|it| {
-                    it.objects.get_or_insert_default().remove(&object.name_any());
+                    it.objects
+                        .get_or_insert_default()
+                        .remove(&object.name_any());
                 }),
                 Err(error) => {
                     debug!(%error, "the watch of {} has ended; listing again", self.what);

@@ -23,12 +23,21 @@ pub struct Passwords {
 
 impl Passwords {
     pub fn from_secret(secret: Option<&DynamicObject>) -> Passwords {
-        let data = secret.and_then(|it| it.data["data"].as_object()).into_iter().flatten();
+        let data = secret
+            .and_then(|it| it.data["data"].as_object())
+            .into_iter()
+            .flatten();
         let by_peer = data.filter_map(|(key, value)| {
-            let bytes = STANDARD.decode(value.as_str()?).ok().filter(|it| !it.is_empty())?;
+            let bytes = STANDARD
+                .decode(value.as_str()?)
+                .ok()
+                .filter(|it| !it.is_empty())?;
             Some((parse_secret_key(key)?, Password(bytes.into())))
         });
-        Passwords { has_secret: secret.is_some(), by_peer: by_peer.collect() }
+        Passwords {
+            has_secret: secret.is_some(),
+            by_peer: by_peer.collect(),
+        }
     }
 
     pub fn for_peer(&self, peer: &BgpPeer) -> Option<&Password> {
@@ -44,6 +53,9 @@ pub fn format_secret_key(peer: &BgpPeer) -> String {
 /// Accepts any spelling of an IPv6 address, with any separator that a Secret's key may contain.
 fn parse_secret_key(key: &str) -> Option<(IpAddr, u32)> {
     let (address, asn) = key.rsplit_once('-')?;
-    let address = address.parse::<IpAddr>().or_else(|_| address.replace(['-', '_', '.'], ":").parse()).ok()?;
+    let address = address
+        .parse::<IpAddr>()
+        .or_else(|_| address.replace(['-', '_', '.'], ":").parse())
+        .ok()?;
     Some((address.to_canonical(), asn.parse().ok()?))
 }

@@ -39,8 +39,16 @@ pub struct Policy {
 
 impl Policy {
     pub fn from_object(object: &DynamicObject) -> Policy {
-        let reference = ObjectRef { kind: KIND.into(), namespace: None, name: Name::from(object.name_any()) };
-        let mut reader = Reader { reference, problems: Vec::new(), unsupported: Vec::new() };
+        let reference = ObjectRef {
+            kind: KIND.into(),
+            namespace: None,
+            name: Name::from(object.name_any()),
+        };
+        let mut reader = Reader {
+            reference,
+            problems: Vec::new(),
+            unsupported: Vec::new(),
+        };
         let spec = &object.data["spec"];
         reader.record_unsupported("spec", spec, |field, value| match field {
             "nodeSelector" | "localASN" | "advertisements" | "bgpPeers" => true,
@@ -48,14 +56,27 @@ impl Policy {
             "listenPort" => *value == BGP_PORT,
             _ => false,
         });
-        reader.record_unsupported("spec.advertisements", &spec["advertisements"], |field, _| field == "egress");
-        let (selector, local_asn) =
-            (reader.read_selector(&spec["nodeSelector"]), reader.read_asn("spec.localASN", &spec["localASN"]));
+        reader.record_unsupported(
+            "spec.advertisements",
+            &spec["advertisements"],
+            |field, _| field == "egress",
+        );
+        let (selector, local_asn) = (
+            reader.read_selector(&spec["nodeSelector"]),
+            reader.read_asn("spec.localASN", &spec["localASN"]),
+        );
         let mut peers = reader.read_peers(&spec["bgpPeers"]);
         // The API server defaults the TTL to 1, but an iBGP peer such as a route reflector may be many hops away.
-        peers.iter_mut().filter(|it| it.asn == local_asn && it.ttl == 1).for_each(|it| it.ttl = u8::MAX.into());
+        peers
+            .iter_mut()
+            .filter(|it| it.asn == local_asn && it.ttl == 1)
+            .for_each(|it| it.ttl = u8::MAX.into());
         Policy {
-            created: object.metadata.creation_timestamp.as_ref().map_or(0, |it| it.0.as_second()),
+            created: object
+                .metadata
+                .creation_timestamp
+                .as_ref()
+                .map_or(0, |it| it.0.as_second()),
             selector,
             local_asn,
             peers,
@@ -66,7 +87,9 @@ impl Policy {
     }
 
     pub fn selects(&self, labels: &Labels) -> bool {
-        self.selector.as_ref().is_some_and(|selector| selector.matches(labels))
+        self.selector
+            .as_ref()
+            .is_some_and(|selector| selector.matches(labels))
     }
 }
 
@@ -85,25 +108,43 @@ impl Reader {
         self.problems.push(problem.message());
     }
 
-    fn record_unsupported(&mut self, at: &str, object: &Value, is_served: impl Fn(&str, &Value) -> bool) {
+    fn record_unsupported(
+        &mut self,
+        at: &str,
+        object: &Value,
+        is_served: impl Fn(&str, &Value) -> bool,
+    ) {
         let fields = object.as_object().into_iter().flatten();
         let others = fields.filter(|(field, value)| !value.is_null() && !is_served(field, value));
-        self.unsupported.extend(others.map(|(field, _)| format!("{at}.{field}")));
+        self.unsupported
+            .extend(others.map(|(field, _)| format!("{at}.{field}")));
     }
 
     fn read_selector(&mut self, value: &Value) -> Option<Selector> {
         let at = "spec.nodeSelector";
         let Ok(written) = LabelSelector::deserialize(value) else {
-            self.reject_field(at, value, "a label selector whose keys, operators and values are strings");
+            self.reject_field(
+                at,
+                value,
+                "a label selector whose keys, operators and values are strings",
+            );
             return None;
         };
         let read = translate::parse_selector(self.reference.clone(), at, &written);
-        read.map_err(|problems| self.problems.extend(problems.iter().map(FieldProblem::message))).ok()
+        read.map_err(|problems| {
+            self.problems
+                .extend(problems.iter().map(FieldProblem::message))
+        })
+        .ok()
     }
 
     /// Reads an integer from 1 to `max`. Returns 0 if the value is rejected.
     fn read_number(&mut self, field: &str, value: &Value, max: u32, default: Option<u32>) -> u32 {
-        let read = if value.is_null() { default } else { value.as_u64().and_then(|it| u32::try_from(it).ok()) };
+        let read = if value.is_null() {
+            default
+        } else {
+            value.as_u64().and_then(|it| u32::try_from(it).ok())
+        };
         read.filter(|it| (1..=max).contains(it)).unwrap_or_else(|| {
             self.reject_field(field, value, &format!("an integer from 1 to {max}"));
             0
@@ -113,7 +154,11 @@ impl Reader {
     fn read_asn(&mut self, field: &str, value: &Value) -> u32 {
         let asn = self.read_number(field, value, u32::MAX, None);
         if asn == AS_TRANS {
-            self.reject_field(field, value, "any ASN but AS_TRANS, which is reserved (RFC 6793)");
+            self.reject_field(
+                field,
+                value,
+                "any ASN but AS_TRANS, which is reserved (RFC 6793)",
+            );
         }
         asn
     }
@@ -122,11 +167,20 @@ impl Reader {
         let mut peers = Vec::<BgpPeer>::new();
         for (i, value) in list.as_array().into_iter().flatten().enumerate() {
             let at = format!("spec.bgpPeers[{i}]");
-            let Some(peer) = self.read_peer(&at, value) else { continue };
-            match peers.iter().find(|other| (other.address, other.port) == (peer.address, peer.port)) {
+            let Some(peer) = self.read_peer(&at, value) else {
+                continue;
+            };
+            match peers
+                .iter()
+                .find(|other| (other.address, other.port) == (peer.address, peer.port))
+            {
                 Some(same) if *same == peer => {}
                 Some(_) => {
-                    self.reject_field(&format!("{at}.address"), &value["address"], "one peer per address and port");
+                    self.reject_field(
+                        &format!("{at}.address"),
+                        &value["address"],
+                        "one peer per address and port",
+                    );
                 }
                 None => peers.push(peer),
             }
@@ -135,7 +189,9 @@ impl Reader {
     }
 
     fn read_peer(&mut self, at: &str, peer: &Value) -> Option<BgpPeer> {
-        let hold_seconds = u16::deserialize(&peer["holdTimeSeconds"]).map_or(0, u32::from).max(HOLD_SECONDS);
+        let hold_seconds = u16::deserialize(&peer["holdTimeSeconds"])
+            .map_or(0, u32::from)
+            .max(HOLD_SECONDS);
         self.record_unsupported(at, peer, |field, value| match field {
             "address" | "port" | "asn" | "multihopTTL" => true,
             // The API server fills in this default.
@@ -146,15 +202,36 @@ impl Reader {
             _ => false,
         });
         let asn = self.read_asn(&format!("{at}.asn"), &peer["asn"]);
-        let port = self.read_number(&format!("{at}.port"), &peer["port"], u16::MAX.into(), Some(BGP_PORT));
-        let ttl = self.read_number(&format!("{at}.multihopTTL"), &peer["multihopTTL"], u8::MAX.into(), Some(1));
-        let address = peer["address"].as_str().and_then(|text| text.parse::<IpAddr>().ok());
-        let address = address.map(|it| it.to_canonical()).filter(|it| can_be_peer(*it));
+        let port = self.read_number(
+            &format!("{at}.port"),
+            &peer["port"],
+            u16::MAX.into(),
+            Some(BGP_PORT),
+        );
+        let ttl = self.read_number(
+            &format!("{at}.multihopTTL"),
+            &peer["multihopTTL"],
+            u8::MAX.into(),
+            Some(1),
+        );
+        let address = peer["address"]
+            .as_str()
+            .and_then(|text| text.parse::<IpAddr>().ok());
+        let address = address
+            .map(|it| it.to_canonical())
+            .filter(|it| can_be_peer(*it));
         if address.is_none() {
             let allowed = "a unicast IPv4 or IPv6 address; IPv6 link-local peers are not supported";
             self.reject_field(&format!("{at}.address"), &peer["address"], allowed);
         }
-        Some(BgpPeer { address: address?, port, asn, ttl, hold_seconds, password: None })
+        Some(BgpPeer {
+            address: address?,
+            port,
+            asn,
+            ttl,
+            hold_seconds,
+            password: None,
+        })
     }
 }
 

@@ -30,11 +30,28 @@ pub struct PolicyCondition {
 
 impl PolicyCondition {
     fn passing(kind: ConditionType, reason: ConditionReason, message: String) -> PolicyCondition {
-        PolicyCondition { kind, holds: true, reason, message, event: None }
+        PolicyCondition {
+            kind,
+            holds: true,
+            reason,
+            message,
+            event: None,
+        }
     }
 
-    fn failing(kind: ConditionType, reason: ConditionReason, event: EventReason, message: String) -> PolicyCondition {
-        PolicyCondition { kind, holds: false, reason, message, event: Some(event) }
+    fn failing(
+        kind: ConditionType,
+        reason: ConditionReason,
+        event: EventReason,
+        message: String,
+    ) -> PolicyCondition {
+        PolicyCondition {
+            kind,
+            holds: false,
+            reason,
+            message,
+            event: Some(event),
+        }
     }
 }
 
@@ -57,12 +74,19 @@ pub struct PolicyReport {
 
 impl PolicyReport {
     /// Builds the report. `None` if the index lacks the policy.
-    pub fn new(object: &Arc<DynamicObject>, index: &PolicyIndex, secret: &SecretState<'_>) -> Option<PolicyReport> {
+    pub fn new(
+        object: &Arc<DynamicObject>,
+        index: &PolicyIndex,
+        secret: &SecretState<'_>,
+    ) -> Option<PolicyReport> {
         let name = object.name_any();
         let (policy, mut winners) = (index.policy(&name)?, index.winners(&name));
         let selected = winners.values().sum();
         let effective = winners.remove(name.as_str()).unwrap_or_default();
-        let mut conditions = vec![accepted_condition(policy, index.passwords(), secret), supported_condition(policy)];
+        let mut conditions = vec![
+            accepted_condition(policy, index.passwords(), secret),
+            supported_condition(policy),
+        ];
         if policy.advertises_egress && !policy.peers.is_empty() {
             conditions.extend(authenticated_condition(policy, index.passwords(), secret));
         }
@@ -70,9 +94,19 @@ impl PolicyReport {
             let older = join_truncated(winners.keys(), ", ");
             let message = format!("an older BGPPolicy takes precedence on selected Nodes: {older}");
             let (kind, reason) = (ConditionType::AppliedToAll, ConditionReason::OLDER_POLICY);
-            conditions.push(PolicyCondition::failing(kind, reason, EventReason::NotFullyApplied, message));
+            conditions.push(PolicyCondition::failing(
+                kind,
+                reason,
+                EventReason::NotFullyApplied,
+                message,
+            ));
         }
-        Some(PolicyReport { object: object.clone(), conditions, selected, effective })
+        Some(PolicyReport {
+            object: object.clone(),
+            conditions,
+            selected,
+            effective,
+        })
     }
 
     /// Adds the Nodes on which another daemon has a session that the policy asks for.
@@ -83,8 +117,16 @@ impl PolicyReport {
                  through that daemon with --egress-route-link",
                 join_truncated(nodes, ", ")
             );
-            let (kind, reason) = (ConditionType::SessionsAllowed, ConditionReason::OTHER_DAEMON);
-            self.conditions.push(PolicyCondition::failing(kind, reason, EventReason::NotFullyApplied, message));
+            let (kind, reason) = (
+                ConditionType::SessionsAllowed,
+                ConditionReason::OTHER_DAEMON,
+            );
+            self.conditions.push(PolicyCondition::failing(
+                kind,
+                reason,
+                EventReason::NotFullyApplied,
+                message,
+            ));
         }
         self
     }
@@ -94,7 +136,10 @@ impl PolicyReport {
         let written = self.object.data["status"]["conditions"].as_array();
         let condition = |it: &PolicyCondition| {
             let (kind, status) = (it.kind.to_string(), if it.holds { "True" } else { "False" });
-            let same = written.into_iter().flatten().find(|old| old["type"] == kind && old["status"] == status);
+            let same = written
+                .into_iter()
+                .flatten()
+                .find(|old| old["type"] == kind && old["status"] == status);
             json!({
                 "type": kind,
                 "status": status,
@@ -109,21 +154,56 @@ impl PolicyReport {
     }
 }
 
-fn accepted_condition(policy: &Policy, passwords: Option<&Passwords>, secret: &SecretState<'_>) -> PolicyCondition {
+fn accepted_condition(
+    policy: &Policy,
+    passwords: Option<&Passwords>,
+    secret: &SecretState<'_>,
+) -> PolicyCondition {
     let kind = ConditionType::Accepted;
     if !policy.problems.is_empty() {
-        let message = format!("{}; running agents keep their configuration", join_truncated(&policy.problems, "; "));
-        PolicyCondition::failing(kind, ConditionReason::MALFORMED, EventReason::Refused, message)
+        let message = format!(
+            "{}; running agents keep their configuration",
+            join_truncated(&policy.problems, "; ")
+        );
+        PolicyCondition::failing(
+            kind,
+            ConditionReason::MALFORMED,
+            EventReason::Refused,
+            message,
+        )
     } else if !policy.advertises_egress || policy.peers.is_empty() {
-        let field = if policy.advertises_egress { "spec.bgpPeers" } else { "spec.advertisements.egress" };
-        let message = format!("{field} is not set, so Holdfast advertises nothing from the selected Nodes");
-        PolicyCondition::failing(kind, ConditionReason::NOTHING_ADVERTISED, EventReason::NotFullyApplied, message)
+        let field = if policy.advertises_egress {
+            "spec.bgpPeers"
+        } else {
+            "spec.advertisements.egress"
+        };
+        let message =
+            format!("{field} is not set, so Holdfast advertises nothing from the selected Nodes");
+        PolicyCondition::failing(
+            kind,
+            ConditionReason::NOTHING_ADVERTISED,
+            EventReason::NotFullyApplied,
+            message,
+        )
     } else if passwords.is_none() {
-        let message = format!("Secret {} cannot be read, so running agents keep their configuration", secret.name);
+        let message = format!(
+            "Secret {} cannot be read, so running agents keep their configuration",
+            secret.name
+        );
         // `Authenticated` has the cause, and the Warning.
-        PolicyCondition { kind, holds: false, reason: ConditionReason::SECRET_UNREADABLE, message, event: None }
+        PolicyCondition {
+            kind,
+            holds: false,
+            reason: ConditionReason::SECRET_UNREADABLE,
+            message,
+            event: None,
+        }
     } else {
-        PolicyCondition::passing(kind, ConditionReason::IN_FORCE, "the spec is in effect".to_owned())
+        PolicyCondition::passing(
+            kind,
+            ConditionReason::IN_FORCE,
+            "the spec is in effect".to_owned(),
+        )
     }
 }
 
@@ -133,9 +213,16 @@ fn supported_condition(policy: &Policy) -> PolicyCondition {
         let message = format!("no unsupported field differs from its default; {SPEAKER_LIMITS}");
         return PolicyCondition::passing(kind, ConditionReason::SUPPORTED, message);
     }
-    let message =
-        format!("unsupported fields are ignored: {}; {SPEAKER_LIMITS}", join_truncated(&policy.unsupported, ", "));
-    PolicyCondition::failing(kind, ConditionReason::UNSUPPORTED_FIELDS, EventReason::NotFullyApplied, message)
+    let message = format!(
+        "unsupported fields are ignored: {}; {SPEAKER_LIMITS}",
+        join_truncated(&policy.unsupported, ", ")
+    );
+    PolicyCondition::failing(
+        kind,
+        ConditionReason::UNSUPPORTED_FIELDS,
+        EventReason::NotFullyApplied,
+        message,
+    )
 }
 
 fn authenticated_condition(
@@ -144,7 +231,9 @@ fn authenticated_condition(
     secret: &SecretState<'_>,
 ) -> Option<PolicyCondition> {
     let (kind, name) = (ConditionType::Authenticated, secret.name);
-    let bad = |reason, message| PolicyCondition::failing(kind, reason, EventReason::PasswordUnavailable, message);
+    let bad = |reason, message| {
+        PolicyCondition::failing(kind, reason, EventReason::PasswordUnavailable, message)
+    };
     if let Some(why) = secret.failure {
         let message = format!("cannot read Secret {name}, so sessions keep their passwords: {why}");
         return Some(bad(ConditionReason::SECRET_UNREADABLE, message));
@@ -154,17 +243,23 @@ fn authenticated_condition(
     for peer in &policy.peers {
         match passwords.for_peer(peer) {
             None => missing.push(format_secret_key(peer)),
-            Some(password) if password.expose().len() > PASSWORD_MAX => too_long.push(format_secret_key(peer)),
+            Some(password) if password.expose().len() > PASSWORD_MAX => {
+                too_long.push(format_secret_key(peer))
+            }
             Some(_) => {}
         }
     }
     Some(if !too_long.is_empty() {
         let keys = join_truncated(&too_long, ", ");
-        let message = format!("passwords in Secret {name} exceed the limit of {PASSWORD_MAX} bytes: {keys}");
+        let message =
+            format!("passwords in Secret {name} exceed the limit of {PASSWORD_MAX} bytes: {keys}");
         bad(ConditionReason::MALFORMED, message)
     } else if !passwords.has_secret {
         let message = format!("Secret {name} does not exist, so the sessions have no password");
-        PolicyCondition { event: None, ..bad(ConditionReason::NO_PASSWORD, message) }
+        PolicyCondition {
+            event: None,
+            ..bad(ConditionReason::NO_PASSWORD, message)
+        }
     } else if missing.is_empty() {
         PolicyCondition::passing(
             kind,
@@ -173,13 +268,24 @@ fn authenticated_condition(
         )
     } else {
         let keys = join_truncated(&missing, ", ");
-        bad(ConditionReason::NO_PASSWORD, format!("some peers have no password: Secret {name} lacks the keys {keys}"))
+        bad(
+            ConditionReason::NO_PASSWORD,
+            format!("some peers have no password: Secret {name} lacks the keys {keys}"),
+        )
     })
 }
 
 fn join_truncated<T: ToString>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
     let mut items = items.into_iter();
-    let mut texts: Vec<String> = items.by_ref().take(LISTED_MAX).map(|it| it.to_string()).collect();
-    texts.extend(Some(items.count()).filter(|more| *more > 0).map(|more| format!("and {more} more")));
+    let mut texts: Vec<String> = items
+        .by_ref()
+        .take(LISTED_MAX)
+        .map(|it| it.to_string())
+        .collect();
+    texts.extend(
+        Some(items.count())
+            .filter(|more| *more > 0)
+            .map(|more| format!("and {more} more")),
+    );
     texts.join(separator)
 }

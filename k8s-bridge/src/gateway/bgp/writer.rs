@@ -22,7 +22,10 @@ use crate::events;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Writes the latest reports, until their sender is dropped.
-pub async fn write_reports(api: Api<DynamicObject>, mut reports: watch::Receiver<Vec<PolicyReport>>) {
+pub async fn write_reports(
+    api: Api<DynamicObject>,
+    mut reports: watch::Receiver<Vec<PolicyReport>>,
+) {
     let (mut emitted, mut failures) = (BTreeSet::new(), 0_u32);
     loop {
         let latest = reports.borrow_and_update().clone();
@@ -33,7 +36,11 @@ pub async fn write_reports(api: Api<DynamicObject>, mut reports: watch::Receiver
             is_done &= write_status(&api, report, failures == 0).await;
         }
         sleep(PERIOD).await;
-        failures = if is_done { 0 } else { failures.saturating_add(1) };
+        failures = if is_done {
+            0
+        } else {
+            failures.saturating_add(1)
+        };
         if !is_done {
             drop(timeout(pause(failures), reports.changed()).await);
         } else if reports.changed().await.is_err() {
@@ -46,10 +53,17 @@ pub async fn write_reports(api: Api<DynamicObject>, mut reports: watch::Receiver
 type Emitted = BTreeSet<(Option<String>, String)>;
 
 /// Emits the Warnings that are new since the previous pass. Returns whether all were created.
-async fn emit_warnings(api: &Api<DynamicObject>, report: &PolicyReport, before: &Emitted, now: &mut Emitted) -> bool {
+async fn emit_warnings(
+    api: &Api<DynamicObject>,
+    report: &PolicyReport,
+    before: &Emitted,
+    now: &mut Emitted,
+) -> bool {
     let mut is_done = true;
     for condition in &report.conditions {
-        let Some(reason) = condition.event else { continue };
+        let Some(reason) = condition.event else {
+            continue;
+        };
         let key = (report.object.uid(), condition.message.clone());
         if !before.contains(&key) {
             let regarding = ObjectReference {
@@ -59,7 +73,13 @@ async fn emit_warnings(api: &Api<DynamicObject>, report: &PolicyReport, before: 
                 uid: report.object.uid(),
                 ..ObjectReference::default()
             };
-            let created = events::create(api.clone().into_client(), regarding, reason, &condition.message).await;
+            let created = events::create(
+                api.clone().into_client(),
+                regarding,
+                reason,
+                &condition.message,
+            )
+            .await;
             if let Err(why) = created {
                 debug!(why = why.to_string(), "failed to create an Event; retrying");
                 is_done = false;
@@ -78,9 +98,15 @@ async fn write_status(api: &Api<DynamicObject>, report: &PolicyReport, logs_fail
     if report.object.data["status"] == status {
         return true;
     }
-    let (name, mut object) = (report.object.name_any(), DynamicObject::clone(&report.object));
+    let (name, mut object) = (
+        report.object.name_any(),
+        DynamicObject::clone(&report.object),
+    );
     object.data["status"] = status;
-    let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
+    let params = PostParams {
+        field_manager: Some(FIELD_MANAGER.to_owned()),
+        ..PostParams::default()
+    };
     let written = with_timeout(async {
         match api.replace_status(&name, &params, &object).await {
             // Antrea's CRD has no status, but may be replaced. After a conflict, the watch brings the newer version.
@@ -90,7 +116,11 @@ async fn write_status(api: &Api<DynamicObject>, report: &PolicyReport, logs_fail
     });
     written.await.unwrap_or_else(|why| {
         if logs_failure {
-            warn!(policy = name, why = why.to_string(), "failed to write the status of a BGPPolicy; retrying");
+            warn!(
+                policy = name,
+                why = why.to_string(),
+                "failed to write the status of a BGPPolicy; retrying"
+            );
         }
         false
     })

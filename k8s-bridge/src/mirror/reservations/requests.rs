@@ -10,7 +10,8 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{FIELD_MANAGER, crds};
 use holdfast_statemachine::Name;
 use kube::api::{
-    ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Patch, PatchParams, PostParams, Preconditions,
+    ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Patch, PatchParams, PostParams,
+    Preconditions,
 };
 use kube::{Api, Client};
 use serde_json::{Value, json};
@@ -38,7 +39,8 @@ fn namespaced_api(client: &Client, key: &Key) -> Api<DynamicObject> {
 ///
 /// `blockOwnerDeletion` is not set, because that would need rights on StatefulSets.
 fn build_owner_references(key: &Key, owner: Option<&Name>) -> Value {
-    let reference = |uid| json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": key.name, "uid": uid});
+    let reference =
+        |uid| json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": key.name, "uid": uid});
     owner.map(reference).into_iter().collect()
 }
 
@@ -51,7 +53,11 @@ async fn await_view(
 }
 
 /// Creates the Reservation of a StatefulSet, without a status.
-pub async fn create(client: &Client, key: &Key, owner: Option<&Name>) -> Result<Arc<View>, Failure> {
+pub async fn create(
+    client: &Client,
+    key: &Key,
+    owner: Option<&Name>,
+) -> Result<Arc<View>, Failure> {
     let object = json!({
         "apiVersion": API_VERSION,
         "kind": "Reservation",
@@ -59,37 +65,71 @@ pub async fn create(client: &Client, key: &Key, owner: Option<&Name>) -> Result<
         "madeBy": crds::MADE_BY,
     });
     let object: DynamicObject = serde_json::from_value(object).expect("it has a type and metadata");
-    let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
+    let params = PostParams {
+        field_manager: Some(FIELD_MANAGER.to_owned()),
+        ..PostParams::default()
+    };
     await_view(key, namespaced_api(client, key).create(&params, &object)).await
 }
 
 /// Gives a Reservation this owner, or none, if it still has this version.
-pub async fn set_owner(client: &Client, key: &Key, there: &View, owner: Option<&Name>) -> Result<Arc<View>, Failure> {
-    let metadata =
-        json!({"resourceVersion": there.resource_version, "ownerReferences": build_owner_references(key, owner)});
-    let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+pub async fn set_owner(
+    client: &Client,
+    key: &Key,
+    there: &View,
+    owner: Option<&Name>,
+) -> Result<Arc<View>, Failure> {
+    let metadata = json!({"resourceVersion": there.resource_version, "ownerReferences": build_owner_references(key, owner)});
+    let params = PatchParams {
+        field_manager: Some(FIELD_MANAGER.to_owned()),
+        ..PatchParams::default()
+    };
     let patch = Patch::Merge(json!({"metadata": metadata}));
-    await_view(key, namespaced_api(client, key).patch(&key.name, &params, &patch)).await
+    await_view(
+        key,
+        namespaced_api(client, key).patch(&key.name, &params, &patch),
+    )
+    .await
 }
 
 /// Writes the status of a Reservation, if it still has this version.
-pub async fn put_status(client: &Client, key: &Key, there: &View, status: &Value) -> Result<Arc<View>, Failure> {
+pub async fn put_status(
+    client: &Client,
+    key: &Key,
+    there: &View,
+    status: &Value,
+) -> Result<Arc<View>, Failure> {
     let object = json!({
         "apiVersion": API_VERSION,
         "kind": "Reservation",
         "metadata": {"name": key.name, "namespace": key.namespace, "resourceVersion": there.resource_version},
         "status": status,
     });
-    let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
-    await_view(key, namespaced_api(client, key).replace_subresource("status", &key.name, &params, &object)).await
+    let params = PostParams {
+        field_manager: Some(FIELD_MANAGER.to_owned()),
+        ..PostParams::default()
+    };
+    await_view(
+        key,
+        namespaced_api(client, key).replace_subresource("status", &key.name, &params, &object),
+    )
+    .await
 }
 
 /// Deletes a Reservation, if it still has this version.
 pub async fn delete(client: &Client, key: &Key, there: &View) -> Result<(), Failure> {
     let version = Some(there.resource_version.to_string());
-    let preconditions = Preconditions { resource_version: version, uid: Some(there.uid.to_string()) };
-    let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
+    let preconditions = Preconditions {
+        resource_version: version,
+        uid: Some(there.uid.to_string()),
+    };
+    let params = DeleteParams {
+        preconditions: Some(preconditions),
+        ..DeleteParams::default()
+    };
     let api = namespaced_api(client, key);
-    let answer = async { or_absent::<DynamicObject, _>(api.delete(&key.name, &params).await, &resource(), &key.name) };
+    let answer = async {
+        or_absent::<DynamicObject, _>(api.delete(&key.name, &params).await, &resource(), &key.name)
+    };
     await_response(answer).await.map(drop)
 }

@@ -48,7 +48,10 @@ fn key() -> Key {
 }
 
 fn id() -> StatefulSetId {
-    StatefulSetId { namespace: "db".into(), name: "pg".into() }
+    StatefulSetId {
+        namespace: "db".into(),
+        name: "pg".into(),
+    }
 }
 
 impl Fixture {
@@ -56,18 +59,39 @@ impl Fixture {
     fn new(api: Api, ledger: InMemory) -> Fixture {
         let report = Arc::new(Report::default());
         let feedback = Arc::new(Feedback::new(Recorder::new(report.clone()).0, report));
-        let (objects, queues) = (Arc::new(Objects::new(api.client())), Arc::<WorkQueues>::default());
+        let (objects, queues) = (
+            Arc::new(Objects::new(api.client())),
+            Arc::<WorkQueues>::default(),
+        );
         let namespace = json!({"metadata": {"name": "db", "uid": "db"}});
         let (_, namespace) =
-            Namespaces::reduce_for_cache(serde_json::from_value(namespace).expect("is one")).expect("is kept");
-        objects.cache.apply(Key::cluster(Kind::Namespace, "db".into()), Arc::new(namespace));
+            Namespaces::reduce_for_cache(serde_json::from_value(namespace).expect("is one"))
+                .expect("is kept");
+        objects.cache.apply(
+            Key::cluster(Kind::Namespace, "db".into()),
+            Arc::new(namespace),
+        );
         let term_ledger = TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c");
-        let reservations = Reservations::new(term_ledger, objects.clone(), queues.clone(), feedback.clone());
+        let reservations = Reservations::new(
+            term_ledger,
+            objects.clone(),
+            queues.clone(),
+            feedback.clone(),
+        );
         let shown = reservations.reservation_cache.clone();
         *shown.lock() = Some(Views::new());
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { reservations.run_writer().await });
-        let fixture = Fixture { made: api.made(), api, ledger, queues, objects, feedback, shown, tasks };
+        let fixture = Fixture {
+            made: api.made(),
+            api,
+            ledger,
+            queues,
+            objects,
+            feedback,
+            shown,
+            tasks,
+        };
         fixture.show();
         fixture
     }
@@ -76,13 +100,18 @@ impl Fixture {
     fn show(&self) {
         match self.api.get(PATH) {
             Value::Null => {
-                let known = self.shown.lock().as_ref().and_then(|all| all.get(&key()).cloned());
+                let known = self
+                    .shown
+                    .lock()
+                    .as_ref()
+                    .and_then(|all| all.get(&key()).cloned());
                 if let Some(known) = known {
                     self.shown.remove(&key(), &known.uid);
                 }
             }
             object => {
-                let (key, view) = View::from_object(serde_json::from_value(object).expect("is an object"));
+                let (key, view) =
+                    View::from_object(serde_json::from_value(object).expect("is an object"));
                 self.shown.put(key, Arc::new(view));
             }
         }
@@ -98,10 +127,15 @@ impl Fixture {
     /// Waits until there are so many requests in all. Returns the last of them, each in one line.
     async fn requests(&mut self, count: usize, last: usize) -> Vec<String> {
         let made = timeout(PATIENCE, self.made.wait_for(|made| made.len() >= count)).await;
-        let made = made.ok().map(|made| made.expect("the server is there").clone());
+        let made = made
+            .ok()
+            .map(|made| made.expect("the server is there").clone());
         let made = made.unwrap_or_else(|| panic!("{:#?}", self.made.borrow().clone()));
         let line = |made: &Made| {
-            let path = made.path.strip_prefix("/apis/holdfast.dev/v1beta1/namespaces/db/").unwrap_or(&made.path);
+            let path = made
+                .path
+                .strip_prefix("/apis/holdfast.dev/v1beta1/namespaces/db/")
+                .unwrap_or(&made.path);
             format!("{} {path} {}", made.method, made.code)
         };
         made.iter().skip(count - last).map(line).collect()
@@ -125,7 +159,10 @@ impl Fixture {
 
 fn asked(kind: Kind, object: &Value) -> Action {
     let object = Object::from_value(kind, object).expect("is readable");
-    translate(&object, None).expect("is right").action.expect("asks for something")
+    translate(&object, None)
+        .expect("is right")
+        .action
+        .expect("asks for something")
 }
 
 fn pool(last: &str) -> Action {
@@ -133,7 +170,10 @@ fn pool(last: &str) -> Action {
         "ipRanges": [{"start": "10.0.0.10", "end": last}],
         "subnetInfo": {"gateway": "10.0.0.1", "prefixLength": 24},
     });
-    asked(Kind::IpPool, &json!({"metadata": {"name": "a", "uid": "a"}, "spec": spec}))
+    asked(
+        Kind::IpPool,
+        &json!({"metadata": {"name": "a", "uid": "a"}, "spec": spec}),
+    )
 }
 
 fn stateful_set(replicas: u32, when_deleted: &str) -> Value {
@@ -154,8 +194,7 @@ fn set(replicas: u32, when_deleted: &str) -> Action {
 }
 
 fn pod() -> Action {
-    let owner =
-        json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "pg", "uid": "set-1", "controller": true});
+    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "pg", "uid": "set-1", "controller": true});
     let annotations = json!({"ipam.antrea.io/ippools": "a"});
     let metadata = json!({
         "name": "pg-0", "namespace": "db", "uid": "pod-1", "ownerReferences": [owner], "annotations": annotations,
@@ -165,18 +204,28 @@ fn pod() -> Action {
 
 fn pod_is_gone() -> Action {
     let owner = OwnerRef::Pod("db".into(), "pg-0".into());
-    Action::ReleaseGrant(ReleaseGrant { owner, uid: "pod-1".into(), revision: None })
+    Action::ReleaseGrant(ReleaseGrant {
+        owner,
+        uid: "pod-1".into(),
+        revision: None,
+    })
 }
 
 fn set_is_gone() -> Action {
-    Action::ReleaseReservation(ReleaseReservation { id: id(), uid: "set-1".into() })
+    Action::ReleaseReservation(ReleaseReservation {
+        id: id(),
+        uid: "set-1".into(),
+    })
 }
 
 /// A Reservation that shows a StatefulSet with one replica and its Pod.
 async fn granted(when_deleted: &str) -> Fixture {
     let mut fixture = Fixture::new(Api::new(), InMemory::new());
     fixture.apply(vec![pool("10.0.0.11"), set(1, when_deleted), pod()]);
-    assert_eq!(fixture.requests(2, 2).await, ["POST reservations 201", "PUT reservations/pg/status 200"]);
+    assert_eq!(
+        fixture.requests(2, 2).await,
+        ["POST reservations 201", "PUT reservations/pg/status 200"]
+    );
     fixture.show();
     assert_eq!(fixture.settled().await, 2);
     fixture
@@ -186,12 +235,22 @@ async fn granted(when_deleted: &str) -> Fixture {
 async fn a_reservation_is_created_follows_and_goes_with_its_stateful_set() {
     let mut fixture = granted("release").await;
     let there = fixture.api.get(PATH);
-    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "pg", "uid": "set-1"});
-    assert_eq!((&there["metadata"]["ownerReferences"], &there["madeBy"]), (&json!([owner]), &json!("holdfast")));
-    assert_eq!((&there["status"]["phase"], &there["status"]["addresses"]), (&json!("Granted"), &json!("10.0.0.10")));
+    let owner =
+        json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "pg", "uid": "set-1"});
+    assert_eq!(
+        (&there["metadata"]["ownerReferences"], &there["madeBy"]),
+        (&json!([owner]), &json!("holdfast"))
+    );
+    assert_eq!(
+        (&there["status"]["phase"], &there["status"]["addresses"]),
+        (&json!("Granted"), &json!("10.0.0.10"))
+    );
     assert_eq!(there["status"]["conditions"][1]["observedGeneration"], 1);
     fixture.apply(vec![set(3, "release")]);
-    assert_eq!(fixture.requests(3, 1).await, ["PUT reservations/pg/status 200"]);
+    assert_eq!(
+        fixture.requests(3, 1).await,
+        ["PUT reservations/pg/status 200"]
+    );
     assert_eq!(fixture.api.get(PATH)["status"]["phase"], "Partial");
     // The garbage collector deletes it together with the StatefulSet. The last Pod still runs.
     fixture.api.remove(PATH);
@@ -206,14 +265,20 @@ async fn a_reservation_is_created_follows_and_goes_with_its_stateful_set() {
 #[tokio::test]
 async fn a_reservation_retained_after_its_stateful_set_has_no_owner_and_reports_its_expiry() {
     let mut fixture = granted("1h").await;
-    assert_eq!(fixture.api.get(PATH)["metadata"]["ownerReferences"], json!([]));
+    assert_eq!(
+        fixture.api.get(PATH)["metadata"]["ownerReferences"],
+        json!([])
+    );
     fixture.apply(vec![set_is_gone(), pod_is_gone()]);
     fixture.requests(3, 1).await;
     fixture.settled().await;
     let status = fixture.api.get(PATH)["status"].clone();
     // An hour after the time of all entries of this ledger.
     let retained = json!({"ordinals": 1, "until": "2026-11-30T09:00:00Z"});
-    assert_eq!((&status["phase"], &status["retained"]), (&json!("Releasing"), &retained));
+    assert_eq!(
+        (&status["phase"], &status["retained"]),
+        (&json!("Releasing"), &retained)
+    );
     // Somebody deletes it, and it is there again.
     fixture.api.remove(PATH);
     fixture.show();
@@ -226,10 +291,16 @@ async fn the_owner_changes_with_the_annotation() {
     let mut fixture = granted("release").await;
     fixture.apply(vec![set(1, "1h")]);
     assert_eq!(fixture.requests(3, 1).await, ["PATCH reservations/pg 200"]);
-    assert_eq!(fixture.api.get(PATH)["metadata"]["ownerReferences"], json!([]));
+    assert_eq!(
+        fixture.api.get(PATH)["metadata"]["ownerReferences"],
+        json!([])
+    );
     fixture.apply(vec![set(1, "release")]);
     assert_eq!(fixture.requests(4, 1).await, ["PATCH reservations/pg 200"]);
-    assert_eq!(fixture.api.get(PATH)["metadata"]["ownerReferences"][0]["uid"], "set-1");
+    assert_eq!(
+        fixture.api.get(PATH)["metadata"]["ownerReferences"][0]["uid"],
+        "set-1"
+    );
 }
 
 #[tokio::test]
@@ -247,7 +318,10 @@ async fn a_new_leader_writes_nothing_and_what_others_change_is_restored() {
         sign(there, "kubectl-edit", "status");
     });
     fixture.show();
-    assert_eq!(fixture.requests(3, 1).await, ["PUT reservations/pg/status 200"]);
+    assert_eq!(
+        fixture.requests(3, 1).await,
+        ["PUT reservations/pg/status 200"]
+    );
     assert_eq!(fixture.api.get(PATH)["status"], status);
     // The successor of this leader knows more.
     fixture.api.put(PATH, |there| {
@@ -277,9 +351,15 @@ async fn a_reservation_without_pools_is_deleted_with_its_last_address() {
     let mut object = stateful_set(1, "release");
     object["spec"]["template"] = json!({});
     fixture.apply(vec![asked(Kind::StatefulSet, &object)]);
-    assert_eq!(fixture.requests(3, 1).await, ["PUT reservations/pg/status 200"]);
+    assert_eq!(
+        fixture.requests(3, 1).await,
+        ["PUT reservations/pg/status 200"]
+    );
     let status = fixture.api.get(PATH)["status"].clone();
-    assert_eq!((&status["phase"], &status["addresses"]), (&json!("Releasing"), &json!("10.0.0.10")));
+    assert_eq!(
+        (&status["phase"], &status["addresses"]),
+        (&json!("Releasing"), &json!("10.0.0.10"))
+    );
     fixture.apply(vec![pod_is_gone()]);
     assert_eq!(fixture.requests(4, 1).await, ["DELETE reservations/pg 200"]);
 }
@@ -287,11 +367,19 @@ async fn a_reservation_without_pools_is_deleted_with_its_last_address() {
 #[tokio::test]
 async fn a_stateful_set_that_was_never_accepted_has_a_reservation_with_the_reason() {
     let mut fixture = Fixture::new(Api::new(), InMemory::new());
-    let (_, live) = StatefulSets::reduce_for_cache(serde_json::from_value(stateful_set(1, "never")).expect("is one"))
-        .expect("is kept");
+    let (_, live) = StatefulSets::reduce_for_cache(
+        serde_json::from_value(stateful_set(1, "never")).expect("is one"),
+    )
+    .expect("is kept");
     fixture.objects.cache.apply(key(), Arc::new(live));
-    let refusal = Refusal { reason: ConditionReason::MALFORMED, message: "no".into(), generation: Some(7) };
-    fixture.feedback.set_refusal(&key(), refusal, jiff::Timestamp::now());
+    let refusal = Refusal {
+        reason: ConditionReason::MALFORMED,
+        message: "no".into(),
+        generation: Some(7),
+    };
+    fixture
+        .feedback
+        .set_refusal(&key(), refusal, jiff::Timestamp::now());
     fixture.queues.reservations.add(key());
     fixture.requests(2, 2).await;
     fixture.settled().await;
@@ -301,7 +389,10 @@ async fn a_stateful_set_that_was_never_accepted_has_a_reservation_with_the_reaso
         (&accepted["type"], &accepted["status"], &accepted["reason"]),
         (&json!("Accepted"), &json!("False"), &json!("Malformed"))
     );
-    assert_eq!((&status["phase"], &accepted["observedGeneration"]), (&json!("Pending"), &json!(1)));
+    assert_eq!(
+        (&status["phase"], &accepted["observedGeneration"]),
+        (&json!("Pending"), &json!(1))
+    );
     assert_eq!(accepted["message"], "no");
     // The refusal is over, and the StatefulSet asks for nothing.
     fixture.feedback.clear_refusal(&key());
@@ -315,10 +406,23 @@ async fn failed_writes_are_retried() {
     fixture.api.fail_next(PATH, 500, Value::Null);
     let mut fixture = fixture;
     fixture.apply(vec![pool("10.0.0.11"), set(1, "release")]);
-    let made = ["POST reservations 201", "PUT reservations/pg/status 500", "PUT reservations/pg/status 200"];
+    let made = [
+        "POST reservations 201",
+        "PUT reservations/pg/status 500",
+        "PUT reservations/pg/status 200",
+    ];
     assert_eq!(fixture.requests(3, 3).await, made);
-    let error = fixture.feedback.report.state().last_error.expect("an error").1;
-    assert!(error.starts_with("Reservation of StatefulSet db/pg: 500"), "{error}");
+    let error = fixture
+        .feedback
+        .report
+        .state()
+        .last_error
+        .expect("an error")
+        .1;
+    assert!(
+        error.starts_with("Reservation of StatefulSet db/pg: 500"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -328,7 +432,12 @@ async fn a_missing_crd_is_reported_until_it_is_installed() {
     let mut fixture = Fixture::new(api, ledger.clone());
     let term_ledger = TermLedger::new(AnyLedger::new(ledger), 1, "c");
     let (objects, queues) = (fixture.objects.clone(), Arc::<WorkQueues>::default());
-    let reservations = Reservations::new(term_ledger, objects, queues.clone(), fixture.feedback.clone());
+    let reservations = Reservations::new(
+        term_ledger,
+        objects,
+        queues.clone(),
+        fixture.feedback.clone(),
+    );
     fixture.tasks.spawn(reservations.run());
     let report = fixture.feedback.report.clone();
     let said = async |is: fn(Option<&str>) -> bool| {
@@ -337,13 +446,23 @@ async fn a_missing_crd_is_reported_until_it_is_installed() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         });
-        asked.await.unwrap_or_else(|_| panic!("{:#?}", report.state()));
+        asked
+            .await
+            .unwrap_or_else(|_| panic!("{:#?}", report.state()));
     };
     said(|why| why.is_some_and(|why| why.contains("deploy/crds/holdfast.dev"))).await;
     fixture.api.unhide();
     said(|why| why.is_none()).await;
-    fixture.ledger.apply(vec![pool("10.0.0.11"), set(1, "release")]);
+    fixture
+        .ledger
+        .apply(vec![pool("10.0.0.11"), set(1, "release")]);
     queues.reservations.add(key());
-    let is_shown = |made: &[Made]| made.iter().any(|made| made.path == format!("{PATH}/status") && made.code == 200);
-    timeout(PATIENCE, fixture.made.wait_for(|made| is_shown(made))).await.expect("is shown").expect("a server");
+    let is_shown = |made: &[Made]| {
+        made.iter()
+            .any(|made| made.path == format!("{PATH}/status") && made.code == 200)
+    };
+    timeout(PATIENCE, fixture.made.wait_for(|made| is_shown(made)))
+        .await
+        .expect("is shown")
+        .expect("a server");
 }

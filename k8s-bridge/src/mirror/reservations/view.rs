@@ -29,13 +29,22 @@ impl View {
             namespace: text(object.namespace()),
             name: text(object.metadata.name.take()),
         };
-        let managers = serde_json::to_value(object.managed_fields()).and_then(serde_json::from_value);
+        let managers =
+            serde_json::to_value(object.managed_fields()).and_then(serde_json::from_value);
         let view = View {
             uid: text(object.metadata.uid.take()),
             resource_version: text(object.metadata.resource_version.take()),
             generation: object.metadata.generation.unwrap_or_default(),
-            owners: object.owner_references().iter().map(|owner| owner.uid.as_str().into()).collect(),
-            status: object.data.get_mut("status").map(Value::take).unwrap_or_default(),
+            owners: object
+                .owner_references()
+                .iter()
+                .map(|owner| owner.uid.as_str().into())
+                .collect(),
+            status: object
+                .data
+                .get_mut("status")
+                .map(Value::take)
+                .unwrap_or_default(),
             managers: managers.unwrap_or_default(),
         };
         (key, view)

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
-use holdfast_k8s_status::{Refusal, ReservationStatus, Times, cut_message, refuse, reservation_status, time_of};
+use holdfast_k8s_status::{
+    Refusal, ReservationStatus, Times, cut_message, refuse, reservation_status, time_of,
+};
 use holdfast_k8s_translate::{ObjectLookup, served_networks};
 use holdfast_statemachine::command::{ObjectId, Retention, StatefulSetId};
 use holdfast_statemachine::row::ReservationRow;
@@ -47,31 +49,59 @@ pub fn build_desired_reservation(
     objects: &Objects,
     key: &Key,
 ) -> Result<Option<DesiredReservation>, ListingUnknown> {
-    let Some(ObjectId::Reservation(id)) = key.object().filter(|_| key.kind == Kind::StatefulSet) else {
+    let Some(ObjectId::Reservation(id)) = key.object().filter(|_| key.kind == Kind::StatefulSet)
+    else {
         return Ok(None);
     };
     let (cache, refusal) = (&objects.cache, feedback.refusal(key));
     // A StatefulSet that was never accepted has a Reservation all the same, which says why.
     let refused = refusal.as_ref().and_then(|_| cache.uid(key));
     let now = Timestamp::now();
-    let times = Times { waiting_since: None, now: Millis::try_from(now.as_millisecond()).unwrap_or_default() };
+    let times = Times {
+        waiting_since: None,
+        now: Millis::try_from(now.as_millisecond()).unwrap_or_default(),
+    };
     let ids = ledger.read(|rows| rows.reservations_of(&id));
     let since: Vec<Option<Millis>> = ids.iter().map(|id| waiting_since(ledger, id)).collect();
     let found = ledger.read(|rows| {
         let shown = |of: &StatefulSetId| {
-            rows.tables().reservations().get(of).filter(|row| needs_reservation_object(rows, of, row))
+            rows.tables()
+                .reservations()
+                .get(of)
+                .filter(|row| needs_reservation_object(rows, of, row))
         };
-        let all: Vec<_> = ids.iter().zip(&since).filter_map(|(of, since)| Some((of, shown(of)?, *since))).collect();
-        let row = all.iter().map(|(_, row, _)| *row).min_by_key(|row| row.spec.is_none());
-        let owner = match (row.map_or(Owner::Unchanged, |row| choose_owner(rows, row)), refused) {
+        let all: Vec<_> = ids
+            .iter()
+            .zip(&since)
+            .filter_map(|(of, since)| Some((of, shown(of)?, *since)))
+            .collect();
+        let row = all
+            .iter()
+            .map(|(_, row, _)| *row)
+            .min_by_key(|row| row.spec.is_none());
+        let owner = match (
+            row.map_or(Owner::Unchanged, |row| choose_owner(rows, row)),
+            refused,
+        ) {
             (Owner::Unchanged, Some(uid)) => Owner::StatefulSet(uid),
             (owner, _) => row.map(|_| owner)?,
         };
         let status = |of, row, waiting_since| {
-            reservation_status(rows, of, row, ledger.cluster(), Times { waiting_since, ..times })
+            reservation_status(
+                rows,
+                of,
+                row,
+                ledger.cluster(),
+                Times {
+                    waiting_since,
+                    ..times
+                },
+            )
         };
-        let joined =
-            all.iter().map(|(of, row, since)| status(*of, Some(*row), *since)).reduce(ReservationStatus::joined);
+        let joined = all
+            .iter()
+            .map(|(of, row, since)| status(*of, Some(*row), *since))
+            .reduce(ReservationStatus::joined);
         Some((
             owner,
             joined.unwrap_or_else(|| status(&id, None, None)),
@@ -79,9 +109,13 @@ pub fn build_desired_reservation(
             newest_grant_revisions(rows, &id),
         ))
     });
-    let Some((owner, mut status, is_known, granted)) = found else { return Ok(None) };
+    let Some((owner, mut status, is_known, granted)) = found else {
+        return Ok(None);
+    };
     if let Some(set) = cache.object(key) {
-        for (network, pools) in served_networks(&set, cache.namespace(&key.namespace).as_ref(), objects) {
+        for (network, pools) in
+            served_networks(&set, cache.namespace(&key.namespace).as_ref(), objects)
+        {
             status.name_network(&network, &pools);
         }
     }
@@ -95,14 +129,27 @@ pub fn build_desired_reservation(
             }
         }
     }
-    let mut status =
-        serde_json::to_value(status).expect("a status holds only numbers, texts and lists, which are JSON");
+    let mut status = serde_json::to_value(status)
+        .expect("a status holds only numbers, texts and lists, which are JSON");
     if let Some(refusal) = refusal {
         // The generation that is refused is the StatefulSet's, and a condition names that of its own object.
-        let kept = if is_known { "; the last accepted spec stays in effect" } else { "" };
+        let kept = if is_known {
+            "; the last accepted spec stays in effect"
+        } else {
+            ""
+        };
         let message = cut_message(refusal.message) + kept;
-        let refusal = Refusal { message, generation: None, ..refusal };
-        refuse(&mut status, Kind::StatefulSet, &refusal, &time_of(now.as_second()));
+        let refusal = Refusal {
+            message,
+            generation: None,
+            ..refusal
+        };
+        refuse(
+            &mut status,
+            Kind::StatefulSet,
+            &refusal,
+            &time_of(now.as_second()),
+        );
     }
     Ok(Some(DesiredReservation { owner, status }))
 }
@@ -112,8 +159,13 @@ pub fn build_desired_reservation(
 fn newest_grant_revisions(rows: &Rows, id: &StatefulSetId) -> BTreeMap<PoolId, Revision> {
     let mut granted = BTreeMap::new();
     if is_antrea_mode(rows) {
-        let current = rows.holdings(id).into_iter().filter(|holding| !holding.former);
-        for (grant, holding) in current.filter_map(|it| Some((rows.tables().grants().get(&it.address)?, it))) {
+        let current = rows
+            .holdings(id)
+            .into_iter()
+            .filter(|holding| !holding.former);
+        for (grant, holding) in
+            current.filter_map(|it| Some((rows.tables().grants().get(&it.address)?, it)))
+        {
             let newest: &mut Revision = granted.entry(holding.pool).or_default();
             *newest = (*newest).max(grant.stamp.revision);
         }
@@ -122,7 +174,9 @@ fn newest_grant_revisions(rows: &Rows, id: &StatefulSetId) -> BTreeMap<PoolId, R
 }
 
 fn is_antrea_mode(rows: &Rows) -> bool {
-    rows.tables().adoption().is_some_and(|adoption| adoption.mode == Mode::Antrea)
+    rows.tables()
+        .adoption()
+        .is_some_and(|adoption| adoption.mode == Mode::Antrea)
 }
 
 /// The ledger keeps the row of a StatefulSet that no longer names pools, so a row alone is not enough.
@@ -133,13 +187,19 @@ fn needs_reservation_object(rows: &Rows, id: &StatefulSetId, row: &ReservationRo
 
 /// The time of the entry that first made the reservation wait, if the history goes back that far.
 fn waiting_since(ledger: &TermLedger, id: &StatefulSetId) -> Option<Millis> {
-    let since = ledger.read(|rows| Some(rows.tables().reservations().get(id)?.waiting.as_ref()?.0))?;
-    ledger.changes(since.saturating_sub(1), 1).ok()?.first().map(|change| change.at)
+    let since =
+        ledger.read(|rows| Some(rows.tables().reservations().get(id)?.waiting.as_ref()?.0))?;
+    ledger
+        .changes(since.saturating_sub(1), 1)
+        .ok()?
+        .first()
+        .map(|change| change.at)
 }
 
 fn choose_owner(rows: &Rows, row: &ReservationRow) -> Owner {
     // R17.7: beside Antrea nothing is kept for a time after the StatefulSet.
-    let is_kept = matches!(row.when_deleted, Retention::After(millis) if millis > 0) && !is_antrea_mode(rows);
+    let is_kept =
+        matches!(row.when_deleted, Retention::After(millis) if millis > 0) && !is_antrea_mode(rows);
     match &row.spec {
         _ if is_kept => Owner::Nobody,
         Some(_) => Owner::StatefulSet(row.uid.clone()),

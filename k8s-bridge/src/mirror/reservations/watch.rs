@@ -20,13 +20,18 @@ use super::view::View;
 use super::writer::Reservations;
 
 const PAGE_SIZE: u32 = 500;
-const CRD_MISSING_MESSAGE: &str = "the Reservation CRD is not installed; apply deploy/crds/holdfast.dev";
+const CRD_MISSING_MESSAGE: &str =
+    "the Reservation CRD is not installed; apply deploy/crds/holdfast.dev";
 
 impl Reservations {
     /// Watches Reservations until the future is dropped.
     pub(super) async fn run_watch(&self) {
         let absence_check = AbsenceCheck::Discovery(requests::resource());
-        let mut resource = OptionalResource::new(requests::cluster_api(&self.objects.client), None, absence_check);
+        let mut resource = OptionalResource::new(
+            requests::cluster_api(&self.objects.client),
+            None,
+            absence_check,
+        );
         loop {
             match resource.probe_after_backoff(None).await {
                 Availability::Served => self.watch_until_crd_deleted().await,
@@ -42,7 +47,8 @@ impl Reservations {
     /// Follows them until a request gets a 404.
     async fn watch_until_crd_deleted(&self) {
         let config = Config::default().page_size(PAGE_SIZE);
-        let events = watcher(requests::cluster_api(&self.objects.client), config).backoff(Backoff::default());
+        let events = watcher(requests::cluster_api(&self.objects.client), config)
+            .backoff(Backoff::default());
         let mut events = pin!(events);
         let mut listed = Views::new();
         while let Some(event) = events.next().await {
@@ -75,7 +81,9 @@ impl Reservations {
 
     fn report_watch_failure(&self, why: &str) {
         if self.reservation_cache.lock().is_some() {
-            self.feedback.report.failed(&format_args!("Reservation: {why}"));
+            self.feedback
+                .report
+                .failed(&format_args!("Reservation: {why}"));
         } else {
             self.report_unavailable(why);
         }
@@ -84,10 +92,14 @@ impl Reservations {
     /// Queues every listed Reservation, and every StatefulSet that should have one.
     fn handle_list(&self, listed: Views) {
         info!(objects = listed.len(), "listed Reservations");
-        self.feedback.report.change(|state| state.reservations_not_shown = None);
+        self.feedback
+            .report
+            .change(|state| state.reservations_not_shown = None);
         self.queues.reservations.add_all(listed.keys().cloned());
         *self.reservation_cache.lock() = Some(listed);
-        self.queues.reservations.add_all(self.objects.cache.keys(Kind::StatefulSet));
+        self.queues
+            .reservations
+            .add_all(self.objects.cache.keys(Kind::StatefulSet));
         let recorded: Vec<Key> = self.ledger.read(|rows| {
             let reservations = rows.tables().reservations().iter();
             reservations
@@ -100,7 +112,10 @@ impl Reservations {
 
     /// Reports why Reservations cannot be watched. Each reason is logged once.
     fn report_unavailable(&self, why: &str) {
-        let before = self.feedback.report.change(|state| state.reservations_not_shown.replace(why.to_owned()));
+        let before = self
+            .feedback
+            .report
+            .change(|state| state.reservations_not_shown.replace(why.to_owned()));
         if before.as_deref() != Some(why) {
             warn!(why, "cannot watch Reservations; continuing without them");
         }
@@ -110,8 +125,14 @@ impl Reservations {
 /// The code that the API server answered, and the error in one line.
 fn code_and_cause(error: &Error) -> (Option<u16>, String) {
     match error {
-        Error::InitialListFailed(error) | Error::WatchStartFailed(error) | Error::WatchFailed(error) => {
-            let code = if let kube::Error::Api(status) = error { Some(status.code) } else { None };
+        Error::InitialListFailed(error)
+        | Error::WatchStartFailed(error)
+        | Error::WatchFailed(error) => {
+            let code = if let kube::Error::Api(status) = error {
+                Some(status.code)
+            } else {
+                None
+            };
             (code, cause(error))
         }
         Error::WatchError(status) => (Some(status.code), cause(&kube::Error::Api(status.clone()))),

@@ -39,7 +39,14 @@ impl Reservations {
         feedback: Arc<Feedback>,
     ) -> Reservations {
         let (reservation_cache, rate_limit) = (Arc::default(), RateLimit::new(RATE, RATE));
-        Reservations { ledger, objects, queues, feedback, reservation_cache, rate_limit }
+        Reservations {
+            ledger,
+            objects,
+            queues,
+            feedback,
+            reservation_cache,
+            rate_limit,
+        }
     }
 
     /// Writes whatever is due until the future is dropped.
@@ -64,7 +71,9 @@ impl Reservations {
     fn retry_failed_write(&self, key: Key, failure: Failure) {
         if let Failure::Unavailable(after, why) | Failure::Refused(after, why) = failure {
             warn!(reservation = %key, why, "failed to write a Reservation; retrying with backoff");
-            self.feedback.report.failed(&format_args!("Reservation of {key}: {why}"));
+            self.feedback
+                .report
+                .failed(&format_args!("Reservation of {key}: {why}"));
             if let Some(after) = after {
                 return self.queues.reservations.add_after(key, after);
             }
@@ -81,7 +90,13 @@ impl Reservations {
         };
         let revision = self.ledger.read(|rows| rows.tables().clock().revision);
         let is_newer = |there: &Arc<View>| {
-            is_newer_in("revision", &there.status, &there.managers, self.ledger.cluster(), revision)
+            is_newer_in(
+                "revision",
+                &there.status,
+                &there.managers,
+                self.ledger.cluster(),
+                revision,
+            )
         };
         if there.as_ref().is_some_and(is_newer) {
             // Another replica leads already.
@@ -120,7 +135,8 @@ impl Reservations {
             (None, None) => return Ok(()),
             (None, Some(owner)) => {
                 let namespace = self.objects.cache.namespace(&key.namespace);
-                if namespace.is_none_or(|namespace| namespace.metadata.deletion_timestamp.is_some()) {
+                if namespace.is_none_or(|namespace| namespace.metadata.deletion_timestamp.is_some())
+                {
                     // The Namespace is terminating, or is not cached yet.
                     return Err(Failure::Conflict);
                 }
@@ -133,10 +149,17 @@ impl Reservations {
             }
             (Some(there), _) => there,
         };
-        complete(&mut status, &there.status, Observed::Generation(there.generation));
+        complete(
+            &mut status,
+            &there.status,
+            Observed::Generation(there.generation),
+        );
         if !shows_reservation(&there.status, &status) {
             self.wait_for_rate_limit().await;
-            self.cache_response(key, requests::put_status(client, key, &there, &status).await?);
+            self.cache_response(
+                key,
+                requests::put_status(client, key, &there, &status).await?,
+            );
         }
         Ok(())
     }

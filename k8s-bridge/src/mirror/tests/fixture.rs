@@ -59,7 +59,19 @@ impl Fixture {
         let term_ledger = TermLedger::new(AnyLedger::new(ledger.clone()), 1, CLUSTER);
         let (queues, made, status_rate) = (Arc::default(), api.made(), 512 << 10);
         let (gateway, pace_tenants) = (Arc::default(), false);
-        Fixture { api, ledger, queues, feedback, gateway, status_rate, pace_tenants, objects, term_ledger, made, tasks }
+        Fixture {
+            api,
+            ledger,
+            queues,
+            feedback,
+            gateway,
+            status_rate,
+            pace_tenants,
+            objects,
+            term_ledger,
+            made,
+            tasks,
+        }
     }
 
     pub fn start(&mut self) {
@@ -70,8 +82,12 @@ impl Fixture {
     pub fn start_with_gateway(&mut self, term: u64) -> Arc<GatewayStatus> {
         self.tasks.abort_all();
         self.term_ledger = TermLedger::new(AnyLedger::new(self.ledger.clone()), term, CLUSTER);
-        let findings = Arc::new(GatewayStatus::new(self.objects.clone(), self.queues.clone()));
-        self.tasks.spawn(findings.clone().watch_gateway(self.gateway.clone(), term));
+        let findings = Arc::new(GatewayStatus::new(
+            self.objects.clone(),
+            self.queues.clone(),
+        ));
+        self.tasks
+            .spawn(findings.clone().watch_gateway(self.gateway.clone(), term));
         self.start_mirror(Some(&findings));
         findings
     }
@@ -79,9 +95,20 @@ impl Fixture {
     fn start_mirror(&mut self, findings: Option<&Arc<GatewayStatus>>) {
         let (objects, queues, feedback) = (&self.objects, &self.queues, &self.feedback);
         let ledger = self.term_ledger.clone();
-        let feed = Feed::new(ledger.clone(), objects.clone(), queues.clone(), feedback.clone());
+        let feed = Feed::new(
+            ledger.clone(),
+            objects.clone(),
+            queues.clone(),
+            feedback.clone(),
+        );
         let context = (objects.clone(), queues.clone(), feedback.clone());
-        let context = Arc::new(Context::new(context.0, context.1, context.2, self.status_rate, self.pace_tenants));
+        let context = Arc::new(Context::new(
+            context.0,
+            context.1,
+            context.2,
+            self.status_rate,
+            self.pace_tenants,
+        ));
         self.tasks.spawn(feed.run());
         for lane in Lane::ALL {
             let strategy = Standalone::new(ledger.clone(), findings.cloned());
@@ -127,7 +154,9 @@ impl Fixture {
     /// Waits until the requests that were made meet a condition.
     pub async fn requests(&mut self, are: impl Fn(&[Made]) -> bool) -> Vec<Made> {
         let made = timeout(PATIENCE, self.made.wait_for(|made| are(made))).await;
-        let made = made.ok().map(|made| made.expect("the server is there").clone());
+        let made = made
+            .ok()
+            .map(|made| made.expect("the server is there").clone());
         made.unwrap_or_else(|| panic!("{:#?}", self.made.borrow().clone()))
     }
 
@@ -143,12 +172,15 @@ impl Fixture {
                 sleep(Duration::from_millis(1)).await;
             }
         });
-        asked.await.unwrap_or_else(|_| panic!("{:#?}", self.feedback.report.state()))
+        asked
+            .await
+            .unwrap_or_else(|_| panic!("{:#?}", self.feedback.report.state()))
     }
 
     /// Waits until nothing needs a write.
     pub async fn rest(&self) -> State {
-        self.report(|state| state.unwritten == 0 && self.queues.mirror.due_count() == 0).await
+        self.report(|state| state.unwritten == 0 && self.queues.mirror.due_count() == 0)
+            .await
     }
 }
 
@@ -164,8 +196,12 @@ fn key(path: &str) -> Key {
 
 /// The requests for objects, in order, each in one line.
 pub fn writes(made: &[Made]) -> Vec<String> {
-    let of_objects = made.iter().filter(|made| !made.path.contains("events.k8s.io"));
-    of_objects.map(|made| format!("{} {} {}", made.method, made.path, made.code)).collect()
+    let of_objects = made
+        .iter()
+        .filter(|made| !made.path.contains("events.k8s.io"));
+    of_objects
+        .map(|made| format!("{} {} {}", made.method, made.path, made.code))
+        .collect()
 }
 
 /// The ExternalIPPool `p`.
@@ -196,5 +232,8 @@ pub fn node(name: &str) -> Action {
 /// The ledger action of an object.
 pub fn asked(kind: Kind, object: &Value) -> Action {
     let object = Object::from_value(kind, object).expect("can be read");
-    translate::translate(&object, None).expect("is right").action.expect("asks for something")
+    translate::translate(&object, None)
+        .expect("is right")
+        .action
+        .expect("asks for something")
 }

@@ -29,7 +29,12 @@ fn publish(fixture: &Fixture, term: u64, state: Realised) {
         term,
         BTreeMap::from([(
             key,
-            Realisation { since: term * 1_000, state, faults: Vec::new(), withdrawals: Vec::new() },
+            Realisation {
+                since: term * 1_000,
+                state,
+                faults: Vec::new(),
+                withdrawals: Vec::new(),
+            },
         )]),
     );
 }
@@ -47,14 +52,35 @@ async fn at_rest(fixture: &Fixture) -> Value {
 /// The Node and the last condition before `Ready`, which must agree with `IPAssigned`.
 async fn shown(fixture: &Fixture) -> String {
     let web = at_rest(fixture).await;
-    let conditions = web["status"]["conditions"].as_array().expect("has conditions");
-    let [.., last, ready] = &conditions[..] else { panic!("{conditions:?}") };
-    let assigned = conditions.iter().find(|condition| condition["type"] == "IPAssigned").expect("is there");
+    let conditions = web["status"]["conditions"]
+        .as_array()
+        .expect("has conditions");
+    let [.., last, ready] = &conditions[..] else {
+        panic!("{conditions:?}")
+    };
+    let assigned = conditions
+        .iter()
+        .find(|condition| condition["type"] == "IPAssigned")
+        .expect("is there");
     assert_eq!(ready["type"], "Ready");
-    assert!(["status", "reason", "message"].iter().all(|field| ready[field] == assigned[field]), "{conditions:?}");
+    assert!(
+        ["status", "reason", "message"]
+            .iter()
+            .all(|field| ready[field] == assigned[field]),
+        "{conditions:?}"
+    );
 
-    let parts = [&web["status"]["egressNode"], &last["type"], &last["status"], &last["message"]];
-    parts.map(|part| part.as_str().expect("is a text")).join(" ").trim().to_owned()
+    let parts = [
+        &web["status"]["egressNode"],
+        &last["type"],
+        &last["status"],
+        &last["message"],
+    ];
+    parts
+        .map(|part| part.as_str().expect("is a text"))
+        .join(" ")
+        .trim()
+        .to_owned()
 }
 
 #[tokio::test(start_paused = true)]
@@ -63,10 +89,19 @@ async fn the_status_follows_what_is_published() {
     fixture.start_with_gateway(1);
     assert_eq!(at_rest(&fixture).await["status"], Value::Null);
     for (state, expected) in [
-        (Realised::Unplaced, "IPAssigned False 1.1.1.2 is not hosted yet: no agent has confirmed it"),
+        (
+            Realised::Unplaced,
+            "IPAssigned False 1.1.1.2 is not hosted yet: no agent has confirmed it",
+        ),
         (on("former"), "former IPAssigned True hosted on Node former"),
-        (Realised::Pending("it moves".into()), "IPAssigned False 1.1.1.2 is not hosted yet: it moves"),
-        (Realised::Blocked("a host answers".into()), "IPAssigned False 1.1.1.2 is not hosted: a host answers"),
+        (
+            Realised::Pending("it moves".into()),
+            "IPAssigned False 1.1.1.2 is not hosted yet: it moves",
+        ),
+        (
+            Realised::Blocked("a host answers".into()),
+            "IPAssigned False 1.1.1.2 is not hosted: a host answers",
+        ),
         (
             Realised::Impaired("n".into(), "the tunnel is down".into()),
             "n IPAssigned False 1.1.1.2 is on Node n, but traffic is not forwarded: the tunnel is down",
@@ -76,9 +111,15 @@ async fn the_status_follows_what_is_published() {
         publish(&fixture, 1, state);
         assert_eq!(shown(&fixture).await, expected);
     }
-    fixture.ledger.apply(vec![Action::PutSessions(PutSessions { liveness: Liveness::Session, sessions: Vec::new() })]);
+    fixture.ledger.apply(vec![Action::PutSessions(PutSessions {
+        liveness: Liveness::Session,
+        sessions: Vec::new(),
+    })]);
     publish(&fixture, 1, Realised::Unplaced);
-    assert_eq!(shown(&fixture).await, "IPAssigned False no Node can host 1.1.1.2: 1 NoAgent");
+    assert_eq!(
+        shown(&fixture).await,
+        "IPAssigned False no Node can host 1.1.1.2: 1 NoAgent"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -89,11 +130,15 @@ async fn a_static_egress_shows_its_addresses_and_their_nodes() {
     fixture.create(WEB, &web);
     publish(&fixture, 1, on("n"));
     fixture.start_with_gateway(1);
-    let expected = "n IPAssigned False 1 of 2; 1.1.1.1 is not hosted yet: no agent has confirmed it";
+    let expected =
+        "n IPAssigned False 1 of 2; 1.1.1.1 is not hosted yet: no agent has confirmed it";
     assert_eq!(shown(&fixture).await, expected);
     let web = fixture.api.get(WEB);
     assert_eq!(web["status"]["egressIP"], "1.1.1.2");
-    assert_eq!(web["status"]["egressIPs"], json!([{"ip": "1.1.1.1", "node": ""}, {"ip": "1.1.1.2", "node": "n"}]));
+    assert_eq!(
+        web["status"]["egressIPs"],
+        json!([{"ip": "1.1.1.1", "node": ""}, {"ip": "1.1.1.2", "node": "n"}])
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -102,12 +147,19 @@ async fn a_new_leader_writes_only_what_differs() {
     let mut fixture = placed();
     fixture.start_with_gateway(1).put_overlaps(overlaps());
     publish(&fixture, 1, on("n"));
-    assert_eq!(shown(&fixture).await, "n AppliedToAll False some selected Pods use the older Egress first");
+    assert_eq!(
+        shown(&fixture).await,
+        "n AppliedToAll False some selected Pods use the older Egress first"
+    );
     let before = fixture.api.get(WEB);
     let findings = fixture.start_with_gateway(2);
     fixture.show(WEB);
     publish(&fixture, 1, Realised::Unplaced);
-    assert_eq!(at_rest(&fixture).await, before, "nothing is published in this term");
+    assert_eq!(
+        at_rest(&fixture).await,
+        before,
+        "nothing is published in this term"
+    );
     publish(&fixture, 2, on("n"));
     assert_eq!(at_rest(&fixture).await, before, "the Pods are not listed");
     findings.put_overlaps(overlaps());
@@ -122,7 +174,9 @@ async fn a_deposed_leader_leaves_the_status_of_a_later_term_alone() {
     fixture.start_with_gateway(1);
     publish(&fixture, 1, on("n"));
     assert_eq!(at_rest(&fixture).await["status"]["holdfast"]["term"], 1);
-    let newer = fixture.api.put(WEB, |web| web["status"]["holdfast"]["term"] = 2.into());
+    let newer = fixture
+        .api
+        .put(WEB, |web| web["status"]["holdfast"]["term"] = 2.into());
     publish(&fixture, 1, Realised::Unplaced);
     assert_eq!(at_rest(&fixture).await, newer);
 }
@@ -141,7 +195,10 @@ async fn the_number_of_pods_outlasts_a_change_of_the_leader() {
     fixture.show(WEB);
     publish(&fixture, 2, on("other"));
     let web = at_rest(&fixture).await;
-    assert_eq!([&web["status"]["egressNode"], &web["status"]["selectedPods"]], [&json!("other"), &json!(3)]);
+    assert_eq!(
+        [&web["status"]["egressNode"], &web["status"]["selectedPods"]],
+        [&json!("other"), &json!(3)]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -152,7 +209,13 @@ async fn a_number_of_pods_that_an_older_crd_prunes_is_written_once() {
     findings.update_pod_counts([("web".into(), 3)].into());
     publish(&fixture, 1, on("n"));
     let before = at_rest(&fixture).await;
-    assert_eq!((&before["status"]["egressNode"], before["status"].get("selectedPods")), (&json!("n"), None));
+    assert_eq!(
+        (
+            &before["status"]["egressNode"],
+            before["status"].get("selectedPods")
+        ),
+        (&json!("n"), None)
+    );
     fixture.show(WEB);
     assert_eq!(at_rest(&fixture).await, before);
     assert_eq!(fixture.rest().await.repairs, 0);
@@ -164,9 +227,23 @@ async fn a_number_of_pods_that_an_older_crd_prunes_is_written_once() {
 #[tokio::test]
 async fn an_export_does_not_claim_that_an_assigned_ip_is_hosted() {
     let fixture = placed();
-    let session = Session { boot: "boot".into(), lease: 3_000, state: SessionState::Active };
+    let session = Session {
+        boot: "boot".into(),
+        lease: 3_000,
+        state: SessionState::Active,
+    };
     let sessions = vec![("n".into(), Some(session))];
-    fixture.ledger.apply(vec![Action::PutSessions(PutSessions { liveness: Liveness::Session, sessions })]);
-    let list = json!(fixture.ledger.read(|ledger| holdfast_k8s_status::list(ledger, CLUSTER)));
-    assert_eq!(list["items"][0]["status"]["conditions"][1]["status"], "Unknown");
+    fixture.ledger.apply(vec![Action::PutSessions(PutSessions {
+        liveness: Liveness::Session,
+        sessions,
+    })]);
+    let list = json!(
+        fixture
+            .ledger
+            .read(|ledger| holdfast_k8s_status::list(ledger, CLUSTER))
+    );
+    assert_eq!(
+        list["items"][0]["status"]["conditions"][1]["status"],
+        "Unknown"
+    );
 }

@@ -73,12 +73,17 @@ fn run_pod(fixture: &Fixture, number: usize, ordinal: u32) {
 /// The statuses of an object that were written, in order.
 fn written<'a>(made: &'a [Made], path: &str) -> Vec<&'a Value> {
     let path = format!("{path}/status");
-    made.iter().filter(|made| made.path == path && made.code == 200).map(|made| &made.body["status"]).collect()
+    made.iter()
+        .filter(|made| made.path == path && made.code == 200)
+        .map(|made| &made.body["status"])
+        .collect()
 }
 
 fn in_use(status: &Value) -> usize {
     let entries = status["ipAddresses"].as_array().into_iter().flatten();
-    entries.filter(|entry| entry["phase"] == "Allocated").count()
+    entries
+        .filter(|entry| entry["phase"] == "Allocated")
+        .count()
 }
 
 #[tokio::test(start_paused = true)]
@@ -93,20 +98,39 @@ async fn the_use_of_addresses_is_held_back_and_a_reservation_is_not() {
     let state = fixture.report(|state| state.held_back == 1).await;
     assert!(state.held_back_since.is_some() && state.unwritten == 1);
     // The next write shows what is newest then.
-    let made = fixture.requests(|made| written(made, "ippools/p0").len() > before).await;
+    let made = fixture
+        .requests(|made| written(made, "ippools/p0").len() > before)
+        .await;
     assert_eq!(in_use(written(&made, "ippools/p0")[before]), 5);
     let waited = begin.elapsed();
-    assert!(waited > Duration::from_secs(2) && waited < Duration::from_secs(4), "{waited:?}");
+    assert!(
+        waited > Duration::from_secs(2) && waited < Duration::from_secs(4),
+        "{waited:?}"
+    );
     assert_eq!(fixture.rest().await.held_back, 0);
     // While another change is held back, a StatefulSet gets its addresses.
     run_pod(&fixture, 0, 5);
     fixture.report(|state| state.held_back == 1).await;
     let begin = Instant::now();
-    fixture.ledger.apply(vec![asked(Kind::StatefulSet, &stateful_set("late", 3, 0))]);
-    let made = fixture.requests(|made| written(made, "ippools/p0").len() > before + 1).await;
+    fixture
+        .ledger
+        .apply(vec![asked(Kind::StatefulSet, &stateful_set("late", 3, 0))]);
+    let made = fixture
+        .requests(|made| written(made, "ippools/p0").len() > before + 1)
+        .await;
     let status = written(&made, "ippools/p0")[before + 1];
-    assert_eq!((in_use(status), status["ipAddresses"].as_array().map(Vec::len)), (6, Some(183)));
-    assert!(begin.elapsed() <= Duration::from_millis(200), "{:?}", begin.elapsed());
+    assert_eq!(
+        (
+            in_use(status),
+            status["ipAddresses"].as_array().map(Vec::len)
+        ),
+        (6, Some(183))
+    );
+    assert!(
+        begin.elapsed() <= Duration::from_millis(200),
+        "{:?}",
+        begin.elapsed()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -129,7 +153,10 @@ async fn all_statuses_keep_to_the_rate_limit_and_small_ones_pass_large_ones() {
     }
     let most = RATE * begin.elapsed().as_secs() + 8 * RATE;
     let written_bytes = bytes(&fixture) - before;
-    assert!(written_bytes <= most && written_bytes > most / 2, "{written_bytes} of {most}");
+    assert!(
+        written_bytes <= most && written_bytes > most / 2,
+        "{written_bytes} of {most}"
+    );
     assert!(fixture.feedback.report.state().held_back > POOLS / 2);
     // Neither an address nor the usage of its pool waits for the lists.
     let begin = Instant::now();
@@ -138,18 +165,37 @@ async fn all_statuses_keep_to_the_rate_limit_and_small_ones_pass_large_ones() {
         "spec": {"appliedTo": {}, "externalIPPool": "e"},
     });
     fixture.create("egresses/web", &egress);
-    fixture.requests(|made| made.iter().any(|made| made.path == "egresses/web" && made.code == 200)).await;
-    assert!(begin.elapsed() <= Duration::from_millis(10), "{:?}", begin.elapsed());
+    fixture
+        .requests(|made| {
+            made.iter()
+                .any(|made| made.path == "egresses/web" && made.code == 200)
+        })
+        .await;
+    assert!(
+        begin.elapsed() <= Duration::from_millis(10),
+        "{:?}",
+        begin.elapsed()
+    );
     let used = |status: &&Value| status["usage"]["used"] == 1;
-    fixture.requests(|made| written(made, "externalippools/e").iter().any(used)).await;
-    assert!(begin.elapsed() <= Duration::from_millis(100), "{:?}", begin.elapsed());
+    fixture
+        .requests(|made| written(made, "externalippools/e").iter().any(used))
+        .await;
+    assert!(
+        begin.elapsed() <= Duration::from_millis(100),
+        "{:?}",
+        begin.elapsed()
+    );
     // Every list is written in its turn.
     let state = fixture.rest().await;
     assert_eq!(state.held_back, 0);
     let made = fixture.requests(|_| true).await;
     for number in 0..POOLS {
         let statuses = written(&made, &format!("ippools/p{number}"));
-        assert_eq!(statuses.last().map(|status| in_use(status)), Some(30), "p{number}");
+        assert_eq!(
+            statuses.last().map(|status| in_use(status)),
+            Some(30),
+            "p{number}"
+        );
     }
 }
 
@@ -159,10 +205,21 @@ async fn make_sets_in_a_loop(fixture: &Fixture, seconds: u64) -> u64 {
     let before = fixture.feedback.report.state().status_bytes;
     for number in 0..seconds * 10 {
         let name = format!("x{number}");
-        fixture.ledger.apply(vec![asked(Kind::StatefulSet, &stateful_set_in("loop", &name, 1, 0))]);
+        fixture.ledger.apply(vec![asked(
+            Kind::StatefulSet,
+            &stateful_set_in("loop", &name, 1, 0),
+        )]);
         sleep(Duration::from_millis(100)).await;
-        let id = StatefulSetId { namespace: "loop".into(), name: name.as_str().into() };
-        fixture.ledger.apply(vec![Action::ReleaseReservation(ReleaseReservation { id, uid: name.into() })]);
+        let id = StatefulSetId {
+            namespace: "loop".into(),
+            name: name.as_str().into(),
+        };
+        fixture
+            .ledger
+            .apply(vec![Action::ReleaseReservation(ReleaseReservation {
+                id,
+                uid: name.into(),
+            })]);
     }
     fixture.feedback.report.state().status_bytes - before
 }
@@ -170,9 +227,16 @@ async fn make_sets_in_a_loop(fixture: &Fixture, seconds: u64) -> u64 {
 /// Makes a StatefulSet, and returns how long it takes until the pool shows its address.
 async fn time_to_show(fixture: &mut Fixture, namespace: &str, name: &str) -> Duration {
     let begin = Instant::now();
-    fixture.ledger.apply(vec![asked(Kind::StatefulSet, &stateful_set_in(namespace, name, 1, 0))]);
+    fixture.ledger.apply(vec![asked(
+        Kind::StatefulSet,
+        &stateful_set_in(namespace, name, 1, 0),
+    )]);
     let is_shown = |made: &[Made]| {
-        let newest = written(made, "ippools/p0").last().copied().cloned().unwrap_or_default();
+        let newest = written(made, "ippools/p0")
+            .last()
+            .copied()
+            .cloned()
+            .unwrap_or_default();
         let mut entries = newest["ipAddresses"].as_array().into_iter().flatten();
         entries.any(|entry| entry["owner"]["statefulSet"]["name"] == name)
     };
@@ -184,7 +248,10 @@ async fn time_to_show(fixture: &mut Fixture, namespace: &str, name: &str) -> Dur
 async fn a_first_reservation_is_never_held_back() {
     let mut fixture = reserved(1).await;
     let written_bytes = make_sets_in_a_loop(&fixture, 60).await;
-    assert!(written_bytes > 2 * 64 * RATE, "{written_bytes} is too little to show anything");
+    assert!(
+        written_bytes > 2 * 64 * RATE,
+        "{written_bytes} is too little to show anything"
+    );
     for name in ["one", "two", "three"] {
         let waited = time_to_show(&mut fixture, "loop", name).await;
         assert!(waited <= Duration::from_millis(200), "{waited:?}");
@@ -200,7 +267,10 @@ async fn a_rate_limited_tenant_cannot_fill_etcd_and_delays_only_itself() {
     let written_bytes = make_sets_in_a_loop(&fixture, SECONDS).await;
     // A burst of 64 s, half of the rate, and the budget of all other writes with its burst.
     let most = 64 * RATE + (RATE / 2 + RATE) * SECONDS + 8 * RATE;
-    assert!(written_bytes <= most && written_bytes > 64 * RATE, "{written_bytes} of {most}");
+    assert!(
+        written_bytes <= most && written_bytes > 64 * RATE,
+        "{written_bytes} of {most}"
+    );
     let waited = time_to_show(&mut fixture, "other", "first").await;
     assert!(waited <= Duration::from_millis(300), "{waited:?}");
     let waited = time_to_show(&mut fixture, "loop", "last").await;

@@ -30,7 +30,12 @@ type Listed = (Key, Live);
 async fn restored(listed: &[Listed]) -> InMemory {
     let ledger = InMemory::new();
     adopt(&ledger, listed).await.expect("it adopts");
-    ledger.apply(listed.iter().filter_map(|(_, live)| live.desired_action()).collect());
+    ledger.apply(
+        listed
+            .iter()
+            .filter_map(|(_, live)| live.desired_action())
+            .collect(),
+    );
     ledger.restore();
     ledger
 }
@@ -44,23 +49,48 @@ async fn adopt(ledger: &InMemory, listed: &[Listed]) -> Result<(), String> {
     for kind in [Kind::IpamClaim, Kind::CiliumPolicy] {
         objects.cache.set_sync_state(kind, SyncState::Missing);
     }
-    let (ledger, report) = (TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"), Arc::new(Report::default()));
+    let (ledger, report) = (
+        TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"),
+        Arc::new(Report::default()),
+    );
     let (recorder, _events) = Recorder::new(report.clone());
     let feedback = Arc::new(Feedback::new(recorder, report.clone()));
     let services = Services::new(ledger.clone(), objects.client.clone(), report.clone());
-    let adoption = Adoption::new(ledger.clone(), objects.clone(), feedback.clone(), Mode::Standalone);
-    let reconciler = Reconciler::new(ledger, objects, Arc::default(), feedback, Readiness::default());
+    let adoption = Adoption::new(
+        ledger.clone(),
+        objects.clone(),
+        feedback.clone(),
+        Mode::Standalone,
+    );
+    let reconciler = Reconciler::new(
+        ledger,
+        objects,
+        Arc::default(),
+        feedback,
+        Readiness::default(),
+    );
     assert!(matches!(adoption.begin().await, Ok(false)));
-    match timeout(Duration::from_mins(1), Box::pin(adoption.complete(&reconciler, &services))).await {
+    match timeout(
+        Duration::from_mins(1),
+        Box::pin(adoption.complete(&reconciler, &services)),
+    )
+    .await
+    {
         Ok(Ok(())) => Ok(()),
-        _ => Err(report.state().last_error.map(|(_, why)| why).unwrap_or_default()),
+        _ => Err(report
+            .state()
+            .last_error
+            .map(|(_, why)| why)
+            .unwrap_or_default()),
     }
 }
 
 fn grants(ledger: &InMemory) -> Vec<String> {
     ledger.read(|ledger| {
         let grants = ledger.tables().grants().iter();
-        grants.map(|(address, row)| format!("{address} {} {}", row.pool.name, row.holder)).collect()
+        grants
+            .map(|(address, row)| format!("{address} {} {}", row.pool.name, row.holder))
+            .collect()
     })
 }
 
@@ -70,7 +100,10 @@ fn ip(last: u8) -> IpAddr {
 
 /// An IPPool of ten addresses, with the owners that its status lists.
 fn pool(name: &str, first: u8, owners: &[(u8, Value)]) -> Listed {
-    let entries: Vec<_> = owners.iter().map(|(last, owner)| json!({"ipAddress": ip(*last), "owner": owner})).collect();
+    let entries: Vec<_> = owners
+        .iter()
+        .map(|(last, owner)| json!({"ipAddress": ip(*last), "owner": owner}))
+        .collect();
     let ranges = json!([{"start": ip(first), "end": ip(first + 9)}]);
     to_cached::<IpPools>(&json!({
         "metadata": {"name": name, "uid": name},
@@ -92,12 +125,14 @@ fn of_ordinal() -> Value {
 /// A running Pod. `web-0` is of the StatefulSet `web`.
 fn pod(name: &str, last: u8) -> Listed {
     let uid = format!("{name}-{last}");
-    let mut metadata = json!({"namespace": "db", "name": name, "uid": uid, "annotations": {POOLS: "p"}});
+    let mut metadata =
+        json!({"namespace": "db", "name": name, "uid": uid, "annotations": {POOLS: "p"}});
     if name == "web-0" {
-        metadata["ownerReferences"] =
-            json!([{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": "web", "controller": true}]);
+        metadata["ownerReferences"] = json!([{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": "web", "controller": true}]);
     }
-    to_cached::<Pods>(&json!({"metadata": metadata, "spec": {}, "status": {"podIPs": [{"ip": ip(last)}]}}))
+    to_cached::<Pods>(
+        &json!({"metadata": metadata, "spec": {}, "status": {"podIPs": [{"ip": ip(last)}]}}),
+    )
 }
 
 fn web() -> Listed {
@@ -115,14 +150,27 @@ async fn ranges_take_effect_with_the_pods_that_run_in_them() {
         // The pool has moved.
         (vec![pool("p", 30, &[]), pod("new", 30)], vec![new]),
         // It is in the middle of that move.
-        (vec![pool("p", 30, &[]), pod("old", 10), pod("new", 30)], vec![old, new]),
+        (
+            vec![pool("p", 30, &[]), pod("old", 10), pod("new", 30)],
+            vec![old, new],
+        ),
         // Another pool has its range, since it moved or since it was deleted.
-        ([heir(), vec![pool("p", 30, &[])]].concat(), vec!["10.0.0.10 q Pod db/heir"]),
+        (
+            [heir(), vec![pool("p", 30, &[])]].concat(),
+            vec!["10.0.0.10 q Pod db/heir"],
+        ),
         (heir(), vec!["10.0.0.10 q Pod db/heir"]),
         // Nothing shows that the other pool was ever in effect.
-        (vec![pool("q", 10, &[]), pod("old", 10)], vec![old, "10.0.0.11 p vm"]),
+        (
+            vec![pool("q", 10, &[]), pod("old", 10)],
+            vec![old, "10.0.0.11 p vm"],
+        ),
     ] {
-        let ledger = restored(&[pool("p", 10, &[(11, json!({"name": "vm"}))]), pod("old", 10)]).await;
+        let ledger = restored(&[
+            pool("p", 10, &[(11, json!({"name": "vm"}))]),
+            pod("old", 10),
+        ])
+        .await;
         adopt(&ledger, &now).await.expect("it adopts");
         assert_eq!(grants(&ledger), expected);
     }
@@ -131,38 +179,90 @@ async fn ranges_take_effect_with_the_pods_that_run_in_them() {
 #[tokio::test(start_paused = true)]
 async fn adoption_waits_with_a_reason_for_a_range_that_cannot_take_effect() {
     let ledger = restored(&[pool("p", 10, &[])]).await;
-    let why = adopt(&ledger, &[pool("p", 10, &[]), pool("q", 15, &[]), pod("new", 22)]).await.expect_err("it waits");
-    assert!(why.starts_with("10.0.0.22 is in use but cannot be imported"), "{why}");
-    adopt(&ledger, &[pool("p", 10, &[]), pool("q", 20, &[]), pod("new", 22)]).await.expect("it adopts");
+    let why = adopt(
+        &ledger,
+        &[pool("p", 10, &[]), pool("q", 15, &[]), pod("new", 22)],
+    )
+    .await
+    .expect_err("it waits");
+    assert!(
+        why.starts_with("10.0.0.22 is in use but cannot be imported"),
+        "{why}"
+    );
+    adopt(
+        &ledger,
+        &[pool("p", 10, &[]), pool("q", 20, &[]), pod("new", 22)],
+    )
+    .await
+    .expect("it adopts");
     assert_eq!(grants(&ledger), ["10.0.0.22 q Pod db/new"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_named_owner_takes_its_address_only_from_a_holder_that_is_gone() {
-    let then = [pool("p", 10, &[(10, of_ordinal())]), web(), pod("gone", 11), pod("runs", 12)];
+    let then = [
+        pool("p", 10, &[(10, of_ordinal())]),
+        web(),
+        pod("gone", 11),
+        pod("runs", 12),
+    ];
     let ledger = restored(&then).await;
     let owners = [10, 11, 12].map(|last| (last, json!({"name": format!("vm-{last}")})));
-    adopt(&ledger, &[pool("p", 10, &owners), pod("runs", 12)]).await.expect("it adopts");
+    adopt(&ledger, &[pool("p", 10, &owners), pod("runs", 12)])
+        .await
+        .expect("it adopts");
     // The ordinal gets another address, until the reconciler finds its StatefulSet gone.
-    assert_eq!(grants(&ledger)[..3], ["10.0.0.10 p vm-10", "10.0.0.11 p vm-11", "10.0.0.12 p Pod db/runs"]);
+    assert_eq!(
+        grants(&ledger)[..3],
+        [
+            "10.0.0.10 p vm-10",
+            "10.0.0.11 p vm-11",
+            "10.0.0.12 p Pod db/runs"
+        ]
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_ordinal_gets_the_address_that_its_pod_runs_with() {
     for owners in [vec![(15, of_ordinal())], Vec::new()] {
-        let ledger = restored(&[pool("p", 10, &[(10, of_ordinal())]), web(), pod("web-0", 10)]).await;
-        adopt(&ledger, &[pool("p", 10, &owners), web(), pod("web-0", 15)]).await.expect("it adopts");
-        assert_eq!(grants(&ledger), ["10.0.0.15 p StatefulSet db/web ordinal 0"]);
-        let conflicts = ledger.read(|it| it.tables().adoption().expect("it has adopted").conflicts.clone());
-        let [conflict] = &conflicts[..] else { panic!("{conflicts:?}") };
-        assert!(conflict.to_string().starts_with("the allocation of 10.0.0.10 "), "{conflict}");
+        let ledger = restored(&[
+            pool("p", 10, &[(10, of_ordinal())]),
+            web(),
+            pod("web-0", 10),
+        ])
+        .await;
+        adopt(&ledger, &[pool("p", 10, &owners), web(), pod("web-0", 15)])
+            .await
+            .expect("it adopts");
+        assert_eq!(
+            grants(&ledger),
+            ["10.0.0.15 p StatefulSet db/web ordinal 0"]
+        );
+        let conflicts = ledger.read(|it| {
+            it.tables()
+                .adoption()
+                .expect("it has adopted")
+                .conflicts
+                .clone()
+        });
+        let [conflict] = &conflicts[..] else {
+            panic!("{conflicts:?}")
+        };
+        assert!(
+            conflict
+                .to_string()
+                .starts_with("the allocation of 10.0.0.10 "),
+            "{conflict}"
+        );
     }
 }
 
 /// Egresses with the addresses that were chosen for them and their Nodes, after their pool and the Nodes `m` and `n`.
 fn egresses(egresses: &[(&str, u8, &str)]) -> Vec<Listed> {
     let spec = json!({"ipRanges": [{"start": ip(10), "end": ip(19)}], "nodeSelector": {}});
-    let mut listed = vec![to_cached::<ExternalIpPools>(&json!({"metadata": {"name": "x", "uid": "x"}, "spec": spec}))];
+    let mut listed = vec![to_cached::<ExternalIpPools>(
+        &json!({"metadata": {"name": "x", "uid": "x"}, "spec": spec}),
+    )];
     for name in ["m", "n"] {
         listed.push(to_cached::<Nodes>(&json!({
             "metadata": {"name": name, "uid": name, "labels": {"kubernetes.io/os": "linux"}},
@@ -184,9 +284,27 @@ fn egresses(egresses: &[(&str, u8, &str)]) -> Vec<Listed> {
 #[tokio::test(start_paused = true)]
 async fn an_egress_keeps_the_ip_that_a_node_hosts() {
     let ledger = restored(&egresses(&[("a", 10, "m"), ("b", 11, "m"), ("c", 12, "m")])).await;
-    adopt(&ledger, &egresses(&[("a", 11, "n"), ("b", 15, "n"), ("c", 12, "n")])).await.expect("it adopts");
-    assert_eq!(grants(&ledger), ["10.0.0.11 x Egress a", "10.0.0.12 x Egress c", "10.0.0.15 x Egress b"]);
-    let nodes: Vec<_> = ledger.read(|it| it.tables().placements().values().map(|row| row.node.to_string()).collect());
+    adopt(
+        &ledger,
+        &egresses(&[("a", 11, "n"), ("b", 15, "n"), ("c", 12, "n")]),
+    )
+    .await
+    .expect("it adopts");
+    assert_eq!(
+        grants(&ledger),
+        [
+            "10.0.0.11 x Egress a",
+            "10.0.0.12 x Egress c",
+            "10.0.0.15 x Egress b"
+        ]
+    );
+    let nodes: Vec<_> = ledger.read(|it| {
+        it.tables()
+            .placements()
+            .values()
+            .map(|row| row.node.to_string())
+            .collect()
+    });
     // An address that has only changed its Node goes back: R16.31.
     assert_eq!(nodes, ["n", "m", "n"]);
 }

@@ -19,33 +19,58 @@ async fn start_cluster() -> Cluster {
 }
 
 fn manifest(kind: OwnerKind, name: &str, replicas: u32) -> Value {
-    Owner { kind, namespace: "db", name: name.to_owned(), replicas }.manifest(0)
+    Owner {
+        kind,
+        namespace: "db",
+        name: name.to_owned(),
+        replicas,
+    }
+    .manifest(0)
 }
 
 fn recorded_set(name: &str, recorded_for: &str, first_ip: &str) -> Value {
     let mut set = manifest(OwnerKind::StatefulSet, name, 2);
     let ips = json!([{"ip": first_ip, "count": 2, "pool": "pods", "ordinal": 0}]);
     set["metadata"]["annotations"][RECORD] =
-        json!({"owner": format!("db/{recorded_for}"), "ips": ips}).to_string().into();
+        json!({"owner": format!("db/{recorded_for}"), "ips": ips})
+            .to_string()
+            .into();
     set
 }
 
 fn list_held(cluster: &Cluster) -> Vec<String> {
-    cluster.ledger.read(|ledger| ledger.tables().grants().iter().map(|(ip, _)| ip.to_string()).collect())
+    cluster.ledger.read(|ledger| {
+        ledger
+            .tables()
+            .grants()
+            .iter()
+            .map(|(ip, _)| ip.to_string())
+            .collect()
+    })
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_record_takes_no_held_ip_and_is_ignored_in_a_copy() {
     let mut cluster = start_cluster().await;
-    for set in
-        [recorded_set("a", "a", "10.1.0.50"), recorded_set("b", "b", "10.1.0.50"), recorded_set("c", "a", "10.1.0.60")]
-    {
+    for set in [
+        recorded_set("a", "a", "10.1.0.50"),
+        recorded_set("b", "b", "10.1.0.50"),
+        recorded_set("c", "a", "10.1.0.60"),
+    ] {
         cluster.create(set);
         cluster.run_for(15).await;
     }
 
-    assert_eq!(list_held(&cluster), [10, 11, 12, 13, 50, 51].map(|last| format!("10.1.0.{last}")));
-    let is_renumbered = |name| cluster.list_warnings(name).iter().any(|(reason, _)| reason == "Renumbered");
+    assert_eq!(
+        list_held(&cluster),
+        [10, 11, 12, 13, 50, 51].map(|last| format!("10.1.0.{last}"))
+    );
+    let is_renumbered = |name| {
+        cluster
+            .list_warnings(name)
+            .iter()
+            .any(|(reason, _)| reason == "Renumbered")
+    };
     assert_eq!(["a", "b", "c"].map(is_renumbered), [false, true, false]);
 }
 
@@ -53,12 +78,18 @@ async fn a_record_takes_no_held_ip_and_is_ignored_in_a_copy() {
 async fn a_record_does_not_override_a_selector_or_a_quota() {
     for (key, value) in [(NAMESPACES, "team=other"), (QUOTA, "1")] {
         let mut cluster = start_cluster().await;
-        cluster.edit(&manifests::infrastructure(false)[0], |pool| pool["metadata"]["annotations"][key] = value.into());
+        cluster.edit(&manifests::infrastructure(false)[0], |pool| {
+            pool["metadata"]["annotations"][key] = value.into()
+        });
         cluster.run_for(2).await;
 
         cluster.create(recorded_set("a", "a", "10.1.0.50"));
         cluster.run_for(5).await;
-        assert!(list_held(&cluster).len() <= usize::from(key == QUOTA), "{key}: {:?}", list_held(&cluster));
+        assert!(
+            list_held(&cluster).len() <= usize::from(key == QUOTA),
+            "{key}: {:?}",
+            list_held(&cluster)
+        );
     }
 }
 
@@ -75,31 +106,55 @@ async fn a_claim_follows_its_status_and_its_pod_until_the_vm_runs() {
     cluster.create(claim.clone());
     cluster.run_for(3).await;
 
-    assert_eq!(write_ips(&mut cluster, json!(["10.2.0.40/24"])).await, json!(["10.2.0.40/24"]));
+    assert_eq!(
+        write_ips(&mut cluster, json!(["10.2.0.40/24"])).await,
+        json!(["10.2.0.40/24"])
+    );
     let other = write_ips(&mut cluster, json!([])).await;
-    assert!(other[0].is_string() && other[0] != "10.2.0.40/24", "{other}");
     assert!(
-        cluster.list_warnings("vm").iter().any(|(reason, note)| reason == "Renumbered" && note.contains("10.2.0.40"))
+        other[0].is_string() && other[0] != "10.2.0.40/24",
+        "{other}"
+    );
+    assert!(
+        cluster
+            .list_warnings("vm")
+            .iter()
+            .any(|(reason, note)| reason == "Renumbered" && note.contains("10.2.0.40"))
     );
 
-    cluster.edit(&cluster.list("Pod")[0], |pod| pod["metadata"]["annotations"][FIXED] = "10.2.0.41".into());
+    cluster.edit(&cluster.list("Pod")[0], |pod| {
+        pod["metadata"]["annotations"][FIXED] = "10.2.0.41".into()
+    });
     cluster.create(manifests::node());
     cluster.run_for(5).await;
-    assert_eq!(write_ips(&mut cluster, json!(["10.2.0.42/24"])).await, json!(["10.2.0.41/24"]));
+    assert_eq!(
+        write_ips(&mut cluster, json!(["10.2.0.42/24"])).await,
+        json!(["10.2.0.41/24"])
+    );
     assert_eq!(list_held(&cluster), ["10.2.0.41"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_running_pod_that_is_annotated_keeps_its_ip_and_its_successor_waits() {
     let mut cluster = start_cluster().await;
-    let owner = Owner { kind: OwnerKind::RenamedPod, namespace: "db", name: "ldap".to_owned(), replicas: 1 };
+    let owner = Owner {
+        kind: OwnerKind::RenamedPod,
+        namespace: "db",
+        name: "ldap".to_owned(),
+        replicas: 1,
+    };
     let mut first = owner.manifest(0);
-    first["metadata"]["annotations"].as_object_mut().unwrap().remove(WHEN_DELETED);
+    first["metadata"]["annotations"]
+        .as_object_mut()
+        .unwrap()
+        .remove(WHEN_DELETED);
     cluster.create(manifests::node());
     cluster.create(first.clone());
     cluster.run_for(5).await;
 
-    cluster.edit(&first, |pod| pod["metadata"]["annotations"][WHEN_DELETED] = "1h".into());
+    cluster.edit(&first, |pod| {
+        pod["metadata"]["annotations"][WHEN_DELETED] = "1h".into()
+    });
     cluster.run_for(2).await;
     cluster.create(owner.manifest(1));
     cluster.run_for(5).await;
@@ -108,5 +163,8 @@ async fn a_running_pod_that_is_annotated_keeps_its_ip_and_its_successor_waits() 
     cluster.delete(&cluster.list("Pod")[0]).await;
     cluster.create(manifest(OwnerKind::Vm, "newcomer", 1));
     cluster.run_for(5).await;
-    assert_eq!(cluster.read_ips()[&("ldap".to_owned(), 0)].to_string(), "10.2.0.10");
+    assert_eq!(
+        cluster.read_ips()[&("ldap".to_owned(), 0)].to_string(),
+        "10.2.0.10"
+    );
 }

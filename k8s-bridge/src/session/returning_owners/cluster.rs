@@ -51,9 +51,16 @@ fn controller_reference(version: &str, kind: &str, name: &str, owner: &Value) ->
 /// The IPs that an object has, or records.
 pub fn list_slots(object: &Value) -> Vec<Slot> {
     let owner = text(object, "/metadata/labels/owner");
-    let ordinal = text(object, "/metadata/labels/apps.kubernetes.io~1pod-index").parse().unwrap_or(0);
-    let count = object["spec"]["replicas"].as_u64().map_or(1, |it| u32::try_from(it).unwrap());
-    (ordinal..ordinal + count).filter(|_| !owner.is_empty()).map(|ordinal| (owner.to_owned(), ordinal)).collect()
+    let ordinal = text(object, "/metadata/labels/apps.kubernetes.io~1pod-index")
+        .parse()
+        .unwrap_or(0);
+    let count = object["spec"]["replicas"]
+        .as_u64()
+        .map_or(1, |it| u32::try_from(it).unwrap());
+    (ordinal..ordinal + count)
+        .filter(|_| !owner.is_empty())
+        .map(|ordinal| (owner.to_owned(), ordinal))
+        .collect()
 }
 
 impl Cluster {
@@ -63,12 +70,21 @@ impl Cluster {
         for name in crds::NAMES {
             let metadata = json!({"name": name, "labels": {crds::LABEL: crds::STANDALONE}});
             let crd = json!({"apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadata", "metadata": metadata});
-            api.put(&format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{name}"), |it| *it = crd);
+            api.put(
+                &format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{name}"),
+                |it| *it = crd,
+            );
         }
-        for (version, plural) in [("v1", "network-attachment-definitions"), ("v1alpha1", "ipamclaims")] {
+        for (version, plural) in [
+            ("v1", "network-attachment-definitions"),
+            ("v1alpha1", "ipamclaims"),
+        ] {
             let resource = json!({"name": plural, "singularName": "", "kind": "", "namespaced": true, "verbs": []});
             let group = format!("k8s.cni.cncf.io/{version}");
-            api.put_document(&format!("/apis/{group}"), json!({"groupVersion": group, "resources": [resource]}));
+            api.put_document(
+                &format!("/apis/{group}"),
+                json!({"groupVersion": group, "resources": [resource]}),
+            );
         }
 
         Cluster {
@@ -84,7 +100,13 @@ impl Cluster {
 
     pub async fn start(&mut self) {
         let client = self.api.watching_client();
-        let bridge = run(self.ledger.clone(), client, Options::default(), Arc::default(), self.pods.clone());
+        let bridge = run(
+            self.ledger.clone(),
+            client,
+            Options::default(),
+            Arc::default(),
+            self.pods.clone(),
+        );
         self.bridge = Some(tokio::spawn(bridge));
         sleep(Duration::from_secs(5)).await;
     }
@@ -125,7 +147,11 @@ impl Cluster {
                 .collect()
         });
         for id in ids {
-            self.propose(Action::Detach(Detach { id, boot: self.boot.clone() })).await;
+            self.propose(Action::Detach(Detach {
+                id,
+                boot: self.boot.clone(),
+            }))
+            .await;
         }
 
         self.paths.remove(&path(object));
@@ -133,26 +159,45 @@ impl Cluster {
     }
 
     pub fn list(&self, kind: &str) -> Vec<Value> {
-        self.paths.iter().map(|path| self.api.get(path)).filter(|it| it["kind"] == kind).collect()
+        self.paths
+            .iter()
+            .map(|path| self.api.get(path))
+            .filter(|it| it["kind"] == kind)
+            .collect()
     }
 
     /// The IPs that Pods run with and that Egresses show.
     pub fn read_ips(&self) -> BTreeMap<Slot, IpAddr> {
         let of_pod = |pod: &Value| {
-            let status = serde_json::from_str(pod["metadata"]["annotations"][NETWORK_STATUS].as_str().unwrap_or("[]"));
+            let status = serde_json::from_str(
+                pod["metadata"]["annotations"][NETWORK_STATUS]
+                    .as_str()
+                    .unwrap_or("[]"),
+            );
             let primary = pod["status"]["podIP"].as_str()?;
-            status.unwrap_or(Value::Null)[0]["ips"][0].as_str().unwrap_or(primary).parse().ok()
+            status.unwrap_or(Value::Null)[0]["ips"][0]
+                .as_str()
+                .unwrap_or(primary)
+                .parse()
+                .ok()
         };
 
         let pods = self.list("Pod").into_iter().map(|it| (of_pod(&it), it));
-        let egresses = self.list("Egress").into_iter().map(|it| (self.read_egress_ip(&it), it));
-        pods.chain(egresses).filter_map(|(ip, object)| Some((list_slots(&object).pop()?, ip?))).collect()
+        let egresses = self
+            .list("Egress")
+            .into_iter()
+            .map(|it| (self.read_egress_ip(&it), it));
+        pods.chain(egresses)
+            .filter_map(|(ip, object)| Some((list_slots(&object).pop()?, ip?)))
+            .collect()
     }
 
     /// An Egress may request an IP that it does not get.
     fn read_egress_ip(&self, egress: &Value) -> Option<IpAddr> {
         let name = text(egress, "/metadata/name");
-        let granted = self.ledger.read(|ledger| ledger.tables().egresses().get(name)?.items[0].granted());
+        let granted = self
+            .ledger
+            .read(|ledger| ledger.tables().egresses().get(name)?.items[0].granted());
         granted.filter(|ip| ip.to_string() == text(egress, "/spec/egressIP"))
     }
 
@@ -163,10 +208,21 @@ impl Cluster {
     /// The reason and the note of each Warning about an owner's objects.
     pub fn list_warnings(&self, owner: &str) -> Vec<(String, String)> {
         let made = self.api.made().borrow().clone();
-        let warnings = made[self.forgotten..].iter().map(|it| &it.body).filter(|event| {
-            event["type"] == "Warning" && text(event, "/regarding/name").split(['-', '.']).next() == Some(owner)
-        });
-        warnings.map(|event| (text(event, "/reason").to_owned(), text(event, "/note").to_owned())).collect()
+        let warnings = made[self.forgotten..]
+            .iter()
+            .map(|it| &it.body)
+            .filter(|event| {
+                event["type"] == "Warning"
+                    && text(event, "/regarding/name").split(['-', '.']).next() == Some(owner)
+            });
+        warnings
+            .map(|event| {
+                (
+                    text(event, "/reason").to_owned(),
+                    text(event, "/note").to_owned(),
+                )
+            })
+            .collect()
     }
 
     /// Lets everything run for this many seconds of paused time. The kubelet may be ahead of the bridge.
@@ -188,7 +244,8 @@ impl Cluster {
                 metadata["labels"]["apps.kubernetes.io/pod-index"] = ordinal.to_string().into();
                 metadata["labels"]["statefulset.kubernetes.io/pod-name"] = json!(pod_name);
                 metadata["name"] = pod_name.into();
-                metadata["ownerReferences"] = controller_reference("apps/v1", "StatefulSet", &name, &set);
+                metadata["ownerReferences"] =
+                    controller_reference("apps/v1", "StatefulSet", &name, &set);
 
                 let pod = manifests::pod(&metadata);
                 self.create(pod.clone());
@@ -205,8 +262,7 @@ impl Cluster {
         for claim in self.list("IPAMClaim") {
             let vm = text(&claim, "/metadata/labels/owner");
             let name = &claim["metadata"]["name"];
-            let networks =
-                json!([{"name": "lan", "namespace": "db", "interface": "net1", "ipam-claim-reference": name}]);
+            let networks = json!([{"name": "lan", "namespace": "db", "interface": "net1", "ipam-claim-reference": name}]);
             self.create(manifests::pod(&json!({
                 "name": format!("{vm}-launcher"), "namespace": claim["metadata"]["namespace"], "labels": {"owner": vm},
                 "annotations": {NETWORKS: networks.to_string()},
@@ -216,25 +272,41 @@ impl Cluster {
     }
 
     async fn start_pods(&mut self) {
-        let agent = PutAgent { node: "n".into(), machine: "machine".into(), boot: self.boot.clone() };
+        let agent = PutAgent {
+            node: "n".into(),
+            machine: "machine".into(),
+            boot: self.boot.clone(),
+        };
         if self.list("Node").is_empty() || !self.propose(Action::PutAgent(agent)).await {
             return;
         }
 
         let has_network = !self.list("NetworkAttachmentDefinition").is_empty();
-        for pod in self.list("Pod").into_iter().filter(|pod| pod["status"]["podIP"].is_null()) {
+        for pod in self
+            .list("Pod")
+            .into_iter()
+            .filter(|pod| pod["status"]["podIP"].is_null())
+        {
             if pod["spec"]["nodeName"].is_null() {
-                self.api.put(&path(&pod), |pod| pod["spec"]["nodeName"] = "n".into());
+                self.api
+                    .put(&path(&pod), |pod| pod["spec"]["nodeName"] = "n".into());
             }
             let is_secondary = pod["metadata"]["annotations"][NETWORKS].is_string();
             if is_secondary && !has_network {
                 continue;
             }
 
-            let Some(ip) = self.attach(&pod, is_secondary).await else { continue };
+            let Some(ip) = self.attach(&pod, is_secondary).await else {
+                continue;
+            };
             self.api.put(&path(&pod), |pod| {
-                let primary = if is_secondary { format!("192.168.0.{}", self.paths.len()) } else { ip.to_string() };
-                pod["status"] = json!({"phase": "Running", "podIP": primary, "podIPs": [{"ip": primary}]});
+                let primary = if is_secondary {
+                    format!("192.168.0.{}", self.paths.len())
+                } else {
+                    ip.to_string()
+                };
+                pod["status"] =
+                    json!({"phase": "Running", "podIP": primary, "podIPs": [{"ip": primary}]});
                 if is_secondary {
                     let status = json!([{"name": "db/lan", "interface": "net1", "ips": [ip]}]);
                     pod["metadata"]["annotations"][NETWORK_STATUS] = status.to_string().into();
@@ -245,23 +317,43 @@ impl Cluster {
 
     /// One attempt at a CNI ADD, in the steps of the leader's `Agent` service.
     async fn attach(&self, pod: &Value, is_secondary: bool) -> Option<IpAddr> {
-        let [namespace, name, uid] =
-            ["namespace", "name", "uid"].map(|key| Name::from(text(pod, &format!("/metadata/{key}"))));
-        let pod = PodRef { namespace, name, uid, container_id: None, interface: None };
+        let [namespace, name, uid] = ["namespace", "name", "uid"]
+            .map(|key| Name::from(text(pod, &format!("/metadata/{key}"))));
+        let pod = PodRef {
+            namespace,
+            name,
+            uid,
+            container_id: None,
+            interface: None,
+        };
         let resolved = self.pods.resolve_pod(&"n".into(), &pod).await.ok()?;
-        resolved.check_network(&if is_secondary { "net1" } else { "eth0" }.into()).ok()?;
+        resolved
+            .check_network(&if is_secondary { "net1" } else { "eth0" }.into())
+            .ok()?;
         let preferences = self.ledger.read(|ledger| resolved.list_preferences(ledger));
         if !preferences.is_empty() {
             self.propose(Action::SetAside(preferences)).await;
         }
 
         let request = resolved.request;
-        if !self.ledger.read(|ledger| request.reservations.iter().all(|id| ledger.is_bound_in(id, &pod.uid))) {
+        if !self.ledger.read(|ledger| {
+            request
+                .reservations
+                .iter()
+                .all(|id| ledger.is_bound_in(id, &pod.uid))
+        }) {
             return None;
         }
-        let (interface, network, pools) =
-            if is_secondary { ("net1", "lan", vec!["lan".into()]) } else { ("eth0", "pods", request.pools) };
-        let id = AttachmentId { node: "n".into(), container: pod.uid.clone(), interface: interface.into() };
+        let (interface, network, pools) = if is_secondary {
+            ("net1", "lan", vec!["lan".into()])
+        } else {
+            ("eth0", "pods", request.pools)
+        };
+        let id = AttachmentId {
+            node: "n".into(),
+            container: pod.uid.clone(),
+            interface: interface.into(),
+        };
         let attach = Attach {
             id: id.clone(),
             boot: self.boot.clone(),
@@ -273,23 +365,41 @@ impl Cluster {
             namespace_labels: request.namespace_labels,
         };
 
-        let identity =
-            resolved.identity.filter(|_| self.ledger.read(|it| rules::returns_addresses(it.tables().clock().rules)));
+        let identity = resolved.identity.filter(|_| {
+            self.ledger
+                .read(|it| rules::returns_addresses(it.tables().clock().rules))
+        });
         let action = match (request.claims.into_iter().next(), identity) {
             (Some(reference), _) => {
-                let uid = self.pods.resolve_claim(&attach.pod.namespace, &reference.claim, &attach.network).ok()?;
-                Action::AttachClaim(AttachClaim { attach, claim: reference.claim, uid, migration_peer: None })
+                let uid = self
+                    .pods
+                    .resolve_claim(&attach.pod.namespace, &reference.claim, &attach.network)
+                    .ok()?;
+                Action::AttachClaim(AttachClaim {
+                    attach,
+                    claim: reference.claim,
+                    uid,
+                    migration_peer: None,
+                })
             }
             (None, Some(identity)) => Action::AttachRetained(AttachRetained::new(attach, identity)),
             (None, None) => Action::Attach(attach),
         };
         self.propose(action).await;
-        self.ledger.read(|ledger| Some(ledger.tables().attachments().get(&id)?.addresses[0].address))
+        self.ledger
+            .read(|ledger| Some(ledger.tables().attachments().get(&id)?.addresses[0].address))
     }
 
     async fn propose(&self, action: Action) -> bool {
-        let command = Command { source: Source::Kubernetes, only_in_term: None, action };
-        self.ledger.propose(vec![command]).await.is_ok_and(|outcomes| outcomes[0].is_ok())
+        let command = Command {
+            source: Source::Kubernetes,
+            only_in_term: None,
+            action,
+        };
+        self.ledger
+            .propose(vec![command])
+            .await
+            .is_ok_and(|outcomes| outcomes[0].is_ok())
     }
 }
 

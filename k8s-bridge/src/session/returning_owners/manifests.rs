@@ -35,9 +35,27 @@ pub struct Owner {
 impl Owner {
     pub fn generate(rng: &mut StdRng, name: String) -> Owner {
         use OwnerKind::{Egress, NamedPod, RenamedPod, StatefulSet, StatefulSetOnNetwork, Vm};
-        let kind = *[StatefulSet, StatefulSetOnNetwork, NamedPod, RenamedPod, Vm, Egress].choose(rng).unwrap();
-        let replicas = if matches!(kind, StatefulSet | StatefulSetOnNetwork) { rng.random_range(1..=3) } else { 1 };
-        Owner { kind, namespace: NAMESPACES.choose(rng).unwrap(), name, replicas }
+        let kind = *[
+            StatefulSet,
+            StatefulSetOnNetwork,
+            NamedPod,
+            RenamedPod,
+            Vm,
+            Egress,
+        ]
+        .choose(rng)
+        .unwrap();
+        let replicas = if matches!(kind, StatefulSet | StatefulSetOnNetwork) {
+            rng.random_range(1..=3)
+        } else {
+            1
+        };
+        Owner {
+            kind,
+            namespace: NAMESPACES.choose(rng).unwrap(),
+            name,
+            replicas,
+        }
     }
 
     /// Whether its manifest asks to keep its IPs after a deletion.
@@ -58,7 +76,11 @@ impl Owner {
         let name = &self.name;
         let labels = json!({"owner": name});
         let metadata = |name: &str, annotations: Value| json!({"name": name, "namespace": self.namespace, "labels": labels, "annotations": annotations});
-        let network = if self.pool() == "pods" { json!({POOLS: "pods"}) } else { json!({NETWORKS: "db/lan"}) };
+        let network = if self.pool() == "pods" {
+            json!({POOLS: "pods"})
+        } else {
+            json!({NETWORKS: "db/lan"})
+        };
 
         match self.kind {
             OwnerKind::StatefulSet | OwnerKind::StatefulSetOnNetwork => json!({
@@ -68,7 +90,10 @@ impl Owner {
                     "template": {"metadata": {"labels": labels, "annotations": network}, "spec": {}},
                 },
             }),
-            OwnerKind::NamedPod => pod(&metadata(&format!("{name}-1"), json!({POOLS: "pods", WHEN_DELETED: "1h"}))),
+            OwnerKind::NamedPod => pod(&metadata(
+                &format!("{name}-1"),
+                json!({POOLS: "pods", WHEN_DELETED: "1h"}),
+            )),
             OwnerKind::RenamedPod => {
                 let annotations = json!({NETWORKS: "db/lan", WHEN_DELETED: "1h", IDENTITY: name});
                 pod(&metadata(&format!("{name}-x{generation}"), annotations))
@@ -121,13 +146,17 @@ pub fn infrastructure(imports: bool) -> Vec<Value> {
     });
 
     let ipam = json!({"type": "holdfast-ipam", "pools": ["lan"]});
-    let config =
-        json!({"cniVersion": "1.0.0", "name": "lan", "type": "bridge", "allowPersistentIPs": true, "ipam": ipam});
+    let config = json!({"cniVersion": "1.0.0", "name": "lan", "type": "bridge", "allowPersistentIPs": true, "ipam": ipam});
     let network = json!({
         "apiVersion": "k8s.cni.cncf.io/v1", "kind": "NetworkAttachmentDefinition",
         "metadata": {"name": "lan", "namespace": "db"}, "spec": {"config": config.to_string()},
     });
-    vec![pool("pods", "10.1.0"), pool("lan", "10.2.0"), external, network]
+    vec![
+        pool("pods", "10.1.0"),
+        pool("lan", "10.2.0"),
+        external,
+        network,
+    ]
 }
 
 /// What Velero restores of an object: no UID, owner, Node or status.
@@ -143,7 +172,10 @@ pub fn back_up(object: &Value) -> Value {
 }
 
 pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
-    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+    object
+        .pointer(pointer)
+        .and_then(Value::as_str)
+        .unwrap_or_default()
 }
 
 pub fn path(object: &Value) -> String {

@@ -62,15 +62,22 @@ impl History {
         for number in self.created - count..self.created {
             // Names decide the order of a batch.
             let letter = self.rng.random_range('a'..='z');
-            self.owners.push(Owner::generate(&mut self.rng, format!("{letter}{number}")));
+            self.owners
+                .push(Owner::generate(&mut self.rng, format!("{letter}{number}")));
         }
-        self.owners[first..].iter().map(|owner| owner.manifest(self.generation)).collect()
+        self.owners[first..]
+            .iter()
+            .map(|owner| owner.manifest(self.generation))
+            .collect()
     }
 
     async fn create_cluster(&mut self) -> Cluster {
         let mut cluster = Cluster::new(new_ledger().await);
         cluster.start().await;
-        for object in [manifests::node(), manifests::service()].into_iter().chain(manifests::infrastructure(false)) {
+        for object in [manifests::node(), manifests::service()]
+            .into_iter()
+            .chain(manifests::infrastructure(false))
+        {
             cluster.create(object);
         }
 
@@ -83,7 +90,10 @@ impl History {
     }
 
     fn find_owner(&self, object: &Value) -> &Owner {
-        self.owners.iter().find(|owner| owner.name == text(object, "/metadata/labels/owner")).unwrap()
+        self.owners
+            .iter()
+            .find(|owner| owner.name == text(object, "/metadata/labels/owner"))
+            .unwrap()
     }
 
     /// KubeVirt's plugin for Velero does not restore launcher Pods.
@@ -95,14 +105,22 @@ impl History {
 
     async fn begin_restore(&mut self, old: Cluster, operation: Operation) -> Transition {
         let mut missing = match operation {
-            Operation::RestoreSnapshot => self.owners.iter().map(|owner| owner.manifest(self.generation)).collect(),
+            Operation::RestoreSnapshot => self
+                .owners
+                .iter()
+                .map(|owner| owner.manifest(self.generation))
+                .collect(),
             _ => self.back_up_owners(&old),
         };
         missing.extend(manifests::infrastructure(false));
         missing.push(manifests::node());
 
         let has_snapshot = operation != Operation::RestoreObjects;
-        let mut cluster = Cluster::new(if has_snapshot { old.ledger.restore_copy() } else { new_ledger().await });
+        let mut cluster = Cluster::new(if has_snapshot {
+            old.ledger.restore_copy()
+        } else {
+            new_ledger().await
+        });
         let mut unknown = BTreeSet::new();
         if has_snapshot {
             missing.push(manifests::service());
@@ -111,16 +129,28 @@ impl History {
             unknown.extend(self.owners.iter().map(|owner| owner.name.clone()));
         }
 
-        self.start(Transition { cluster, missing, unknown }).await
+        self.start(Transition {
+            cluster,
+            missing,
+            unknown,
+        })
+        .await
     }
 
     /// Starts the bridge. Some of the missing objects may be there before it.
     async fn start(&mut self, mut transition: Transition) -> Transition {
-        let Transition { cluster, missing, .. } = &mut transition;
+        let Transition {
+            cluster, missing, ..
+        } = &mut transition;
         missing.shuffle(&mut self.rng);
-        let early = if self.rng.random() { self.rng.random_range(0..=missing.len()) } else { 0 };
+        let early = if self.rng.random() {
+            self.rng.random_range(0..=missing.len())
+        } else {
+            0
+        };
         for object in missing.drain(..early) {
-            self.log.push(format!("{} exists at the start", manifests::path(&object)));
+            self.log
+                .push(format!("{} exists at the start", manifests::path(&object)));
             cluster.create(object);
         }
 
@@ -137,7 +167,9 @@ impl History {
 
         for mut object in list_owned_objects(&old) {
             let owner = self.find_owner(&object);
-            object["metadata"]["annotations"].as_object_mut().map(|all| all.remove(RECORD));
+            object["metadata"]["annotations"]
+                .as_object_mut()
+                .map(|all| all.remove(RECORD));
             match (text(&object, "/kind"), owner.kind) {
                 ("IPAMClaim", _) => missing.push(owner.manifest(0)),
                 ("Egress", _) => {
@@ -153,7 +185,12 @@ impl History {
             }
         }
 
-        self.start(Transition { cluster, missing, unknown }).await
+        self.start(Transition {
+            cluster,
+            missing,
+            unknown,
+        })
+        .await
     }
 
     async fn begin_recreation(&mut self, mut cluster: Cluster) -> Transition {
@@ -172,25 +209,44 @@ impl History {
                 missing.extend(backup.iter().filter(|it| is_own(it)).cloned());
             }
         }
-        for object in manifests::infrastructure(false).into_iter().filter(|_| self.rng.random_ratio(1, 4)) {
+        for object in manifests::infrastructure(false)
+            .into_iter()
+            .filter(|_| self.rng.random_ratio(1, 4))
+        {
             doomed.push(object.clone());
             missing.push(object);
         }
 
         doomed.shuffle(&mut self.rng);
         for object in doomed {
-            self.log.push(format!("{} is deleted", manifests::path(&object)));
+            self.log
+                .push(format!("{} is deleted", manifests::path(&object)));
             cluster.delete(&object).await;
             tokio::time::sleep(std::time::Duration::from_secs(self.rng.random_range(0..=1))).await;
         }
-        Transition { cluster, missing, unknown }
+        Transition {
+            cluster,
+            missing,
+            unknown,
+        }
     }
 
     /// Creates the missing objects and some newcomers. Returns the slots whose IPs were taken before anything knew them.
-    async fn create_missing(&mut self, transition: &mut Transition, had: &BTreeMap<Slot, IpAddr>) -> BTreeSet<Slot> {
-        let Transition { cluster, missing, unknown } = transition;
-        let mut unknown: BTreeSet<Slot> =
-            missing.iter().flat_map(list_slots).filter(|(owner, _)| unknown.contains(owner)).collect();
+    async fn create_missing(
+        &mut self,
+        transition: &mut Transition,
+        had: &BTreeMap<Slot, IpAddr>,
+    ) -> BTreeSet<Slot> {
+        let Transition {
+            cluster,
+            missing,
+            unknown,
+        } = transition;
+        let mut unknown: BTreeSet<Slot> = missing
+            .iter()
+            .flat_map(list_slots)
+            .filter(|(owner, _)| unknown.contains(owner))
+            .collect();
         for slot in list_owned_objects(cluster).iter().flat_map(list_slots) {
             unknown.remove(&slot);
         }
@@ -199,17 +255,31 @@ impl History {
 
         let mut taken = BTreeSet::new();
         while !missing.is_empty() {
-            let count = if self.rng.random_ratio(1, 4) { self.rng.random_range(1..=missing.len()) } else { 1 };
+            let count = if self.rng.random_ratio(1, 4) {
+                self.rng.random_range(1..=missing.len())
+            } else {
+                1
+            };
             let batch: Vec<Value> = missing.drain(..count).collect();
-            let revealed: Vec<Slot> = batch.iter().flat_map(list_slots).filter(|slot| unknown.remove(slot)).collect();
+            let revealed: Vec<Slot> = batch
+                .iter()
+                .flat_map(list_slots)
+                .filter(|slot| unknown.remove(slot))
+                .collect();
             let list_held = |cluster: &Cluster| -> Vec<Slot> {
-                let is_held =
-                    |slot: &&Slot| cluster.ledger.read(|ledger| ledger.tables().grants().contains_key(&had[*slot]));
+                let is_held = |slot: &&Slot| {
+                    cluster
+                        .ledger
+                        .read(|ledger| ledger.tables().grants().contains_key(&had[*slot]))
+                };
                 revealed.iter().filter(is_held).cloned().collect()
             };
 
             taken.extend(list_held(cluster));
-            self.log.push(format!("{:?} created", batch.iter().map(manifests::path).collect::<Vec<_>>()));
+            self.log.push(format!(
+                "{:?} created",
+                batch.iter().map(manifests::path).collect::<Vec<_>>()
+            ));
             for object in batch {
                 cluster.create(object);
             }
@@ -223,7 +293,11 @@ impl History {
     }
 
     /// Returns the cluster, or what is wrong with it.
-    async fn run_operation(&mut self, old: Cluster, operation: Operation) -> Result<Cluster, String> {
+    async fn run_operation(
+        &mut self,
+        old: Cluster,
+        operation: Operation,
+    ) -> Result<Cluster, String> {
         let had = old.read_ips();
         self.generation += 1;
         self.log.push(format!("{operation:?} from {had:?}"));
@@ -241,8 +315,13 @@ impl History {
         // An IP is the owner's only if its next Pod gets it too. An Egress that waits for a taken IP is given up.
         let has = cluster.read_ips();
         self.log.push("all Pods restart".to_owned());
-        self.owners.retain(|owner| has.contains_key(&(owner.name.clone(), 0)));
-        for object in cluster.list("Egress").iter().filter(|it| !has.contains_key(&list_slots(it)[0])) {
+        self.owners
+            .retain(|owner| has.contains_key(&(owner.name.clone(), 0)));
+        for object in cluster
+            .list("Egress")
+            .iter()
+            .filter(|it| !has.contains_key(&list_slots(it)[0]))
+        {
             cluster.delete(object).await;
         }
         for pod in cluster.list("Pod") {
@@ -255,8 +334,14 @@ impl History {
         cluster.run_for(30).await;
 
         let restarted = cluster.read_ips();
-        match has.iter().find(|(slot, ip)| restarted.get(*slot) != Some(*ip)) {
-            Some((slot, ip)) => Err(format!("{slot:?} had {ip}, and has {:?} after a restart", restarted.get(slot))),
+        match has
+            .iter()
+            .find(|(slot, ip)| restarted.get(*slot) != Some(*ip))
+        {
+            Some((slot, ip)) => Err(format!(
+                "{slot:?} had {ip}, and has {:?} after a restart",
+                restarted.get(slot)
+            )),
             None => Ok(cluster),
         }
     }
@@ -280,23 +365,31 @@ impl History {
             for slot in (0..owner.replicas).map(|ordinal| (owner.name.clone(), ordinal)) {
                 let is_warned = |reason: &str, ips: &[&IpAddr]| {
                     warnings.iter().any(|(given, note)| {
-                        given.contains(reason) && ips.iter().all(|ip| note.contains(&ip.to_string()))
+                        given.contains(reason)
+                            && ips.iter().all(|ip| note.contains(&ip.to_string()))
                     })
                 };
                 let is_right = match (had.get(&slot), has.get(&slot)) {
                     (None, now) => now.is_some(),
                     (Some(old), Some(now)) if old == now => {
-                        !is_warned("Renumbered", &[now]) || taken.iter().any(|it| it.0 == owner.name)
+                        !is_warned("Renumbered", &[now])
+                            || taken.iter().any(|it| it.0 == owner.name)
                     }
-                    (Some(old), Some(now)) => taken.contains(&slot) && is_warned("Renumbered", &[old, now]),
+                    (Some(old), Some(now)) => {
+                        taken.contains(&slot) && is_warned("Renumbered", &[old, now])
+                    }
                     (Some(old), None) => {
-                        taken.contains(&slot) && owner.kind == OwnerKind::Egress && is_warned("", &[old])
+                        taken.contains(&slot)
+                            && owner.kind == OwnerKind::Egress
+                            && is_warned("", &[old])
                     }
                 };
                 if !is_right {
                     let old = had.get(&slot);
                     let now = has.get(&slot);
-                    return Err(format!("{slot:?} of {owner:?} had {old:?} and has {now:?}, with {warnings:?}"));
+                    return Err(format!(
+                        "{slot:?} of {owner:?} had {old:?} and has {now:?}, with {warnings:?}"
+                    ));
                 }
             }
         }
@@ -308,32 +401,55 @@ async fn new_ledger() -> InMemory {
     let ledger = InMemory::new();
     for to in 2..=rules::NEWEST {
         let action = Action::RaiseRules(RaiseRules { to });
-        let outcomes = ledger.propose(vec![Command { source: Source::Api, only_in_term: None, action }]).await;
-        assert!(outcomes.is_ok_and(|it| it[0].is_ok()), "cluster version {to}");
+        let outcomes = ledger
+            .propose(vec![Command {
+                source: Source::Api,
+                only_in_term: None,
+                action,
+            }])
+            .await;
+        assert!(
+            outcomes.is_ok_and(|it| it[0].is_ok()),
+            "cluster version {to}"
+        );
     }
     ledger
 }
 
 fn list_owned_objects(cluster: &Cluster) -> Vec<Value> {
-    ["StatefulSet", "Pod", "IPAMClaim", "Egress"].into_iter().flat_map(|kind| cluster.list(kind)).collect()
+    ["StatefulSet", "Pod", "IPAMClaim", "Egress"]
+        .into_iter()
+        .flat_map(|kind| cluster.list(kind))
+        .collect()
 }
 
 /// Runs operations on a generated cluster. Returns what went wrong, after the steps that led to it.
 async fn run_history(seed: u64, operations: &[Operation]) -> Result<(), String> {
-    let mut history =
-        History { rng: StdRng::seed_from_u64(seed), owners: Vec::new(), created: 0, generation: 0, log: Vec::new() };
+    let mut history = History {
+        rng: StdRng::seed_from_u64(seed),
+        owners: Vec::new(),
+        created: 0,
+        generation: 0,
+        log: Vec::new(),
+    };
     let mut cluster = history.create_cluster().await;
-    history.check_owners(&cluster, &BTreeMap::new(), &BTreeSet::new()).expect("all owners of a new cluster get IPs");
+    history
+        .check_owners(&cluster, &BTreeMap::new(), &BTreeSet::new())
+        .expect("all owners of a new cluster get IPs");
 
     for operation in operations {
         let result = history.run_operation(cluster, *operation).await;
-        cluster = result.map_err(|fault| format!("{}\nHOLDFAST_SEED={seed}: {fault}", history.log.join("\n")))?;
+        cluster = result.map_err(|fault| {
+            format!("{}\nHOLDFAST_SEED={seed}: {fault}", history.log.join("\n"))
+        })?;
     }
     Ok(())
 }
 
 fn list_seeds() -> std::ops::Range<u64> {
-    let read = |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
+    let read = |name: &str, default: u64| {
+        std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+    };
     let first = read("HOLDFAST_SEED", 1);
     first..first + read("HOLDFAST_HISTORIES", 10)
 }
@@ -343,11 +459,21 @@ async fn check_operation(first: Operation) {
     use Operation::{Import, Recreate, RestoreBoth, RestoreObjects, RestoreSnapshot};
     let mut faults = Vec::new();
     for seed in list_seeds() {
-        let second =
-            [RestoreSnapshot, RestoreObjects, RestoreBoth, Import, Recreate][usize::try_from(seed % 5).unwrap()];
+        let second = [
+            RestoreSnapshot,
+            RestoreObjects,
+            RestoreBoth,
+            Import,
+            Recreate,
+        ][usize::try_from(seed % 5).unwrap()];
         faults.extend(run_history(seed, &[first, second]).await.err());
     }
-    assert!(faults.is_empty(), "{} histories fail:\n\n{}", faults.len(), faults.join("\n\n"));
+    assert!(
+        faults.is_empty(),
+        "{} histories fail:\n\n{}",
+        faults.len(),
+        faults.join("\n\n")
+    );
 }
 
 #[tokio::test(start_paused = true)]

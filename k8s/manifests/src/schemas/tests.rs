@@ -5,11 +5,19 @@ use super::*;
 
 /// The problems of an object with these fields, without their location and the object's name.
 fn violations(kind: Kind, fields: &str) -> Vec<String> {
-    let text =
-        format!("{{apiVersion: {}, kind: {}, metadata: {{name: a}}, {fields}}}", kind.api_version(), kind.name());
-    let Err(problems) = read_text("x.yaml", &text) else { return Vec::new() };
+    let text = format!(
+        "{{apiVersion: {}, kind: {}, metadata: {{name: a}}, {fields}}}",
+        kind.api_version(),
+        kind.name()
+    );
+    let Err(problems) = read_text("x.yaml", &text) else {
+        return Vec::new();
+    };
     let place = "x.yaml: document 1 (line 1): ";
-    problems.iter().map(|problem| problem.to_string().replacen(place, "", 1)).collect()
+    problems
+        .iter()
+        .map(|problem| problem.to_string().replacen(place, "", 1))
+        .collect()
 }
 
 #[test]
@@ -57,7 +65,11 @@ fn an_unknown_field_is_reported_with_the_closest_match() {
             "spec: {hostnetwork: true}",
             "Pod default/a: spec.hostnetwork is not a field of Pod; did you mean spec.hostNetwork?",
         ),
-        (Kind::Namespace, "annotations: {}", "Namespace a: annotations is not a field of Namespace"),
+        (
+            Kind::Namespace,
+            "annotations: {}",
+            "Namespace a: annotations is not a field of Namespace",
+        ),
     ];
     for (kind, fields, expected) in cases {
         assert_eq!(violations(kind, fields), [expected], "{fields}");
@@ -73,8 +85,14 @@ fn metadata_is_validated_in_every_kind() {
             kind.name()
         );
         let problems = read_text("x.yaml", &text).expect_err("must be refused");
-        let expected = format!("metadata.label is not a field of {}; did you mean metadata.labels?", kind.name());
-        assert!(problems[0].to_string().ends_with(&expected), "{problems:#?}");
+        let expected = format!(
+            "metadata.label is not a field of {}; did you mean metadata.labels?",
+            kind.name()
+        );
+        assert!(
+            problems[0].to_string().ends_with(&expected),
+            "{problems:#?}"
+        );
     }
 }
 
@@ -87,7 +105,11 @@ fn a_wrong_type_is_reported_once_with_the_allowed_values() {
             "spec: {replicas: '5', template: {}}",
             r#"StatefulSet default/a: spec.replicas: "5" is not allowed: an integer, 0 or more"#,
         ),
-        (Kind::Node, "status: {conditions: {}}", "Node a: status.conditions: {} is not allowed: a list"),
+        (
+            Kind::Node,
+            "status: {conditions: {}}",
+            "Node a: status.conditions: {} is not allowed: a list",
+        ),
         // Only in the schema.
         (
             Kind::StatefulSet,
@@ -104,7 +126,11 @@ fn a_wrong_type_is_reported_once_with_the_allowed_values() {
             "spec: {containers: [{name: a, resources: {limits: {cpu: [1]}}}]}",
             "Pod default/a: spec.containers[0].resources.limits.cpu: [1] is not allowed: a string or a number",
         ),
-        (Kind::Pod, "spec: {hostPID: 'yes'}", r#"Pod default/a: spec.hostPID: "yes" is not allowed: true or false"#),
+        (
+            Kind::Pod,
+            "spec: {hostPID: 'yes'}",
+            r#"Pod default/a: spec.hostPID: "yes" is not allowed: true or false"#,
+        ),
         (
             Kind::Pod,
             "spec: {terminationGracePeriodSeconds: 1.5}",
@@ -125,7 +151,10 @@ fn unused_fields_of_kubernetes_and_antrea_are_accepted() {
              livenessProbe: {httpGet: {port: http}}}, {name: b, livenessProbe: {httpGet: {port: 80}}}], \
              nodeSelector: {example.com/zone: a}}",
         ),
-        (Kind::Node, "spec: {podCIDR: 10.0.0.0/24}, status: {capacity: {cpu: 4}, nodeInfo: {osImage: x}}"),
+        (
+            Kind::Node,
+            "spec: {podCIDR: 10.0.0.0/24}, status: {capacity: {cpu: 4}, nodeInfo: {osImage: x}}",
+        ),
         (
             Kind::Egress,
             "spec: {appliedTo: {}, egressIP: 1.1.1.1, externalIPPool: null}, status: {egressNode: node-a, egressIP: 1.1.1.1}",
@@ -141,7 +170,10 @@ fn unused_fields_of_kubernetes_and_antrea_are_accepted() {
     }
     let managed = "{apiVersion: v1, kind: Namespace, metadata: {name: a, managedFields: [{manager: m, fieldsV1: \
                    {'f:metadata': {'f:labels': {}}}}]}}";
-    assert_eq!(read_text("x.yaml", managed).expect("reads").objects.len(), 1);
+    assert_eq!(
+        read_text("x.yaml", managed).expect("reads").objects.len(),
+        1
+    );
 }
 
 #[test]
@@ -160,6 +192,7 @@ fn a_lenient_reader_turns_schema_violations_into_notes() {
         ]
     );
     // A field that Holdfast uses must still be valid.
-    let problems = lenient(&text.replace("replica: 5", "replicas: five")).expect_err("must be refused");
+    let problems =
+        lenient(&text.replace("replica: 5", "replicas: five")).expect_err("must be refused");
     assert_eq!(problems.len(), 1, "{problems:#?}");
 }

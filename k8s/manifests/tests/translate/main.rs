@@ -20,22 +20,36 @@ fn source() -> Source {
 /// The plan of a manifest that must be valid.
 fn plan_of(yaml: &str) -> Plan {
     let manifests = read_text("x.yaml", yaml).unwrap_or_else(|problems| panic!("{problems:#?}"));
-    holdfast_k8s_translate::plan(manifests.objects(), &source(), None).expect("what reads also plans")
+    holdfast_k8s_translate::plan(manifests.objects(), &source(), None)
+        .expect("what reads also plans")
 }
 
 fn actions(yaml: &str) -> Vec<Action> {
-    plan_of(yaml).commands.into_iter().map(|command| command.action).collect()
+    plan_of(yaml)
+        .commands
+        .into_iter()
+        .map(|command| command.action)
+        .collect()
 }
 
 fn warnings(yaml: &str) -> Vec<String> {
-    plan_of(yaml).warnings.iter().map(ToString::to_string).collect()
+    plan_of(yaml)
+        .warnings
+        .iter()
+        .map(ToString::to_string)
+        .collect()
 }
 
 /// The problems of one object, as `field | value | allowed`.
 fn problems(yaml: &str) -> Vec<String> {
-    let Err(problems) = read_text("x.yaml", yaml) else { return Vec::new() };
+    let Err(problems) = read_text("x.yaml", yaml) else {
+        return Vec::new();
+    };
     let text = |problem: &Problem| match problem {
-        Problem::Field { problem, .. } => format!("{} | {} | {}", problem.field, problem.value, problem.allowed),
+        Problem::Field { problem, .. } => format!(
+            "{} | {} | {}",
+            problem.field, problem.value, problem.allowed
+        ),
         other => other.to_string(),
     };
     problems.iter().map(text).collect()
@@ -45,7 +59,13 @@ macro_rules! only {
     ($name:ident, $variant:ident, $type:ty) => {
         fn $name(yaml: &str) -> $type {
             let plain = actions(yaml).into_iter().map(|a| a.plain().into_owned());
-            let mut found = plain.filter_map(|a| if let Action::$variant(it) = a { Some(it) } else { None });
+            let mut found = plain.filter_map(|a| {
+                if let Action::$variant(it) = a {
+                    Some(it)
+                } else {
+                    None
+                }
+            });
             let one = found.next().expect("there is one");
             assert_eq!(found.next(), None, "there is but one");
             one
@@ -70,7 +90,9 @@ fn set(own: &str, template: &str, more: &str) -> String {
 }
 
 fn namespace(annotations: &str) -> String {
-    format!("apiVersion: v1\nkind: Namespace\nmetadata: {{name: db, annotations: {{{annotations}}}}}\n---\n")
+    format!(
+        "apiVersion: v1\nkind: Namespace\nmetadata: {{name: db, annotations: {{{annotations}}}}}\n---\n"
+    )
 }
 
 /// A Pod `db/NAME`.
@@ -92,7 +114,9 @@ fn egress_of(spec: &str) -> String {
 }
 
 fn external_pool(spec: &str) -> String {
-    format!("apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {{name: p}}\nspec: {{{spec}}}\n")
+    format!(
+        "apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {{name: p}}\nspec: {{{spec}}}\n"
+    )
 }
 
 fn ip_pool(annotations: &str, spec: &str) -> String {
@@ -103,5 +127,7 @@ fn ip_pool(annotations: &str, spec: &str) -> String {
 }
 
 fn node(annotations: &str, more: &str) -> String {
-    format!("apiVersion: v1\nkind: Node\nmetadata: {{name: node, annotations: {{{annotations}}}}}\n{more}\n")
+    format!(
+        "apiVersion: v1\nkind: Node\nmetadata: {{name: node, annotations: {{{annotations}}}}}\n{more}\n"
+    )
 }

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::definition::{Names, cluster_scoped_crd};
 use super::schema::{
-    address, age_column, array, condition_column, conditions_schema, described, integer, object, selector_schema,
-    wide_column,
+    address, age_column, array, condition_column, conditions_schema, described, integer, object,
+    selector_schema, wide_column,
 };
 use crate::reasons::ConditionType;
 
@@ -27,7 +27,11 @@ pub const BGP_PORT: u32 = 179;
 pub const RESTART_SECONDS: u32 = 120;
 
 fn integer_between(min: u32, max: u32) -> Value {
-    let format = if i32::try_from(max).is_ok() { "int32" } else { "int64" };
+    let format = if i32::try_from(max).is_ok() {
+        "int32"
+    } else {
+        "int64"
+    };
     json!({"type": "integer", "format": format, "minimum": min, "maximum": max})
 }
 
@@ -73,14 +77,18 @@ fn peer_schema() -> Value {
 }
 
 fn spec_schema() -> Value {
-    let ip_types = array(json!({"type": "string", "enum": ["ClusterIP", "LoadBalancerIP", "ExternalIP"]}));
+    let ip_types =
+        array(json!({"type": "string", "enum": ["ClusterIP", "LoadBalancerIP", "ExternalIP"]}));
     let only_egress = "which advertises only egress IPs";
     let advertisements = json!({
         "egress": described(json!({"type": "object"}), "If set ({}), each Node advertises its routed egress IPs."),
         "pod": describe_as_ignored(json!({"type": "object"}), only_egress),
         "service": describe_as_ignored(object(&[], json!({"ipTypes": ip_types})), only_egress),
     });
-    let confederation = object(&[], json!({"identifier": asn_schema(), "memberASNs": array(asn_schema())}));
+    let confederation = object(
+        &[],
+        json!({"identifier": asn_schema(), "memberASNs": array(asn_schema())}),
+    );
     let properties = json!({
         "nodeSelector": described(selector_schema(), "Selects Nodes. If several policies select a Node, the oldest applies."),
         "localASN": described(asn_schema(), "The AS number of the selected Nodes."),
@@ -114,7 +122,19 @@ pub(super) fn definition() -> Value {
         condition_column("Supported", ConditionType::Supported, "status", "Whether Holdfast supports all fields in use"),
         wide_column(condition_column("Message", ConditionType::Accepted, "message", "Why the spec is not in effect")),
     ]);
-    let names = Names { kind: KIND, plural: PLURAL, singular: "bgppolicy", short: None, version: VERSION };
+    let names = Names {
+        kind: KIND,
+        plural: PLURAL,
+        singular: "bgppolicy",
+        short: None,
+        version: VERSION,
+    };
     let description = "BGPPolicy makes the selected Nodes advertise their egress IPs to BGP peers.";
-    cluster_scoped_crd(&names, description, spec_schema(), object(&[], status), columns)
+    cluster_scoped_crd(
+        &names,
+        description,
+        spec_schema(),
+        object(&[], status),
+        columns,
+    )
 }

@@ -5,23 +5,33 @@ use serde_json::{Value, json};
 use super::bounds::{ADDRESS_LENGTH_MAX, EGRESS_ITEMS_MAX};
 use super::definition::{Names, cluster_scoped_crd};
 use super::schema::{
-    address, age_column, array, cel_rule, condition_column, conditions_schema, described, int64, integer,
-    ledger_version_schema, object, selector_schema, text, wide_column,
+    address, age_column, array, cel_rule, condition_column, conditions_schema, described, int64,
+    integer, ledger_version_schema, object, selector_schema, text, wide_column,
 };
 use crate::reasons::ConditionType;
 
 fn spec_schema() -> Value {
-    let applied_to = object(&[], json!({"podSelector": selector_schema(), "namespaceSelector": selector_schema()}));
+    let applied_to = object(
+        &[],
+        json!({"podSelector": selector_schema(), "namespaceSelector": selector_schema()}),
+    );
     let to_be_chosen_or_address = json!({
         "type": "string",
         "maxLength": ADDRESS_LENGTH_MAX,
         "oneOf": [{"maxLength": 0}, {"format": "ipv4"}, {"format": "ipv6"}],
     });
-    let several = |items: Value| json!({"type": "array", "maxItems": EGRESS_ITEMS_MAX, "items": items});
+    let several =
+        |items: Value| json!({"type": "array", "maxItems": EGRESS_ITEMS_MAX, "items": items});
     let mut bandwidth = object(&["rate", "burst"], json!({"rate": text(), "burst": text()}));
     bandwidth["x-kubernetes-validations"] = json!([
-        cel_rule("isQuantity(self.rate)", "rate must be a quantity, such as 100M"),
-        cel_rule("isQuantity(self.burst)", "burst must be a quantity, such as 200M"),
+        cel_rule(
+            "isQuantity(self.rate)",
+            "rate must be a quantity, such as 100M"
+        ),
+        cel_rule(
+            "isQuantity(self.burst)",
+            "burst must be a quantity, such as 200M"
+        ),
     ]);
     let mut spec = object(
         &["appliedTo"],
@@ -53,11 +63,15 @@ fn spec_schema() -> Value {
 }
 
 pub(super) fn definition() -> Value {
-    let placed =
-        array(object(&[], json!({"ip": text(), "node": described(text(), "The hosting Node, or empty if none.")})));
+    let placed = array(object(
+        &[],
+        json!({"ip": text(), "node": described(text(), "The hosting Node, or empty if none.")}),
+    ));
     let mut state = ledger_version_schema();
-    state["properties"]["term"] =
-        described(int64(), "Raft term of the leader that recorded the agents' reports in this status.");
+    state["properties"]["term"] = described(
+        int64(),
+        "Raft term of the leader that recorded the agents' reports in this status.",
+    );
     let status = object(
         &[],
         json!({
@@ -97,7 +111,13 @@ pub(super) fn definition() -> Value {
         })),
         wide_column(condition_column("Message", ConditionType::Ready, "message", "Nodes that host the egress IPs, or why none does")),
     ]);
-    let names = Names { kind: "Egress", plural: "egresses", singular: "egress", short: Some("eg"), version: "v1beta1" };
+    let names = Names {
+        kind: "Egress",
+        plural: "egresses",
+        singular: "egress",
+        short: Some("eg"),
+        version: "v1beta1",
+    };
     let description = "Egress sets the source IP (SNAT) of traffic that leaves the cluster from the selected Pods.";
     cluster_scoped_crd(&names, description, spec_schema(), status, columns)
 }

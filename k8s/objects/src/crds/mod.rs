@@ -27,7 +27,11 @@ pub use bounds::{ADDRESS_LENGTH_MAX, CIDR_LENGTH_MAX, EGRESS_ITEMS_MAX, RANGES_M
 pub use definition::{LABEL, STANDALONE};
 
 /// The names of the CRDs that the bridge requires. Reservations and BGPPolicies are optional.
-pub const NAMES: [&str; 3] = ["egresses.crd.antrea.io", "externalippools.crd.antrea.io", "ippools.crd.antrea.io"];
+pub const NAMES: [&str; 3] = [
+    "egresses.crd.antrea.io",
+    "externalippools.crd.antrea.io",
+    "ippools.crd.antrea.io",
+];
 /// The API groups of the CRDs, each with a file in `deploy/crds`. Alongside Antrea, only the last one is applied.
 pub const GROUPS: [&str; 2] = ["crd.antrea.io", "holdfast.dev"];
 /// `madeBy` of every Reservation.
@@ -62,13 +66,18 @@ pub fn openapi_schema(kind: Kind) -> Value {
         Kind::Egress => egress::definition(),
         _ => Value::Null,
     };
-    definition.pointer_mut("/spec/versions/0/schema/openAPIV3Schema").map(Value::take).unwrap_or_default()
+    definition
+        .pointer_mut("/spec/versions/0/schema/openAPIV3Schema")
+        .map(Value::take)
+        .unwrap_or_default()
 }
 
 /// The CRDs of one API group, or of all, as YAML documents that are ready to apply.
 pub fn yaml(group: Option<&str>) -> Result<String, Problem> {
     let mut text = YAML_HEADER.to_owned();
-    for definition in all_definitions().into_iter().filter(|it| group.is_none_or(|group| it["spec"]["group"] == group))
+    for definition in all_definitions()
+        .into_iter()
+        .filter(|it| group.is_none_or(|group| it["spec"]["group"] == group))
     {
         text.push_str("---\n");
         text.push_str(&to_yaml(&definition)?);
@@ -82,11 +91,18 @@ mod tests {
 
     #[test]
     fn the_checked_in_crds_are_up_to_date() {
-        for (group, file) in GROUPS.into_iter().zip(["crd.antrea.io.yaml", "holdfast.dev/reservations.yaml"]) {
+        for (group, file) in GROUPS
+            .into_iter()
+            .zip(["crd.antrea.io.yaml", "holdfast.dev/reservations.yaml"])
+        {
             let path = format!("{}/../../deploy/crds/{file}", env!("CARGO_MANIFEST_DIR"));
-            let checked_in = std::fs::read_to_string(&path).expect("the definitions are checked in");
+            let checked_in =
+                std::fs::read_to_string(&path).expect("the definitions are checked in");
             let now = yaml(Some(group)).expect("they can be written");
-            assert!(checked_in == now, "{path} is stale: run `cargo xtask generate`");
+            assert!(
+                checked_in == now,
+                "{path} is stale: run `cargo xtask generate`"
+            );
         }
     }
 
@@ -102,25 +118,55 @@ mod tests {
         // The names that `export` writes, and those that only a running bridge does.
         let fields = |definition: &Value, path: &str| {
             let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties";
-            let object = definition.pointer(&format!("{status}{path}")).and_then(Value::as_object);
-            object.expect("is there").keys().map(String::as_str).collect::<Vec<_>>().join(" ")
+            let object = definition
+                .pointer(&format!("{status}{path}"))
+                .and_then(Value::as_object);
+            object
+                .expect("is there")
+                .keys()
+                .map(String::as_str)
+                .collect::<Vec<_>>()
+                .join(" ")
         };
         let [egress, external, pool, reservation] = definitions();
-        assert_eq!(fields(&egress, ""), "conditions egressIP egressIPs egressNode holdfast selectedPods");
+        assert_eq!(
+            fields(&egress, ""),
+            "conditions egressIP egressIPs egressNode holdfast selectedPods"
+        );
         assert_eq!(fields(&egress, "/egressIPs/items/properties"), "ip node");
         assert_eq!(fields(&external, ""), "conditions holdfast usage");
         assert_eq!(fields(&pool, ""), "conditions holdfast ipAddresses usage");
-        assert_eq!(fields(&pool, "/ipAddresses/items/properties/owner/properties"), "name pod statefulSet");
-        let of_reservation = "addresses blockCount blocks conditions headroom holdfast phase replicas retained";
+        assert_eq!(
+            fields(&pool, "/ipAddresses/items/properties/owner/properties"),
+            "name pod statefulSet"
+        );
+        let of_reservation =
+            "addresses blockCount blocks conditions headroom holdfast phase replicas retained";
         assert_eq!(fields(&reservation, ""), of_reservation);
-        assert_eq!(fields(&reservation, "/blocks/items/properties"), "addresses firstOrdinal network pool");
-        assert_eq!(fields(&reservation, "/retained/properties"), "ordinals until");
-        assert_eq!(fields(&reservation, "/holdfast/properties"), "cluster revision");
+        assert_eq!(
+            fields(&reservation, "/blocks/items/properties"),
+            "addresses firstOrdinal network pool"
+        );
+        assert_eq!(
+            fields(&reservation, "/retained/properties"),
+            "ordinals until"
+        );
+        assert_eq!(
+            fields(&reservation, "/holdfast/properties"),
+            "cluster revision"
+        );
         for definition in [&egress, &external, &pool] {
             let of_condition = "lastTransitionTime message observedGeneration reason status type";
-            assert_eq!(fields(definition, "/conditions/items/properties"), of_condition);
+            assert_eq!(
+                fields(definition, "/conditions/items/properties"),
+                of_condition
+            );
         }
-        let states = [&egress, &external, &pool].map(|definition| fields(definition, "/holdfast/properties"));
-        assert_eq!(states, ["cluster index term", "cluster index", "cluster index"]);
+        let states = [&egress, &external, &pool]
+            .map(|definition| fields(definition, "/holdfast/properties"));
+        assert_eq!(
+            states,
+            ["cluster index term", "cluster index", "cluster index"]
+        );
     }
 }

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::definition::{Names, cluster_scoped_crd};
 use super::schema::{
-    array, conditions_schema, described, integer, ledger_version_schema, object, pool_columns, pool_rules,
-    ranges_schema, selector_schema, subnet_info_schema, text, usage_schema,
+    array, conditions_schema, described, integer, ledger_version_schema, object, pool_columns,
+    pool_rules, ranges_schema, selector_schema, subnet_info_schema, text, usage_schema,
 };
 
 pub(super) fn ip_pool_definition() -> Value {
@@ -26,7 +26,13 @@ pub(super) fn ip_pool_definition() -> Value {
             "holdfast": ledger_version_schema(),
         }),
     );
-    let names = Names { kind: "IPPool", plural: "ippools", singular: "ippool", short: Some("ipp"), version: "v1beta1" };
+    let names = Names {
+        kind: "IPPool",
+        plural: "ippools",
+        singular: "ippool",
+        short: Some("ipp"),
+        version: "v1beta1",
+    };
     cluster_scoped_crd(
         &names,
         "IPPool defines IP ranges from which Pod addresses are allocated.",
@@ -48,7 +54,10 @@ fn ip_address_schema() -> Value {
         "name": described(text(), "The owner's name, if it is neither a Pod nor a StatefulSet."),
     });
     let phase = "Reserved: held for a StatefulSet ordinal that has no Pod. Allocated: in use.";
-    object(&[], json!({"ipAddress": text(), "phase": described(text(), phase), "owner": object(&[], owner)}))
+    object(
+        &[],
+        json!({"ipAddress": text(), "phase": described(text(), phase), "owner": object(&[], owner)}),
+    )
 }
 
 pub(super) fn external_ip_pool_definition() -> Value {

@@ -5,7 +5,9 @@
 
 use serde_json::{Value, json};
 
-use super::schema::{age_column, array, cel_rule, conditions_schema, described, int64, integer, object, text};
+use super::schema::{
+    age_column, array, cel_rule, conditions_schema, described, int64, integer, object, text,
+};
 
 /// The API server's error message for a Reservation that is created by hand.
 const READ_ONLY_MESSAGE: &str = "Reservations are read-only: Holdfast creates one for each StatefulSet that uses IPPools; \

@@ -51,7 +51,10 @@ pub(super) fn cel_rule(rule: &str, message: &str) -> Value {
 pub(super) fn selector_schema() -> Value {
     let value = json!({"type": "string", "pattern": LABEL_VALUE_PATTERN});
     let operator = json!({"type": "string", "enum": ["In", "NotIn", "Exists", "DoesNotExist"]});
-    let requirement = object(&[], json!({"key": text(), "operator": operator, "values": array(value.clone())}));
+    let requirement = object(
+        &[],
+        json!({"key": text(), "operator": operator, "values": array(value.clone())}),
+    );
     object(
         &[],
         json!({
@@ -81,7 +84,11 @@ pub(super) fn ranges_schema() -> Value {
             "start and end must be of the same IP family",
         ),
         cel_rule(
-            &format!("!({both} && {v4}) || {} <= {}", cel_ipv4_to_int("self.start"), cel_ipv4_to_int("self.end")),
+            &format!(
+                "!({both} && {v4}) || {} <= {}",
+                cel_ipv4_to_int("self.start"),
+                cel_ipv4_to_int("self.end")
+            ),
             "start must not be greater than end",
         ),
     ]);
@@ -96,17 +103,30 @@ fn cel_ipv4_to_int(text: &str) -> String {
 
 /// The CEL rules that validate a pool's `spec`.
 pub(super) fn pool_rules() -> Value {
-    let family =
-        |range: &str| format!("(has({range}.cidr) ? cidr({range}.cidr).ip().family() : ip({range}.start).family())");
-    let one_family = format!("self.ipRanges.all(r, {} == {})", family("r"), family("self.ipRanges[0]"));
+    let family = |range: &str| {
+        format!(
+            "(has({range}.cidr) ? cidr({range}.cidr).ip().family() : ip({range}.start).family())"
+        )
+    };
+    let one_family = format!(
+        "self.ipRanges.all(r, {} == {})",
+        family("r"),
+        family("self.ipRanges[0]")
+    );
     // If `prefixLength` is too long for its family there is no subnet. The rule of `subnetInfo` reports that.
-    let no_subnet =
-        "!has(self.subnetInfo) || ip(self.subnetInfo.gateway).family() == 4 && self.subnetInfo.prefixLength > 31";
-    let holds = "has(r.cidr) ? s.containsCIDR(r.cidr) : s.containsIP(r.start) && s.containsIP(r.end)";
-    let inside = format!("{no_subnet} || [{}].all(s, self.ipRanges.all(r, {holds}))", cel_subnet_cidr());
+    let no_subnet = "!has(self.subnetInfo) || ip(self.subnetInfo.gateway).family() == 4 && self.subnetInfo.prefixLength > 31";
+    let holds =
+        "has(r.cidr) ? s.containsCIDR(r.cidr) : s.containsIP(r.start) && s.containsIP(r.end)";
+    let inside = format!(
+        "{no_subnet} || [{}].all(s, self.ipRanges.all(r, {holds}))",
+        cel_subnet_cidr()
+    );
     json!([
         cel_rule(&one_family, "all ranges must be of the same IP family"),
-        cel_rule(&inside, "every range must lie inside the subnet of gateway and prefixLength"),
+        cel_rule(
+            &inside,
+            "every range must lie inside the subnet of gateway and prefixLength"
+        ),
     ])
 }
 
@@ -116,18 +136,30 @@ fn cel_subnet_cidr() -> String {
     let length = "self.subnetInfo.prefixLength";
     let digit = |of: &str| format!("'0123456789'.substring({of}, {of} + 1)");
     let hundreds = format!("({length} >= 100 ? '1' : '')");
-    let tens = format!("({length} >= 10 ? {} : '')", digit(&format!("{length} / 10 % 10")));
-    format!("cidr(self.subnetInfo.gateway + '/' + {hundreds} + {tens} + {})", digit(&format!("{length} % 10")))
+    let tens = format!(
+        "({length} >= 10 ? {} : '')",
+        digit(&format!("{length} / 10 % 10"))
+    );
+    format!(
+        "cidr(self.subnetInfo.gateway + '/' + {hundreds} + {tens} + {})",
+        digit(&format!("{length} % 10"))
+    )
 }
 
 /// The schema of `subnetInfo`. With `is_immutable`, `gateway` and `prefixLength` cannot change.
 pub(super) fn subnet_info_schema(is_immutable: bool) -> Value {
-    let mut gateway = described(address(), "The subnet's gateway. This address is never allocated.");
+    let mut gateway = described(
+        address(),
+        "The subnet's gateway. This address is never allocated.",
+    );
     let mut prefix_length = json!({"type": "integer", "minimum": 1, "maximum": 127});
     if is_immutable {
-        gateway["x-kubernetes-validations"] = json!([cel_rule("self == oldSelf", "gateway cannot be changed")]);
-        prefix_length["x-kubernetes-validations"] =
-            json!([cel_rule("self == oldSelf", "prefixLength cannot be changed")]);
+        gateway["x-kubernetes-validations"] =
+            json!([cel_rule("self == oldSelf", "gateway cannot be changed")]);
+        prefix_length["x-kubernetes-validations"] = json!([cel_rule(
+            "self == oldSelf",
+            "prefixLength cannot be changed"
+        )]);
     }
     let vlan = json!({"type": "integer", "minimum": 0, "maximum": 4094});
     let properties = json!({"gateway": gateway, "prefixLength": prefix_length, "vlan": vlan});
@@ -140,8 +172,12 @@ pub(super) fn subnet_info_schema(is_immutable: bool) -> Value {
 }
 
 pub(super) fn usage_schema() -> Value {
-    let count =
-        |of: &str| described(int64(), &format!("{of}. Capped at 2^53 - 1; `holdfast pool` shows the exact number."));
+    let count = |of: &str| {
+        described(
+            int64(),
+            &format!("{of}. Capped at 2^53 - 1; `holdfast pool` shows the exact number."),
+        )
+    };
     object(
         &[],
         json!({
@@ -176,7 +212,10 @@ pub(super) fn ledger_version_schema() -> Value {
         "cluster": described(text(), "ID of the Holdfast Raft cluster."),
         "index": described(int64(), "Index of the last Raft log entry that changed this status."),
     });
-    described(object(&[], properties), "The ledger version that this status reflects.")
+    described(
+        object(&[], properties),
+        "The ledger version that this status reflects.",
+    )
 }
 
 /// The columns of both kinds of pools. Antrea's come first and in its order, so that scripts find them.
@@ -204,7 +243,12 @@ pub(super) fn pool_columns() -> Value {
     ])
 }
 
-pub(super) fn condition_column(name: &str, condition: ConditionType, field: &str, description: &str) -> Value {
+pub(super) fn condition_column(
+    name: &str,
+    condition: ConditionType,
+    field: &str,
+    description: &str,
+) -> Value {
     json!({
         "name": name, "type": "string", "jsonPath": format!(".status.conditions[?(@.type==\"{condition}\")].{field}"),
         "description": description,

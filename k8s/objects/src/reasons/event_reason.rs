@@ -101,8 +101,8 @@ impl EventReason {
     /// Whether its Events are of the type `Warning`.
     pub fn is_warning(self) -> bool {
         use EventReason::{
-            Accepted, AddressReleased, Allocated, InForce, MemberReplaced, Moved, NoLongerWaiting, Placed, Released,
-            Reserved, SpecRestored, StatusRestored, VolumeReplaced,
+            Accepted, AddressReleased, Allocated, InForce, MemberReplaced, Moved, NoLongerWaiting,
+            Placed, Released, Reserved, SpecRestored, StatusRestored, VolumeReplaced,
         };
         !matches!(
             self,
@@ -127,12 +127,14 @@ impl EventReason {
     /// Findings that hold until the object is edited come last, because each new leader detects them again.
     pub fn priority(self) -> EventPriority {
         use EventReason::{
-            AddressNotUsed, AddressShared, AddressWithheld, AnnotationIgnored, AnnotationMalformed, BadEntry,
-            CapacityClamped, HostBitsSet, UnexpectedName,
+            AddressNotUsed, AddressShared, AddressWithheld, AnnotationIgnored, AnnotationMalformed,
+            BadEntry, CapacityClamped, HostBitsSet, UnexpectedName,
         };
         match self {
-            AddressNotUsed | AddressShared | AddressWithheld | AnnotationIgnored | AnnotationMalformed | BadEntry
-            | CapacityClamped | HostBitsSet | UnexpectedName => EventPriority::Remember,
+            AddressNotUsed | AddressShared | AddressWithheld | AnnotationIgnored
+            | AnnotationMalformed | BadEntry | CapacityClamped | HostBitsSet | UnexpectedName => {
+                EventPriority::Remember
+            }
             _ if self.is_warning() => EventPriority::Act,
             _ => EventPriority::Know,
         }

@@ -28,7 +28,12 @@ fn name(prefix: &'static str, count: u8) -> impl Strategy<Value = Name> {
 }
 
 fn address() -> impl Strategy<Value = IpAddr> {
-    select(vec![IpAddr::from([1_u8; 4]), IpAddr::from([2_u8; 4]), IpAddr::from([3_u8; 4]), IpAddr::from([1_u8; 16])])
+    select(vec![
+        IpAddr::from([1_u8; 4]),
+        IpAddr::from([2_u8; 4]),
+        IpAddr::from([3_u8; 4]),
+        IpAddr::from([1_u8; 16]),
+    ])
 }
 
 fn labels(most: usize) -> impl Strategy<Value = Labels> {
@@ -36,29 +41,74 @@ fn labels(most: usize) -> impl Strategy<Value = Labels> {
 }
 
 fn selector() -> BoxedStrategy<Selector> {
-    let operator = select(vec![Operator::In, Operator::NotIn, Operator::Exists, Operator::DoesNotExist]);
+    let operator = select(vec![
+        Operator::In,
+        Operator::NotIn,
+        Operator::Exists,
+        Operator::DoesNotExist,
+    ]);
     let requirement = (name("key", 2), operator, vec(name("value", 2), 1));
-    let requirement = requirement.prop_map(|(key, operator, values)| Requirement { key, operator, values });
+    let requirement = requirement.prop_map(|(key, operator, values)| Requirement {
+        key,
+        operator,
+        values,
+    });
     let parts = (labels(1), vec(requirement, 0..2));
-    let some = parts.prop_map(|(match_labels, match_expressions)| Selector { match_labels, match_expressions });
+    let some = parts.prop_map(|(match_labels, match_expressions)| Selector {
+        match_labels,
+        match_expressions,
+    });
     option::of(some).prop_map(Option::unwrap_or_default).boxed()
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let version = || option::weighted(0.7, (0..3_i64, selector(), selector()));
     let egress = (name("egress", 4), version(), version()).prop_map(|(name, accepted, written)| {
-        let rules = [(true, accepted), (false, written)].into_iter().filter_map(|(is_accepted, version)| {
-            let (seconds, namespaces, pods) = version?;
-            let created = CreationKey { seconds, revision: 0, name: name.clone() };
-            Some(Rule { created, is_accepted, namespaces, pods, steering: Arc::default() })
-        });
+        let rules = [(true, accepted), (false, written)].into_iter().filter_map(
+            |(is_accepted, version)| {
+                let (seconds, namespaces, pods) = version?;
+                let created = CreationKey {
+                    seconds,
+                    revision: 0,
+                    name: name.clone(),
+                };
+                Some(Rule {
+                    created,
+                    is_accepted,
+                    namespaces,
+                    pods,
+                    steering: Arc::default(),
+                })
+            },
+        );
         Step::Egress(name.clone(), rules.collect())
     });
-    let pod = (name("pod", 5), name("ns", 2), name("node", 2), vec(address(), 0..3), any::<bool>(), 0..3_i64);
-    let pod = (pod, labels(2)).prop_map(|((uid, namespace, node, addresses, is_terminating, created), labels)| {
-        let (name, needs_sandbox) = (uid.clone(), false);
-        Step::Pod(RunningPod { uid, namespace, name, node, addresses, needs_sandbox, is_terminating, created }, labels)
-    });
+    let pod = (
+        name("pod", 5),
+        name("ns", 2),
+        name("node", 2),
+        vec(address(), 0..3),
+        any::<bool>(),
+        0..3_i64,
+    );
+    let pod = (pod, labels(2)).prop_map(
+        |((uid, namespace, node, addresses, is_terminating, created), labels)| {
+            let (name, needs_sandbox) = (uid.clone(), false);
+            Step::Pod(
+                RunningPod {
+                    uid,
+                    namespace,
+                    name,
+                    node,
+                    addresses,
+                    needs_sandbox,
+                    is_terminating,
+                    created,
+                },
+                labels,
+            )
+        },
+    );
     prop_oneof![
         2 => egress.boxed(),
         2 => (name("ns", 2), option::weighted(0.8, labels(2))).prop_map(|(name, it)| Step::Namespace(name, it)),
@@ -90,23 +140,38 @@ impl Model {
                 self.existing.insert(pod.uid.clone());
                 self.pods.insert(pod.uid.clone(), (pod, labels));
             }
-            Step::Namespace(name, None) | Step::DeletePod(name) => drop(self.existing.remove(&name)),
+            Step::Namespace(name, None) | Step::DeletePod(name) => {
+                drop(self.existing.remove(&name))
+            }
             Step::Attachment(address, Some(uid)) => drop(self.attached.insert(address, uid)),
             Step::Attachment(address, None) => drop(self.attached.remove(&address)),
         }
-        self.pods.retain(|uid, _| self.existing.contains(uid) || self.attached.values().any(|to| to == uid));
+        self.pods.retain(|uid, _| {
+            self.existing.contains(uid) || self.attached.values().any(|to| to == uid)
+        });
         let has_pods = |name: &Name| self.pods.values().any(|(pod, _)| pod.namespace == *name);
-        self.namespaces.retain(|name, _| self.existing.contains(name) || has_pods(name));
+        self.namespaces
+            .retain(|name, _| self.existing.contains(name) || has_pods(name));
     }
 
     /// The Egresses that select a Pod, the oldest first. `None` if labels are unknown.
     fn selecting(&self, uid: &Name, is_accepted: bool) -> Option<Vec<Name>> {
         let (pod, labels) = self.pods.get(uid)?;
         let namespace = self.namespaces.get(&pod.namespace)?;
-        let rules = self.egresses.values().flatten().filter(|rule| rule.is_accepted == is_accepted);
-        let rules = rules.filter(|rule| rule.namespaces.matches(namespace) && rule.pods.matches(labels));
+        let rules = self
+            .egresses
+            .values()
+            .flatten()
+            .filter(|rule| rule.is_accepted == is_accepted);
+        let rules =
+            rules.filter(|rule| rule.namespaces.matches(namespace) && rule.pods.matches(labels));
         let by_age: BTreeSet<&CreationKey> = rules.map(|rule| &rule.created).collect();
-        Some(by_age.into_iter().map(|created| created.name.clone()).collect())
+        Some(
+            by_age
+                .into_iter()
+                .map(|created| created.name.clone())
+                .collect(),
+        )
     }
 
     fn named(&self) -> BTreeMap<IpAddr, PodAddress> {
@@ -116,35 +181,70 @@ impl Model {
         pods.sort_by_key(|pod| (!pod.is_terminating, pod.created));
         let mut owners = BTreeMap::<IpAddr, Name>::new();
         for pod in pods {
-            owners.extend(pod.addresses.iter().map(|address| (*address, pod.uid.clone())));
+            owners.extend(
+                pod.addresses
+                    .iter()
+                    .map(|address| (*address, pod.uid.clone())),
+            );
         }
         owners.extend(self.attached.clone());
         let named = owners.into_iter().filter_map(|(address, uid)| {
-            let egress = self.selecting(&uid, true)?.into_iter().chain(self.selecting(&uid, false)?).next();
-            let RunningPod { node, namespace, name, .. } = self.pods[&uid].0.clone();
-            Some((address, PodAddress { node, name: Some((namespace, name)), uid, egress, ..PodAddress::default() }))
+            let egress = self
+                .selecting(&uid, true)?
+                .into_iter()
+                .chain(self.selecting(&uid, false)?)
+                .next();
+            let RunningPod {
+                node,
+                namespace,
+                name,
+                ..
+            } = self.pods[&uid].0.clone();
+            Some((
+                address,
+                PodAddress {
+                    node,
+                    name: Some((namespace, name)),
+                    uid,
+                    egress,
+                    ..PodAddress::default()
+                },
+            ))
         });
         named.collect()
     }
 
     /// The non-terminated Pods that an Egress selects, each with that Egress.
     fn selected(&self) -> impl Iterator<Item = (&RunningPod, Name)> {
-        let pods = self.pods.iter().filter(|(uid, _)| self.existing.contains(*uid));
+        let pods = self
+            .pods
+            .iter()
+            .filter(|(uid, _)| self.existing.contains(*uid));
         pods.filter_map(|(uid, (pod, _))| {
-            Some((pod, self.selecting(uid, true)?.into_iter().chain(self.selecting(uid, false)?).next()?))
+            Some((
+                pod,
+                self.selecting(uid, true)?
+                    .into_iter()
+                    .chain(self.selecting(uid, false)?)
+                    .next()?,
+            ))
         })
     }
 
     fn awaited(&self) -> BTreeSet<Name> {
-        let has_address =
-            |pod: &RunningPod| !pod.addresses.is_empty() || self.attached.values().any(|to| *to == pod.uid);
-        let awaited = self.selected().filter(|(pod, _)| !pod.is_terminating && !has_address(pod));
+        let has_address = |pod: &RunningPod| {
+            !pod.addresses.is_empty() || self.attached.values().any(|to| *to == pod.uid)
+        };
+        let awaited = self
+            .selected()
+            .filter(|(pod, _)| !pod.is_terminating && !has_address(pod));
         awaited.map(|(pod, _)| pod.node.clone()).collect()
     }
 
     fn counts(&self) -> BTreeMap<Name, u32> {
         let with_rules = self.egresses.iter().filter(|(_, rules)| !rules.is_empty());
-        let mut counts: BTreeMap<Name, u32> = with_rules.map(|(name, _)| (name.clone(), 0)).collect();
+        let mut counts: BTreeMap<Name, u32> =
+            with_rules.map(|(name, _)| (name.clone(), 0)).collect();
         for (_, egress) in self.selected() {
             *counts.entry(egress).or_default() += 1;
         }
@@ -155,7 +255,10 @@ impl Model {
         let mut overlaps = Overlaps::new();
         for egresses in self.pods.keys().filter_map(|uid| self.selecting(uid, true)) {
             for younger in egresses.iter().skip(1) {
-                overlaps.entry(younger.clone()).or_default().insert(egresses[0].clone());
+                overlaps
+                    .entry(younger.clone())
+                    .or_default()
+                    .insert(egresses[0].clone());
             }
         }
         overlaps

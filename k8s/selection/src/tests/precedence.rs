@@ -15,22 +15,45 @@ use crate::precedence::{Candidate, Precedence};
 /// Only the first four bits count, so 32 addresses stand for all.
 fn address(is_ipv4: bool, bits: u8) -> IpAddr {
     let first = bits << 4;
-    if is_ipv4 { IpAddr::from([first, 0, 0, 0]) } else { IpAddr::from([u16::from(first) << 8, 0, 0, 0, 0, 0, 0, 0]) }
+    if is_ipv4 {
+        IpAddr::from([first, 0, 0, 0])
+    } else {
+        IpAddr::from([u16::from(first) << 8, 0, 0, 0, 0, 0, 0, 0])
+    }
 }
 
 fn cidr() -> impl Strategy<Value = IpNet> {
-    (prop::bool::weighted(0.7), 0..16_u8, 0..=4_u8)
-        .prop_map(|(is_ipv4, bits, length)| IpNet::new(address(is_ipv4, bits), length).expect("is short").trunc())
+    (prop::bool::weighted(0.7), 0..16_u8, 0..=4_u8).prop_map(|(is_ipv4, bits, length)| {
+        IpNet::new(address(is_ipv4, bits), length)
+            .expect("is short")
+            .trunc()
+    })
 }
 
 fn candidates() -> impl Strategy<Value = Vec<Candidate>> {
-    vec((prop::bool::weighted(0.8), btree_set(cidr(), 0..4), btree_set(cidr(), 0..3)), 0..6).prop_map(|mut all| {
+    vec(
+        (
+            prop::bool::weighted(0.8),
+            btree_set(cidr(), 0..4),
+            btree_set(cidr(), 0..3),
+        ),
+        0..6,
+    )
+    .prop_map(|mut all| {
         all.sort_by_key(|(is_accepted, ..)| !*is_accepted);
-        let all = all.into_iter().enumerate().map(|(age, (is_accepted, destinations, excluded))| Candidate {
-            egress: format!("egress{age}").into(),
-            is_accepted,
-            steering: Steering { destinations, excluded, ..Steering::default() }.into(),
-        });
+        let all =
+            all.into_iter()
+                .enumerate()
+                .map(|(age, (is_accepted, destinations, excluded))| Candidate {
+                    egress: format!("egress{age}").into(),
+                    is_accepted,
+                    steering: Steering {
+                        destinations,
+                        excluded,
+                        ..Steering::default()
+                    }
+                    .into(),
+                });
         all.collect()
     })
 }
@@ -43,7 +66,12 @@ fn length(steering: &Steering, to: IpAddr) -> Option<u8> {
     if steering.destinations.is_empty() {
         return Some(0);
     }
-    steering.destinations.iter().filter(|it| it.contains(&to)).map(IpNet::prefix_len).max()
+    steering
+        .destinations
+        .iter()
+        .filter(|it| it.contains(&to))
+        .map(IpNet::prefix_len)
+        .max()
 }
 
 proptest! {

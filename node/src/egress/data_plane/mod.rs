@@ -190,15 +190,22 @@ impl DataPlane {
             has_news = true;
         }
         if has_news {
-            self.reporter.send_status(&self.claims, &self.network, Vec::new());
+            self.reporter
+                .send_status(&self.claims, &self.network, Vec::new());
         }
         Continue(())
     }
 
     fn next_deadline(&self, now: Instant) -> Instant {
-        let timers = [self.backlog.next_deadline(&self.orders, now), self.gateways.next_deadline(now)];
+        let timers = [
+            self.backlog.next_deadline(&self.orders, now),
+            self.gateways.next_deadline(now),
+        ];
         let frames = self.claims.all.values().map(Claim::next_deadline);
-        frames.chain(timers).flatten().fold(self.schedule.due, Instant::min)
+        frames
+            .chain(timers)
+            .flatten()
+            .fold(self.schedule.due, Instant::min)
     }
 
     /// The kernel no longer has the desired state.
@@ -218,7 +225,9 @@ impl DataPlane {
                 self.backlog.push(*order, &self.orders, now);
                 self.received = id;
             }
-            Event::AddressClaimed(address, mac) => return Continue(self.handle_address_claim(address, mac, now)),
+            Event::AddressClaimed(address, mac) => {
+                return Continue(self.handle_address_claim(address, mac, now));
+            }
             Event::Leased(is_leased) => {
                 self.is_leased = is_leased;
                 self.request_update(now);
@@ -238,8 +247,15 @@ impl DataPlane {
     fn handle_address_claim(&mut self, address: IpAddr, mac: Mac, now: Instant) -> bool {
         self.gateways.handle_reply(address);
 
-        let is_foreign = || self.network.links.values().all(|link| link.mac != Some(mac));
-        let Some(claim) = self.claims.all.get_mut(&address).filter(|_| is_foreign()) else { return false };
+        let is_foreign = || {
+            self.network
+                .links
+                .values()
+                .all(|link| link.mac != Some(mac))
+        };
+        let Some(claim) = self.claims.all.get_mut(&address).filter(|_| is_foreign()) else {
+            return false;
+        };
         if claim.handle_conflict(mac, now) {
             warn!(%address, mac = claim.find_duplicate(now), "another host claims an egress IP of this Node");
             // The pass adds the warning to the Node's health.
@@ -250,16 +266,35 @@ impl DataPlane {
     }
 
     fn handle_measurements(&mut self, measured: Measurements, now: Instant) {
-        let Measurements { report, full_blocks, contested_routers } = measured;
+        let Measurements {
+            report,
+            full_blocks,
+            contested_routers,
+        } = measured;
         self.claims.advertiser.yield_routers(contested_routers);
-        if self.forwarder.as_mut().is_some_and(|it| it.set_full_blocks(full_blocks)) {
+        if self
+            .forwarder
+            .as_mut()
+            .is_some_and(|it| it.set_full_blocks(full_blocks))
+        {
             self.request_update(now);
         }
 
         // A router that has missed the announcements sends the replies elsewhere.
-        let before = self.reporter.next.report.traffic.as_ref().map(list_unanswered).unwrap_or_default();
+        let before = self
+            .reporter
+            .next
+            .report
+            .traffic
+            .as_ref()
+            .map(list_unanswered)
+            .unwrap_or_default();
         for (address, ..) in list_unanswered(&report).difference(&before) {
-            if let Some(claim) = self.claims.all.get_mut(address).filter(|it| it.is_hosted() && it.interface.is_some())
+            if let Some(claim) = self
+                .claims
+                .all
+                .get_mut(address)
+                .filter(|it| it.is_hosted() && it.interface.is_some())
             {
                 debug!(%address, "announcing an egress IP again, because its connections get no answer");
                 claim.start_announcing();
@@ -269,7 +304,11 @@ impl DataPlane {
     }
 
     fn dequeue_orders(&mut self, now: Instant) {
-        if self.backlog.next_deadline(&self.orders, now).is_some_and(|due| due <= now) {
+        if self
+            .backlog
+            .next_deadline(&self.orders, now)
+            .is_some_and(|due| due <= now)
+        {
             self.backlog.apply(&mut self.orders, now);
             self.dequeued = self.received;
             self.request_update(now);
@@ -293,7 +332,9 @@ impl DataPlane {
             warn!(error, "failed to program the data plane");
         }
 
-        let is_broken = self.schedule.record_pass(now, now.elapsed(), error.is_some());
+        let is_broken = self
+            .schedule
+            .record_pass(now, now.elapsed(), error.is_some());
         if let Some(due) = self.claims.advertiser.next_deadline(now) {
             self.schedule.advance_to(due);
         }
@@ -308,5 +349,7 @@ impl DataPlane {
 /// The paths whose connections get no answer, each with its Pods' Node and its step.
 fn list_unanswered(report: &v1::TrafficReport) -> BTreeSet<(IpAddr, &str, Step)> {
     let unanswered = report.stalls.iter().filter(|it| it.step() != Step::Sent);
-    unanswered.filter_map(|it| Some((it.address.parse().ok()?, it.pod_node.as_str(), it.step()))).collect()
+    unanswered
+        .filter_map(|it| Some((it.address.parse().ok()?, it.pod_node.as_str(), it.step())))
+        .collect()
 }

@@ -46,32 +46,51 @@ impl DataPlane {
         self.suspend_without_lease(orders)?;
         self.read_network(orders)?;
 
-        if orders.has_routes { self.apply_desired_state(options, orders) } else { self.keep_inherited_state() }
+        if orders.has_routes {
+            self.apply_desired_state(options, orders)
+        } else {
+            self.keep_inherited_state()
+        }
     }
 
     /// Releases the unassigned IPs, and reports that at once, because another Node waits for it.
     fn release_unassigned(&mut self, orders: &DesiredState) -> io::Result<()> {
         let began = Instant::now();
         self.claims.follow_epochs(orders);
-        let is_withdrawn = |address: IpAddr, claim: &Claim| orders.has_withdrawn(address, claim.epoch);
-        let released: BTreeSet<_> =
-            self.claims.list_leased().filter(|(ip, it)| is_withdrawn(*ip, it)).map(|(ip, _)| ip).collect();
+        let is_withdrawn =
+            |address: IpAddr, claim: &Claim| orders.has_withdrawn(address, claim.epoch);
+        let released: BTreeSet<_> = self
+            .claims
+            .list_leased()
+            .filter(|(ip, it)| is_withdrawn(*ip, it))
+            .map(|(ip, _)| ip)
+            .collect();
 
         // An IP whose export fails is released all the same, and its next Node gets no connections.
         let exported = self.export_connections(&released, orders);
-        let mut ended: BTreeMap<_, _> = self.claims.all.extract_if(.., |ip, it| is_withdrawn(*ip, it)).collect();
+        let mut ended: BTreeMap<_, _> = self
+            .claims
+            .all
+            .extract_if(.., |ip, it| is_withdrawn(*ip, it))
+            .collect();
         if released.is_empty() {
             return Ok(());
         }
 
         let hand_overs = exported?.into_iter().filter_map(|(address, connections)| {
-            Some(ended.remove(&address)?.continuity.into_hand_over(address, &connections))
+            Some(
+                ended
+                    .remove(&address)?
+                    .continuity
+                    .into_hand_over(address, &connections),
+            )
         });
         let hand_overs: Vec<_> = hand_overs.collect();
         let connections: usize = hand_overs.iter().map(|it| it.connections.len()).sum();
 
         self.failpoints.stop_if_set("released");
-        self.reporter.send_status(&self.claims, &self.network, hand_overs);
+        self.reporter
+            .send_status(&self.claims, &self.network, hand_overs);
         info!(addresses = ?released, connections, took_ms = began.elapsed().as_millis(), "released egress IPs");
         Ok(())
     }
@@ -84,12 +103,26 @@ impl DataPlane {
         }
 
         // This does not wait for a transaction.
-        self.claims.all.values_mut().for_each(|claim| claim.interface = None);
-        self.claims.reconcile_addresses(&self.route, &Network::read(&self.route)?, &BTreeSet::new())?;
+        self.claims
+            .all
+            .values_mut()
+            .for_each(|claim| claim.interface = None);
+        self.claims.reconcile_addresses(
+            &self.route,
+            &Network::read(&self.route)?,
+            &BTreeSet::new(),
+        )?;
 
-        let hosted = self.claims.list_leased().map(|(address, _)| address).collect();
+        let hosted = self
+            .claims
+            .list_leased()
+            .map(|(address, _)| address)
+            .collect();
         for (address, connections) in self.export_connections(&hosted, orders)? {
-            self.claims.all.entry(address).and_modify(|claim| claim.continuity.suspend(connections));
+            self.claims
+                .all
+                .entry(address)
+                .and_modify(|claim| claim.continuity.suspend(connections));
         }
         self.claims.is_suspended = true;
         Ok(())
@@ -101,7 +134,9 @@ impl DataPlane {
         orders: &DesiredState,
     ) -> io::Result<BTreeMap<IpAddr, Vec<Connection>>> {
         match &self.forwarder {
-            Some(it) if !addresses.is_empty() => it.export_connections(&self.netfilter, &self.node, orders, addresses),
+            Some(it) if !addresses.is_empty() => {
+                it.export_connections(&self.netfilter, &self.node, orders, addresses)
+            }
             _ => Ok(BTreeMap::new()),
         }
     }
@@ -112,8 +147,15 @@ impl DataPlane {
         network.outward_veths = bridge_ports::find_outward_veths(&self.route, &network, &nodes)?;
 
         // A bridge forgets what it has learnt when a port loses carrier.
-        let is_port = |link: &&u32| network.links.get(link).is_some_and(|it| it.master.is_some());
-        network.outward_veths.extend(self.network.outward_veths.iter().filter(is_port));
+        let is_port = |link: &&u32| {
+            network
+                .links
+                .get(link)
+                .is_some_and(|it| it.master.is_some())
+        };
+        network
+            .outward_veths
+            .extend(self.network.outward_veths.iter().filter(is_port));
         self.network = network;
         Ok(())
     }
@@ -124,26 +166,48 @@ impl DataPlane {
             self.claims.all.clear();
         }
 
-        let kept = if self.is_leased { self.claims.inherited() } else { BTreeSet::new() };
-        self.claims.reconcile_addresses(&self.route, &self.network, &kept)?;
+        let kept = if self.is_leased {
+            self.claims.inherited()
+        } else {
+            BTreeSet::new()
+        };
+        self.claims
+            .reconcile_addresses(&self.route, &self.network, &kept)?;
         self.claims.is_suspended &= !self.is_leased;
 
         match self.forwarder {
-            Some(_) => self.cold_start.restore_tables(&self.netfilter, &self.options, &self.network, &self.state),
+            Some(_) => self.cold_start.restore_tables(
+                &self.netfilter,
+                &self.options,
+                &self.network,
+                &self.state,
+            ),
             None => Ok(()),
         }
     }
 
-    fn apply_desired_state(&mut self, options: &GatewayOptions, orders: &mut DesiredState) -> io::Result<()> {
+    fn apply_desired_state(
+        &mut self,
+        options: &GatewayOptions,
+        orders: &mut DesiredState,
+    ) -> io::Result<()> {
         self.cold_start.save_checkpoint(orders);
 
         let mut routing = self.program_routes(orders)?;
-        let mtu = routing.tunnel.as_ref().and_then(|it| it.as_ref().ok()).copied();
+        let mtu = routing
+            .tunnel
+            .as_ref()
+            .and_then(|it| it.as_ref().ok())
+            .copied();
         let links = self.check_links(&routing, orders);
 
         let exits = std::mem::take(&mut routing.exits);
-        let exits = self.claims.claim_assigned(orders, &self.network, exits, self.is_leased);
-        self.claims.send_frames(&self.lan, Instant::now(), |claim| claim.phase == Claim::PROBING);
+        let exits = self
+            .claims
+            .claim_assigned(orders, &self.network, exits, self.is_leased);
+        self.claims.send_frames(&self.lan, Instant::now(), |claim| {
+            claim.phase == Claim::PROBING
+        });
         let taken = self.list_cleared();
 
         let network = self.network.clone();
@@ -153,7 +217,9 @@ impl DataPlane {
         self.stop_at_failpoint("mapped", &taken);
 
         // Such an address stays fenced until the pass after its removal.
-        let has_leftovers = plan.held_ips().any(|address| !plan.exits.contains_key(&address));
+        let has_leftovers = plan
+            .held_ips()
+            .any(|address| !plan.exits.contains_key(&address));
         if has_leftovers {
             self.failpoints.stop_if_set("unmapped");
         }
@@ -171,7 +237,9 @@ impl DataPlane {
             forwarder.renew_holds(&self.netfilter, &plan)?;
         }
         self.check_health(&plan, &routing)?;
-        self.read_counters(&plan).and(routing.tunnel.transpose()).and(links)
+        self.read_counters(&plan)
+            .and(routing.tunnel.transpose())
+            .and(links)
     }
 
     fn program_routes(&mut self, orders: &DesiredState) -> io::Result<Routing> {
@@ -180,7 +248,15 @@ impl DataPlane {
         let forwards = self.forwarder.is_some();
 
         let routing = self.state.time_step("routes", || {
-            Routing::reconcile(&self.route, &mut self.network, &self.node, &self.options, link, orders, forwards)
+            Routing::reconcile(
+                &self.route,
+                &mut self.network,
+                &self.node,
+                &self.options,
+                link,
+                orders,
+                forwards,
+            )
         })?;
         self.record_repair_if("routes", self.route.changes() != changes);
         Ok(routing)
@@ -188,23 +264,43 @@ impl DataPlane {
 
     /// Fails while the link of an IP has no carrier, even after the IP has moved, so that the IP does not return.
     fn check_links(&mut self, routing: &Routing, orders: &DesiredState) -> io::Result<()> {
-        let pooled = routing.exits.iter().filter(|(address, _)| orders.assignments[*address].epoch != 0);
-        self.dead_links.extend(pooled.filter_map(|(_, exit)| Some(exit.as_ref().ok()?.link)));
+        let pooled = routing
+            .exits
+            .iter()
+            .filter(|(address, _)| orders.assignments[*address].epoch != 0);
+        self.dead_links
+            .extend(pooled.filter_map(|(_, exit)| Some(exit.as_ref().ok()?.link)));
 
         let network = &self.network;
-        self.dead_links.retain(|link| network.links.contains_key(link) && !network.has_carrier(*link));
-        let dead = self.dead_links.first().map(|link| &network.links[link].name);
-        dead.map_or(Ok(()), |name| Err(io::Error::other(format!("the interface {name} is down: it has no carrier"))))
+        self.dead_links
+            .retain(|link| network.links.contains_key(link) && !network.has_carrier(*link));
+        let dead = self
+            .dead_links
+            .first()
+            .map(|link| &network.links[link].name);
+        dead.map_or(Ok(()), |name| {
+            Err(io::Error::other(format!(
+                "the interface {name} is down: it has no carrier"
+            )))
+        })
     }
 
     /// The IPs that this pass begins to host.
     fn list_cleared(&self) -> Vec<IpAddr> {
-        let is_clear = |claim: &Claim| claim.phase == Phase::Clear && (self.is_leased || claim.epoch == 0);
-        self.claims.all.iter().filter(|(_, claim)| is_clear(claim)).map(|(address, _)| *address).collect()
+        let is_clear =
+            |claim: &Claim| claim.phase == Phase::Clear && (self.is_leased || claim.epoch == 0);
+        self.claims
+            .all
+            .iter()
+            .filter(|(_, claim)| is_clear(claim))
+            .map(|(address, _)| *address)
+            .collect()
     }
 
     fn import_connections(&mut self, plan: &mut Plan, taken: &[IpAddr]) -> io::Result<()> {
-        let Some(forwarder) = &self.forwarder else { return Ok(()) };
+        let Some(forwarder) = &self.forwarder else {
+            return Ok(());
+        };
 
         if forwarder.import_connections(&self.netfilter, plan, &mut self.claims)? {
             self.stop_at_failpoint("imported", taken);
@@ -217,14 +313,18 @@ impl DataPlane {
         let changes = self.netfilter.changes();
         let was_missing = match &mut self.forwarder {
             Some(forwarder) => forwarder.write_tables(&self.netfilter, plan, mtu)?,
-            None => self.state.time_step("tables", || tables::write_fence_only(&self.netfilter, plan))?,
+            None => self
+                .state
+                .time_step("tables", || tables::write_fence_only(&self.netfilter, plan))?,
         };
         let has_written = self.netfilter.changes() != changes;
 
         // A flush also ends the lease, which clears `is_settled`.
         if (self.is_settled && has_written) || (was_missing && self.state.pods.borrow().is_some()) {
             self.state.record_repair("tables");
-            self.forwarder.iter_mut().for_each(Forwarder::request_full_sweep);
+            self.forwarder
+                .iter_mut()
+                .for_each(Forwarder::request_full_sweep);
             self.last_flush = was_missing.then(Instant::now).or(self.last_flush);
         }
         if has_written {
@@ -236,25 +336,34 @@ impl DataPlane {
 
     /// Adds the addresses to their interfaces, and announces those that are `taken` in this pass.
     fn install_addresses(&mut self, plan: &Plan, taken: &[IpAddr]) -> io::Result<()> {
-        let pooled = plan.leased_ips().map(|it| (it, plan.exits[&it].link)).collect();
-        let has_changed = self
-            .state
-            .time_step("addresses", || self.claims.reconcile_addresses(&self.route, plan.network, &pooled))?;
+        let pooled = plan
+            .leased_ips()
+            .map(|it| (it, plan.exits[&it].link))
+            .collect();
+        let has_changed = self.state.time_step("addresses", || {
+            self.claims
+                .reconcile_addresses(&self.route, plan.network, &pooled)
+        })?;
         self.record_repair_if("addresses", has_changed);
         self.stop_at_failpoint("addressed", taken);
 
         // The kernel may have rejected an address, which blocks its claim.
         let hosted = self.list_cleared();
         for address in &hosted {
-            self.claims.all.entry(*address).and_modify(Claim::start_announcing);
+            self.claims
+                .all
+                .entry(*address)
+                .and_modify(Claim::start_announcing);
         }
-        self.claims.send_frames(&self.lan, Instant::now(), Claim::is_hosted);
+        self.claims
+            .send_frames(&self.lan, Instant::now(), Claim::is_hosted);
         self.claims.is_suspended &= !self.is_leased;
         self.stop_at_failpoint("announced", taken);
 
         if !hosted.is_empty() {
             // The Nodes of the Pods wait for this to tickle them, so it does not wait for the sweep.
-            self.reporter.send_status(&self.claims, plan.network, Vec::new());
+            self.reporter
+                .send_status(&self.claims, plan.network, Vec::new());
             info!(addresses = ?hosted, "hosting egress IPs");
         }
         if let Some(forwarder) = &self.forwarder {
@@ -289,10 +398,20 @@ impl DataPlane {
         };
         self.state.readings().has_no_restart_helper = settings.advertising.has_no_restart_helper;
 
-        let health = self.reporter.next.report.health.insert(plan.check_health(&self.node, &settings));
+        let health = self
+            .reporter
+            .next
+            .report
+            .health
+            .insert(plan.check_health(&self.node, &settings));
         health.gateway_faults = self.gateways.describe_faults();
-        health.warnings.extend(self.claims.describe_duplicates(Instant::now()));
-        if self.last_flush.is_some_and(|at| at.elapsed() < FLUSH_WARNING_DURATION) {
+        health
+            .warnings
+            .extend(self.claims.describe_duplicates(Instant::now()));
+        if self
+            .last_flush
+            .is_some_and(|at| at.elapsed() < FLUSH_WARNING_DURATION)
+        {
             health.warnings.push(FLUSH_MESSAGE.to_owned());
         }
         Ok(())
@@ -304,7 +423,12 @@ impl DataPlane {
         }
 
         // Cilium's traffic passes no counter of ours.
-        let hosted = plan.exits.keys().map(|it| (*it, (plan.orders.assignments[it].egress.clone(), Count::default())));
+        let hosted = plan.exits.keys().map(|it| {
+            (
+                *it,
+                (plan.orders.assignments[it].egress.clone(), Count::default()),
+            )
+        });
         self.state.readings().sent = hosted.collect();
         Ok(())
     }

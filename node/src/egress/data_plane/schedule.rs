@@ -19,7 +19,11 @@ pub struct Schedule {
 
 impl Schedule {
     pub fn new(now: Instant) -> Schedule {
-        Schedule { due: now + RESYNC_INTERVAL, debounce: DEBOUNCE, failing_since: None }
+        Schedule {
+            due: now + RESYNC_INTERVAL,
+            debounce: DEBOUNCE,
+            failing_since: None,
+        }
     }
 
     /// Makes the next pass due no later than this.
@@ -34,10 +38,17 @@ impl Schedule {
     /// Returns whether passes have failed for so long that the leader must know.
     pub fn record_pass(&mut self, began: Instant, took: Duration, has_failed: bool) -> bool {
         self.failing_since = has_failed.then(|| self.failing_since.unwrap_or(began));
-        let retries = self.failing_since.is_some_and(|since| began < since + FAILURE_GRACE);
+        let retries = self
+            .failing_since
+            .is_some_and(|since| began < since + FAILURE_GRACE);
         let is_broken = has_failed && !retries;
 
-        self.due = began + if retries { RETRY_INTERVAL } else { RESYNC_INTERVAL };
+        self.due = began
+            + if retries {
+                RETRY_INTERVAL
+            } else {
+                RESYNC_INTERVAL
+            };
         // A pass that fails may cause notifications itself.
         self.debounce = took.max(if is_broken { RETRY_INTERVAL } else { DEBOUNCE });
         is_broken

@@ -37,9 +37,15 @@ pub fn update_table(
 fn build_table(fenced: &Networks, uplinks: &BTreeMap<u32, &str>) -> Table {
     let mut table = Table::new(TABLE);
     table.add_interval_set("fenced", fenced);
-    let reply = Rule::arp().equals(Field::Network(6, 2), ARPOP_REPLY).in_set(Field::Network(14, 4), "fenced");
+    let reply = Rule::arp()
+        .equals(Field::Network(6, 2), ARPOP_REPLY)
+        .in_set(Field::Network(14, 4), "fenced");
     let checked = match_hooked_links(uplinks).map(Rule::accept);
-    table.add_chain("replies", Some(Hook::Filter(NF_ARP_OUT, 0)), checked.chain([reply.discard()]));
+    table.add_chain(
+        "replies",
+        Some(Hook::Filter(NF_ARP_OUT, 0)),
+        checked.chain([reply.discard()]),
+    );
     table
 }
 

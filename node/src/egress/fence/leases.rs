@@ -47,7 +47,12 @@ impl Slots for Nftables {
 
     fn read_slots(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
         let armed = nft::look_up_elements(&self.netlink, TABLE, "armed", SLOTS)?;
-        Ok((armed, nft::look_up_elements(&self.netlink, TABLE, "granted", SLOTS)?.into_keys().collect()))
+        Ok((
+            armed,
+            nft::look_up_elements(&self.netlink, TABLE, "granted", SLOTS)?
+                .into_keys()
+                .collect(),
+        ))
     }
 }
 
@@ -63,11 +68,20 @@ pub struct Leases {
 
 impl Leases {
     pub fn open() -> io::Result<Leases> {
-        Leases::from_slots(Box::new(Nftables { socket: FrameSocket::open("lo")?, netlink: Netlink::open_netfilter()? }))
+        Leases::from_slots(Box::new(Nftables {
+            socket: FrameSocket::open("lo")?,
+            netlink: Netlink::open_netfilter()?,
+        }))
     }
 
     pub fn from_slots(slots: Box<dyn Slots>) -> io::Result<Leases> {
-        let mut leases = Leases { slots, armings: BTreeMap::new(), last_key: 0, granted: vec![], end: None };
+        let mut leases = Leases {
+            slots,
+            armings: BTreeMap::new(),
+            last_key: 0,
+            granted: vec![],
+            end: None,
+        };
         leases.read_timers().map(|_| leases)
     }
 
@@ -77,45 +91,76 @@ impl Leases {
     }
 
     /// Starts the timer of a lease that lets nothing through yet, and returns its key.
-    pub fn arm(&mut self, secret: &Secret, length: Duration, is_for_restart: bool) -> io::Result<u32> {
+    pub fn arm(
+        &mut self,
+        secret: &Secret,
+        length: Duration,
+        is_for_restart: bool,
+    ) -> io::Result<u32> {
         // A burst of reports shares an arming, or it would use up the slots before the first answer comes.
         let is_recent = |arming: &&Arming| self.slots.now() - arming.at < length / 12;
-        let mut alike =
-            self.armings.values().filter(|arming| arming.length == length && arming.is_for_restart == is_for_restart);
+        let mut alike = self
+            .armings
+            .values()
+            .filter(|arming| arming.length == length && arming.is_for_restart == is_for_restart);
         if let Some(recent) = alike.find(is_recent) {
             return Ok(recent.key);
         }
 
         let slot = self.choose_slot();
         let at = self.slots.now();
-        let command = if is_for_restart { Command::ArmForRestart } else { Command::Arm };
+        let command = if is_for_restart {
+            Command::ArmForRestart
+        } else {
+            Command::Arm
+        };
 
         // The response to the slot's previous heartbeat must not grant the new timer, even if a step below fails.
         self.armings.remove(&slot);
         self.slots.send_command(secret, command, slot)?;
 
         // A longer timer, or a grant that is left over, would give a lease for which the leader does not wait.
-        let has_timer = self.read_timers()?.get(&slot).is_some_and(|left| *left <= length + KERNEL_TICK);
+        let has_timer = self
+            .read_timers()?
+            .get(&slot)
+            .is_some_and(|left| *left <= length + KERNEL_TICK);
         if !has_timer || self.granted.contains(&slot) {
             return Err(io::Error::other("the kernel has not armed the lease"));
         }
 
         self.last_key = self.last_key.wrapping_add(1).max(1);
-        self.armings.insert(slot, Arming { key: self.last_key, at, length, is_for_restart });
+        self.armings.insert(
+            slot,
+            Arming {
+                key: self.last_key,
+                at,
+                length,
+                is_for_restart,
+            },
+        );
         Ok(self.last_key)
     }
 
     /// The slot to arm next: an unused one, or else the oldest, with those for a restart last. It skips granted slots,
     /// because arming a slot revokes its grant.
     fn choose_slot(&self) -> u32 {
-        let age = |slot: &u32| self.armings.get(slot).map(|arming| (arming.is_for_restart, arming.key));
-        SLOTS.filter(|slot| !self.granted.contains(slot)).min_by_key(age).unwrap_or_default()
+        let age = |slot: &u32| {
+            self.armings
+                .get(slot)
+                .map(|arming| (arming.is_for_restart, arming.key))
+        };
+        SLOTS
+            .filter(|slot| !self.granted.contains(slot))
+            .min_by_key(age)
+            .unwrap_or_default()
     }
 
     /// Sends `Grant` or `Extend` for an arming. Returns whether that lease or a later one is now the only one.
     pub fn grant(&mut self, secret: &Secret, command: Command, key: u32) -> io::Result<bool> {
         // A slot that was armed again has another key, because its timer started after the answered heartbeat.
-        let Some((&slot, &arming)) = self.armings.iter().find(|(_, it)| it.key == key) else { return Ok(false) };
+        let Some((&slot, &arming)) = self.armings.iter().find(|(_, it)| it.key == key) else {
+            return Ok(false);
+        };
 
         // A late answer must not shorten the lease.
         let is_later = |other: &Arming| other.length == arming.length && other.at > arming.at;
@@ -146,7 +191,11 @@ impl Leases {
         let now = self.slots.now();
         let (armed, granted) = self.slots.read_slots()?;
         self.granted = granted;
-        let end = self.granted.iter().filter_map(|slot| now.checked_add(*armed.get(slot)?)).max();
+        let end = self
+            .granted
+            .iter()
+            .filter_map(|slot| now.checked_add(*armed.get(slot)?))
+            .max();
         self.end = end.or(self.end.map(|end| end.min(now)));
         Ok(armed)
     }

@@ -18,7 +18,8 @@ use std::time::Instant;
 #[cfg(test)]
 pub use self::rules::build_grant_table;
 pub use self::rules::{
-    Epochs, LeaseDurations, TABLE, build_check_table, build_closed_table, is_in_grant_table, match_hooked_links,
+    Epochs, LeaseDurations, TABLE, build_check_table, build_closed_table, is_in_grant_table,
+    match_hooked_links,
 };
 pub use self::writer::{CommittedFence, DesiredFence, Writer};
 
@@ -46,14 +47,31 @@ impl Fence {
             Value::Comment(text) => text.strip_prefix("epoch ")?.parse().ok(),
             _ => None,
         };
-        let open: Epochs =
-            present.set_elements("carried").map(|(address, it)| (address, epoch(it).unwrap_or(0))).collect();
-        Ok(Fence::inherit(Leases::open()?, open, present.has_set(LEGACY_LEASE_SET)))
+        let open: Epochs = present
+            .set_elements("carried")
+            .map(|(address, it)| (address, epoch(it).unwrap_or(0)))
+            .collect();
+        Ok(Fence::inherit(
+            Leases::open()?,
+            open,
+            present.has_set(LEGACY_LEASE_SET),
+        ))
     }
 
     fn inherit(leases: Leases, open: Epochs, keeps_inherited: bool) -> Fence {
-        let wanted = DesiredFence { serial: 0, carried: open.clone(), lengths: None, keeps_inherited };
-        Fence { leases, wanted, requested: 0, written: None, open }
+        let wanted = DesiredFence {
+            serial: 0,
+            carried: open.clone(),
+            lengths: None,
+            keeps_inherited,
+        };
+        Fence {
+            leases,
+            wanted,
+            requested: 0,
+            written: None,
+            open,
+        }
     }
 
     /// The next transaction, if anything has changed. Its result is for [`Fence::handle_commit`].
@@ -106,7 +124,10 @@ impl Fence {
 
     /// Returns whether the rules are new, so that a lease is needed at once.
     pub fn handle_commit(&mut self, written: CommittedFence) -> io::Result<bool> {
-        let is_new = self.written.as_ref().is_none_or(|previous| previous.secret != written.secret);
+        let is_new = self
+            .written
+            .as_ref()
+            .is_none_or(|previous| previous.secret != written.secret);
         self.written = Some(written);
 
         // While a later transaction is pending, the kernel may still have IPs that are no longer wanted.
@@ -122,7 +143,9 @@ impl Fence {
 
     /// Whether every change so far is committed.
     pub fn is_committed(&self) -> bool {
-        self.written.as_ref().is_some_and(|it| it.serial == self.wanted.serial)
+        self.written
+            .as_ref()
+            .is_some_and(|it| it.serial == self.wanted.serial)
     }
 
     /// Whether every removal so far is committed. Before that, a new lease would cover an address that the Node has lost.
@@ -132,10 +155,22 @@ impl Fence {
 
     /// Starts the timer of a lease, and returns its key. It is `None` until the kernel has rules for these lengths.
     pub fn arm_lease(&mut self, is_for_restart: bool) -> io::Result<Option<u32>> {
-        let written = self.written.as_ref().filter(|it| Some(it.lengths) == self.wanted.lengths);
-        let Some(CommittedFence { lengths, secret, .. }) = written else { return Ok(None) };
+        let written = self
+            .written
+            .as_ref()
+            .filter(|it| Some(it.lengths) == self.wanted.lengths);
+        let Some(CommittedFence {
+            lengths, secret, ..
+        }) = written
+        else {
+            return Ok(None);
+        };
 
-        let length = if is_for_restart { lengths.restart } else { lengths.regular };
+        let length = if is_for_restart {
+            lengths.restart
+        } else {
+            lengths.regular
+        };
         self.leases.arm(secret, length, is_for_restart).map(Some)
     }
 

@@ -60,7 +60,12 @@ pub enum Command {
 
 impl Command {
     pub fn to_frame(self, secret: &Secret, slot: u32) -> Vec<u8> {
-        [&secret[..], &(self as u32).to_be_bytes(), &slot.to_be_bytes()].concat()
+        [
+            &secret[..],
+            &(self as u32).to_be_bytes(),
+            &slot.to_be_bytes(),
+        ]
+        .concat()
     }
 
     fn match_rule(self) -> Rule {
@@ -72,7 +77,10 @@ const SLOT: Field = Field::Network(20, 4);
 
 /// Whether a set or chain belongs to [`build_grant_table`], and not to [`build_check_table`].
 pub fn is_in_grant_table(name: &str) -> bool {
-    let names = ["carried4", "carried6", "armed", "granted", "lease", "slots", "loopback", "commands", "grant"];
+    let names = [
+        "carried4", "carried6", "armed", "granted", "lease", "slots", "loopback", "commands",
+        "grant",
+    ];
     name == LEGACY_LEASE_SET || names.contains(&name)
 }
 
@@ -99,37 +107,73 @@ pub fn command_rule(secret: &Secret) -> Rule {
 pub fn build_grant_table(carried: &Epochs, lengths: LeaseDurations, secret: &Secret) -> Table {
     let mut table = Table::new(TABLE);
     // From the epochs, a successor learns which placements it has inherited.
-    let carried = carried.iter().map(|(address, epoch)| (*address, Value::Comment(format!("epoch {epoch}"))));
+    let carried = carried
+        .iter()
+        .map(|(address, epoch)| (*address, Value::Comment(format!("epoch {epoch}"))));
     table.add_map("carried", SetKind::Plain, carried);
     table.add_number_set("armed");
     table.add_number_set("granted");
-    let runs = |rule: Rule, slot| rule.in_set(Constant(slot), "granted").in_set(Constant(slot), "armed");
+    let runs = |rule: Rule, slot| {
+        rule.in_set(Constant(slot), "granted")
+            .in_set(Constant(slot), "armed")
+    };
     // A grant on another CPU can move the lease to a slot that a packet has already passed, so it looks twice.
-    table.add_chain("slots", None, SLOTS.chain(SLOTS).map(|slot| runs(Rule::any(), slot).accept()));
+    table.add_chain(
+        "slots",
+        None,
+        SLOTS
+            .chain(SLOTS)
+            .map(|slot| runs(Rule::any(), slot).accept()),
+    );
 
     let mut commands = Vec::new();
     for slot in SLOTS {
-        for (command, length) in [(Command::Arm, lengths.regular), (Command::ArmForRestart, lengths.restart)] {
-            let withdrawn =
-                command.match_rule().equals(SLOT, slot.to_be_bytes()).delete_from_set(Constant(slot), "granted");
+        for (command, length) in [
+            (Command::Arm, lengths.regular),
+            (Command::ArmForRestart, lengths.restart),
+        ] {
+            let withdrawn = command
+                .match_rule()
+                .equals(SLOT, slot.to_be_bytes())
+                .delete_from_set(Constant(slot), "granted");
             commands.push(withdrawn.add_to_set(Constant(slot), "armed", Some(length)));
         }
         commands.push(runs(Command::Extend.match_rule(), slot).goto("grant"));
     }
-    commands.extend([Command::Grant.match_rule().goto("grant"), Rule::any().discard()]);
+    commands.extend([
+        Command::Grant.match_rule().goto("grant"),
+        Rule::any().discard(),
+    ]);
     table.add_chain("commands", None, commands);
-    let granted = SLOTS.map(|it| Rule::any().equals(SLOT, it.to_be_bytes()).add_to_set(Constant(it), "granted", None));
-    let revoked =
-        SLOTS.map(|it| Rule::any().not_equals(SLOT, it.to_be_bytes()).delete_from_set(Constant(it), "granted"));
-    table.add_chain("grant", None, granted.chain(revoked).chain([Rule::any().discard()]));
-    table.add_chain("loopback", Some(Hook::Egress("lo".to_owned())), [command_rule(secret)]);
+    let granted = SLOTS.map(|it| {
+        Rule::any()
+            .equals(SLOT, it.to_be_bytes())
+            .add_to_set(Constant(it), "granted", None)
+    });
+    let revoked = SLOTS.map(|it| {
+        Rule::any()
+            .not_equals(SLOT, it.to_be_bytes())
+            .delete_from_set(Constant(it), "granted")
+    });
+    table.add_chain(
+        "grant",
+        None,
+        granted.chain(revoked).chain([Rule::any().discard()]),
+    );
+    table.add_chain(
+        "loopback",
+        Some(Hook::Egress("lo".to_owned())),
+        [command_rule(secret)],
+    );
     table
 }
 
 /// For each of these links, a match of the packets that will pass its hook. Some kernels attach a hook to the link and
 /// others to its name, so a link that was recreated or renamed must not match.
 pub fn match_hooked_links(links: &BTreeMap<u32, &str>) -> impl Iterator<Item = Rule> {
-    links.iter().map(|(index, name)| Rule::any().oif(*index).oifname(name))
+    links
+        .iter()
+        .map(|(index, name)| Rule::any().oif(*index).oifname(name))
 }
 
 /// The hooks and the checked addresses, which the data plane writes. `held` has the IPs that this Node may translate to.
@@ -140,19 +184,27 @@ pub fn build_check_table(
     ports: &BTreeMap<u32, &str>,
 ) -> Table {
     // A frame claims an IP as its source, as the sender in ARP, or as the target of a neighbour advertisement.
-    let advertisement =
-        Rule::ip(Family::V6).equals(NEXT_HEADER, [ICMPV6]).equals(ICMPV6_TYPE, [NEIGHBOUR_ADVERTISEMENT]);
+    let advertisement = Rule::ip(Family::V6)
+        .equals(NEXT_HEADER, [ICMPV6])
+        .equals(ICMPV6_TYPE, [NEIGHBOUR_ADVERTISEMENT]);
     let claims = [
         (Rule::ip(Family::V4), Field::Source),
         (Rule::ip(Family::V6), Field::Source),
         (Rule::arp(), ARP_SENDER_IP),
         (advertisement, ADVERTISED_TARGET),
     ];
-    let fenced_claims = claims.into_iter().map(|(rule, field)| (rule.in_set(field, "fenced"), field));
-    let foreign = fenced_claims.clone().map(|(rule, field)| rule.not_in_set(field, "carried").discard());
+    let fenced_claims = claims
+        .into_iter()
+        .map(|(rule, field)| (rule.in_set(field, "fenced"), field));
+    let foreign = fenced_claims
+        .clone()
+        .map(|(rule, field)| rule.not_in_set(field, "carried").discard());
 
     // Except for ARP and ICMPv6, only the source matters, so the first rules decide most frames.
-    let plain = [Rule::ip(Family::V4), Rule::ip(Family::V6).not_equals(NEXT_HEADER, [ICMPV6])];
+    let plain = [
+        Rule::ip(Family::V4),
+        Rule::ip(Family::V6).not_equals(NEXT_HEADER, [ICMPV6]),
+    ];
     let by_source = plain.into_iter().flat_map(|rule| {
         [
             rule.clone().not_in_set(Field::Source, "fenced").accept(),
@@ -165,13 +217,23 @@ pub fn build_check_table(
     table.add_chain(
         "fence",
         None,
-        by_source.chain(foreign).chain(fenced_claims.map(|(rule, _)| rule.goto("if-leased"))),
+        by_source
+            .chain(foreign)
+            .chain(fenced_claims.map(|(rule, _)| rule.goto("if-leased"))),
     );
-    table.add_chain("if-leased", None, [Rule::any().jump("lease"), Rule::any().counter().discard()]);
+    table.add_chain(
+        "if-leased",
+        None,
+        [Rule::any().jump("lease"), Rule::any().counter().discard()],
+    );
 
     let hook = |link: &str| Some(Hook::Egress(link.to_owned()));
     for uplink in uplinks.values() {
-        table.add_chain(&format!("uplink-{uplink}"), hook(uplink), [Rule::any().goto("fence")]);
+        table.add_chain(
+            &format!("uplink-{uplink}"),
+            hook(uplink),
+            [Rule::any().goto("fence")],
+        );
     }
 
     if !ports.is_empty() {
@@ -179,7 +241,8 @@ pub fn build_check_table(
     }
     // A bridge also forwards the frames of other Nodes' egress IPs.
     for port in ports.values() {
-        let own = Family::BOTH.map(|family| Rule::ip(family).in_set(Field::Source, "held").goto("fence"));
+        let own =
+            Family::BOTH.map(|family| Rule::ip(family).in_set(Field::Source, "held").goto("fence"));
         table.add_chain(&format!("port-{port}"), hook(port), own);
     }
 

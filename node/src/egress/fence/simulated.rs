@@ -59,13 +59,22 @@ impl Kernel {
 
     pub(in crate::egress) fn commit(
         &self,
-        DesiredFence { serial, carried, lengths, .. }: DesiredFence,
+        DesiredFence {
+            serial,
+            carried,
+            lengths,
+            ..
+        }: DesiredFence,
     ) -> Option<CommittedFence> {
         let (mut table, lengths) = (self.0.lock(), lengths?);
         let (previous, mut secret) = table.rules.unwrap_or((lengths, Secret::default()));
         secret[0] = secret[0].wrapping_add((previous != lengths).into());
         (table.rules, table.carried) = (Some((lengths, secret)), carried);
-        Some(CommittedFence { serial, lengths, secret })
+        Some(CommittedFence {
+            serial,
+            lengths,
+            secret,
+        })
     }
 }
 
@@ -76,7 +85,9 @@ impl Slots for Kernel {
 
     fn send_command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()> {
         let (is_leased, now, mut table) = (self.lease_left().is_some(), self.now(), self.0.lock());
-        let Some((lengths, _)) = table.rules.filter(|(_, known)| known == secret) else { return Ok(()) };
+        let Some((lengths, _)) = table.rules.filter(|(_, known)| known == secret) else {
+            return Ok(());
+        };
         let length = match command {
             Command::Arm => lengths.regular,
             Command::ArmForRestart => lengths.restart,
@@ -93,7 +104,10 @@ impl Slots for Kernel {
 
     fn read_slots(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
         let (now, table) = (self.now(), self.0.lock());
-        let armed = table.armed.iter().filter_map(|(slot, end)| Some((*slot, end.checked_duration_since(now)?)));
+        let armed = table
+            .armed
+            .iter()
+            .filter_map(|(slot, end)| Some((*slot, end.checked_duration_since(now)?)));
         Ok((armed.collect(), table.granted.into_iter().collect()))
     }
 }

@@ -44,32 +44,59 @@ impl Writer {
 
         while let Ok(first) = requests.recv() {
             // Each request has the whole state, so only the newest is written.
-            wanted = [first].into_iter().chain(requests.try_iter()).flatten().last().or(wanted);
-            let Some(wanted @ DesiredFence { serial, lengths: Some(lengths), .. }) = &wanted else { continue };
+            wanted = [first]
+                .into_iter()
+                .chain(requests.try_iter())
+                .flatten()
+                .last()
+                .or(wanted);
+            let Some(
+                wanted @ DesiredFence {
+                    serial,
+                    lengths: Some(lengths),
+                    ..
+                },
+            ) = &wanted
+            else {
+                continue;
+            };
 
             // The durations are part of the rules, and a new secret tells the session that the rules are new.
-            let secret = last_commit.filter(|(_, last_lengths, _)| last_lengths == lengths).map(|(.., secret)| secret);
+            let secret = last_commit
+                .filter(|(_, last_lengths, _)| last_lengths == lengths)
+                .map(|(.., secret)| secret);
             let changes_before = self.netlink.changes();
             let result = self.write(wanted, *lengths, secret);
 
             if let Ok(secret) = result {
                 // Writing the same state again changes the kernel only if the table was not as it had been written.
                 let previous = last_commit.replace((*serial, *lengths, secret));
-                let is_same_state = previous.is_some_and(|(last_serial, ..)| last_serial == *serial);
+                let is_same_state =
+                    previous.is_some_and(|(last_serial, ..)| last_serial == *serial);
                 if is_same_state && self.netlink.changes() != changes_before {
                     self.state.record_repair("fence");
                 }
             }
 
-            let committed = result.map(|secret| CommittedFence { serial: *serial, lengths: *lengths, secret });
+            let committed = result.map(|secret| CommittedFence {
+                serial: *serial,
+                lengths: *lengths,
+                secret,
+            });
             if self.results.send(committed).is_err() {
                 return;
             }
         }
     }
 
-    fn write(&self, wanted: &DesiredFence, lengths: LeaseDurations, secret: Option<Secret>) -> io::Result<Secret> {
-        let mut present = KernelTable::read(&self.netlink, TABLE)?.filter_by_name(rules::is_in_grant_table);
+    fn write(
+        &self,
+        wanted: &DesiredFence,
+        lengths: LeaseDurations,
+        secret: Option<Secret>,
+    ) -> io::Result<Secret> {
+        let mut present =
+            KernelTable::read(&self.netlink, TABLE)?.filter_by_name(rules::is_in_grant_table);
 
         // While its rule was missing, a packet capture could see the secret.
         let secret = secret.filter(|it| present.has_rule("loopback", &rules::command_rule(it)));
@@ -97,8 +124,18 @@ impl Writer {
             }
         }
 
-        let needed = "fencing needs a kernel with CONFIG_NETFILTER_EGRESS and CONFIG_NF_TABLES_NETDEV";
-        let explain = |error| if had_rule { error } else { io::Error::other(format!("{needed} ({error})")) };
-        transaction.commit(&self.netlink).map(|()| secret).map_err(explain)
+        let needed =
+            "fencing needs a kernel with CONFIG_NETFILTER_EGRESS and CONFIG_NF_TABLES_NETDEV";
+        let explain = |error| {
+            if had_rule {
+                error
+            } else {
+                io::Error::other(format!("{needed} ({error})"))
+            }
+        };
+        transaction
+            .commit(&self.netlink)
+            .map(|()| secret)
+            .map_err(explain)
     }
 }

@@ -37,6 +37,8 @@ pub fn read_selected_destinations(present: &KernelTable, pod: IpAddr, chain: &st
     Ranges::new(
         Family::from_address(pod),
         true,
-        present.set_elements(chain).map(|(start, value)| (start, is_claimed(value))),
+        present
+            .set_elements(chain)
+            .map(|(start, value)| (start, is_claimed(value))),
     )
 }

@@ -7,8 +7,8 @@ use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, PreRo
 
 use super::measure::COUNT_GUEST_REPLY;
 use super::{
-    ACK, ASSURED, ESTABLISHED_OR_RELATED, INET, NEW, ORIGINAL, RELATED, REPLY, SELECTED, SYN, TCP_FLAGS,
-    for_both_families,
+    ACK, ASSURED, ESTABLISHED_OR_RELATED, INET, NEW, ORIGINAL, RELATED, REPLY, SELECTED, SYN,
+    TCP_FLAGS, for_both_families,
 };
 use crate::egress::plan::Plan;
 use crate::netlink::conntrack::{TCP, UDP};
@@ -30,7 +30,11 @@ pub const MISDIRECTED_TIMEOUT: Duration = Duration::from_secs(30);
 /// the replies to its egress IPs with resets.
 pub fn build_nat_hook_table() -> Table {
     let mut table = Table::new(TableId(INET.0, "holdfast-hooks"));
-    table.add_chain("nat", Some(Hook::Snat(i32::MAX)), [Rule::any().has_any_of(Field::State, NEW)]);
+    table.add_chain(
+        "nat",
+        Some(Hook::Snat(i32::MAX)),
+        [Rule::any().has_any_of(Field::State, NEW)],
+    );
     table
 }
 
@@ -40,13 +44,16 @@ pub fn build_reset_set(pods: impl IntoIterator<Item = IpAddr>) -> Table {
     table.add_map(
         RESETTING,
         SetKind::Dynamic,
-        pods.into_iter().map(|pod| (pod, Value::Timeout(Duration::from_secs(5)))),
+        pods.into_iter()
+            .map(|pod| (pod, Value::Timeout(Duration::from_secs(5)))),
     );
     table
 }
 
 fn match_icmp(family: Family, kind: u8) -> Rule {
-    Rule::ip(family).l4proto(family.pick(1, 58)).equals(Field::Transport(0, 1), [kind])
+    Rule::ip(family)
+        .l4proto(family.pick(1, 58))
+        .equals(Field::Transport(0, 1), [kind])
 }
 
 impl Plan<'_> {
@@ -57,71 +64,136 @@ impl Plan<'_> {
         // Drop external packets to an IP that has moved to another Node, instead of forwarding them.
         table.add_interval_set("fenced", &self.fenced_networks());
         let former = for_both_families(|rule| {
-            rule.in_set(Destination, "fenced").not_in_set(Source, "internal").goto("not-held")
+            rule.in_set(Destination, "fenced")
+                .not_in_set(Source, "internal")
+                .goto("not-held")
         });
         table.add_map(MISDIRECTED, SetKind::Dynamic, []);
-        let scan = Rule::any().l4proto(TCP).has_none_of(TCP_FLAGS, ACK).discard();
-        let note = for_both_families(|rule| rule.add_to_set(Destination, MISDIRECTED, Some(MISDIRECTED_TIMEOUT)));
-        let rules = [Rule::any().jump("allowed-icmp"), scan].into_iter().chain(note);
-        table.add_chain("not-held", None, rules.chain([Rule::any().goto(MISDIRECTED)]));
+        let scan = Rule::any()
+            .l4proto(TCP)
+            .has_none_of(TCP_FLAGS, ACK)
+            .discard();
+        let note = for_both_families(|rule| {
+            rule.add_to_set(Destination, MISDIRECTED, Some(MISDIRECTED_TIMEOUT))
+        });
+        let rules = [Rule::any().jump("allowed-icmp"), scan]
+            .into_iter()
+            .chain(note);
+        table.add_chain(
+            "not-held",
+            None,
+            rules.chain([Rule::any().goto(MISDIRECTED)]),
+        );
         // The agent's VLAN links must not open the Node to those networks, nor to their router advertisements.
-        let vlans = self.network.links.values().filter(|link| vlan::is_agent_link(link));
+        let vlans = self
+            .network
+            .links
+            .values()
+            .filter(|link| vlan::is_agent_link(link));
         let vlans = vlans.map(|link| Rule::any().iifname(&link.name).goto("inbound"));
         table.add_map(RESETTING, SetKind::Dynamic, []);
-        let mid_stream = |rule: Rule| rule.has_any_of(Field::State, NEW).l4proto(TCP).has_none_of(TCP_FLAGS, SYN);
-        let resets = for_both_families(|rule| mid_stream(rule).in_set(Source, RESETTING).reject_with_tcp_reset());
+        let mid_stream = |rule: Rule| {
+            rule.has_any_of(Field::State, NEW)
+                .l4proto(TCP)
+                .has_none_of(TCP_FLAGS, SYN)
+        };
+        let resets = for_both_families(|rule| {
+            mid_stream(rule)
+                .in_set(Source, RESETTING)
+                .reject_with_tcp_reset()
+        });
         let usual = [
             Rule::any().has_any_of(Field::Status, ASSURED).accept(),
             self.match_vxlan(Rule::any()).accept(),
-            Rule::any().equals(Field::Direction, REPLY).goto(COUNT_GUEST_REPLY),
-            Rule::any().has_any_of(Field::State, ESTABLISHED_OR_RELATED).accept(),
+            Rule::any()
+                .equals(Field::Direction, REPLY)
+                .goto(COUNT_GUEST_REPLY),
+            Rule::any()
+                .has_any_of(Field::State, ESTABLISHED_OR_RELATED)
+                .accept(),
         ];
-        let rules = usual.into_iter().chain(held).chain(former).chain(vlans).chain(resets);
+        let rules = usual
+            .into_iter()
+            .chain(held)
+            .chain(former)
+            .chain(vlans)
+            .chain(resets);
         table.add_chain("guard", Some(Hook::Filter(PreRouting, -110)), rules);
         // Echo, MLD queries and NDP.
         let allowed = [match_icmp(Family::V4, 8)]
             .into_iter()
             .chain([128, 130, 135, 136].map(|kind| match_icmp(Family::V6, kind)));
         table.add_chain("allowed-icmp", None, allowed.map(Rule::accept));
-        table.add_chain("inbound", None, [Rule::any().jump("allowed-icmp"), Rule::any().discard()]);
+        table.add_chain(
+            "inbound",
+            None,
+            [Rule::any().jump("allowed-icmp"), Rule::any().discard()],
+        );
 
         // Only Nodes may send into the tunnel, and not their Pods, which a masquerade would make look like them.
         // Its packets stay tracked, although that is slower, because host firewalls allow ports in the state NEW.
         table.add_set("nodes", self.orders.nodes.values().flatten().copied());
-        let foreign = for_both_families(|rule| self.match_vxlan(rule).not_in_set(Source, "nodes").goto("stray"));
-        let to_node = Rule::any().iifname(tunnel::NAME).equals(Field::Direction, ORIGINAL).jump("to-node");
+        let foreign = for_both_families(|rule| {
+            self.match_vxlan(rule)
+                .not_in_set(Source, "nodes")
+                .goto("stray")
+        });
+        let to_node = Rule::any()
+            .iifname(tunnel::NAME)
+            .equals(Field::Direction, ORIGINAL)
+            .jump("to-node");
         self.add_vip_chains(table);
-        let input = foreign.into_iter().chain([to_node]).chain(self.restore_mark_rules());
+        let input = foreign
+            .into_iter()
+            .chain([to_node])
+            .chain(self.restore_mark_rules());
         table.add_chain("input", Some(Hook::Filter(LocalIn, -400)), input);
-        let forward = [self.match_vxlan(Rule::any()).goto("stray")].into_iter().chain(self.restore_mark_rules());
+        let forward = [self.match_vxlan(Rule::any()).goto("stray")]
+            .into_iter()
+            .chain(self.restore_mark_rules());
         table.add_chain("forward", Some(Hook::Filter(Forward, -400)), forward);
 
         // The Node routes a bridged Pod's packets back onto the link that they came from, and would send ICMP redirects
         // to both ends.
-        let to_pod = Family::BOTH.map(|family| match_icmp(family, family.pick(5, 137)).in_set(Destination, SELECTED));
+        let to_pod = Family::BOTH
+            .map(|family| match_icmp(family, family.pick(5, 137)).in_set(Destination, SELECTED));
         let about_pod = Family::BOTH.map(|family| {
-            match_icmp(family, family.pick(5, 137)).in_set(Field::Transport(24, family.address_len()), SELECTED)
+            match_icmp(family, family.pick(5, 137))
+                .in_set(Field::Transport(24, family.address_len()), SELECTED)
         });
         let redirects = [to_pod, about_pod].concat().into_iter().map(Rule::discard);
 
         // Conntrack would treat a tickle ACK as a new connection, and NAT would change its port.
         let is_tickle = |rule: Rule| rule.l4proto(TCP).equals(Field::Transport(4, 8), [0; 8]);
-        let tickles = [SELECTED, RESETTING]
-            .map(|set| for_both_families(|rule| is_tickle(rule).in_set(Destination, set).notrack()));
+        let tickles = [SELECTED, RESETTING].map(|set| {
+            for_both_families(|rule| is_tickle(rule).in_set(Destination, set).notrack())
+        });
         // The Node's own errors about a tunnelled connection, such as "fragmentation needed", pass no prerouting.
         let errors = for_both_families(|rule| {
-            let is_error = rule.has_any_of(Field::State, RELATED).equals(Field::Direction, REPLY);
-            let to_guest = is_error.in_set(OriginalSource, "remote").not_in_set(Field::ReplySource, "internal");
-            to_guest.set_mark(u32::MAX, self.options.icmp_error_mark()).goto("icmp-error")
+            let is_error = rule
+                .has_any_of(Field::State, RELATED)
+                .equals(Field::Direction, REPLY);
+            let to_guest = is_error
+                .in_set(OriginalSource, "remote")
+                .not_in_set(Field::ReplySource, "internal");
+            to_guest
+                .set_mark(u32::MAX, self.options.icmp_error_mark())
+                .goto("icmp-error")
         });
         // An error after SNAT comes from the egress IP, which the Pod's Node would not let onto its bridge.
         let sources = self.node_ips().map(|own| {
             let family = Family::from_address(own);
-            Rule::ip(family).l4proto(family.pick(1, 58)).in_set(Source, "held").set_icmp_source(own)
+            Rule::ip(family)
+                .l4proto(family.pick(1, 58))
+                .in_set(Source, "held")
+                .set_icmp_source(own)
         });
         table.add_chain("icmp-error", None, sources);
         // UDP, and so the tunnel, needs none of these.
-        let rules = [Rule::any().l4proto(UDP).accept()].into_iter().chain(redirects).chain(tickles.concat());
+        let rules = [Rule::any().l4proto(UDP).accept()]
+            .into_iter()
+            .chain(redirects)
+            .chain(tickles.concat());
         table.add_chain("raw-output", Some(Hook::Reroute(-300)), rules.chain(errors));
     }
 
@@ -139,14 +211,25 @@ impl Plan<'_> {
         // Only an Egress Node needs this hook, which all of a Node's own packets pass.
         if self.remote_pods().next().is_some() {
             let replies = for_both_families(|rule| {
-                rule.in_set(Destination, "remote").equals(Field::Direction, REPLY).goto("to-guest")
+                rule.in_set(Destination, "remote")
+                    .equals(Field::Direction, REPLY)
+                    .goto("to-guest")
             });
             table.add_chain("vip-replies", Some(Hook::Reroute(-150)), replies);
-            table.add_chain("to-guest", None, [Rule::any().in_set(connection, TO_NODE).goto("from-node")]);
+            table.add_chain(
+                "to-guest",
+                None,
+                [Rule::any().in_set(connection, TO_NODE).goto("from-node")],
+            );
             table.add_chain(
                 "from-node",
                 None,
-                [record, Rule::any().set_mark(u32::MAX, self.options.icmp_error_mark()).goto("clamp")],
+                [
+                    record,
+                    Rule::any()
+                        .set_mark(u32::MAX, self.options.icmp_error_mark())
+                        .goto("clamp"),
+                ],
             );
         }
     }

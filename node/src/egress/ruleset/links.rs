@@ -15,7 +15,11 @@ use crate::netlink::tunnel;
 
 /// Adds a chain that sets a frame's destination MAC address and then applies `rest`. Returns its name.
 fn add_set_mac_chain(table: &mut Table, mac: Mac, rest: fn(Rule) -> Rule) -> String {
-    let name = format!("to-{:012x}", mac.into_iter().fold(0u64, |sum, byte| (sum << 8) | u64::from(byte)));
+    let name = format!(
+        "to-{:012x}",
+        mac.into_iter()
+            .fold(0u64, |sum, byte| (sum << 8) | u64::from(byte))
+    );
     table.add_chain(&name, None, [rest(Rule::any().set_ether_daddr(mac))]);
     name
 }
@@ -26,23 +30,44 @@ impl Plan<'_> {
         let mut table = Table::new(TUNNEL);
         table.add_chain("nowhere", None, [Rule::any().discard()]);
         let mut chain = |path: &Path| match path.verdict {
-            Verdict::Tunnel => add_set_mac_chain(&mut table, tunnel::mac_for_node(path.egress_node), Rule::accept),
+            Verdict::Tunnel => add_set_mac_chain(
+                &mut table,
+                tunnel::mac_for_node(path.egress_node),
+                Rule::accept,
+            ),
             _ => "nowhere".to_owned(),
         };
-        let tunnelled = self.local_pods().filter(|(_, pod)| pod.egress_nodes().next().is_some());
-        let tunnelled: Vec<_> = tunnelled.map(|(address, pod)| (address, pod.paths.map(&mut chain))).collect();
+        let tunnelled = self
+            .local_pods()
+            .filter(|(_, pod)| pod.egress_nodes().next().is_some());
+        let tunnelled: Vec<_> = tunnelled
+            .map(|(address, pod)| (address, pod.paths.map(&mut chain)))
+            .collect();
         add_dispatch_map(&mut table, "tunnelled", Destination, tunnelled);
-        let homeward = self
-            .remote_pods()
-            .map(|(address, pod)| (address, Value::Data(tunnel::mac_for_node(&pod.route.node).into())));
+        let homeward = self.remote_pods().map(|(address, pod)| {
+            (
+                address,
+                Value::Data(tunnel::mac_for_node(&pod.route.node).into()),
+            )
+        });
         table.add_map("homeward", SetKind::ToMac, homeward);
         // The outer packet inherits the mark, and would be routed as the inner one was.
         let mut rules = vec![Rule::any().set_mark(u32::MAX, 0)];
         rules.extend(for_both_families(|rule| rule.vmap(Source, "tunnelled")));
-        rules.extend(for_both_families(|rule| rule.set_destination_mac(Destination, "homeward").accept()));
-        rules.push(Rule::any().equals(Field::Meta(MetaKey::EtherTypeProtocol), ETHER_TYPE).accept());
+        rules.extend(for_both_families(|rule| {
+            rule.set_destination_mac(Destination, "homeward").accept()
+        }));
+        rules.push(
+            Rule::any()
+                .equals(Field::Meta(MetaKey::EtherTypeProtocol), ETHER_TYPE)
+                .accept(),
+        );
         rules.push(Rule::any().discard());
-        table.add_chain("address", Some(Hook::Egress(tunnel::NAME.to_owned())), rules);
+        table.add_chain(
+            "address",
+            Some(Hook::Egress(tunnel::NAME.to_owned())),
+            rules,
+        );
 
         table.remove_unmatchable_rules();
         table
@@ -57,14 +82,27 @@ impl Plan<'_> {
         self.add_exempt_sets(&mut table);
         table.add_chain(BYPASS_CHAIN, None, []);
         let (mut outward, mut inward) = (Vec::new(), Vec::new());
-        for (address, pod) in self.local_pods().filter(|(it, pod)| pod.is_selected() || deselected.contains_key(it)) {
-            let Some(route) = network.route_to(address) else { continue };
-            let Some(mac) = self.bridge_at(route.link).and_then(|bridge| bridge.mac) else { continue };
-            let to_host = add_set_mac_chain(&mut table, mac, |rule| rule.set_pkttype_host().accept());
+        for (address, pod) in self
+            .local_pods()
+            .filter(|(it, pod)| pod.is_selected() || deselected.contains_key(it))
+        {
+            let Some(route) = network.route_to(address) else {
+                continue;
+            };
+            let Some(mac) = self.bridge_at(route.link).and_then(|bridge| bridge.mac) else {
+                continue;
+            };
+            let to_host =
+                add_set_mac_chain(&mut table, mac, |rule| rule.set_pkttype_host().accept());
             let claimed = pod.paths.map(|path| path.verdict != Verdict::Bypass);
             let before = deselected.get(&address).unwrap_or(&claimed);
-            let chains =
-                claimed.zip(before, |now, then| if *now || *then { to_host.clone() } else { BYPASS_CHAIN.to_owned() });
+            let chains = claimed.zip(before, |now, then| {
+                if *now || *then {
+                    to_host.clone()
+                } else {
+                    BYPASS_CHAIN.to_owned()
+                }
+            });
             // Conntrack must see a Pod's inbound packets, to distinguish its replies from its own connections.
             inward.extend(route.gateway.is_none().then(|| (address, chains.clone())));
             outward.push((address, chains));
@@ -72,15 +110,25 @@ impl Plan<'_> {
         table.add_set("named", self.local_pods().map(|(address, _)| address));
 
         let is_far = |rule: Rule, end| rule.not_in_set(end, "internal").not_in_set(end, "lans");
-        let mut rules = vec![Rule::any().equals(Field::Meta(MetaKey::PacketType), [0]).accept()];
-        for (far, pod, map, pods) in
-            [(Destination, Source, "from-pods", outward), (Source, Destination, "to-pods", inward)]
-        {
+        let mut rules = vec![
+            Rule::any()
+                .equals(Field::Meta(MetaKey::PacketType), [0])
+                .accept(),
+        ];
+        for (far, pod, map, pods) in [
+            (Destination, Source, "from-pods", outward),
+            (Source, Destination, "to-pods", inward),
+        ] {
             add_dispatch_map(&mut table, map, far, pods);
             rules.extend(for_both_families(|rule| is_far(rule, far).vmap(pod, map)));
         }
-        rules.extend(for_both_families(|rule| rule.in_set(Source, "named").accept()));
-        for pods in ["internal"].into_iter().chain(self.options.drops_unknown_pods.then_some("lans")) {
+        rules.extend(for_both_families(|rule| {
+            rule.in_set(Source, "named").accept()
+        }));
+        for pods in ["internal"]
+            .into_iter()
+            .chain(self.options.drops_unknown_pods.then_some("lans"))
+        {
             rules.extend(for_both_families(|rule| {
                 is_far(rule.in_set(Source, pods), Destination).goto("unknown-source")
             }));
@@ -107,7 +155,14 @@ impl Plan<'_> {
         rules.extend(for_both_families(|rule| rule.in_set(Destination, "named")));
         // Without `br_netfilter`, nothing keeps another program's mark from looking like ours.
         rules.extend(for_both_families(|rule| rule.not_in_set(Source, "named")));
-        table.add_chain("by-port", None, rules.into_iter().map(Rule::accept).chain([Rule::any().goto("stray")]));
+        table.add_chain(
+            "by-port",
+            None,
+            rules
+                .into_iter()
+                .map(Rule::accept)
+                .chain([Rule::any().goto("stray")]),
+        );
         table.add_chain("stray", None, [Rule::any().counter().discard()]);
     }
 }

@@ -47,14 +47,21 @@ pub struct PathId {
 
 impl PathId {
     fn from_path(pod: &Pod, path: &Path) -> Option<PathId> {
-        let passes_here = matches!(path.verdict, Verdict::Snat(_)) || (pod.is_local && path.verdict == Verdict::Tunnel);
+        let passes_here = matches!(path.verdict, Verdict::Snat(_))
+            || (pod.is_local && path.verdict == Verdict::Tunnel);
         let address = path.source.filter(|_| passes_here)?;
-        Some(PathId { address, pod_node: pod.route.node.clone(), egress_node: path.egress_node.to_owned() })
+        Some(PathId {
+            address,
+            pod_node: pod.route.node.clone(),
+            egress_node: path.egress_node.to_owned(),
+        })
     }
 
     /// The chain with its counters: retransmitted, entered, sent by TCP and otherwise, and answered by TCP and otherwise.
     pub fn chain_name(&self) -> String {
-        let nodes = xxhash_rust::xxh3::xxh3_64(format!("{} {}", self.pod_node, self.egress_node).as_bytes());
+        let nodes = xxhash_rust::xxh3::xxh3_64(
+            format!("{} {}", self.pod_node, self.egress_node).as_bytes(),
+        );
         format!("path-{}-{nodes:016x}", self.address).replace(':', ".")
     }
 }
@@ -62,13 +69,18 @@ impl PathId {
 impl Plan<'_> {
     /// The paths through this Node, each with whether its Egress Node hosts the IP yet.
     pub fn measured_paths(&self) -> BTreeMap<PathId, bool> {
-        let all = self.pods.values().flat_map(|pod| pod.paths.values().map(move |path| (pod, path)));
-        all.filter_map(|(pod, path)| Some((PathId::from_path(pod, path)?, path.is_realised))).collect()
+        let all = self
+            .pods
+            .values()
+            .flat_map(|pod| pod.paths.values().map(move |path| (pod, path)));
+        all.filter_map(|(pod, path)| Some((PathId::from_path(pod, path)?, path.is_realised)))
+            .collect()
     }
 
     pub(super) fn add_counters(&self, table: &mut Table) {
         let chain = |pod, path: &Path| {
-            PathId::from_path(pod, path).map_or_else(|| BYPASS_CHAIN.to_owned(), |it| it.chain_name())
+            PathId::from_path(pod, path)
+                .map_or_else(|| BYPASS_CHAIN.to_owned(), |it| it.chain_name())
         };
         let selected = self.pods.iter().filter(|(_, pod)| pod.is_selected());
         add_dispatch_map(
@@ -80,28 +92,54 @@ impl Plan<'_> {
         let request = Rule::any().not_equals(Field::Direction, REPLY);
         let retransmitted = request.clone().has_any_of(Field::Status, CONFIRMED);
         let tcp = |rule: Rule| rule.l4proto(TCP);
-        let steps =
-            [retransmitted, request.clone().oif(0), tcp(request.clone()), request, tcp(Rule::any()), Rule::any()];
+        let steps = [
+            retransmitted,
+            request.clone().oif(0),
+            tcp(request.clone()),
+            request,
+            tcp(Rule::any()),
+            Rule::any(),
+        ];
         let steps = steps.map(|it| it.counter().return_to_caller());
         for path in self.measured_paths().keys() {
             table.add_chain(&path.chain_name(), None, steps.clone());
         }
-        table.add_chain(COUNT, None, for_both_families(|rule| rule.vmap(OriginalSource, "paths")));
+        table.add_chain(
+            COUNT,
+            None,
+            for_both_families(|rule| rule.vmap(OriginalSource, "paths")),
+        );
         let attempts = [(TCP, ATTEMPTS_TCP), (UDP, ATTEMPTS_UDP)].map(|(protocol, set)| {
             table.add_map(set, SetKind::DynamicFlows, []);
-            for_both_families(|rule| rule.l4proto(protocol).add_to_set(Field::Flow, set, Some(ATTEMPT_TIMEOUT)))
+            for_both_families(|rule| {
+                rule.l4proto(protocol)
+                    .add_to_set(Field::Flow, set, Some(ATTEMPT_TIMEOUT))
+            })
         });
-        table.add_chain(COUNT_ATTEMPT, None, attempts.into_iter().flatten().chain([Rule::any().goto(COUNT)]));
-        let exits = [Rule::any().oifname(tunnel::NAME)].into_iter().chain(fence::match_hooked_links(&self.uplinks));
+        table.add_chain(
+            COUNT_ATTEMPT,
+            None,
+            attempts
+                .into_iter()
+                .flatten()
+                .chain([Rule::any().goto(COUNT)]),
+        );
+        let exits = [Rule::any().oifname(tunnel::NAME)]
+            .into_iter()
+            .chain(fence::match_hooked_links(&self.uplinks));
         table.add_chain(COUNT_SENT, None, exits.map(|rule| rule.goto(COUNT)));
         // An ICMP error is no answer: a firewall on the way may have sent it.
         let answer = |rule: Rule| rule.has_none_of(Field::State, RELATED).goto(COUNT);
-        let to_guest =
-            for_both_families(|rule| rule.in_set(ReplyDestination, "carried").in_set(OriginalSource, "remote"));
+        let to_guest = for_both_families(|rule| {
+            rule.in_set(ReplyDestination, "carried")
+                .in_set(OriginalSource, "remote")
+        });
         table.add_chain(COUNT_GUEST_REPLY, None, to_guest.map(answer));
         let to_local = [Rule::any().iifname(tunnel::NAME)]
             .into_iter()
-            .chain(for_both_families(|it| it.in_set(ReplyDestination, "carried")));
+            .chain(for_both_families(|it| {
+                it.in_set(ReplyDestination, "carried")
+            }));
         table.add_chain(COUNT_LOCAL_REPLY, None, to_local.map(answer));
     }
 }
@@ -111,9 +149,14 @@ impl Plan<'_> {
 pub fn track_bgp_connections(table: &mut Table) -> [Rule; 2] {
     table.add_map(BGP_ROUTERS, SetKind::Dynamic, []);
     for_both_families(|rule| {
-        let to_router = rule.l4proto(TCP).equals(Field::Transport(2, 2), bgp::PORT.to_be_bytes());
+        let to_router = rule
+            .l4proto(TCP)
+            .equals(Field::Transport(2, 2), bgp::PORT.to_be_bytes());
         let of_node = to_router.equals(Field::Meta(MetaKey::Iif), [0; 4]);
-        let foreign = of_node.not_equals(Field::Meta(MetaKey::Priority), bgp::SOCKET_PRIORITY.to_ne_bytes());
+        let foreign = of_node.not_equals(
+            Field::Meta(MetaKey::Priority),
+            bgp::SOCKET_PRIORITY.to_ne_bytes(),
+        );
         foreign.add_to_set(Destination, BGP_ROUTERS, Some(BGP_ROUTER_TIMEOUT))
     })
 }

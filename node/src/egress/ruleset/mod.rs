@@ -29,9 +29,13 @@ use netlink_packet_netfilter::NetfilterProtoFamily;
 
 use self::dispatch::BYPASS_CHAIN;
 pub use self::guard::{MISDIRECTED, MISDIRECTED_TIMEOUT, build_nat_hook_table, build_reset_set};
-pub use self::measure::{ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, PathId};
+pub use self::measure::{
+    ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, PathId,
+};
 pub use self::ports::could_burst_overflow_block;
-pub use self::unknown::{HOLD_TIMEOUT, ON_HOLD, PASSED, SEEN_TIMEOUT, build_hold_sets, build_seen_set};
+pub use self::unknown::{
+    HOLD_TIMEOUT, ON_HOLD, PASSED, SEEN_TIMEOUT, build_hold_sets, build_seen_set,
+};
 use super::fence;
 use super::plan::Plan;
 use crate::netlink::conntrack::UDP;
@@ -80,11 +84,15 @@ pub fn exit_chain_name(address: IpAddr) -> String {
 
 /// The traffic that the previous agent's table selects. A Pod without destinations is selected for all.
 pub fn read_selected_traffic(present: &KernelTable) -> SelectedTraffic {
-    let everywhere = |(pod, _): (IpAddr, &Value)| (pod, Ranges::new(Family::from_address(pod), true, []));
+    let everywhere =
+        |(pod, _): (IpAddr, &Value)| (pod, Ranges::new(Family::from_address(pod), true, []));
     let mut claimed: SelectedTraffic = present.set_elements(SELECTED).map(everywhere).collect();
     for (pod, value) in present.set_elements(VERIFIED) {
         if let Value::Goto(chain) = value {
-            claimed.insert(pod, dispatch::read_selected_destinations(present, pod, chain));
+            claimed.insert(
+                pod,
+                dispatch::read_selected_destinations(present, pod, chain),
+            );
         }
     }
     claimed
@@ -98,7 +106,10 @@ fn for_both_families(rule: impl Fn(Rule) -> Rule) -> [Rule; 2] {
 /// such a connection, which any Pod can send.
 fn accept_unselected_pods() -> [Rule; 2] {
     Family::BOTH.map(|family| {
-        Rule::connection(family).in_set(OriginalSource, UNSELECTED).has_none_of(Field::State, RELATED).accept()
+        Rule::connection(family)
+            .in_set(OriginalSource, UNSELECTED)
+            .has_none_of(Field::State, RELATED)
+            .accept()
     })
 }
 
@@ -107,8 +118,19 @@ impl Plan<'_> {
     pub fn build_inet_table(&self, tunnel_mtu: Option<u32>) -> Table {
         let mut table = Table::new(INET);
         table.add_set("carried", self.exits.keys().copied());
-        table.add_set(SELECTED, self.pods.iter().filter(|(_, pod)| pod.is_selected()).map(|(address, _)| *address));
-        table.add_set(UNSELECTED, self.local_pods().filter(|(_, pod)| !pod.is_selected()).map(|(address, _)| address));
+        table.add_set(
+            SELECTED,
+            self.pods
+                .iter()
+                .filter(|(_, pod)| pod.is_selected())
+                .map(|(address, _)| *address),
+        );
+        table.add_set(
+            UNSELECTED,
+            self.local_pods()
+                .filter(|(_, pod)| !pod.is_selected())
+                .map(|(address, _)| address),
+        );
         for reason in DROP_CHAINS {
             table.add_chain(reason, None, [Rule::any().counter().discard()]);
         }
@@ -126,7 +148,12 @@ impl Plan<'_> {
 
     /// The data plane's part of the fence.
     pub fn build_fence_checks(&self) -> Table {
-        fence::build_check_table(&self.fenced_networks(), self.held_ips(), &self.uplinks, &self.ports)
+        fence::build_check_table(
+            &self.fenced_networks(),
+            self.held_ips(),
+            &self.uplinks,
+            &self.ports,
+        )
     }
 
     /// The sets of the exempt destinations: those of all Pods, and those of bridged ones.
@@ -137,12 +164,18 @@ impl Plan<'_> {
 
     /// Rules that accept the traffic to exempt destinations.
     fn exempt_rules(&self) -> Vec<Rule> {
-        let mut rules = vec![for_both_families(|rule| rule.in_set(Destination, "internal"))];
+        let mut rules = vec![for_both_families(|rule| {
+            rule.in_set(Destination, "internal")
+        })];
         if !self.lans.is_empty() {
             // With br_netfilter, bridged packets also pass the IP hooks.
             let in_lan = |rule: Rule, pod| rule.in_set(pod, "bridged").in_set(Destination, "lans");
-            rules.push(for_both_families(|rule| in_lan(rule.has_none_of(Field::Status, DNAT), OriginalSource)));
-            rules.push(for_both_families(|rule| in_lan(rule.has_any_of(Field::State, UNTRACKED), Source)));
+            rules.push(for_both_families(|rule| {
+                in_lan(rule.has_none_of(Field::Status, DNAT), OriginalSource)
+            }));
+            rules.push(for_both_families(|rule| {
+                in_lan(rule.has_any_of(Field::State, UNTRACKED), Source)
+            }));
         }
         rules.into_iter().flatten().map(Rule::accept).collect()
     }
@@ -150,17 +183,34 @@ impl Plan<'_> {
     /// The same exemptions, for use after routing.
     fn add_exempt_chain(&self, table: &mut Table) {
         self.add_exempt_sets(table);
-        table.add_set("bridged", self.local_pods().map(|(address, _)| address).filter(|it| self.is_bridged(*it)));
+        table.add_set(
+            "bridged",
+            self.local_pods()
+                .map(|(address, _)| address)
+                .filter(|it| self.is_bridged(*it)),
+        );
         // IPVS changes the destination after routing, and without conntrack's DNAT.
         let original_destination = for_both_families(|rule| {
-            rule.has_none_of(Field::Status, DNAT).in_set(OriginalDestination, "internal").accept()
+            rule.has_none_of(Field::Status, DNAT)
+                .in_set(OriginalDestination, "internal")
+                .accept()
         });
-        table.add_chain("exempt", None, self.exempt_rules().into_iter().chain(original_destination));
+        table.add_chain(
+            "exempt",
+            None,
+            self.exempt_rules().into_iter().chain(original_destination),
+        );
     }
 
     /// Matches the tunnel's outer packets, so that chains can accept them early.
     fn match_vxlan(&self, rule: Rule) -> Rule {
-        let rule = rule.l4proto(UDP).equals(Field::Transport(2, 2), self.options.tunnel_port.to_be_bytes());
-        rule.equals(Field::Transport(12, 3), &self.options.tunnel_vni.to_be_bytes()[1..])
+        let rule = rule.l4proto(UDP).equals(
+            Field::Transport(2, 2),
+            self.options.tunnel_port.to_be_bytes(),
+        );
+        rule.equals(
+            Field::Transport(12, 3),
+            &self.options.tunnel_vni.to_be_bytes()[1..],
+        )
     }
 }

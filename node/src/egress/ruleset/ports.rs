@@ -42,50 +42,92 @@ pub enum Translation {
 impl Translation {
     pub fn chain_name(self) -> String {
         let name = match self {
-            Translation::Local(source, PortBlocks { own, shared }) => format!("snat-{source}-{own}-{shared}"),
+            Translation::Local(source, PortBlocks { own, shared }) => {
+                format!("snat-{source}-{own}-{shared}")
+            }
             Translation::Remote(source, shared) => format!("snat-{source}-remote-{shared}"),
         };
         name.replace(':', ".")
     }
 
     pub fn add_chain(self, table: &mut Table) {
-        let (Translation::Local(source, PortBlocks { shared, .. }) | Translation::Remote(source, shared)) = self;
-        let own = if let Translation::Local(_, blocks) = self { blocks.own } else { 0 };
-        let (any, protocol) = (Rule::ip(Family::from_address(source)), Field::Meta(MetaKey::L4Proto));
-        let others = any.clone().not_equals(protocol, [TCP]).not_equals(protocol, [UDP]);
+        let (Translation::Local(source, PortBlocks { shared, .. })
+        | Translation::Remote(source, shared)) = self;
+        let own = if let Translation::Local(_, blocks) = self {
+            blocks.own
+        } else {
+            0
+        };
+        let (any, protocol) = (
+            Rule::ip(Family::from_address(source)),
+            Field::Meta(MetaKey::L4Proto),
+        );
+        let others = any
+            .clone()
+            .not_equals(protocol, [TCP])
+            .not_equals(protocol, [UDP]);
         let mut rules = vec![others.snat(source, split_block(own)[1].as_ref())];
-        let mapped = split_block(if let Translation::Local(..) = self { ALL_PORTS } else { SHARED_BLOCK });
+        let mapped = split_block(if let Translation::Local(..) = self {
+            ALL_PORTS
+        } else {
+            SHARED_BLOCK
+        });
         for (class, mapped) in mapped.iter().flatten().enumerate() {
             let (own, shared) = (&split_block(own)[class], &split_block(shared)[class]);
             let usual = match (own, shared) {
                 (Some(own), Some(_)) if own.len() > 1 => {
-                    let (meter, size) = (format!("opened-{}-v", own.len()), u32::from(own.end() - own.start()) + 1);
+                    let (meter, size) = (
+                        format!("opened-{}-v", own.len()),
+                        u32::from(own.end() - own.start()) + 1,
+                    );
                     table.add_map(&meter, SetKind::DynamicFlows, []);
                     let rule = any.clone().has_source_port(mapped);
-                    rules.push(rule.clone().in_set(Field::Flow, FULL[class]).snat(source, shared.as_ref()));
                     rules.push(
-                        rule.exceeds_meter(Field::Flow, &meter, size * 60 / 8, size / 2).snat(source, shared.as_ref()),
+                        rule.clone()
+                            .in_set(Field::Flow, FULL[class])
+                            .snat(source, shared.as_ref()),
+                    );
+                    rules.push(
+                        rule.exceeds_meter(Field::Flow, &meter, size * 60 / 8, size / 2)
+                            .snat(source, shared.as_ref()),
                     );
                     Some(own)
                 }
                 _ => shared.as_ref().or(own.as_ref()),
             };
-            rules.extend(usual.map(|ports| any.clone().has_source_port(mapped).snat(source, Some(ports))));
+            rules.extend(usual.map(|ports| {
+                any.clone()
+                    .has_source_port(mapped)
+                    .snat(source, Some(ports))
+            }));
         }
-        table.add_chain(&self.chain_name(), None, rules.into_iter().chain([any.snat(source, None)]));
+        table.add_chain(
+            &self.chain_name(),
+            None,
+            rules.into_iter().chain([any.snat(source, None)]),
+        );
     }
 }
 
 /// The privileged ports of a block, and the others.
 fn split_block(block: u32) -> [Option<RangeInclusive<u16>>; 2] {
-    let Some(SourcePorts { privileged, unprivileged }) = SourcePorts::of(block) else { return [None, None] };
+    let Some(SourcePorts {
+        privileged,
+        unprivileged,
+    }) = SourcePorts::of(block)
+    else {
+        return [None, None];
+    };
     [privileged, unprivileged].map(|range| Some(range).filter(|it| !it.is_empty()))
 }
 
 impl Plan<'_> {
     pub(super) fn add_full_blocks(&self, table: &mut Table) {
         for (name, is_privileged) in FULL.into_iter().zip([true, false]) {
-            let full = self.full_blocks.iter().filter(|it| it.is_privileged == is_privileged);
+            let full = self
+                .full_blocks
+                .iter()
+                .filter(|it| it.is_privileged == is_privileged);
             table.add_flow_set(name, full.map(|it| (it.pod, it.server)));
         }
     }

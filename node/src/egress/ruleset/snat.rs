@@ -9,7 +9,10 @@ use netlink_packet_netfilter::nftables::InetHookNumber::PostRouting;
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
 use super::measure::{COUNT_LOCAL_REPLY, COUNT_SENT, track_bgp_connections};
 use super::ports::Translation;
-use super::{ASSURED, DNAT, NEW, RELATED, REPLY, SELECTED, VERIFIED, accept_unselected_pods, for_both_families};
+use super::{
+    ASSURED, DNAT, NEW, RELATED, REPLY, SELECTED, VERIFIED, accept_unselected_pods,
+    for_both_families,
+};
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, PortBlocks, Verdict};
 use crate::netlink::ip::{Family, Networks};
@@ -23,8 +26,18 @@ fn choose_translation(address: IpAddr, pod: &Pod, path: &Path) -> Option<Transla
         Verdict::Snat(source) => Some(Translation::Remote(source, path.ports.shared)),
         // Only a connection's first NAT applies, so this one pre-empts the CNI's masquerade at priority 100.
         Verdict::Tunnel if pod.is_local => {
-            let shared = if path.ports.shared == 0 { 0 } else { SHARED_BLOCK };
-            Some(Translation::Local(address, PortBlocks { shared, ..path.ports }))
+            let shared = if path.ports.shared == 0 {
+                0
+            } else {
+                SHARED_BLOCK
+            };
+            Some(Translation::Local(
+                address,
+                PortBlocks {
+                    shared,
+                    ..path.ports
+                },
+            ))
         }
         _ => None,
     }
@@ -34,22 +47,38 @@ impl Plan<'_> {
     /// Matches the packets that need no check: no selected Pod has opened their connection, and their source is no
     /// egress IP. Untracked packets and ICMP errors do not match.
     fn match_unchecked_packets(&self, family: Family) -> Rule {
-        let rule = Rule::connection(family).not_in_set(OriginalSource, SELECTED).has_none_of(Field::State, RELATED);
-        let holds_ips = self.held_ips().any(|address| Family::from_address(address) == family);
-        if holds_ips { rule.not_in_set(Source, "held") } else { rule }
+        let rule = Rule::connection(family)
+            .not_in_set(OriginalSource, SELECTED)
+            .has_none_of(Field::State, RELATED);
+        let holds_ips = self
+            .held_ips()
+            .any(|address| Family::from_address(address) == family);
+        if holds_ips {
+            rule.not_in_set(Source, "held")
+        } else {
+            rule
+        }
     }
 
     pub(super) fn add_snat_chains(&self, table: &mut Table) {
-        let selected: Vec<_> = self.local_pods().filter(|(_, pod)| pod.is_selected()).collect();
+        let selected: Vec<_> = self
+            .local_pods()
+            .filter(|(_, pod)| pod.is_selected())
+            .collect();
         let mut translations = BTreeSet::<Translation>::new();
-        for (map, pods) in [("pod-snat", &selected), ("guest-snat", &self.remote_pods().collect::<Vec<_>>())] {
+        for (map, pods) in [
+            ("pod-snat", &selected),
+            ("guest-snat", &self.remote_pods().collect::<Vec<_>>()),
+        ] {
             let mut chains = Vec::new();
             for &(address, pod) in pods {
                 let of_pod = pod.paths.map(|path| choose_translation(address, pod, path));
                 translations.extend(of_pod.values().flatten().copied());
                 chains.push((
                     address,
-                    of_pod.map(|it| it.map_or_else(|| BYPASS_CHAIN.to_owned(), Translation::chain_name)),
+                    of_pod.map(|it| {
+                        it.map_or_else(|| BYPASS_CHAIN.to_owned(), Translation::chain_name)
+                    }),
                 ));
             }
             add_dispatch_map(table, map, Destination, chains);
@@ -61,57 +90,113 @@ impl Plan<'_> {
         let from_guest = |rule: Rule| rule.iifname(tunnel::NAME);
         let mut rules = accept_unselected_pods().to_vec();
         rules.push(from_guest(Rule::any()).jump(COUNT_SENT));
-        rules.extend(for_both_families(|rule| from_guest(rule).vmap(Source, "guest-snat")));
+        rules.extend(for_both_families(|rule| {
+            from_guest(rule).vmap(Source, "guest-snat")
+        }));
         rules.extend(track_bgp_connections(table));
         // The kernel may choose an egress IP as the Node's own source, briefly or if it has no other.
-        rules.extend(
-            self.node_ips().map(|own| Rule::ip(Family::from_address(own)).in_set(Source, "held").snat(own, None)),
-        );
+        rules.extend(self.node_ips().map(|own| {
+            Rule::ip(Family::from_address(own))
+                .in_set(Source, "held")
+                .snat(own, None)
+        }));
         rules.extend([Rule::any().jump("exempt"), Rule::any().jump(COUNT_SENT)]);
         rules.extend(for_both_families(|rule| rule.vmap(Source, "pod-snat")));
         table.add_chain("translate", Some(Hook::Snat(99)), rules);
 
         // A missing route or an old connection must not let a packet out under another source, or past the fence.
-        let check =
-            |path: &Path| String::from(if path.verdict == Verdict::Bypass { BYPASS_CHAIN } else { "from-local" });
+        let check = |path: &Path| {
+            String::from(if path.verdict == Verdict::Bypass {
+                BYPASS_CHAIN
+            } else {
+                "from-local"
+            })
+        };
         add_dispatch_map(
             table,
             VERIFIED,
             Destination,
-            selected.iter().map(|(address, pod)| (*address, pod.paths.map(check))),
+            selected
+                .iter()
+                .map(|(address, pod)| (*address, pod.paths.map(check))),
         );
         let is_reply = |rule: Rule| rule.equals(Field::Direction, REPLY);
-        let to_guest = |rule| is_reply(rule).in_set(ReplyDestination, "carried").in_set(Destination, "remote");
-        let mut rules = Family::BOTH.map(|family| self.match_unchecked_packets(family).accept()).to_vec();
-        rules.extend([Rule::any().oifname(tunnel::NAME).accept(), self.match_vxlan(Rule::any()).accept()]);
+        let to_guest = |rule| {
+            is_reply(rule)
+                .in_set(ReplyDestination, "carried")
+                .in_set(Destination, "remote")
+        };
+        let mut rules = Family::BOTH
+            .map(|family| self.match_unchecked_packets(family).accept())
+            .to_vec();
+        rules.extend([
+            Rule::any().oifname(tunnel::NAME).accept(),
+            self.match_vxlan(Rule::any()).accept(),
+        ]);
         rules.extend(for_both_families(|rule| to_guest(rule).goto("stray")));
         // The lease is checked on uplinks. By other links only Pods get packets from an egress IP, whether those are the
         // Node's own, ICMP errors of a translated connection, or masqueraded by another program.
-        let cluster: Networks = self.orders.networks.iter().chain(&self.options.except).copied().collect();
+        let cluster: Networks = self
+            .orders
+            .networks
+            .iter()
+            .chain(&self.options.except)
+            .copied()
+            .collect();
         table.add_interval_set("cluster", &cluster);
         rules.extend(for_both_families(|rule| {
-            rule.in_set(Source, "held").not_in_set(Destination, "cluster").jump("by-uplink")
+            rule.in_set(Source, "held")
+                .not_in_set(Destination, "cluster")
+                .jump("by-uplink")
         }));
         let links = fence::match_hooked_links(&self.uplinks).chain([Rule::any().oifname("lo")]);
-        table.add_chain("by-uplink", None, links.map(Rule::return_to_caller).chain([Rule::any().goto("stray")]));
-        rules.push(is_reply(Rule::any()).has_any_of(Field::Status, ASSURED).accept());
+        table.add_chain(
+            "by-uplink",
+            None,
+            links
+                .map(Rule::return_to_caller)
+                .chain([Rule::any().goto("stray")]),
+        );
+        rules.push(
+            is_reply(Rule::any())
+                .has_any_of(Field::Status, ASSURED)
+                .accept(),
+        );
         rules.push(is_reply(Rule::any()).goto(COUNT_LOCAL_REPLY));
         // A host port on a VIP of this Node leads back into the cluster.
         rules.extend(for_both_families(|rule| {
-            rule.iifname(tunnel::NAME).has_any_of(Field::Status, DNAT).in_set(Destination, "cluster").accept()
+            rule.iifname(tunnel::NAME)
+                .has_any_of(Field::Status, DNAT)
+                .in_set(Destination, "cluster")
+                .accept()
         }));
         rules.extend(for_both_families(|rule| {
-            rule.iifname(tunnel::NAME).in_set(OriginalSource, "remote").goto("leaving")
+            rule.iifname(tunnel::NAME)
+                .in_set(OriginalSource, "remote")
+                .goto("leaving")
         }));
         for pod in [OriginalSource, Source] {
             rules.extend(for_both_families(|rule| rule.vmap(pod, VERIFIED)));
         }
         // Another program has masqueraded this to an egress IP.
-        rules.extend(for_both_families(|rule| rule.has_any_of(Field::State, NEW).in_set(Source, "held").goto("stray")));
+        rules.extend(for_both_families(|rule| {
+            rule.has_any_of(Field::State, NEW)
+                .in_set(Source, "held")
+                .goto("stray")
+        }));
         table.add_chain("verify", Some(Hook::Filter(PostRouting, 110)), rules);
-        table.add_chain("from-local", None, [Rule::any().jump("exempt"), Rule::any().goto("leaving")]);
-        let mut rules = for_both_families(|rule| rule.not_in_set(Source, "carried").goto("stray")).to_vec();
+        table.add_chain(
+            "from-local",
+            None,
+            [Rule::any().jump("exempt"), Rule::any().goto("leaving")],
+        );
+        let mut rules =
+            for_both_families(|rule| rule.not_in_set(Source, "carried").goto("stray")).to_vec();
         rules.extend(fence::match_hooked_links(&self.uplinks).map(Rule::accept));
-        table.add_chain("leaving", None, rules.into_iter().chain([Rule::any().goto("stray")]));
+        table.add_chain(
+            "leaving",
+            None,
+            rules.into_iter().chain([Rule::any().goto("stray")]),
+        );
     }
 }

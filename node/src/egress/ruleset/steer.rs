@@ -5,8 +5,8 @@ use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
 use super::measure::COUNT_ATTEMPT;
 use super::{
-    ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED, accept_unselected_pods,
-    exit_chain_name, for_both_families,
+    ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED,
+    accept_unselected_pods, exit_chain_name, for_both_families,
 };
 use crate::egress::options::RouteClass;
 use crate::egress::plan::{Path, Plan, Verdict};
@@ -39,7 +39,8 @@ impl Plan<'_> {
             table,
             "pods",
             Destination,
-            self.local_pods().map(|(address, pod)| (address, pod.paths.map(own))),
+            self.local_pods()
+                .map(|(address, pod)| (address, pod.paths.map(own))),
         );
         let guest = |path: &Path| match path.verdict {
             Verdict::Snat(source) => exit_chain_name(source),
@@ -49,7 +50,8 @@ impl Plan<'_> {
             table,
             "guests",
             Destination,
-            self.remote_pods().map(|(address, pod)| (address, pod.paths.map(guest))),
+            self.remote_pods()
+                .map(|(address, pod)| (address, pod.paths.map(guest))),
         );
         table.add_set("remote", self.remote_pods().map(|(address, _)| address));
 
@@ -60,43 +62,74 @@ impl Plan<'_> {
         rules.push(Rule::any().equals(Field::Direction, REPLY).goto("replies"));
         rules.extend(self.exempt_rules());
         // A connection with SNAT was forwarded, so its packets are spared the route lookup.
-        rules.extend(for_both_families(|rule| rule.has_any_of(Field::Status, SNAT).vmap(Source, "pods")));
-        rules.push(Rule::any().has_bits(Field::DestinationType, !1, RTN_LOCAL).accept());
+        rules.extend(for_both_families(|rule| {
+            rule.has_any_of(Field::Status, SNAT).vmap(Source, "pods")
+        }));
+        rules.push(
+            Rule::any()
+                .has_bits(Field::DestinationType, !1, RTN_LOCAL)
+                .accept(),
+        );
         rules.extend(for_both_families(|rule| rule.vmap(Source, "pods")));
         rules.extend(self.transit_rules());
-        rules.extend(for_both_families(|rule| rule.in_set(Source, "internal").goto("unknown-source")));
-        table.add_chain("steer", Some(Hook::Filter(PreRouting, self.options.hook_priority)), rules);
+        rules.extend(for_both_families(|rule| {
+            rule.in_set(Source, "internal").goto("unknown-source")
+        }));
+        table.add_chain(
+            "steer",
+            Some(Hook::Filter(PreRouting, self.options.hook_priority)),
+            rules,
+        );
         self.add_unknown_source_chain(table, |rule| rule.has_any_of(Field::State, NEW));
-        let to_tunnel =
-            self.route_class_rules(RouteClass::TUNNEL).into_iter().chain([goto_opening_unless_assured(Rule::any())]);
+        let to_tunnel = self
+            .route_class_rules(RouteClass::TUNNEL)
+            .into_iter()
+            .chain([goto_opening_unless_assured(Rule::any())]);
         table.add_chain("to-tunnel", None, to_tunnel);
 
         let remote = for_both_families(|rule| {
-            rule.in_set(ReplyDestination, "carried").in_set(Destination, "remote").goto("to-tunnel")
+            rule.in_set(ReplyDestination, "carried")
+                .in_set(Destination, "remote")
+                .goto("to-tunnel")
         });
         let local = for_both_families(|rule| {
-            rule.in_set(ReplyDestination, "carried").in_set(Destination, SELECTED).goto("clamp")
+            rule.in_set(ReplyDestination, "carried")
+                .in_set(Destination, SELECTED)
+                .goto("clamp")
         });
         // A reply to an IP that has moved would reach the Pod's Node outside the tunnel, and be tracked there as a new
         // connection to the Pod.
         let former = for_both_families(|rule| {
-            rule.in_set(ReplyDestination, "fenced").not_in_set(OriginalSource, "fenced").goto("stray")
+            rule.in_set(ReplyDestination, "fenced")
+                .not_in_set(OriginalSource, "fenced")
+                .goto("stray")
         });
         table.add_chain("replies", None, [remote, local, former].concat());
 
         let mut rules = vec![Rule::any().equals(Field::Direction, REPLY).accept()];
         // A connection to a VIP of this Node never leaves it, so it must not count as one that fails to.
         rules.extend(for_both_families(|rule| {
-            let first = rule.has_none_of(Field::Status, CONFIRMED).in_set(Source, "remote");
-            first.has_bits(Field::DestinationType, u32::MAX, RTN_LOCAL).goto("clamp")
+            let first = rule
+                .has_none_of(Field::Status, CONFIRMED)
+                .in_set(Source, "remote");
+            first
+                .has_bits(Field::DestinationType, u32::MAX, RTN_LOCAL)
+                .goto("clamp")
         }));
         // Nor does one to a host port there, so it must not take the route of the pool's gateway.
         rules.extend(for_both_families(|rule| {
-            rule.has_any_of(Field::Status, DNAT).in_set(Source, "remote").in_set(Destination, "cluster").goto("clamp")
+            rule.has_any_of(Field::Status, DNAT)
+                .in_set(Source, "remote")
+                .in_set(Destination, "cluster")
+                .goto("clamp")
         }));
 
         rules.extend(for_both_families(|rule| rule.vmap(Source, "guests")));
-        table.add_chain("from-tunnel", None, rules.into_iter().chain([Rule::any().goto("stray")]));
+        table.add_chain(
+            "from-tunnel",
+            None,
+            rules.into_iter().chain([Rule::any().goto("stray")]),
+        );
 
         // Also connections that leave from their Pod's Node get small segments, because the address may move.
         let clamp = |family: Family| {
@@ -105,12 +138,17 @@ impl Plan<'_> {
         };
         table.add_chain("clamp", None, Family::BOTH.into_iter().filter_map(clamp));
         let first = Rule::any().has_none_of(Field::Status, CONFIRMED);
-        let retransmitted =
-            match_syn(Rule::any()).has_any_of(Field::Status, CONFIRMED).not_equals(Field::Direction, REPLY);
+        let retransmitted = match_syn(Rule::any())
+            .has_any_of(Field::Status, CONFIRMED)
+            .not_equals(Field::Direction, REPLY);
         table.add_chain(
             "opening",
             None,
-            [first.jump(COUNT_ATTEMPT), retransmitted.jump(COUNT_ATTEMPT), Rule::any().goto("clamp")],
+            [
+                first.jump(COUNT_ATTEMPT),
+                retransmitted.jump(COUNT_ATTEMPT),
+                Rule::any().goto("clamp"),
+            ],
         );
         self.add_exit_chains(table);
     }
@@ -121,8 +159,12 @@ impl Plan<'_> {
         for (index, uplink) in &self.uplinks {
             if self.bridge_at(*index).is_some() {
                 // The packets of this Node's own Pods come in by such an uplink, too.
-                rules.extend(for_both_families(|rule| rule.iifname(uplink).in_set(Destination, "lans").accept()));
-                rules.extend(for_both_families(|rule| rule.iifname(uplink).in_set(Source, "nodes").accept()));
+                rules.extend(for_both_families(|rule| {
+                    rule.iifname(uplink).in_set(Destination, "lans").accept()
+                }));
+                rules.extend(for_both_families(|rule| {
+                    rule.iifname(uplink).in_set(Source, "nodes").accept()
+                }));
             } else {
                 rules.push(Rule::any().iifname(uplink).accept());
             }
@@ -132,26 +174,51 @@ impl Plan<'_> {
 
     fn add_exit_chains(&self, table: &mut Table) {
         if self.bridges().next().is_some() {
-            table.add_chain("may-be-bridged", None, self.route_class_rules(RouteClass::BRIDGED));
+            table.add_chain(
+                "may-be-bridged",
+                None,
+                self.route_class_rules(RouteClass::BRIDGED),
+            );
         }
         for (address, exit) in &self.exits {
             // Without a connection there is no NAT.
             let mut rules = vec![Rule::any().has_any_of(Field::State, UNTRACKED).discard()];
-            if let Some(it) = self.orders.assignments.get(address).filter(|it| it.rate_bits_per_second > 0) {
+            if let Some(it) = self
+                .orders
+                .assignments
+                .get(address)
+                .filter(|it| it.rate_bits_per_second > 0)
+            {
                 // The kernel counts in nanoseconds, and refuses what overflows them.
                 let rate = it.rate_bits_per_second.div_ceil(8).min(12_500_000_000);
                 // Its bucket holds one second of the rate, plus this.
                 let more = (it.burst_bits / 8).saturating_sub(rate);
-                rules.push(Rule::any().exceeds_rate(rate, u32::try_from(more).unwrap_or(u32::MAX)).discard());
+                rules.push(
+                    Rule::any()
+                        .exceeds_rate(rate, u32::try_from(more).unwrap_or(u32::MAX))
+                        .discard(),
+                );
             }
             rules.extend(self.route_class_rules(exit.route_class));
-            for bridge in self.bridges().filter(|_| exit.route_class == RouteClass::DIRECT) {
+            for bridge in self
+                .bridges()
+                .filter(|_| exit.route_class == RouteClass::DIRECT)
+            {
                 // br_netfilter bridges a packet whose route after DNAT leads back to its bridge. And only the packets
                 // of `bridged` Pods are handed to the Node's routing in the first place.
                 let from_bridge = |rule: Rule| rule.iifname(&bridge.name);
-                rules.push(from_bridge(Rule::any()).has_any_of(Field::Status, DNAT).jump("may-be-bridged"));
-                let unrouted = from_bridge(Rule::ip(Family::from_address(*address))).not_in_set(Source, "bridged");
-                rules.push(unrouted.has_none_of(Field::Status, DNAT).jump("may-be-bridged"));
+                rules.push(
+                    from_bridge(Rule::any())
+                        .has_any_of(Field::Status, DNAT)
+                        .jump("may-be-bridged"),
+                );
+                let unrouted = from_bridge(Rule::ip(Family::from_address(*address)))
+                    .not_in_set(Source, "bridged");
+                rules.push(
+                    unrouted
+                        .has_none_of(Field::Status, DNAT)
+                        .jump("may-be-bridged"),
+                );
             }
             rules.push(goto_opening_unless_assured(Rule::any().counter()));
             table.add_chain(&exit_chain_name(*address), None, rules);

@@ -21,14 +21,22 @@ pub const SEEN_TIMEOUT: Duration = Duration::from_mins(10);
 /// These sources as elements of the set `seen`. Removing one lets the next Pod with that IP be held back.
 pub fn build_seen_set(id: TableId, sources: impl IntoIterator<Item = IpAddr>) -> Table {
     let mut table = Table::new(id);
-    table.add_map("seen", SetKind::Dynamic, sources.into_iter().map(|source| (source, Value::None)));
+    table.add_map(
+        "seen",
+        SetKind::Dynamic,
+        sources.into_iter().map(|source| (source, Value::None)),
+    );
     table
 }
 
 /// These sources as elements of both hold sets. Removing them lets the next packet begin a new hold.
 pub fn build_hold_sets(id: TableId, sources: &BTreeSet<IpAddr>) -> Table {
     let mut table = build_seen_set(id, sources.iter().copied());
-    table.add_map(ON_HOLD, SetKind::Dynamic, sources.iter().map(|source| (*source, Value::None)));
+    table.add_map(
+        ON_HOLD,
+        SetKind::Dynamic,
+        sources.iter().map(|source| (*source, Value::None)),
+    );
     table
 }
 
@@ -41,11 +49,25 @@ impl Plan<'_> {
             rules.push(Rule::any().goto("unknown"));
         } else if self.orders.awaits_pods {
             table.add_map(ON_HOLD, SetKind::Dynamic, []);
-            let first = |rule| holds(rule).not_in_set(Source, "seen").add_to_set(Source, "seen", Some(SEEN_TIMEOUT));
-            rules.extend(for_both_families(|rule| first(rule).add_to_set(Source, ON_HOLD, Some(HOLD_TIMEOUT))));
-            rules.extend(for_both_families(|rule| holds(rule).in_set(Source, ON_HOLD).goto("unknown")));
+            let first = |rule| {
+                holds(rule).not_in_set(Source, "seen").add_to_set(
+                    Source,
+                    "seen",
+                    Some(SEEN_TIMEOUT),
+                )
+            };
+            rules.extend(for_both_families(|rule| {
+                first(rule).add_to_set(Source, ON_HOLD, Some(HOLD_TIMEOUT))
+            }));
+            rules.extend(for_both_families(|rule| {
+                holds(rule).in_set(Source, ON_HOLD).goto("unknown")
+            }));
         }
-        table.add_chain("unknown-source", None, rules.into_iter().chain([Rule::any().goto(PASSED)]));
+        table.add_chain(
+            "unknown-source",
+            None,
+            rules.into_iter().chain([Rule::any().goto(PASSED)]),
+        );
         table.add_chain(PASSED, None, [Rule::any().counter()]);
     }
 }

@@ -13,11 +13,17 @@ const DIGESTS_MAX: usize = 16_000;
 
 impl Session {
     pub(super) fn send_heartbeat(&mut self) {
-        let Some(mut report) = self.build_report() else { return };
+        let Some(mut report) = self.build_report() else {
+            return;
+        };
         self.failpoints.stop_if_set("arming");
         let armed = self.arm_leases();
         self.failpoints.stop_if_set("armed");
-        if let Some((_, why)) = self.commit_failures.as_ref().filter(|(count, _)| *count >= COMMIT_FAILURES_MAX) {
+        if let Some((_, why)) = self
+            .commit_failures
+            .as_ref()
+            .filter(|(count, _)| *count >= COMMIT_FAILURES_MAX)
+        {
             why.clone_into(&mut report.trouble);
         }
         match armed {
@@ -42,27 +48,50 @@ impl Session {
         let stream = self.stream.as_mut()?;
         let plane_status = &self.plane_status;
         let hand_overs = self.outbox.take_unsent();
-        let mut report = v1::NodeReport { hand_overs, obeyed: stream.last_enforced, ..plane_status.report.clone() };
-        let known: BTreeSet<_> =
-            key_by_address(&report.carried, |it| &it.address).map(|(address, _)| address).collect();
-        for (address, &epoch) in self.fence.allowed_ips().iter().filter(|(address, _)| !known.contains(*address)) {
-            report.carried.push(v1::CarriedAddress { address: address.to_string(), epoch, ..Default::default() });
+        let mut report = v1::NodeReport {
+            hand_overs,
+            obeyed: stream.last_enforced,
+            ..plane_status.report.clone()
+        };
+        let known: BTreeSet<_> = key_by_address(&report.carried, |it| &it.address)
+            .map(|(address, _)| address)
+            .collect();
+        for (address, &epoch) in self
+            .fence
+            .allowed_ips()
+            .iter()
+            .filter(|(address, _)| !known.contains(*address))
+        {
+            report.carried.push(v1::CarriedAddress {
+                address: address.to_string(),
+                epoch,
+                ..Default::default()
+            });
         }
 
         let has_earlier_lease = !stream.has_granted && self.fence.is_leased();
         for it in &mut report.carried {
-            let is_allowed = it.address.parse().is_ok_and(|address| self.fence.allowed_ips().contains_key(&address));
+            let is_allowed = it
+                .address
+                .parse()
+                .is_ok_and(|address| self.fence.allowed_ips().contains_key(&address));
             it.is_leased = is_allowed && has_earlier_lease;
             it.is_released = !is_allowed && self.fence.is_committed();
         }
 
-        let last =
-            self.stopping.zip(self.fence.lease_durations()).map(|((_, last), lengths)| last.min(lengths.restart));
+        let last = self
+            .stopping
+            .zip(self.fence.lease_durations())
+            .map(|((_, last), lengths)| last.min(lengths.restart));
         report.last_lease_ms = last.map(|last| u64::try_from(last.as_millis()).unwrap_or(u64::MAX));
-        report.applied =
-            if plane_status.applied.stream == stream.received.stream { plane_status.applied.number } else { 0 };
+        report.applied = if plane_status.applied.stream == stream.received.stream {
+            plane_status.applied.number
+        } else {
+            0
+        };
         if let Some(health) = &mut report.health {
-            (health.reached, health.unreached) = (self.probes.reachable(), self.probes.unreachable());
+            (health.reached, health.unreached) =
+                (self.probes.reachable(), self.probes.unreachable());
         }
         let mut witness = v1::WitnessReport {
             is_candidate: self.options.uses_witnesses(),
@@ -73,9 +102,17 @@ impl Session {
         };
         if let Some(routes) = stream.unreported_routes.take() {
             (witness.sets, report.routes) = (self.witness.sets().to_vec(), routes);
-            report.route_digests = self.route_digests.as_ref().filter(|it| it.by_address.len() <= DIGESTS_MAX).cloned();
+            report.route_digests = self
+                .route_digests
+                .as_ref()
+                .filter(|it| it.by_address.len() <= DIGESTS_MAX)
+                .cloned();
             report.topology_digests = self.topology.digests();
         }
-        Some(v1::NodeReport { witness: Some(witness), supports_vlans: true, ..report })
+        Some(v1::NodeReport {
+            witness: Some(witness),
+            supports_vlans: true,
+            ..report
+        })
     }
 }

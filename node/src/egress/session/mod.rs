@@ -140,7 +140,10 @@ impl Session {
     ) -> Session {
         // This lets the agent renew the previous agent's lease during an outage.
         if let Some(regular) = witness.max_lease() {
-            fence.set_lease_durations(LeaseDurations { regular, restart: options.restart_lease });
+            fence.set_lease_durations(LeaseDurations {
+                regular,
+                restart: options.restart_lease,
+            });
         }
         Session {
             options,
@@ -176,20 +179,36 @@ impl Session {
             Input::Peer(message) => self.handle_peer_message(&message, now),
             Input::Committed(result) => self.handle_commit(result),
             Input::DataPlane(mut status) => {
-                self.outbox.add(std::mem::take(&mut status.report.hand_overs), now);
+                self.outbox
+                    .add(std::mem::take(&mut status.report.hand_overs), now);
                 (self.plane_status, self.is_heartbeat_due) = (*status, true);
             }
-            Input::Stop(last_lease) => (self.stopping, self.is_heartbeat_due) = (Some((now, last_lease)), true),
+            Input::Stop(last_lease) => {
+                (self.stopping, self.is_heartbeat_due) = (Some((now, last_lease)), true)
+            }
             Input::Timer if now >= self.next_tick => self.handle_tick(now),
             Input::Timer => {}
             Input::Probe => self.probe_peers(),
         }
         self.grant_lease();
-        self.outputs.extend(self.fence.take_transaction().map(|it| Output::Commit(Some(it))));
+        self.outputs.extend(
+            self.fence
+                .take_transaction()
+                .map(|it| Output::Commit(Some(it))),
+        );
         self.update_data_plane(now);
-        self.outputs.extend(self.outbox.take_discarded(now).into_iter().map(Output::Discarded));
+        self.outputs.extend(
+            self.outbox
+                .take_discarded(now)
+                .into_iter()
+                .map(Output::Discarded),
+        );
         let has_shutdown_ack = self.has_shutdown_ack && self.fence.is_committed();
-        if has_shutdown_ack || self.stopping.is_some_and(|(since, _)| now >= since + SHUTDOWN_ACK_TIMEOUT) {
+        if has_shutdown_ack
+            || self
+                .stopping
+                .is_some_and(|(since, _)| now >= since + SHUTDOWN_ACK_TIMEOUT)
+        {
             self.outputs.push(Output::Exit { has_shutdown_ack });
         } else if std::mem::take(&mut self.is_heartbeat_due) {
             self.send_heartbeat();
@@ -199,11 +218,16 @@ impl Session {
 
     pub fn next_timer(&self) -> Instant {
         if self.is_idle() && self.stopping.is_none() && self.commit_failures.is_none() {
-            let (due, earliest) =
-                (self.stream.as_ref().and_then(|it| it.pace.idle_until()), self.next_tick + IDLE_TICK);
+            let (due, earliest) = (
+                self.stream.as_ref().and_then(|it| it.pace.idle_until()),
+                self.next_tick + IDLE_TICK,
+            );
             return due.map_or(earliest, |it| it.max(earliest));
         }
-        let lapse = self.fence.lease_end().filter(|_| self.is_leased && !self.is_idle());
+        let lapse = self
+            .fence
+            .lease_end()
+            .filter(|_| self.is_leased && !self.is_idle());
         lapse.map_or(self.next_tick, |it| it.min(self.next_tick))
     }
 
@@ -222,16 +246,24 @@ impl Session {
 
     fn handle_welcome(&mut self, welcome: v1::Welcome, routes: Vec<v1::PodRoute>, now: Instant) {
         let lease = Duration::from_millis(welcome.lease_ms);
-        let restart = welcome.restart_lease_ms.map_or(Duration::MAX, Duration::from_millis);
-        self.fence
-            .set_lease_durations(LeaseDurations { regular: lease, restart: restart.min(self.options.restart_lease) });
-        self.outputs.push(Output::DataPlane(Event::LeaseLength(lease)));
+        let restart = welcome
+            .restart_lease_ms
+            .map_or(Duration::MAX, Duration::from_millis);
+        self.fence.set_lease_durations(LeaseDurations {
+            regular: lease,
+            restart: restart.min(self.options.restart_lease),
+        });
+        self.outputs
+            .push(Output::DataPlane(Event::LeaseLength(lease)));
         self.outbox.begin_stream(&welcome);
         self.stream_count += 1;
         self.stream = Some(Stream {
             lease,
             pace: Pace::new(lease, now),
-            received: OrderId { stream: self.stream_count, number: 0 },
+            received: OrderId {
+                stream: self.stream_count,
+                number: 0,
+            },
             last_enforced: 0,
             unreported_routes: Some(routes),
             has_granted: false,
@@ -249,11 +281,23 @@ impl Session {
         if let Some(lease) = lease.filter(|_| !self.witness.has_leader(now)) {
             self.renew_without_leader(lease, now);
         }
-        let timeout = if self.is_idle() { IDLE_RESPONSE_TIMEOUT } else { Duration::ZERO };
-        if self.stream.take_if(|stream| now > stream.pace.deadline() + timeout).is_some() {
+        let timeout = if self.is_idle() {
+            IDLE_RESPONSE_TIMEOUT
+        } else {
+            Duration::ZERO
+        };
+        if self
+            .stream
+            .take_if(|stream| now > stream.pace.deadline() + timeout)
+            .is_some()
+        {
             self.outputs.push(Output::StreamTimedOut);
         }
-        let idle_until = self.stream.as_ref().and_then(|stream| stream.pace.idle_until());
-        self.is_heartbeat_due = self.stopping.is_some() || idle_until.is_none_or(|until| until <= now);
+        let idle_until = self
+            .stream
+            .as_ref()
+            .and_then(|stream| stream.pace.idle_until());
+        self.is_heartbeat_due =
+            self.stopping.is_some() || idle_until.is_none_or(|until| until <= now);
     }
 }

@@ -16,7 +16,9 @@ use crate::egress::fence::{CommittedFence, Epochs};
 
 impl Session {
     pub(super) fn handle_order(&mut self, mut order: v1::NodeOrder, now: Instant) {
-        let Some(stream) = &mut self.stream else { return };
+        let Some(stream) = &mut self.stream else {
+            return;
+        };
         self.failpoints.stop_if_set("answered");
         stream.pace.record_order(&order, now, self.random.random());
         self.topology.join(&mut order);
@@ -24,15 +26,22 @@ impl Session {
         let (lease, is_shutdown_ack) = (take(&mut order.lease), take(&mut order.farewell));
         if lease != 0 {
             stream.grant = Some((lease, is_shutdown_ack));
-            self.witness.record_grant(stream.lease, take(&mut order.is_leader_busy), now);
+            self.witness
+                .record_grant(stream.lease, take(&mut order.is_leader_busy), now);
             self.idle_until = (take(&mut order.idle_ms) != 0).then(|| stream.pace.deadline());
         }
         if let Some(all) = &order.assignments {
-            let carried: Epochs = key_by_address(&all.items, |it| &it.address).map(|(at, it)| (at, it.epoch)).collect();
+            let carried: Epochs = key_by_address(&all.items, |it| &it.address)
+                .map(|(at, it)| (at, it.epoch))
+                .collect();
             self.fence.set_allowed_ips(carried);
             self.outbox.set_awaited(&all.awaited_hand_overs);
         }
-        if let Some(Err(error)) = order.witnesses.take().map(|config| self.witness.configure(config)) {
+        if let Some(Err(error)) = order
+            .witnesses
+            .take()
+            .map(|config| self.witness.configure(config))
+        {
             warn!(%error, "cannot save the new witnesses; the previous ones stay in effect");
         }
         self.is_heartbeat_due = take(&mut order.report_now);
@@ -47,11 +56,18 @@ impl Session {
         if order.all_routes {
             self.route_digests = Some(v1::RouteDigests::default());
         }
-        let Some(digests) = &mut self.route_digests else { return };
+        let Some(digests) = &mut self.route_digests else {
+            return;
+        };
         for address in &order.ended_routes {
             digests.by_address.remove(address);
         }
-        digests.by_address.extend(order.routes.iter().map(|it| (it.address.clone(), digest_route(it))));
+        digests.by_address.extend(
+            order
+                .routes
+                .iter()
+                .map(|it| (it.address.clone(), digest_route(it))),
+        );
     }
 
     pub(super) fn handle_commit(&mut self, written: io::Result<CommittedFence>) {
@@ -69,7 +85,11 @@ impl Session {
                 self.is_heartbeat_due = has_new_rules || has_removed;
             }
             Err(error) => {
-                let count = self.commit_failures.take().map_or(0, |(count, _)| count).saturating_add(1);
+                let count = self
+                    .commit_failures
+                    .take()
+                    .map_or(0, |(count, _)| count)
+                    .saturating_add(1);
                 if count <= COMMIT_FAILURES_MAX {
                     warn!(%error, "failed to program the fence");
                 }
@@ -80,13 +100,19 @@ impl Session {
 
     /// Activates the lease that the leader has granted, once every removal from the fence is committed.
     pub(super) fn grant_lease(&mut self) {
-        let Some(stream) = &mut self.stream else { return };
+        let Some(stream) = &mut self.stream else {
+            return;
+        };
         if let Some((regular, is_shutdown_ack)) = stream.grant.take_if(|_| self.fence.may_grant()) {
             // The ledger has the restart lease only if the Node keeps its addresses.
-            let last = self.restart_lease.filter(|_| is_shutdown_ack && !self.fence.allowed_ips().is_empty());
+            let last = self
+                .restart_lease
+                .filter(|_| is_shutdown_ack && !self.fence.allowed_ips().is_empty());
             if matches!(self.fence.grant_lease(last.unwrap_or(regular)), Ok(true)) {
                 self.has_shutdown_ack = is_shutdown_ack;
-                self.outputs.push(Output::Renewed { is_first_of_stream: !replace(&mut stream.has_granted, true) });
+                self.outputs.push(Output::Renewed {
+                    is_first_of_stream: !replace(&mut stream.has_granted, true),
+                });
                 self.failpoints.stop_if_set("renewed");
             }
         }
@@ -98,14 +124,19 @@ impl Session {
     /// Passes on the orders that the fence enforces, and the state of the lease.
     pub(super) fn update_data_plane(&mut self, now: Instant) {
         if self.fence.is_committed() {
-            self.outputs.extend(self.orders.drain(..).map(Output::DataPlane));
+            self.outputs
+                .extend(self.orders.drain(..).map(Output::DataPlane));
         }
         // The data plane of an idle agent has nothing to withdraw, and is spared two passes for each heartbeat.
-        let is_leased =
-            self.is_idle() || self.fence.is_inherited() || self.fence.lease_end().is_some_and(|end| now < end);
+        let is_leased = self.is_idle()
+            || self.fence.is_inherited()
+            || self.fence.lease_end().is_some_and(|end| now < end);
         if replace(&mut self.is_leased, is_leased) != is_leased {
-            self.outputs.extend((!is_leased && !self.fence.allowed_ips().is_empty()).then_some(Output::Lapsed));
-            self.outputs.push(Output::DataPlane(Event::Leased(is_leased)));
+            self.outputs.extend(
+                (!is_leased && !self.fence.allowed_ips().is_empty()).then_some(Output::Lapsed),
+            );
+            self.outputs
+                .push(Output::DataPlane(Event::Leased(is_leased)));
         }
     }
 }

@@ -36,7 +36,11 @@ struct Kept {
 impl Outbox {
     pub fn add(&mut self, hand_overs: Vec<v1::HandOver>, now: Instant) {
         for hand_over in hand_overs {
-            let kept = Kept { hand_over, expires: now + HAND_OVER_LIFETIME, is_sent: false };
+            let kept = Kept {
+                hand_over,
+                expires: now + HAND_OVER_LIFETIME,
+                is_sent: false,
+            };
             self.kept.insert(kept.hand_over.address.clone(), kept);
         }
     }
@@ -49,17 +53,23 @@ impl Outbox {
 
     pub fn set_awaited(&mut self, awaited: &BTreeMap<String, u64>) {
         self.awaited.clone_from(awaited);
-        self.kept.retain(|address, it| !it.is_sent || awaited.contains_key(address));
+        self.kept
+            .retain(|address, it| !it.is_sent || awaited.contains_key(address));
     }
 
     /// The hand-overs for the next report.
     pub fn take_unsent(&mut self) -> Vec<v1::HandOver> {
         let unsent = self.kept.extract_if(.., |_, it| !it.is_sent);
-        let (expiries, mut hand_overs): (BTreeMap<_, _>, Vec<_>) =
-            unsent.map(|(address, it)| ((address, it.expires), it.hand_over)).unzip();
+        let (expiries, mut hand_overs): (BTreeMap<_, _>, Vec<_>) = unsent
+            .map(|(address, it)| ((address, it.expires), it.hand_over))
+            .unzip();
 
         let is_earlier_leader = self.limit == 0;
-        let mut limit = if is_earlier_leader { SMALL_HAND_OVER_MAX } else { self.limit as usize };
+        let mut limit = if is_earlier_leader {
+            SMALL_HAND_OVER_MAX
+        } else {
+            self.limit as usize
+        };
         if std::mem::take(&mut self.is_repeating) {
             limit = limit.min(SMALL_HAND_OVER_MAX);
         }
@@ -69,14 +79,22 @@ impl Outbox {
         for (mut hand_over, lost) in hand_overs.into_iter().zip(lost) {
             // That leader would take a part for the whole, and let the next Node reuse the ports of the rest.
             if lost > 0 && is_earlier_leader && hand_over.shared_block() == 0 {
-                self.discard(&hand_over.address, lost + hand_over.connections.len(), "limit");
+                self.discard(
+                    &hand_over.address,
+                    lost + hand_over.connections.len(),
+                    "limit",
+                );
                 continue;
             }
             self.discard(&hand_over.address, lost, "limit");
 
             if let Some(epoch) = self.awaited.get(&hand_over.address) {
                 hand_over.epoch = *epoch;
-                let kept = Kept { hand_over: hand_over.clone(), expires: expiries[&hand_over.address], is_sent: true };
+                let kept = Kept {
+                    hand_over: hand_over.clone(),
+                    expires: expiries[&hand_over.address],
+                    is_sent: true,
+                };
                 self.kept.insert(hand_over.address.clone(), kept);
             }
             sent.push(hand_over);
@@ -86,7 +104,10 @@ impl Outbox {
 
     /// Also ends the hand-overs that are too old.
     pub fn take_discarded(&mut self, now: Instant) -> Vec<Discarded> {
-        let expired: Vec<_> = self.kept.extract_if(.., |_, it| now >= it.expires).collect();
+        let expired: Vec<_> = self
+            .kept
+            .extract_if(.., |_, it| now >= it.expires)
+            .collect();
         for (address, it) in expired {
             self.discard(&address, it.hand_over.connections.len(), "unacknowledged");
         }
@@ -95,7 +116,11 @@ impl Outbox {
 
     fn discard(&mut self, address: &str, connections: usize, reason: &'static str) {
         if connections > 0 {
-            self.discarded.push(Discarded { address: address.to_owned(), connections, reason });
+            self.discarded.push(Discarded {
+                address: address.to_owned(),
+                connections,
+                reason,
+            });
         }
     }
 }
@@ -103,17 +128,26 @@ impl Outbox {
 #[test]
 fn an_earlier_leader_gets_a_whole_hand_over_or_none() {
     let now = Instant::now();
-    for (size, sent, discarded) in [(SMALL_HAND_OVER_MAX, 1, 0), (SMALL_HAND_OVER_MAX + 1, 0, SMALL_HAND_OVER_MAX + 1)]
-    {
+    for (size, sent, discarded) in [
+        (SMALL_HAND_OVER_MAX, 1, 0),
+        (SMALL_HAND_OVER_MAX + 1, 0, SMALL_HAND_OVER_MAX + 1),
+    ] {
         let mut outbox = Outbox::default();
         outbox.add(
-            vec![v1::HandOver { connections: vec![v1::TrackedConnection::default(); size], ..Default::default() }],
+            vec![v1::HandOver {
+                connections: vec![v1::TrackedConnection::default(); size],
+                ..Default::default()
+            }],
             now,
         );
 
         assert_eq!(outbox.take_unsent().len(), sent);
         assert_eq!(
-            outbox.take_discarded(now + HAND_OVER_LIFETIME).iter().map(|it| it.connections).sum::<usize>(),
+            outbox
+                .take_discarded(now + HAND_OVER_LIFETIME)
+                .iter()
+                .map(|it| it.connections)
+                .sum::<usize>(),
             discarded
         );
     }

@@ -11,16 +11,24 @@ use super::{Output, Session};
 impl Session {
     /// Arms a lease, and then asks the witnesses. An expired lease cannot be extended, and a longer one need not be.
     pub(super) fn renew_without_leader(&mut self, lease: Duration, now: Instant) {
-        let is_running_out = self.fence.lease_end().is_some_and(|end| now < end && end < now + lease);
+        let is_running_out = self
+            .fence
+            .lease_end()
+            .is_some_and(|end| now < end && end < now + lease);
         let asks = self.options.uses_witnesses() && !self.fence.allowed_ips().is_empty();
         if !is_running_out || self.is_idle() || !(asks || self.options.keeps_without_quorum) {
             return;
         }
-        let Ok(Some(key)) = self.fence.arm_lease(false) else { return };
+        let Ok(Some(key)) = self.fence.arm_lease(false) else {
+            return;
+        };
         if self.options.keeps_without_quorum {
             return self.extend_lease(key);
         }
-        for (witness, request) in self.witness.request_vouches(key, lease, self.random.random()) {
+        for (witness, request) in self
+            .witness
+            .request_vouches(key, lease, self.random.random())
+        {
             self.send_to_peer(witness, request, now);
         }
     }
@@ -34,19 +42,31 @@ impl Session {
     pub(super) fn probe_peers(&mut self) {
         self.probes.record_round(&self.plane_status.peers);
         let probe = self.unsigned_message(Kind::Probe);
-        self.outputs.extend(self.plane_status.peers.iter().map(|peer| Output::Peer(peer.clone(), probe.clone())));
+        self.outputs.extend(
+            self.plane_status
+                .peers
+                .iter()
+                .map(|peer| Output::Peer(peer.clone(), probe.clone())),
+        );
     }
 
     pub(super) fn handle_peer_message(&mut self, message: &PeerMessage, now: Instant) {
         match message.kind() {
-            Kind::Probe => self.outputs.push(Output::Peer(message.node.clone(), self.unsigned_message(Kind::Echo))),
+            Kind::Probe => self.outputs.push(Output::Peer(
+                message.node.clone(),
+                self.unsigned_message(Kind::Echo),
+            )),
             Kind::Echo => self.probes.record_reply(&message.node),
             Kind::Ask => {
                 if let Some(vouch) = self.witness.handle_vouch_request(message, now) {
                     self.send_to_peer(message.node.clone(), vouch, now);
                 }
             }
-            Kind::Vouch => self.witness.handle_vouch(message).into_iter().for_each(|key| self.extend_lease(key)),
+            Kind::Vouch => self
+                .witness
+                .handle_vouch(message)
+                .into_iter()
+                .for_each(|key| self.extend_lease(key)),
             Kind::Unspecified => {}
         }
     }
@@ -60,6 +80,10 @@ impl Session {
     }
 
     fn unsigned_message(&self, kind: Kind) -> PeerMessage {
-        PeerMessage { kind: kind.into(), node: self.witness.node().to_owned(), ..PeerMessage::default() }
+        PeerMessage {
+            kind: kind.into(),
+            node: self.witness.node().to_owned(),
+            ..PeerMessage::default()
+        }
     }
 }

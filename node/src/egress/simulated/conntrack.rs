@@ -32,7 +32,9 @@ impl Conntrack {
         let mut table = self.0.lock();
         let ports = SourcePorts::of(*table.blocks.get(&address)?)?.unprivileged;
 
-        let source = ports.map(|port| SocketAddr::new(address, port)).find(|it| !table.entries.contains_key(it))?;
+        let source = ports
+            .map(|port| SocketAddr::new(address, port))
+            .find(|it| !table.entries.contains_key(it))?;
         table.entries.insert(source, pod);
         Some(source)
     }
@@ -69,7 +71,11 @@ impl Conntrack {
                 tcp_state: 0,
             }
         };
-        table.entries.extract_if(.., |source, _| source.ip() == address).map(to_connection).collect()
+        table
+            .entries
+            .extract_if(.., |source, _| source.ip() == address)
+            .map(to_connection)
+            .collect()
     }
 
     /// Returns the connections that are not imported.
@@ -79,7 +85,9 @@ impl Conntrack {
             return connections.to_vec();
         }
 
-        table.entries.extend(connections.iter().map(|it| (it.source, it.client.ip())));
+        table
+            .entries
+            .extend(connections.iter().map(|it| (it.source, it.client.ip())));
         Vec::new()
     }
 

@@ -63,7 +63,10 @@ pub struct Machine {
 /// Runs an agent with the default options, until it fails. While the future is not polled, the agent is silent.
 pub fn run_simulated_agent(mut machine: Machine) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
     Box::pin(async move {
-        let controller = Arc::new(Controller::new(machine.replicas.clone(), machine.agent.clone())?);
+        let controller = Arc::new(Controller::new(
+            machine.replicas.clone(),
+            machine.agent.clone(),
+        )?);
         let (adds, observed) = (std::mem::take(&mut machine.adds), machine.observed.clone());
         tokio::select! {
             ended = run_gateway(&controller, machine) => ended,
@@ -89,18 +92,50 @@ async fn run_ipam(controller: &Controller, adds: &[Add], observed: &RefCell<Obse
 }
 
 async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Result<()> {
-    let Machine { agent, run_dir, send, received, observed, .. } = machine;
+    let Machine {
+        agent,
+        run_dir,
+        send,
+        received,
+        observed,
+        ..
+    } = machine;
     let state = observed.borrow().state.clone();
     let (kernel, failpoints) = (Kernel::default(), Failpoints::default());
-    let (fence, witness) = (kernel.open_fence()?, Witness::open(agent.node.clone(), run_dir.join("witnesses"), false)?);
-    let ((to_plane, events), (to_session, from_plane)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
-    let ((to_writer, transactions), (results, from_writer)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+    let (fence, witness) = (
+        kernel.open_fence()?,
+        Witness::open(agent.node.clone(), run_dir.join("witnesses"), false)?,
+    );
+    let ((to_plane, events), (to_session, from_plane)) =
+        (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+    let ((to_writer, transactions), (results, from_writer)) =
+        (std::sync::mpsc::channel(), mpsc::unbounded_channel());
     let (leaders, (_never_stops, stop)) = (open_streams(controller, &state), oneshot::channel());
-    let (peers, permits) = (Peers::Simulated { send, received }, Permits::disconnected(&fence));
+    let (peers, permits) = (
+        Peers::Simulated { send, received },
+        Permits::disconnected(&fence),
+    );
     let mut plane = Plane::new(agent.node, &fence, Conntrack::default(), observed);
-    let session = Session::new(default_options(), fence, witness, failpoints.clone(), rand::random(), Instant::now());
-    let runtime =
-        Runtime { leaders, peers, to_writer, from_writer, to_plane, from_plane, stop, permits, state, failpoints };
+    let session = Session::new(
+        default_options(),
+        fence,
+        witness,
+        failpoints.clone(),
+        rand::random(),
+        Instant::now(),
+    );
+    let runtime = Runtime {
+        leaders,
+        peers,
+        to_writer,
+        from_writer,
+        to_plane,
+        from_plane,
+        stop,
+        permits,
+        state,
+        failpoints,
+    };
     let mut session = pin!(runtime.run(session));
     loop {
         // The session sends to threads. Here its task does their work, whenever it has run.
@@ -108,10 +143,17 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
             if let Poll::Ready(ended) = session.as_mut().poll(context) {
                 return Poll::Ready(Break(ended));
             }
-            if let Some(written) = transactions.try_iter().flatten().last().and_then(|it| kernel.commit(it)) {
+            if let Some(written) = transactions
+                .try_iter()
+                .flatten()
+                .last()
+                .and_then(|it| kernel.commit(it))
+            {
                 drop(results.send(Ok(written)));
             }
-            events.try_recv().map_or(Poll::Pending, |event| Poll::Ready(Continue(event)))
+            events
+                .try_recv()
+                .map_or(Poll::Pending, |event| Poll::Ready(Continue(event)))
         });
         let due = plane.next_deadline();
         tokio::select! {
@@ -135,5 +177,9 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
 
 /// The session reads only the options that concern the lease.
 fn default_options() -> GatewayOptions {
-    GatewayOptions { asks_witnesses: true, restart_lease: Duration::from_mins(1), ..GatewayOptions::default() }
+    GatewayOptions {
+        asks_witnesses: true,
+        restart_lease: Duration::from_mins(1),
+        ..GatewayOptions::default()
+    }
 }

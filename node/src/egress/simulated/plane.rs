@@ -66,12 +66,18 @@ struct Claim {
 impl Claim {
     fn inherit(epoch: u64, shared_block: Option<u32>) -> Claim {
         let mut claim = Claim::new(epoch, None);
-        claim.continuity.record_used_block(shared_block.unwrap_or(0));
+        claim
+            .continuity
+            .record_used_block(shared_block.unwrap_or(0));
         claim
     }
 
     fn new(epoch: u64, probed_until: Option<Instant>) -> Claim {
-        Claim { epoch, probed_until, continuity: Continuity::default() }
+        Claim {
+            epoch,
+            probed_until,
+            continuity: Continuity::default(),
+        }
     }
 }
 
@@ -92,17 +98,27 @@ pub struct Plane {
 }
 
 impl Plane {
-    pub fn new(node: String, fence: &Fence, conntrack: Conntrack, observed: Rc<RefCell<Observed>>) -> Plane {
+    pub fn new(
+        node: String,
+        fence: &Fence,
+        conntrack: Conntrack,
+        observed: Rc<RefCell<Observed>>,
+    ) -> Plane {
         // The previous agent may have stopped between the fence and the address.
         let installed = conntrack.list_ips();
-        let inherited = fence.allowed_ips().iter().filter(|(ip, _)| installed.contains(ip));
+        let inherited = fence
+            .allowed_ips()
+            .iter()
+            .filter(|(ip, _)| installed.contains(ip));
 
         Plane {
             node,
             orders: DesiredState::default(),
             neighbours: Vec::new(),
             received: OrderId::default(),
-            claims: inherited.map(|(ip, epoch)| (*ip, Claim::inherit(*epoch, conntrack.shared_block(*ip)))).collect(),
+            claims: inherited
+                .map(|(ip, epoch)| (*ip, Claim::inherit(*epoch, conntrack.shared_block(*ip))))
+                .collect(),
             conntrack,
             hand_overs: Vec::new(),
             is_leased: true,
@@ -114,7 +130,11 @@ impl Plane {
 
     /// The next time at which [`Plane::poll_status`] may change without an event.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.claims.values().filter_map(|claim| claim.probed_until).min().filter(|_| self.is_leased)
+        self.claims
+            .values()
+            .filter_map(|claim| claim.probed_until)
+            .min()
+            .filter(|_| self.is_leased)
     }
 
     pub fn handle_event(&mut self, event: Event, now: Instant) {
@@ -139,10 +159,15 @@ impl Plane {
         if order.awaits_pods.is_some() {
             observed.listed = Some(SystemTime::now());
         }
-        if order.routes.iter().any(|it| it.node == self.node && self.is_rerouted(it)) {
+        if order
+            .routes
+            .iter()
+            .any(|it| it.node == self.node && self.is_rerouted(it))
+        {
             observed.rerouted = Some(SystemTime::now());
         }
-        let has_new_routes = order.all_routes || !order.routes.is_empty() || !order.ended_routes.is_empty();
+        let has_new_routes =
+            order.all_routes || !order.routes.is_empty() || !order.ended_routes.is_empty();
         drop(observed);
 
         self.orders.apply_order(order);
@@ -155,8 +180,13 @@ impl Plane {
         let mut observed = self.observed.borrow_mut();
         observed.taken += taken;
         let routes = &self.orders.routes;
-        let local = || routes.values().filter(|route| route.node == self.node && !route.egress_node.is_empty());
-        let egress_nodes: BTreeSet<String> = local().map(|route| route.egress_node.clone()).collect();
+        let local = || {
+            routes
+                .values()
+                .filter(|route| route.node == self.node && !route.egress_node.is_empty())
+        };
+        let egress_nodes: BTreeSet<String> =
+            local().map(|route| route.egress_node.clone()).collect();
         let realised = local().filter(|route| route.realised).count();
         let others = egress_nodes.iter().filter(|node| **node != self.node);
         self.next.peers = others.chain(&self.neighbours).cloned().collect();
@@ -168,21 +198,38 @@ impl Plane {
     }
 
     fn release_unassigned(&mut self) {
-        for (address, assignment) in self.orders.assignments.iter().filter(|(_, it)| it.is_continued) {
-            self.claims.entry(*address).and_modify(|claim| claim.epoch = assignment.epoch);
+        for (address, assignment) in self
+            .orders
+            .assignments
+            .iter()
+            .filter(|(_, it)| it.is_continued)
+        {
+            self.claims
+                .entry(*address)
+                .and_modify(|claim| claim.epoch = assignment.epoch);
         }
 
-        for (address, claim) in self.claims.extract_if(.., |address, it| self.orders.has_withdrawn(*address, it.epoch))
-        {
+        for (address, claim) in self.claims.extract_if(.., |address, it| {
+            self.orders.has_withdrawn(*address, it.epoch)
+        }) {
             if claim.probed_until.is_none() {
-                self.hand_overs.push(claim.continuity.into_hand_over(address, &self.conntrack.remove_ip(address)));
+                self.hand_overs.push(
+                    claim
+                        .continuity
+                        .into_hand_over(address, &self.conntrack.remove_ip(address)),
+                );
             }
         }
     }
 
     /// Returns the number of new claims.
     fn claim_assigned(&mut self, now: Instant) -> u64 {
-        for leftover in self.conntrack.list_ips().into_iter().filter(|it| !self.claims.contains_key(it)) {
+        for leftover in self
+            .conntrack
+            .list_ips()
+            .into_iter()
+            .filter(|it| !self.claims.contains_key(it))
+        {
             self.conntrack.remove_ip(leftover);
         }
 
@@ -191,10 +238,19 @@ impl Plane {
             let received = self.orders.hand_overs.remove(address);
             let claim = self.claims.entry(*address).or_insert_with(|| {
                 taken += 1;
-                Claim::new(assignment.epoch, Some(if received.is_some() { now } else { now + PROBE_DURATION }))
+                Claim::new(
+                    assignment.epoch,
+                    Some(if received.is_some() {
+                        now
+                    } else {
+                        now + PROBE_DURATION
+                    }),
+                )
             });
             if let Some(received) = received {
-                claim.continuity.receive(received, claim.probed_until.is_none());
+                claim
+                    .continuity
+                    .receive(received, claim.probed_until.is_none());
             }
         }
         taken
@@ -203,17 +259,28 @@ impl Plane {
     /// Imports the connections of the hosted IPs, and writes their SNAT rules.
     fn program_snat(&mut self) {
         let routed_blocks = self.list_routed_blocks();
-        for (address, claim) in self.claims.iter_mut().filter(|(_, it)| it.probed_until.is_none()) {
+        for (address, claim) in self
+            .claims
+            .iter_mut()
+            .filter(|(_, it)| it.probed_until.is_none())
+        {
             let routed_block = routed_blocks.get(address).copied().unwrap_or(0);
 
             if let Some(pending) = claim.continuity.pending_import() {
-                let wanted: Vec<_> =
-                    pending.iter().copied().filter(|it| claim.continuity.may_import(it, routed_block)).collect();
+                let wanted: Vec<_> = pending
+                    .iter()
+                    .copied()
+                    .filter(|it| claim.continuity.may_import(it, routed_block))
+                    .collect();
                 // A full table takes nothing, so a block that is given up has no connections.
-                claim.continuity.finish_import(&self.conntrack.import(&wanted));
+                claim
+                    .continuity
+                    .finish_import(&self.conntrack.import(&wanted));
             }
 
-            let block = Some(claim.continuity.kept_block()).filter(|block| *block != 0).unwrap_or(routed_block);
+            let block = Some(claim.continuity.kept_block())
+                .filter(|block| *block != 0)
+                .unwrap_or(routed_block);
             claim.continuity.record_used_block(block);
             self.conntrack.set_block(*address, block);
         }
@@ -222,7 +289,12 @@ impl Plane {
     /// The shared block that the routes name for each IP of this Node.
     fn list_routed_blocks(&self) -> BTreeMap<IpAddr, u32> {
         let mut blocks = BTreeMap::new();
-        for route in self.orders.routes.values().filter(|it| it.egress_node == self.node && it.shared_block != 0) {
+        for route in self
+            .orders
+            .routes
+            .values()
+            .filter(|it| it.egress_node == self.node && it.shared_block != 0)
+        {
             if let Ok(source) = route.source.parse()
                 && !self.orders.is_reassigned(source, &route.egress)
             {
@@ -233,8 +305,14 @@ impl Plane {
     }
 
     fn is_rerouted(&self, route: &v1::PodRoute) -> bool {
-        let before = route.address.parse().ok().and_then(|address| self.orders.routes.get(&address));
-        before.is_some_and(|it| (&it.egress_node, it.realised) != (&route.egress_node, route.realised))
+        let before = route
+            .address
+            .parse()
+            .ok()
+            .and_then(|address| self.orders.routes.get(&address));
+        before.is_some_and(|it| {
+            (&it.egress_node, it.realised) != (&route.egress_node, route.realised)
+        })
     }
 
     fn apply_topology(&mut self, topology: &v1::Topology) {
@@ -242,11 +320,16 @@ impl Plane {
         self.next.report.own_addresses = own.map(|it| it.addresses.clone()).unwrap_or_default();
         // The next ones by name, and then the first.
         let others = topology.nodes.iter().filter(|it| it.name != self.node);
-        let mut others: Vec<(bool, &String)> = others.map(|it| (it.name < self.node, &it.name)).collect();
+        let mut others: Vec<(bool, &String)> =
+            others.map(|it| (it.name < self.node, &it.name)).collect();
         if others.len() > NEIGHBOURS {
             others.select_nth_unstable(NEIGHBOURS);
         }
-        self.neighbours = others.into_iter().take(NEIGHBOURS).map(|(_, name)| name.clone()).collect();
+        self.neighbours = others
+            .into_iter()
+            .take(NEIGHBOURS)
+            .map(|(_, name)| name.clone())
+            .collect();
     }
 
     /// Hosts the IPs whose probes have ended, and returns the status if it has changed.
@@ -258,15 +341,24 @@ impl Plane {
             self.program_snat();
         }
 
-        let carried = self.claims.iter().map(|(address, claim)| v1::CarriedAddress {
-            address: address.to_string(),
-            epoch: claim.epoch,
-            realised: claim.probed_until.is_none() && self.is_leased,
-            kept_shared_block: claim.continuity.kept_block(),
-            ..Default::default()
-        });
+        let carried = self
+            .claims
+            .iter()
+            .map(|(address, claim)| v1::CarriedAddress {
+                address: address.to_string(),
+                epoch: claim.epoch,
+                realised: claim.probed_until.is_none() && self.is_leased,
+                kept_shared_block: claim.continuity.kept_block(),
+                ..Default::default()
+            });
         self.next.report.carried = carried.collect();
-        self.observed.borrow_mut().hosted = self.next.report.carried.iter().filter(|it| it.realised).count();
+        self.observed.borrow_mut().hosted = self
+            .next
+            .report
+            .carried
+            .iter()
+            .filter(|it| it.realised)
+            .count();
 
         (self.sent != self.next || !self.hand_overs.is_empty()).then(|| {
             self.sent.clone_from(&self.next);
@@ -278,11 +370,27 @@ impl Plane {
 
     /// The routes in the kernel. `None` while the previous agent's tables are in use.
     pub fn programmed_routes(&self) -> Option<Vec<v1::PodRoute>> {
-        let is_stale = |it: &v1::PodRoute| it.source.parse().is_ok_and(|ip| self.orders.is_reassigned(ip, &it.egress));
-        self.orders.has_routes.then(|| self.orders.routes.values().filter(|it| !is_stale(it)).cloned().collect())
+        let is_stale = |it: &v1::PodRoute| {
+            it.source
+                .parse()
+                .is_ok_and(|ip| self.orders.is_reassigned(ip, &it.egress))
+        };
+        self.orders.has_routes.then(|| {
+            self.orders
+                .routes
+                .values()
+                .filter(|it| !is_stale(it))
+                .cloned()
+                .collect()
+        })
     }
 
     fn selected_routes(&self) -> Vec<v1::PodRoute> {
-        self.orders.routes.values().filter(|it| it.selected && self.orders.has_routes).cloned().collect()
+        self.orders
+            .routes
+            .values()
+            .filter(|it| it.selected && self.orders.has_routes)
+            .cloned()
+            .collect()
     }
 }

@@ -77,7 +77,12 @@ impl Process {
         };
         let witness = Witness::new(node.to_owned(), config, Box::new(save));
         Ok(Process {
-            plane: Plane::new(node.to_owned(), &fence, boot.conntrack.clone(), Rc::default()),
+            plane: Plane::new(
+                node.to_owned(),
+                &fence,
+                boot.conntrack.clone(),
+                Rc::default(),
+            ),
             // The data plane reports the previous agent's state before the session sends anything.
             events: vec![Event::KernelChanged],
             is_plane_stalled: false,
@@ -101,10 +106,16 @@ impl Process {
     }
 
     fn is_plane_due(&self, now: Instant) -> bool {
-        !self.is_plane_stalled && (!self.events.is_empty() || self.plane.next_deadline().is_some_and(|due| now >= due))
+        !self.is_plane_stalled
+            && (!self.events.is_empty() || self.plane.next_deadline().is_some_and(|due| now >= due))
     }
 
-    pub fn handle_stimulus(&mut self, stimulus: Stimulus, boot: &mut Boot, now: Instant) -> Vec<Effect> {
+    pub fn handle_stimulus(
+        &mut self,
+        stimulus: Stimulus,
+        boot: &mut Boot,
+        now: Instant,
+    ) -> Vec<Effect> {
         let (mut effects, mut next) = (Vec::new(), self.convert_stimulus(stimulus, boot));
         while let Some(input) = next.take() {
             for output in self.session.handle_input(input, now) {
@@ -115,13 +126,24 @@ impl Process {
                     Output::Commit(transaction) => self.transactions.extend(transaction),
                     Output::DataPlane(event) => self.events.push(event),
                     Output::Exit { .. } => effects.push(Effect::Exit),
-                    Output::Renewed { .. } | Output::Extended | Output::Lapsed | Output::Discarded(_) => {}
+                    Output::Renewed { .. }
+                    | Output::Extended
+                    | Output::Lapsed
+                    | Output::Discarded(_) => {}
                 }
             }
             if self.is_plane_due(now) {
-                self.events.drain(..).for_each(|event| self.plane.handle_event(event, now));
-                self.plane.programmed_routes().into_iter().for_each(|routes| boot.routes = routes);
-                next = self.plane.poll_status(now).map(|it| Input::DataPlane(Box::new(it)));
+                self.events
+                    .drain(..)
+                    .for_each(|event| self.plane.handle_event(event, now));
+                self.plane
+                    .programmed_routes()
+                    .into_iter()
+                    .for_each(|routes| boot.routes = routes);
+                next = self
+                    .plane
+                    .poll_status(now)
+                    .map(|it| Input::DataPlane(Box::new(it)));
             }
         }
         effects
@@ -129,14 +151,21 @@ impl Process {
 
     fn convert_stimulus(&mut self, stimulus: Stimulus, boot: &Boot) -> Option<Input> {
         Some(match stimulus {
-            Stimulus::Welcome(welcome) => {
-                Input::Welcome(welcome, boot.routes.iter().filter(|it| it.selected).cloned().collect())
-            }
+            Stimulus::Welcome(welcome) => Input::Welcome(
+                welcome,
+                boot.routes
+                    .iter()
+                    .filter(|it| it.selected)
+                    .cloned()
+                    .collect(),
+            ),
             Stimulus::Order(order) => Input::Order(order),
             Stimulus::StreamEnded => Input::StreamEnded,
             Stimulus::Peer(message) => Input::Peer(message),
             Stimulus::Terminate => Input::Stop(self.restart_lease),
-            Stimulus::Commit => Input::Committed(Ok(boot.kernel.commit(self.transactions.pop_front()?)?)),
+            Stimulus::Commit => {
+                Input::Committed(Ok(boot.kernel.commit(self.transactions.pop_front()?)?))
+            }
             Stimulus::Timer => Input::Timer,
             Stimulus::Probe => Input::Probe,
         })

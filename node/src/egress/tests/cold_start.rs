@@ -20,13 +20,20 @@ const EGRESS: Option<(&str, &str)> = Some(("10.88.200.1", "there"));
 fn record(address: &str, uid: &str) -> Record {
     let add = Add {
         id: AttachmentId::new("container", "eth0").expect("it is valid"),
-        pod: Pod { namespace: "default".into(), name: "pod".into(), uid: uid.into() },
+        pod: Pod {
+            namespace: "default".into(),
+            name: "pod".into(),
+            uid: uid.into(),
+        },
         network: "pods".into(),
         netns: String::new(),
         pools: Vec::new(),
         requested: Vec::new(),
     };
-    let addresses = vec![Address { address: ip(address).into(), gateway: ip("10.88.0.1") }];
+    let addresses = vec![Address {
+        address: ip(address).into(),
+        gateway: ip("10.88.0.1"),
+    }];
     Record {
         add,
         addresses,
@@ -47,11 +54,27 @@ fn verdict(disk: &TempDir, node: &Node, journal: &[Record]) -> Option<Verdict> {
     verdict_to(disk, node, journal, "203.0.113.1")
 }
 
-fn verdict_to(disk: &TempDir, node: &Node, journal: &[Record], destination: &str) -> Option<Verdict> {
+fn verdict_to(
+    disk: &TempDir,
+    node: &Node,
+    journal: &[Record],
+    destination: &str,
+) -> Option<Verdict> {
     let orders = boot(disk).build_desired_state(journal, &node.options)?;
-    let plan = Plan::new("here", &node.options, &orders, &node.network, BTreeMap::new());
+    let plan = Plan::new(
+        "here",
+        &node.options,
+        &orders,
+        &node.network,
+        BTreeMap::new(),
+    );
     assert!(plan.internal.contains(ip("10.96.0.10")) && plan.internal.contains(ip("10.88.2.1")));
-    Some(plan.pods[&journal[0].addresses[0].address.addr()].paths.value_at(ip(destination)).verdict)
+    Some(
+        plan.pods[&journal[0].addresses[0].address.addr()]
+            .paths
+            .value_at(ip(destination))
+            .verdict,
+    )
 }
 
 fn until(what: &str, holds: impl Fn() -> bool) {
@@ -64,30 +87,45 @@ fn until(what: &str, holds: impl Fn() -> bool) {
 
 /// A Node with one Pod of each kind, whose agent has written its checkpoint.
 fn running() -> (TempDir, Node, ColdStart) {
-    let (disk, mut node) = (tempfile::tempdir().expect("a temporary directory"), Node::bridged());
+    let (disk, mut node) = (
+        tempfile::tempdir().expect("a temporary directory"),
+        Node::bridged(),
+    );
     fs::create_dir_all(disk.path().join("journal/record")).expect("a journal that is not empty");
     node.pod(FREE, "here", None);
     node.pod(SELECTED, "here", EGRESS);
     let mut agent = boot(&disk);
     agent.save_checkpoint(&node.desired);
-    until("there is a checkpoint", || disk.path().join("egress/checkpoint").exists());
+    until("there is a checkpoint", || {
+        disk.path().join("egress/checkpoint").exists()
+    });
     (disk, node, agent)
 }
 
 #[test]
 fn only_a_pod_that_no_egress_selected_leaves_the_cluster() {
     let (disk, mut node, _) = running();
-    assert_eq!(verdict(&disk, &node, &[record(FREE, "")]), Some(Verdict::Bypass));
+    assert_eq!(
+        verdict(&disk, &node, &[record(FREE, "")]),
+        Some(Verdict::Bypass)
+    );
     for journal in [
         vec![record(SELECTED, "")],
         vec![record("10.88.100.3", "")],
         vec![record(FREE, "another")],
         vec![record(FREE, "another"), record(FREE, "")],
     ] {
-        assert_eq!(verdict(&disk, &node, &journal), Some(Verdict::Drop), "{journal:?}");
+        assert_eq!(
+            verdict(&disk, &node, &journal),
+            Some(Verdict::Drop),
+            "{journal:?}"
+        );
     }
     node.options.drops_unknown_pods = true;
-    assert_eq!(verdict(&disk, &node, &[record(FREE, "")]), Some(Verdict::Drop));
+    assert_eq!(
+        verdict(&disk, &node, &[record(FREE, "")]),
+        Some(Verdict::Drop)
+    );
 }
 
 #[test]
@@ -95,7 +133,9 @@ fn a_pod_that_becomes_selected_leaves_the_checkpoint() {
     let (disk, mut node, mut agent) = running();
     node.pod(FREE, "here", EGRESS);
     agent.save_checkpoint(&node.desired);
-    until("it is dropped", || verdict(&disk, &node, &[record(FREE, "")]) == Some(Verdict::Drop));
+    until("it is dropped", || {
+        verdict(&disk, &node, &[record(FREE, "")]) == Some(Verdict::Drop)
+    });
 }
 
 #[test]
@@ -105,8 +145,12 @@ fn only_the_destinations_of_an_egress_are_dropped() {
     node.destinations(SELECTED, &["203.0.113.0/24"], None);
     agent.save_checkpoint(&node.desired);
     for pod in [FREE, SELECTED] {
-        let verdicts = || ["192.0.2.1", "203.0.113.1"].map(|to| verdict_to(&disk, &node, &[record(pod, "")], to));
-        until(pod, || verdicts() == [Some(Verdict::Drop), Some(Verdict::Bypass)]);
+        let verdicts = || {
+            ["192.0.2.1", "203.0.113.1"].map(|to| verdict_to(&disk, &node, &[record(pod, "")], to))
+        };
+        until(pod, || {
+            verdicts() == [Some(Verdict::Drop), Some(Verdict::Bypass)]
+        });
     }
 }
 
@@ -125,7 +169,20 @@ fn without_a_readable_checkpoint_pods_wait_for_the_leader() {
 async fn restored_tables_count_only_for_the_journals_answers() {
     let state = State::default();
     state.readings().restored = [(ip(FREE), "uid".to_owned())].into();
-    let knows =
-        async |uid, had_them| timeout(Duration::ZERO, state.wait_for_pod(uid, &[ip(FREE)], had_them)).await.is_ok();
-    assert_eq!([knows("uid", true).await, knows("uid", false).await, knows("other", true).await], [true, false, false]);
+    let knows = async |uid, had_them| {
+        timeout(
+            Duration::ZERO,
+            state.wait_for_pod(uid, &[ip(FREE)], had_them),
+        )
+        .await
+        .is_ok()
+    };
+    assert_eq!(
+        [
+            knows("uid", true).await,
+            knows("uid", false).await,
+            knows("other", true).await
+        ],
+        [true, false, false]
+    );
 }

@@ -22,32 +22,67 @@ fn node(egresses: [Option<(&str, &str)>; 3]) -> Node {
 }
 
 fn servers(claimed: &SelectedTraffic) -> Vec<usize> {
-    (0..SERVERS.len()).filter(|at| claimed.get(&ip(POD)).is_some_and(|it| *it.value_at(ip(SERVERS[*at])))).collect()
+    (0..SERVERS.len())
+        .filter(|at| {
+            claimed
+                .get(&ip(POD))
+                .is_some_and(|it| *it.value_at(ip(SERVERS[*at])))
+        })
+        .collect()
 }
 
 #[test]
 fn only_the_connections_whose_route_has_changed_are_touched() {
     let moved = Some(("10.88.200.3", "third"));
     for (what, now, expected) in [
-        ("nothing changes", [FIRST, SECOND, None], [vec![], vec![], vec![]]),
-        ("one IP moves", [FIRST, moved, None], [vec![1], vec![], vec![]]),
-        ("another Egress takes over", [FIRST, FIRST, None], [vec![1], vec![1], vec![]]),
-        ("a destination is added", [FIRST, SECOND, FIRST], [vec![2], vec![2], vec![]]),
-        ("a destination is removed", [None, SECOND, None], [vec![0], vec![], vec![0]]),
-        ("all are removed", [None, None, None], [vec![0, 1], vec![], vec![0, 1]]),
+        (
+            "nothing changes",
+            [FIRST, SECOND, None],
+            [vec![], vec![], vec![]],
+        ),
+        (
+            "one IP moves",
+            [FIRST, moved, None],
+            [vec![1], vec![], vec![]],
+        ),
+        (
+            "another Egress takes over",
+            [FIRST, FIRST, None],
+            [vec![1], vec![1], vec![]],
+        ),
+        (
+            "a destination is added",
+            [FIRST, SECOND, FIRST],
+            [vec![2], vec![2], vec![]],
+        ),
+        (
+            "a destination is removed",
+            [None, SECOND, None],
+            [vec![0], vec![], vec![0]],
+        ),
+        (
+            "all are removed",
+            [None, None, None],
+            [vec![0, 1], vec![], vec![0, 1]],
+        ),
     ] {
         let mut sweeper = ConntrackSweeper::from_inherited(&SelectedTraffic::new());
         sweeper.simulate_sweep(&node([FIRST, SECOND, None]).plan());
         let deselected = sweeper.deselected_traffic(&node(now).plan());
         let [changed, reselected] = sweeper.simulate_sweep(&node(now).plan());
-        assert_eq!([&changed, &reselected, &deselected].map(servers), expected, "{what}");
+        assert_eq!(
+            [&changed, &reselected, &deselected].map(servers),
+            expected,
+            "{what}"
+        );
     }
 }
 
 #[test]
 fn a_restarted_agent_keeps_connections_that_no_egress_applied_to() {
     let claimed = Ranges::by_longest_prefix(Family::V4, false, [(cidr("192.0.2.0/24"), true)]);
-    let mut sweeper = ConntrackSweeper::from_inherited(&SelectedTraffic::from([(ip(POD), claimed)]));
+    let mut sweeper =
+        ConntrackSweeper::from_inherited(&SelectedTraffic::from([(ip(POD), claimed)]));
     let [changed, reselected] = sweeper.simulate_sweep(&node([FIRST, None, None]).plan());
     assert_eq!([&changed, &reselected].map(servers), [vec![0], vec![]]);
 }

@@ -37,7 +37,9 @@ impl Node {
     pub fn routed() -> Node {
         let mut node = Node::with_uplink("eth0", "");
         node.link(3, "cni0", "bridge", &["10.244.1.1/24", "fd44:1::1/64"]);
-        node.desired.networks.extend([cidr("10.244.0.0/16"), cidr("fd44::/16")]);
+        node.desired
+            .networks
+            .extend([cidr("10.244.0.0/16"), cidr("fd44::/16")]);
         node
     }
 
@@ -67,15 +69,24 @@ impl Node {
             rule_priority: 76,
             hook_priority: -90,
         };
-        let nodes = [("here", ["10.88.1.1", "fd88::1:1"]), ("there", ["10.88.2.1", "fd88::2:1"])];
+        let nodes = [
+            ("here", ["10.88.1.1", "fd88::1:1"]),
+            ("there", ["10.88.2.1", "fd88::2:1"]),
+        ];
         let desired = DesiredState {
-            nodes: nodes.map(|(name, addresses)| (name.to_owned(), addresses.map(ip).to_vec())).into(),
+            nodes: nodes
+                .map(|(name, addresses)| (name.to_owned(), addresses.map(ip).to_vec()))
+                .into(),
             networks: vec![cidr("10.96.0.0/16")],
             pools: vec![cidr("10.88.200.0/24"), cidr("fd88::e:0/112")],
             ..DesiredState::default()
         };
-        let default =
-            Route { table: 254, destination: cidr("0.0.0.0/0"), gateway: Some(ip("10.88.0.1")), link: UPLINK };
+        let default = Route {
+            table: 254,
+            destination: cidr("0.0.0.0/0"),
+            gateway: Some(ip("10.88.0.1")),
+            link: UPLINK,
+        };
         let network = Network {
             links: BTreeMap::new(),
             addresses: Vec::new(),
@@ -83,14 +94,23 @@ impl Node {
             our_routes: Vec::new(),
             outward_veths: BTreeSet::new(),
         };
-        let mut node = Node { options, desired, network, exits: BTreeMap::new() };
+        let mut node = Node {
+            options,
+            desired,
+            network,
+            exits: BTreeMap::new(),
+        };
         node.link(UPLINK, name, kind, &["10.88.1.1/16", "fd88::1:1/64"]);
         node
     }
 
     /// Adds a link with addresses, and the routes to their subnets.
     pub fn link(&mut self, index: u32, name: &str, kind: &str, addresses: &[&str]) {
-        let (name, kind, mac) = (name.to_owned(), kind.to_owned(), Some([2, 0, 0, 0, 0, index.to_le_bytes()[0]]));
+        let (name, kind, mac) = (
+            name.to_owned(),
+            kind.to_owned(),
+            Some([2, 0, 0, 0, 0, index.to_le_bytes()[0]]),
+        );
         let link = Link {
             name,
             kind,
@@ -121,15 +141,33 @@ impl Node {
 
     pub fn port(&mut self, index: u32, name: &str, kind: &str, bridge: u32) {
         self.link(index, name, kind, &[]);
-        self.network.links.entry(index).and_modify(|link| link.master = Some(bridge));
+        self.network
+            .links
+            .entry(index)
+            .and_modify(|link| link.master = Some(bridge));
     }
 
     /// Lets traffic leave from an address. Epoch 0 is that of a static egress IP.
     pub fn host(&mut self, address: &str, epoch: u64) -> &mut v1::Assignment {
-        self.exits.insert(ip(address), Exit { link: UPLINK, route_class: RouteClass::DIRECT, is_routed: false });
+        self.exits.insert(
+            ip(address),
+            Exit {
+                link: UPLINK,
+                route_class: RouteClass::DIRECT,
+                is_routed: false,
+            },
+        );
         let egress = format!("of {address}");
-        let assignment = v1::Assignment { address: address.to_owned(), epoch, egress, ..v1::Assignment::default() };
-        self.desired.assignments.entry(ip(address)).or_insert(assignment)
+        let assignment = v1::Assignment {
+            address: address.to_owned(),
+            epoch,
+            egress,
+            ..v1::Assignment::default()
+        };
+        self.desired
+            .assignments
+            .entry(ip(address))
+            .or_insert(assignment)
     }
 
     /// Adds a Pod on a Node. `egress` has the IP of the Egress that selects it, and that IP's Node.
@@ -160,10 +198,21 @@ impl Node {
             port_block: 8,
             shared_block: 0,
         };
-        self.desired.routes.get_mut(&ip(pod)).expect("the Pod was added").by_destination.push(route);
+        self.desired
+            .routes
+            .get_mut(&ip(pod))
+            .expect("the Pod was added")
+            .by_destination
+            .push(route);
     }
 
     pub fn plan(&self) -> Plan<'_> {
-        Plan::new("here", &self.options, &self.desired, &self.network, self.exits.clone())
+        Plan::new(
+            "here",
+            &self.options,
+            &self.desired,
+            &self.network,
+            self.exits.clone(),
+        )
     }
 }

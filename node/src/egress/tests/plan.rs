@@ -9,9 +9,21 @@ fn the_verdict_on_a_pod_follows_from_its_egress() {
     for (why, egress, verdict) in [
         ("no Egress selects it", None, Verdict::Bypass),
         ("its egress IP has no Node", Some(("", "")), Verdict::Drop),
-        ("another Node hosts its egress IP", Some(("10.88.200.2", "there")), Verdict::Tunnel),
-        ("this Node hosts its egress IP", Some(("10.88.200.1", "here")), Verdict::Snat(ip("10.88.200.1"))),
-        ("this Node is to host its egress IP, and does not yet", Some(("10.88.200.3", "here")), Verdict::Drop),
+        (
+            "another Node hosts its egress IP",
+            Some(("10.88.200.2", "there")),
+            Verdict::Tunnel,
+        ),
+        (
+            "this Node hosts its egress IP",
+            Some(("10.88.200.1", "here")),
+            Verdict::Snat(ip("10.88.200.1")),
+        ),
+        (
+            "this Node is to host its egress IP, and does not yet",
+            Some(("10.88.200.3", "here")),
+            Verdict::Drop,
+        ),
     ] {
         for (on, is_local) in [("here", true), ("there", false)] {
             let mut node = Node::routed();
@@ -34,8 +46,17 @@ fn an_outdated_route_does_not_use_a_pool_ip_that_another_egress_has_now() {
         let mut node = Node::routed();
         node.host("10.88.200.1", epoch);
         node.pod("10.244.1.5", "there", Some(("10.88.200.1", "here")));
-        node.desired.routes.values_mut().for_each(|it| it.egress = "deleted".to_owned());
-        assert_eq!(node.plan().pods[&ip("10.244.1.5")].paths.uniform_value().map(|it| it.verdict), Some(verdict));
+        node.desired
+            .routes
+            .values_mut()
+            .for_each(|it| it.egress = "deleted".to_owned());
+        assert_eq!(
+            node.plan().pods[&ip("10.244.1.5")]
+                .paths
+                .uniform_value()
+                .map(|it| it.verdict),
+            Some(verdict)
+        );
     }
 }
 
@@ -44,7 +65,11 @@ fn one_pod_takes_several_paths_by_destination() {
     let (mut node, pod) = (Node::routed(), "10.244.1.5");
     node.host("10.88.200.1", 1);
     node.pod(pod, "here", None);
-    node.destinations(pod, &["203.0.113.64/26", "::/0", "no CIDR"], Some(("10.88.200.1", "here")));
+    node.destinations(
+        pod,
+        &["203.0.113.64/26", "::/0", "no CIDR"],
+        Some(("10.88.200.1", "here")),
+    );
     node.destinations(pod, &["203.0.113.0/24"], Some(("10.88.200.2", "there")));
     node.destinations(pod, &["203.0.113.65/32"], None);
     node.destinations(pod, &["198.51.100.0/24"], Some(("", "")));
@@ -60,9 +85,16 @@ fn one_pod_takes_several_paths_by_destination() {
         ("203.0.113.128", Verdict::Tunnel),
         ("198.51.100.1", Verdict::Drop),
     ] {
-        assert_eq!(pod.paths.value_at(ip(destination)).verdict, verdict, "{destination}");
+        assert_eq!(
+            pod.paths.value_at(ip(destination)).verdict,
+            verdict,
+            "{destination}"
+        );
     }
-    assert_eq!(pod.egress_nodes().collect::<Vec<_>>(), ["third", "there", "there"]);
+    assert_eq!(
+        pod.egress_nodes().collect::<Vec<_>>(),
+        ["third", "there", "there"]
+    );
 }
 
 #[test]
@@ -86,9 +118,16 @@ fn traffic_within_the_cluster_bypasses_the_gateway() {
     ] {
         let found = [&routed, &bridged].map(Node::plan).map(|it| {
             let is_exempt = it.internal.contains(ip(destination));
-            [is_exempt, is_exempt || it.lans.iter().any(|lan| lan.contains(&ip(destination)))]
+            [
+                is_exempt,
+                is_exempt || it.lans.iter().any(|lan| lan.contains(&ip(destination))),
+            ]
         });
-        assert_eq!(found, [[is_internal; 2], [is_internal, is_near_when_bridged]], "{what}");
+        assert_eq!(
+            found,
+            [[is_internal; 2], [is_internal, is_near_when_bridged]],
+            "{what}"
+        );
     }
 }
 
@@ -96,11 +135,18 @@ fn traffic_within_the_cluster_bypasses_the_gateway() {
 fn egress_ips_need_a_lease_and_no_other_address_does() {
     let mut node = Node::routed();
     // These pools are mistakes: one has a Node's address, and the other lies in the Pod network.
-    node.desired.pools.extend([cidr("10.88.2.0/30"), cidr("10.244.9.0/24")]);
+    node.desired
+        .pools
+        .extend([cidr("10.88.2.0/30"), cidr("10.244.9.0/24")]);
     node.host("198.51.100.1", 7);
     node.host("198.51.100.2", 0);
-    let left =
-        Address { link: UPLINK, network: cidr("198.51.100.3/32"), is_global: true, is_ours: true, seconds_left: 3 };
+    let left = Address {
+        link: UPLINK,
+        network: cidr("198.51.100.3/32"),
+        is_global: true,
+        is_ours: true,
+        seconds_left: 3,
+    };
     node.network.addresses.push(left);
     let fenced = node.plan().fenced_networks();
     for (what, address, is_fenced) in [
@@ -129,8 +175,16 @@ fn every_link_that_leads_out_of_the_node_is_an_uplink() {
     ] {
         let mut node = Node::routed();
         node.link(9, "other", kind, addresses);
-        let expected = if is_uplink { &["eth0", "other"][..] } else { &["eth0"] };
-        assert_eq!(node.plan().uplinks.into_values().collect::<Vec<_>>(), expected, "{kind:?} with {addresses:?}");
+        let expected = if is_uplink {
+            &["eth0", "other"][..]
+        } else {
+            &["eth0"]
+        };
+        assert_eq!(
+            node.plan().uplinks.into_values().collect::<Vec<_>>(),
+            expected,
+            "{kind:?} with {addresses:?}"
+        );
     }
 }
 
@@ -148,9 +202,18 @@ fn an_unnumbered_link_is_an_uplink_by_its_routes() {
     ] {
         let mut node = Node::routed();
         node.link(9, "other", kind, &[]);
-        let route = Route { table: 254, destination: cidr(destination), gateway: gateway.map(ip), link: 9 };
+        let route = Route {
+            table: 254,
+            destination: cidr(destination),
+            gateway: gateway.map(ip),
+            link: 9,
+        };
         node.network.main_routes.push(route);
-        assert_eq!(node.plan().uplinks.len(), 1 + usize::from(is_uplink), "{kind:?} with {route:?}");
+        assert_eq!(
+            node.plan().uplinks.len(),
+            1 + usize::from(is_uplink),
+            "{kind:?} with {route:?}"
+        );
     }
 }
 
@@ -168,13 +231,20 @@ fn only_a_local_pod_on_the_uplink_is_bridged() {
 
 #[test]
 fn a_bridge_is_a_lan_only_with_an_outward_port() {
-    for (kind, is_learnt, is_lan) in
-        [("", false, true), ("veth", true, true), ("veth", false, false), ("tun", false, false)]
-    {
+    for (kind, is_learnt, is_lan) in [
+        ("", false, true),
+        ("veth", true, true),
+        ("veth", false, false),
+        ("tun", false, false),
+    ] {
         let mut node = Node::routed();
         node.link(7, "docker0", "bridge", &["172.17.0.1/16"]);
         node.port(8, "port", kind, 7);
         node.network.outward_veths.extend(is_learnt.then_some(8));
-        assert_eq!(node.network.find_lan_address(ip("172.17.200.10")).is_some(), is_lan, "{kind:?}");
+        assert_eq!(
+            node.network.find_lan_address(ip("172.17.200.10")).is_some(),
+            is_lan,
+            "{kind:?}"
+        );
     }
 }

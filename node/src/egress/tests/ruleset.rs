@@ -11,20 +11,38 @@ use crate::netlink::nft::Table;
 #[track_caller]
 fn assert_golden(name: &str, node: &Node) {
     let plan = node.plan();
-    let tables = [plan.build_inet_table(Some(1450)), plan.build_tunnel_table(), plan.build_fence_checks()];
-    assert_listing(name, tables.into_iter().chain(plan.build_bridge_table(&BTreeMap::new())));
+    let tables = [
+        plan.build_inet_table(Some(1450)),
+        plan.build_tunnel_table(),
+        plan.build_fence_checks(),
+    ];
+    assert_listing(
+        name,
+        tables
+            .into_iter()
+            .chain(plan.build_bridge_table(&BTreeMap::new())),
+    );
 }
 
 #[track_caller]
 fn assert_listing(name: &str, tables: impl IntoIterator<Item = Table>) {
     let text: String = tables.into_iter().map(|table| table.to_string()).collect();
-    let path = format!("{}/src/egress/tests/golden/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+    let path = format!(
+        "{}/src/egress/tests/golden/{name}.txt",
+        env!("CARGO_MANIFEST_DIR")
+    );
     if std::env::var_os("HOLDFAST_BLESS").is_some() {
         std::fs::write(&path, &text).expect("writes");
     }
     let golden = std::fs::read_to_string(&path).expect("it is checked in");
-    let difference = golden.lines().zip(text.lines()).find(|(golden, now)| golden != now);
-    assert!(golden == text, "{path} differs, first in {difference:#?}. If that is meant, run `cargo xtask generate`");
+    let difference = golden
+        .lines()
+        .zip(text.lines())
+        .find(|(golden, now)| golden != now);
+    assert!(
+        golden == text,
+        "{path} differs, first in {difference:#?}. If that is meant, run `cargo xtask generate`"
+    );
 }
 
 #[test]
@@ -68,17 +86,36 @@ fn more_pods_with_the_same_destinations_add_no_chain_on_their_egress_node() {
         node.host("10.88.200.1", 1);
         for pod in (1..=count).map(|last| format!("10.244.2.{last}")) {
             node.pod(&pod, "there", None);
-            node.destinations(&pod, &["192.0.2.0/24", "203.0.113.0/24"], Some(("10.88.200.1", "here")));
+            node.destinations(
+                &pod,
+                &["192.0.2.0/24", "203.0.113.0/24"],
+                Some(("10.88.200.1", "here")),
+            );
         }
-        node.plan().build_inet_table(Some(1450)).to_string().lines().filter(|line| line.starts_with("  chain ")).count()
+        node.plan()
+            .build_inet_table(Some(1450))
+            .to_string()
+            .lines()
+            .filter(|line| line.starts_with("  chain "))
+            .count()
     };
     assert_eq!(chains(1), chains(200));
 }
 
 #[test]
 fn golden_rules_of_the_lease() {
-    let lengths = LeaseDurations { regular: Duration::from_secs(3), restart: Duration::from_mins(1) };
-    assert_listing("lease", [fence::build_grant_table(&[(ip("10.88.200.1"), 7)].into(), lengths, &[0; 16])]);
+    let lengths = LeaseDurations {
+        regular: Duration::from_secs(3),
+        restart: Duration::from_mins(1),
+    };
+    assert_listing(
+        "lease",
+        [fence::build_grant_table(
+            &[(ip("10.88.200.1"), 7)].into(),
+            lengths,
+            &[0; 16],
+        )],
+    );
 }
 
 #[test]

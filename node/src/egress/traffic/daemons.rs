@@ -25,7 +25,8 @@ impl Daemons {
         has_listener: impl FnOnce() -> bool,
         now: Instant,
     ) -> BTreeSet<IpAddr> {
-        self.attempts.retain(|_, (at, _)| now < *at + RETRY_INTERVAL_MAX);
+        self.attempts
+            .retain(|_, (at, _)| now < *at + RETRY_INTERVAL_MAX);
         for (router, at) in recent {
             let (last, is_repeated) = self.attempts.entry(*router).or_insert((*at, false));
             if *at > *last + ATTEMPT_GAP {
@@ -35,7 +36,11 @@ impl Daemons {
         }
 
         let has_listener = !recent.is_empty() && has_listener();
-        recent.keys().copied().filter(|router| has_listener || self.attempts[router].1).collect()
+        recent
+            .keys()
+            .copied()
+            .filter(|router| has_listener || self.attempts[router].1)
+            .collect()
     }
 }
 
@@ -51,7 +56,11 @@ fn a_daemon_that_does_not_listen_is_known_by_its_second_attempt() {
         (601, 600, false, false),
     ] {
         let recent = [([10, 0, 0, 1].into(), start + Duration::from_secs(attempt))].into();
-        let contested = daemons.find_contested(&recent, || has_listener, start + Duration::from_secs(second));
+        let contested = daemons.find_contested(
+            &recent,
+            || has_listener,
+            start + Duration::from_secs(second),
+        );
         assert_eq!(!contested.is_empty(), is_contested, "after {second} s");
     }
 }

@@ -21,8 +21,8 @@ use self::daemons::Daemons;
 use self::paths::{Counts, Example, PathTracker, STALL_EXPIRY, STALL_GRACE};
 use super::plan::{FullBlock, Plan};
 use super::ruleset::{
-    ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, INET, MISDIRECTED,
-    MISDIRECTED_TIMEOUT, PathId,
+    ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, INET,
+    MISDIRECTED, MISDIRECTED_TIMEOUT, PathId,
 };
 use super::state::State;
 use crate::bgp;
@@ -52,13 +52,25 @@ pub struct Targets {
 impl Targets {
     pub fn from_plan(plan: &Plan) -> Targets {
         let selected = plan.local_pods().filter(|(_, pod)| pod.is_selected());
-        let blocks = selected.map(|(address, pod)| (address, pod.paths.map(|path| path.ports.own))).collect();
+        let blocks = selected
+            .map(|(address, pod)| (address, pod.paths.map(|path| path.ports.own)))
+            .collect();
         let pods = plan.pods.iter().filter(|(_, pod)| pod.is_selected());
         let pods = pods
-            .map(|(address, pod)| (*address, (pod.route.node.clone(), pod.paths.map(|path| path.source))))
+            .map(|(address, pod)| {
+                (
+                    *address,
+                    (pod.route.node.clone(), pod.paths.map(|path| path.source)),
+                )
+            })
             .collect();
 
-        Targets { paths: plan.measured_paths(), blocks, hosted: plan.exits.keys().copied().collect(), pods }
+        Targets {
+            paths: plan.measured_paths(),
+            blocks,
+            hosted: plan.exits.keys().copied().collect(),
+            pods,
+        }
     }
 
     /// The egress IP and the Pod's Node of a connection.
@@ -85,24 +97,38 @@ pub fn spawn_monitor(
     state: Arc<State>,
     changed: impl Fn(Measurements) + Send + 'static,
 ) -> io::Result<TargetSender> {
-    let ((sender, targets), netlink) = (watch::channel(None::<Arc<Targets>>), Netlink::open_netfilter()?);
-    let mut monitor = Monitor { node, state, has_new_connections: true, ..Monitor::default() };
-    thread::Builder::new().name("traffic".to_owned()).spawn(move || {
-        let mut last_error = None;
-        while targets.has_changed().is_ok() {
-            thread::sleep(SAMPLE_INTERVAL);
-            let Some(targets) = targets.borrow().clone() else { continue };
-            let before = monitor.latest.clone();
-            let error = monitor.take_sample(&netlink, &targets, Instant::now()).err();
-            if let Some(error) = error.as_ref().filter(|it| Some(it.kind()) != last_error) {
-                warn!(%error, "cannot measure the egress traffic");
+    let ((sender, targets), netlink) = (
+        watch::channel(None::<Arc<Targets>>),
+        Netlink::open_netfilter()?,
+    );
+    let mut monitor = Monitor {
+        node,
+        state,
+        has_new_connections: true,
+        ..Monitor::default()
+    };
+    thread::Builder::new()
+        .name("traffic".to_owned())
+        .spawn(move || {
+            let mut last_error = None;
+            while targets.has_changed().is_ok() {
+                thread::sleep(SAMPLE_INTERVAL);
+                let Some(targets) = targets.borrow().clone() else {
+                    continue;
+                };
+                let before = monitor.latest.clone();
+                let error = monitor
+                    .take_sample(&netlink, &targets, Instant::now())
+                    .err();
+                if let Some(error) = error.as_ref().filter(|it| Some(it.kind()) != last_error) {
+                    warn!(%error, "cannot measure the egress traffic");
+                }
+                last_error = error.map(|it| it.kind());
+                if monitor.latest != before {
+                    changed(monitor.latest.clone());
+                }
             }
-            last_error = error.map(|it| it.kind());
-            if monitor.latest != before {
-                changed(monitor.latest.clone());
-            }
-        }
-    })?;
+        })?;
     Ok(sender)
 }
 
@@ -125,26 +151,53 @@ struct Monitor {
 }
 
 impl Monitor {
-    fn take_sample(&mut self, netlink: &Netlink, targets: &Targets, now: Instant) -> io::Result<()> {
+    fn take_sample(
+        &mut self,
+        netlink: &Netlink,
+        targets: &Targets,
+        now: Instant,
+    ) -> io::Result<()> {
         self.sample_paths(netlink, targets, now)?;
         self.sample_misdirected(netlink, now)?;
 
         let expiries = nft::read_expiries(netlink, INET, BGP_ROUTERS)?.into_iter();
-        let attempts = expiries
-            .filter_map(|(router, left)| Some((router, (Instant::now() + left).checked_sub(BGP_ROUTER_TIMEOUT)?)));
-        self.latest.contested_routers = self.daemons.find_contested(&attempts.collect(), bgp::has_listener, now);
+        let attempts = expiries.filter_map(|(router, left)| {
+            Some((
+                router,
+                (Instant::now() + left).checked_sub(BGP_ROUTER_TIMEOUT)?,
+            ))
+        });
+        self.latest.contested_routers =
+            self.daemons
+                .find_contested(&attempts.collect(), bgp::has_listener, now);
 
         self.audit_ports(netlink, targets, now)
     }
 
-    fn sample_paths(&mut self, netlink: &Netlink, targets: &Targets, now: Instant) -> io::Result<()> {
-        let counters = if targets.paths.is_empty() { BTreeMap::new() } else { nft::read_counters(netlink, INET)? };
-        let (is_first, mut trackers) = (self.trackers.is_none(), self.trackers.take().unwrap_or_default());
+    fn sample_paths(
+        &mut self,
+        netlink: &Netlink,
+        targets: &Targets,
+        now: Instant,
+    ) -> io::Result<()> {
+        let counters = if targets.paths.is_empty() {
+            BTreeMap::new()
+        } else {
+            nft::read_counters(netlink, INET)?
+        };
+        let (is_first, mut trackers) = (
+            self.trackers.is_none(),
+            self.trackers.take().unwrap_or_default(),
+        );
         trackers.retain(|path, _| targets.paths.contains_key(path));
         for (path, is_hosted) in &targets.paths {
             // A transaction during the dump may hide rules.
-            let counters = counters.get(&path.chain_name()).and_then(|it| <[Count; 6]>::try_from(it.as_slice()).ok());
-            let Some(counters) = counters.map(|all| all.map(|it| it.packets)) else { continue };
+            let counters = counters
+                .get(&path.chain_name())
+                .and_then(|it| <[Count; 6]>::try_from(it.as_slice()).ok());
+            let Some(counters) = counters.map(|all| all.map(|it| it.packets)) else {
+                continue;
+            };
 
             let tracker = trackers.entry(path.clone()).or_default();
             match (is_first, is_hosted) {
@@ -156,7 +209,8 @@ impl Monitor {
 
         let examples = find_examples(netlink, targets, &mut trackers, now);
         let mut stalls = self.list_stalls(&mut trackers, now);
-        self.latest.report.is_complete = stalls.len() <= REPORTED_MAX && trackers.values().all(PathTracker::is_known);
+        self.latest.report.is_complete =
+            stalls.len() <= REPORTED_MAX && trackers.values().all(PathTracker::is_known);
         // Servers that do not answer must not crowd out a fault of this Node.
         stalls.sort_by_key(|stall| stall.step);
         stalls.truncate(REPORTED_MAX);
@@ -165,20 +219,38 @@ impl Monitor {
         examples
     }
 
-    fn list_stalls(&self, trackers: &mut BTreeMap<PathId, PathTracker>, now: Instant) -> Vec<Stall> {
-        let from_tunnel = trackers.iter().filter(|(path, _)| path.pod_node != self.node);
-        let last_forwarded = from_tunnel.filter_map(|(_, tracker)| tracker.last_sent()).max();
+    fn list_stalls(
+        &self,
+        trackers: &mut BTreeMap<PathId, PathTracker>,
+        now: Instant,
+    ) -> Vec<Stall> {
+        let from_tunnel = trackers
+            .iter()
+            .filter(|(path, _)| path.pod_node != self.node);
+        let last_forwarded = from_tunnel
+            .filter_map(|(_, tracker)| tracker.last_sent())
+            .max();
 
         let stalls = trackers.iter_mut().filter_map(|(path, tracker)| {
             let last_answered = tracker.last_answered();
             let (step, misses) = tracker.find_stall(now)?;
             // If other connections have passed the step meanwhile, a firewall denies these on purpose.
-            let last_passed = if step == Step::Sent { last_forwarded } else { last_answered };
+            let last_passed = if step == Step::Sent {
+                last_forwarded
+            } else {
+                last_answered
+            };
             let is_denied = last_passed > Some(misses.first);
 
-            let (pod, destination) =
-                misses.example.map(|(pod, to)| (pod.to_string(), to.to_string())).unwrap_or_default();
-            let PathId { address, pod_node, egress_node } = path.clone();
+            let (pod, destination) = misses
+                .example
+                .map(|(pod, to)| (pod.to_string(), to.to_string()))
+                .unwrap_or_default();
+            let PathId {
+                address,
+                pod_node,
+                egress_node,
+            } = path.clone();
             let is_sustained = misses.is_sustained() && !is_denied;
             Some(Stall {
                 address: address.to_string(),
@@ -198,11 +270,19 @@ impl Monitor {
         let is_of_local_pods = path.pod_node == self.node;
         self.has_new_connections |= is_of_local_pods && sent > 0;
 
-        self.state.count_connections(if is_of_local_pods { "steered" } else { "arrived" }, growth.entered);
+        self.state.count_connections(
+            if is_of_local_pods {
+                "steered"
+            } else {
+                "arrived"
+            },
+            growth.entered,
+        );
         if path.egress_node == self.node {
             self.state.count_connections("left", sent);
             // A UDP flow may have several early replies.
-            self.state.count_connections("answered", sent.min(growth.answered.iter().sum()));
+            self.state
+                .count_connections("answered", sent.min(growth.answered.iter().sum()));
         } else {
             self.state.count_connections("tunnelled", sent);
         }
@@ -211,15 +291,27 @@ impl Monitor {
     /// Some replies are misdirected in every move, so only those count that keep coming.
     fn sample_misdirected(&mut self, netlink: &Netlink, now: Instant) -> io::Result<()> {
         let expiries = nft::read_expiries(netlink, INET, MISDIRECTED)?;
-        self.misdirected.retain(|address, _| expiries.contains_key(address));
+        self.misdirected
+            .retain(|address, _| expiries.contains_key(address));
         let lasting = expiries.into_iter().filter(|(address, left)| {
-            now + *left >= *self.misdirected.entry(*address).or_insert(now) + STALL_GRACE + MISDIRECTED_TIMEOUT
+            now + *left
+                >= *self.misdirected.entry(*address).or_insert(now)
+                    + STALL_GRACE
+                    + MISDIRECTED_TIMEOUT
         });
-        self.latest.report.misdirected = lasting.map(|(address, _)| address.to_string()).take(REPORTED_MAX).collect();
+        self.latest.report.misdirected = lasting
+            .map(|(address, _)| address.to_string())
+            .take(REPORTED_MAX)
+            .collect();
         Ok(())
     }
 
-    fn audit_ports(&mut self, netlink: &Netlink, targets: &Targets, now: Instant) -> io::Result<()> {
+    fn audit_ports(
+        &mut self,
+        netlink: &Netlink,
+        targets: &Targets,
+        now: Instant,
+    ) -> io::Result<()> {
         let failures = conntrack::read_insert_failures(netlink)?;
         if failures != self.nat_failures.0 {
             self.nat_failures = (failures, Some(now));
@@ -229,11 +321,19 @@ impl Monitor {
         }
         let is_relevant = |it: &Connection| {
             it.can_be_added()
-                && (targets.blocks.contains_key(&it.client.ip()) || targets.hosted.contains(&it.source.ip()))
+                && (targets.blocks.contains_key(&it.client.ip())
+                    || targets.hosted.contains(&it.source.ip()))
         };
-        let connections = if targets.paths.is_empty() { Vec::new() } else { Connection::list(netlink, is_relevant)? };
+        let connections = if targets.paths.is_empty() {
+            Vec::new()
+        } else {
+            Connection::list(netlink, is_relevant)?
+        };
         self.latest.full_blocks = ports::find_full_blocks(&connections, &targets.blocks);
-        let has_failures = self.nat_failures.1.is_some_and(|at| now < at + STALL_EXPIRY);
+        let has_failures = self
+            .nat_failures
+            .1
+            .is_some_and(|at| now < at + STALL_EXPIRY);
         let exhausted = has_failures.then(|| ports::find_exhausted(&connections, &targets.hosted));
         self.latest.report.exhausted = exhausted.into_iter().flatten().take(REPORTED_MAX).collect();
         (self.last_audit, self.has_new_connections) = (Some((now, now.elapsed())), false);
@@ -241,10 +341,14 @@ impl Monitor {
     }
 
     fn is_audit_due(&self, now: Instant) -> bool {
-        let Some((began, took)) = self.last_audit else { return true };
-        let may_have_changed =
-            self.has_new_connections || !self.latest.full_blocks.is_empty() || !self.latest.report.exhausted.is_empty();
-        let is_wanted = self.nat_failures.1 > Some(began) || (may_have_changed && now >= began + AUDIT_INTERVAL);
+        let Some((began, took)) = self.last_audit else {
+            return true;
+        };
+        let may_have_changed = self.has_new_connections
+            || !self.latest.full_blocks.is_empty()
+            || !self.latest.report.exhausted.is_empty();
+        let is_wanted = self.nat_failures.1 > Some(began)
+            || (may_have_changed && now >= began + AUDIT_INTERVAL);
         is_wanted && now >= began + took * AUDIT_BACKOFF
     }
 }
@@ -256,8 +360,11 @@ fn find_examples(
     trackers: &mut BTreeMap<PathId, PathTracker>,
     now: Instant,
 ) -> io::Result<()> {
-    let stalls = trackers.iter_mut().filter_map(|(path, tracker)| Some((path, tracker.find_stall(now)?)));
-    let lacking = stalls.filter(|(_, (_, it))| it.example.is_none() && now < it.last + ATTEMPT_TIMEOUT);
+    let stalls = trackers
+        .iter_mut()
+        .filter_map(|(path, tracker)| Some((path, tracker.find_stall(now)?)));
+    let lacking =
+        stalls.filter(|(_, (_, it))| it.example.is_none() && now < it.last + ATTEMPT_TIMEOUT);
     let lacking: Vec<_> = lacking.collect();
     if lacking.is_empty() {
         return Ok(());

@@ -31,8 +31,20 @@ pub struct Counts {
 
 impl Counts {
     pub fn from_counters(packets: [u64; 6]) -> Counts {
-        let [retransmitted, entered, sent_tcp, sent_other, answered_tcp, answered_other] = packets;
-        Counts { retransmitted, entered, sent: [sent_tcp, sent_other], answered: [answered_tcp, answered_other] }
+        let [
+            retransmitted,
+            entered,
+            sent_tcp,
+            sent_other,
+            answered_tcp,
+            answered_other,
+        ] = packets;
+        Counts {
+            retransmitted,
+            entered,
+            sent: [sent_tcp, sent_other],
+            answered: [answered_tcp, answered_other],
+        }
     }
 }
 
@@ -67,47 +79,86 @@ impl Misses {
 impl PathTracker {
     /// A tracker that ignores these connections.
     pub fn starting_at(counters: [u64; 6]) -> PathTracker {
-        PathTracker { counters, ..PathTracker::default() }
+        PathTracker {
+            counters,
+            ..PathTracker::default()
+        }
     }
 
     pub fn inherit_counters(counters: [u64; 6], now: Instant) -> PathTracker {
         let has_traffic = Counts::from_counters(counters).entered > 0;
-        PathTracker { unknown_until: has_traffic.then_some(now + STALL_EXPIRY), ..PathTracker::starting_at(counters) }
+        PathTracker {
+            unknown_until: has_traffic.then_some(now + STALL_EXPIRY),
+            ..PathTracker::starting_at(counters)
+        }
     }
 
     /// Returns the growth since the last sample.
     pub fn add_sample(&mut self, counters: [u64; 6], now: Instant) -> Counts {
         // A chain that was written again counts from zero.
-        let was_reset = counters.iter().zip(self.counters).any(|(now, before)| *now < before);
+        let was_reset = counters
+            .iter()
+            .zip(self.counters)
+            .any(|(now, before)| *now < before);
         let before = if was_reset { [0; 6] } else { self.counters };
-        let growth = Counts::from_counters(std::array::from_fn(|index| counters[index] - before[index]));
+        let growth =
+            Counts::from_counters(std::array::from_fn(|index| counters[index] - before[index]));
         self.counters = counters;
 
         // An answer in another protocol, such as a resolver's, says nothing about TCP.
-        let Counts { retransmitted, entered, sent: [sent_tcp, sent_other], answered: [tcp, other] } = growth;
-        let steps = [(entered, sent_tcp + sent_other), (sent_tcp + retransmitted, tcp), (sent_other, tcp + other)];
+        let Counts {
+            retransmitted,
+            entered,
+            sent: [sent_tcp, sent_other],
+            answered: [tcp, other],
+        } = growth;
+        let steps = [
+            (entered, sent_tcp + sent_other),
+            (sent_tcp + retransmitted, tcp),
+            (sent_other, tcp + other),
+        ];
         for (misses, (tried, passed)) in self.misses.iter_mut().zip(steps) {
             misses.take_if(|it| passed > 0 || now > it.last + STALL_EXPIRY);
             if tried > 0 && passed == 0 {
-                let misses =
-                    misses.get_or_insert(Misses { first: now, last: now, count: 0, after_grace: 0, example: None });
+                let misses = misses.get_or_insert(Misses {
+                    first: now,
+                    last: now,
+                    count: 0,
+                    after_grace: 0,
+                    example: None,
+                });
                 misses.last = now;
                 misses.count += tried;
-                misses.after_grace += if now >= misses.first + STALL_GRACE { tried } else { 0 };
+                misses.after_grace += if now >= misses.first + STALL_GRACE {
+                    tried
+                } else {
+                    0
+                };
             }
         }
 
-        self.last_sent = (sent_tcp + sent_other > 0).then_some(now).or(self.last_sent);
+        self.last_sent = (sent_tcp + sent_other > 0)
+            .then_some(now)
+            .or(self.last_sent);
         self.last_answered = (tcp + other > 0).then_some(now).or(self.last_answered);
-        self.unknown_until.take_if(|until| tcp + other > 0 || now > *until);
+        self.unknown_until
+            .take_if(|until| tcp + other > 0 || now > *until);
         growth
     }
 
     /// The first step that has stalled.
     pub fn find_stall(&mut self, now: Instant) -> Option<(Step, &mut Misses)> {
-        STEPS.into_iter().zip(&mut self.misses).find_map(|(step, misses)| {
-            Some((step, misses.as_mut().filter(|it| it.count >= MISSED_MIN && now >= it.first + STALL_GRACE)?))
-        })
+        STEPS
+            .into_iter()
+            .zip(&mut self.misses)
+            .find_map(|(step, misses)| {
+                Some((
+                    step,
+                    misses
+                        .as_mut()
+                        .filter(|it| it.count >= MISSED_MIN && now >= it.first + STALL_GRACE)?,
+                ))
+            })
     }
 
     pub fn last_sent(&self) -> Option<Instant> {
@@ -144,7 +195,13 @@ fn a_step_stalls_when_no_connection_passes_it() {
         let now = start + Duration::from_secs(second);
         let [entered, sent, answered, retransmitted] = counts;
         tracker.add_sample([retransmitted, entered, sent, 0, answered, 0], now);
-        assert_eq!(tracker.find_stall(now).map(|(step, it)| (step, it.is_sustained())), stall, "after {second} s");
+        assert_eq!(
+            tracker
+                .find_stall(now)
+                .map(|(step, it)| (step, it.is_sustained())),
+            stall,
+            "after {second} s"
+        );
     }
 }
 
@@ -158,8 +215,17 @@ fn answers_of_tcp_and_of_other_protocols_count_apart() {
     ] {
         let mut tracker = PathTracker::default();
         for sample in 1..=5 {
-            tracker.add_sample(each_sample.map(|it| it * sample), start + Duration::from_secs(2 * sample));
+            tracker.add_sample(
+                each_sample.map(|it| it * sample),
+                start + Duration::from_secs(2 * sample),
+            );
         }
-        assert_eq!(tracker.find_stall(start + Duration::from_secs(10)).map(|(step, _)| step), step, "{each_sample:?}");
+        assert_eq!(
+            tracker
+                .find_stall(start + Duration::from_secs(10))
+                .map(|(step, _)| step),
+            step,
+            "{each_sample:?}"
+        );
     }
 }

@@ -15,32 +15,72 @@ use crate::netlink::ranges::Ranges;
 const USABLE_PERCENT: usize = 80;
 
 /// `blocks` has the block of each local Pod, by destination.
-pub fn find_full_blocks(connections: &[Connection], blocks: &BTreeMap<IpAddr, Ranges<u32>>) -> BTreeSet<FullBlock> {
+pub fn find_full_blocks(
+    connections: &[Connection],
+    blocks: &BTreeMap<IpAddr, Ranges<u32>>,
+) -> BTreeSet<FullBlock> {
     let mut used = HashMap::<_, usize>::new();
-    for Connection { client, source, server, .. } in connections {
-        let ports = blocks.get(&client.ip()).and_then(|it| SourcePorts::of(*it.value_at(server.ip())));
+    for Connection {
+        client,
+        source,
+        server,
+        ..
+    } in connections
+    {
+        let ports = blocks
+            .get(&client.ip())
+            .and_then(|it| SourcePorts::of(*it.value_at(server.ip())));
         if let Some(range) = ports.as_ref().and_then(|it| it.range_with(source.port())) {
-            *used.entry((client.ip(), *server, range.clone())).or_default() += 1;
+            *used
+                .entry((client.ip(), *server, range.clone()))
+                .or_default() += 1;
         }
     }
-    let full = used.into_iter().filter(|((.., range), count)| could_burst_overflow_block(range, *count));
-    full.map(|((pod, server, range), _)| FullBlock { pod, server, is_privileged: *range.end() < 1024 }).collect()
+    let full = used
+        .into_iter()
+        .filter(|((.., range), count)| could_burst_overflow_block(range, *count));
+    full.map(|((pod, server, range), _)| FullBlock {
+        pod,
+        server,
+        is_privileged: *range.end() < 1024,
+    })
+    .collect()
 }
 
 /// The servers for which a hosted egress IP has used up its shared ports.
 pub fn find_exhausted(connections: &[Connection], hosted: &BTreeSet<IpAddr>) -> Vec<Exhaustion> {
     let halves = [0, 1].map(|half| SourcePorts::of(2 * SHARED_BLOCK + half));
     let mut used = BTreeMap::<_, BTreeMap<IpAddr, usize>>::new();
-    for Connection { client, source, server, .. } in connections.iter().filter(|it| hosted.contains(&it.source.ip())) {
-        if let Some(range) = halves.iter().flatten().find_map(|it| it.range_with(source.port())) {
-            let by_pod = used.entry((source.ip(), *server, *range.start(), range.len())).or_default();
+    for Connection {
+        client,
+        source,
+        server,
+        ..
+    } in connections
+        .iter()
+        .filter(|it| hosted.contains(&it.source.ip()))
+    {
+        if let Some(range) = halves
+            .iter()
+            .flatten()
+            .find_map(|it| it.range_with(source.port()))
+        {
+            let by_pod = used
+                .entry((source.ip(), *server, *range.start(), range.len()))
+                .or_default();
             *by_pod.entry(client.ip()).or_default() += 1;
         }
     }
     used.retain(|(.., size), by_pod| 100 * by_pod.values().sum::<usize>() >= USABLE_PERCENT * size);
-    let exhausted = used.into_iter().filter_map(|((address, server, ..), by_pod)| {
-        let (pod, _) = by_pod.into_iter().max_by_key(|(_, count)| *count)?;
-        Some(Exhaustion { address: address.to_string(), server: server.to_string(), pod: pod.to_string() })
-    });
+    let exhausted = used
+        .into_iter()
+        .filter_map(|((address, server, ..), by_pod)| {
+            let (pod, _) = by_pod.into_iter().max_by_key(|(_, count)| *count)?;
+            Some(Exhaustion {
+                address: address.to_string(),
+                server: server.to_string(),
+                pod: pod.to_string(),
+            })
+        });
     exhausted.collect()
 }

@@ -16,7 +16,8 @@ use serde_json::Value;
 
 use super::conflist::{Bridge, Conflist};
 use super::install::{
-    CONFLIST_SUFFIX, Check, Installation, PLUGINS, list_files_with_suffix, list_foreign_networks, read_json,
+    CONFLIST_SUFFIX, Check, Installation, PLUGINS, list_files_with_suffix, list_foreign_networks,
+    read_json,
 };
 use super::plugins::{Plugins, Support};
 use crate::netlink::network::{Link, Network};
@@ -44,7 +45,8 @@ impl Default for Host {
         Host {
             sysctls: "/proc/sys".into(),
             netns: "/var/run/netns".into(),
-            has_ipv6_services: std::env::var("KUBERNETES_SERVICE_HOST").is_ok_and(|host| host.contains(':')),
+            has_ipv6_services: std::env::var("KUBERNETES_SERVICE_HOST")
+                .is_ok_and(|host| host.contains(':')),
             links: || Network::links(&Netlink::open_route_read_only()?),
         }
     }
@@ -69,40 +71,78 @@ impl Inspector {
     pub async fn inspect(&mut self, installation: &Installation) -> Inspection {
         let networks = match installation.read_desired_networks() {
             Ok(networks) => networks,
-            Err(error) => return Inspection { networks: None, problems: vec![error.to_string()] },
+            Err(error) => {
+                return Inspection {
+                    networks: None,
+                    problems: vec![error.to_string()],
+                };
+            }
         };
         let (mut problems, mut is_held_back) = (Vec::new(), false);
         for (name, network) in &networks {
             let is_installed = installation.is_installed(name, network);
             let mut faults = Vec::new();
             if installation.is_check_enabled(Check::Plugins) {
-                faults.extend(self.check_plugins(&installation.bin_dir, network, is_installed).await);
+                faults.extend(
+                    self.check_plugins(&installation.bin_dir, network, is_installed)
+                        .await,
+                );
             }
             if installation.is_check_enabled(Check::Uplink) {
-                faults.extend(network.bridges().filter_map(|bridge| self.check_uplink(&bridge)));
+                faults.extend(
+                    network
+                        .bridges()
+                        .filter_map(|bridge| self.check_uplink(&bridge)),
+                );
             }
             is_held_back |= !is_installed && !faults.is_empty();
-            let state = if is_installed { "" } else { " is not installed" };
-            problems.extend(faults.into_iter().map(|fault| format!("{name}.conflist{state}: {fault}")));
+            let state = if is_installed {
+                ""
+            } else {
+                " is not installed"
+            };
+            problems.extend(
+                faults
+                    .into_iter()
+                    .map(|fault| format!("{name}.conflist{state}: {fault}")),
+            );
         }
         if installation.is_check_enabled(Check::Directories) {
             problems.extend(check_bin_dir(&installation.bin_dir));
-            problems.extend(self.check_conf_dir(&installation.conf_dir).filter(|_| !networks.is_empty()));
+            problems.extend(
+                self.check_conf_dir(&installation.conf_dir)
+                    .filter(|_| !networks.is_empty()),
+            );
         }
         if installation.is_check_enabled(Check::Order) {
-            let first = networks.keys().map(|name| format!("{name}{CONFLIST_SUFFIX}")).min();
+            let first = networks
+                .keys()
+                .map(|name| format!("{name}{CONFLIST_SUFFIX}"))
+                .min();
             problems.extend(first.and_then(|first| check_order(&installation.conf_dir, &first)));
         }
         if installation.is_check_enabled(Check::Sysctls) {
             let bridges = networks.values().flat_map(Conflist::bridges);
-            problems.extend(bridges.flat_map(|bridge| self.check_sysctls(&bridge)).collect::<BTreeSet<_>>());
+            problems.extend(
+                bridges
+                    .flat_map(|bridge| self.check_sysctls(&bridge))
+                    .collect::<BTreeSet<_>>(),
+            );
         }
-        Inspection { networks: (!is_held_back).then_some(networks), problems }
+        Inspection {
+            networks: (!is_held_back).then_some(networks),
+            problems,
+        }
     }
 
     /// An installed network passes unless a plugin reports an error, because the runtime may search several
     /// directories.
-    async fn check_plugins(&mut self, bin_dir: &Path, network: &Conflist, is_installed: bool) -> Option<String> {
+    async fn check_plugins(
+        &mut self,
+        bin_dir: &Path,
+        network: &Conflist,
+        is_installed: bool,
+    ) -> Option<String> {
         for name in network.binaries() {
             let path = bin_dir.join(name);
             let (support, path) = (self.plugins.query_versions(&path).await, path.display());
@@ -136,7 +176,10 @@ impl Inspector {
         if bridge.is_gateway {
             return None;
         }
-        let (name, remedy) = (bridge.name, "add the Node's LAN interface to it, or set isGateway for routed Pods");
+        let (name, remedy) = (
+            bridge.name,
+            "add the Node's LAN interface to it, or set isGateway for routed Pods",
+        );
         let links = match (self.host.links)() {
             Ok(links) => links,
             Err(error) => return Some(format!("cannot look up the bridge {name}: {error}")),
@@ -147,30 +190,44 @@ impl Inspector {
             ));
         };
         if link.kind != "bridge" {
-            return Some(format!("bridge is {name}, but that interface is not a Linux bridge: name a bridge instead"));
+            return Some(format!(
+                "bridge is {name}, but that interface is not a Linux bridge: name a bridge instead"
+            ));
         }
         // The uplink of a Node in a container is a veth too, but the bridge plugin has not named it.
         let is_of_pod = |port: &Link| port.kind == "veth" && port.name.starts_with("veth");
-        let has_uplink = links.values().any(|port| port.master == Some(*index) && !is_of_pod(port));
+        let has_uplink = links
+            .values()
+            .any(|port| port.master == Some(*index) && !is_of_pod(port));
         (!has_uplink).then(|| format!("the bridge {name} has no uplink: {remedy}"))
     }
 
     fn check_sysctls(&self, bridge: &Bridge) -> Vec<String> {
         let (forwarding, bridge_netfilter) = if self.host.has_ipv6_services {
-            ("net.ipv6.conf.all.forwarding", "net.bridge.bridge-nf-call-ip6tables")
+            (
+                "net.ipv6.conf.all.forwarding",
+                "net.bridge.bridge-nf-call-ip6tables",
+            )
         } else {
             ("net.ipv4.ip_forward", "net.bridge.bridge-nf-call-iptables")
         };
         let forwarding = (!bridge.is_gateway).then_some(forwarding);
         let check = |name: &str| {
-            let (value, first) = match fs::read_to_string(self.host.sysctls.join(name.replace('.', "/"))) {
-                Ok(value) if value.trim() != "0" => return None,
-                Ok(_) => ("0", ""),
-                Err(_) => ("missing", "load the module br_netfilter, and "),
-            };
-            Some(format!("the sysctl {name} is {value}, so Pods on a bridge cannot reach Services: {first}set it to 1"))
+            let (value, first) =
+                match fs::read_to_string(self.host.sysctls.join(name.replace('.', "/"))) {
+                    Ok(value) if value.trim() != "0" => return None,
+                    Ok(_) => ("0", ""),
+                    Err(_) => ("missing", "load the module br_netfilter, and "),
+                };
+            Some(format!(
+                "the sysctl {name} is {value}, so Pods on a bridge cannot reach Services: {first}set it to 1"
+            ))
         };
-        forwarding.into_iter().chain([bridge_netfilter]).filter_map(check).collect()
+        forwarding
+            .into_iter()
+            .chain([bridge_netfilter])
+            .filter_map(check)
+            .collect()
     }
 
     /// The agent cannot read the runtime's settings, but it can detect Pods that no network in this directory created.
@@ -179,7 +236,12 @@ impl Inspector {
             return None;
         }
         // containerd names a namespace `cni-UUID`, and CRI-O `UUID`.
-        let is_of_pod = |name: &str| name.trim_start_matches("cni-").split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+        let is_of_pod = |name: &str| {
+            name.trim_start_matches("cni-")
+                .split('-')
+                .map(str::len)
+                .eq([8, 4, 4, 4, 12])
+        };
         let age = |path: &Path| fs::metadata(path).ok()?.modified().ok()?.elapsed().ok();
         let all = list_files_with_suffix(&self.host.netns, "").ok()?;
         all.iter().any(|(name, path)| is_of_pod(name) && age(path) > Some(SANDBOX_SETUP)).then(|| {
@@ -195,7 +257,10 @@ impl Inspector {
 /// `holdfast-ipam` is of no use without a main plugin. The kubelet creates a directory that is missing.
 fn check_bin_dir(bin_dir: &Path) -> Option<String> {
     let is_foreign = |name: &str| !PLUGINS.contains(&name) && !name.starts_with('.');
-    let has_others = list_files_with_suffix(bin_dir, "").ok()?.iter().any(|(name, _)| is_foreign(name));
+    let has_others = list_files_with_suffix(bin_dir, "")
+        .ok()?
+        .iter()
+        .any(|(name, _)| is_foreign(name));
     (!has_others).then(|| {
         format!(
             "{} has no plugins but Holdfast's: if the container runtime uses another directory, as with k3s and \
@@ -214,17 +279,32 @@ fn check_order(conf_dir: &Path, ours: &str) -> Option<String> {
             "Cilium disables other networks: set cni.exclusive=false in its chart, and remove {renamed}"
         ));
     }
-    for (name, path) in list_foreign_networks(conf_dir).into_iter().take_while(|(name, _)| name.as_str() < ours) {
+    for (name, path) in list_foreign_networks(conf_dir)
+        .into_iter()
+        .take_while(|(name, _)| name.as_str() < ours)
+    {
         let text = fs::read_to_string(&path).unwrap_or_default();
         let network: Value = serde_json::from_str(&text).unwrap_or_default();
-        let is_multus = |plugin: &&Value| plugin["type"].as_str().is_some_and(|it| it.starts_with("multus"));
-        let (multus, path) = ([&network, &network["plugins"][0]].into_iter().find(is_multus), path.display());
+        let is_multus = |plugin: &&Value| {
+            plugin["type"]
+                .as_str()
+                .is_some_and(|it| it.starts_with("multus"))
+        };
+        let (multus, path) = (
+            [&network, &network["plugins"][0]]
+                .into_iter()
+                .find(is_multus),
+            path.display(),
+        );
         if text.contains(Ipam::TYPE) || text.contains(ours) {
             // Thin Multus copies the default network when its Pod starts.
             let (copy, installed) = (&multus?["delegates"][0], read_json(&conf_dir.join(ours)));
-            let is_copy = copy.is_object() && (copy["name"] == installed["name"] || name.starts_with("00-multus."));
+            let is_copy = copy.is_object()
+                && (copy["name"] == installed["name"] || name.starts_with("00-multus."));
             let is_stale = is_copy && installed.is_object() && *copy != installed;
-            return is_stale.then(|| format!("{path} has an outdated copy of {ours}: restart this Node's Multus Pod"));
+            return is_stale.then(|| {
+                format!("{path} has an outdated copy of {ours}: restart this Node's Multus Pod")
+            });
         }
         let Some(multus) = multus else {
             return Some(format!(

@@ -24,10 +24,22 @@ struct Node {
 fn links() -> BTreeMap<u32, Link> {
     let link = |name: &str, kind: &str, master| {
         let (name, kind, alias) = (name.to_owned(), kind.to_owned(), String::new());
-        Link { vlan: None, name, kind, alias, mac: None, mtu: 1500, master, flags: LinkFlags::Up }
+        Link {
+            vlan: None,
+            name,
+            kind,
+            alias,
+            mac: None,
+            mtu: 1500,
+            master,
+            flags: LinkFlags::Up,
+        }
     };
     let with_uplink = [link("pods", "bridge", None), link("eth0", "", Some(1))];
-    let without = [link("island", "bridge", None), link("veth1a2b3c4d", "veth", Some(3))];
+    let without = [
+        link("island", "bridge", None),
+        link("veth1a2b3c4d", "veth", Some(3)),
+    ];
     (1..).zip(with_uplink.into_iter().chain(without)).collect()
 }
 
@@ -43,8 +55,20 @@ impl Node {
             conf_dir: at("net.d"),
             ignored_checks: Vec::new(),
         };
-        let host = Host { sysctls: at("sys"), netns: at("netns"), has_ipv6_services: false, links: || Ok(links()) };
-        let node = Node { installation, inspector: Inspector { host, ..Inspector::default() }, root };
+        let host = Host {
+            sysctls: at("sys"),
+            netns: at("netns"),
+            has_ipv6_services: false,
+            links: || Ok(links()),
+        };
+        let node = Node {
+            installation,
+            inspector: Inspector {
+                host,
+                ..Inspector::default()
+            },
+            root,
+        };
         node.write("wanted/10-pods.conflist", EXAMPLE);
         node.write("sys/net/ipv4/ip_forward", "1\n");
         node.write(BRIDGE_NF, "1\n");
@@ -88,10 +112,18 @@ impl Node {
     async fn expect(&mut self, expected: &[&str]) {
         let Inspection { networks, problems } = self.inspector.inspect(&self.installation).await;
         if let Some(networks) = networks {
-            self.installation.install_networks(&networks).expect("writes");
+            self.installation
+                .install_networks(&networks)
+                .expect("writes");
         }
-        let are_alike = problems.iter().zip(expected).all(|(problem, part)| problem.contains(part));
-        assert!(are_alike && problems.len() == expected.len(), "{problems:#?} are not {expected:#?}");
+        let are_alike = problems
+            .iter()
+            .zip(expected)
+            .all(|(problem, part)| problem.contains(part));
+        assert!(
+            are_alike && problems.len() == expected.len(),
+            "{problems:#?} are not {expected:#?}"
+        );
     }
 }
 
@@ -111,20 +143,43 @@ async fn a_network_that_the_node_cannot_run_replaces_nothing() {
     let mut node = Node::new();
     node.expect(&[]).await;
     for (from, to, problem) in [
-        ("\"1.0.0\"", "\"1.1.0\"", "10-pods.conflist is not installed: cniVersion is 1.1.0, but "),
-        ("\"name\"", "\"cniVersions\": [\"1.1.0\"], \"name\"", "bin/bridge supports only 0.1.0, "),
+        (
+            "\"1.0.0\"",
+            "\"1.1.0\"",
+            "10-pods.conflist is not installed: cniVersion is 1.1.0, but ",
+        ),
+        (
+            "\"name\"",
+            "\"cniVersions\": [\"1.1.0\"], \"name\"",
+            "bin/bridge supports only 0.1.0, ",
+        ),
         ("holdfast-announce", "portmap", "bin/portmap is missing"),
         ("holdfast-ipam", "host-local", "bin/host-local is missing"),
         ("\"routes\"", "\"ranges\"", "10-pods.conflist: ipam.ranges"),
-        ("\"bridge\": \"pods\"", "\"bridge\": \"br0\"", "the bridge br0 does not exist"),
-        ("\"bridge\": \"pods\"", "\"bridge\": \"island\"", "the bridge island has no uplink"),
-        ("\"bridge\": \"pods\"", "\"bridge\": \"eth0\"", "not a Linux bridge"),
+        (
+            "\"bridge\": \"pods\"",
+            "\"bridge\": \"br0\"",
+            "the bridge br0 does not exist",
+        ),
+        (
+            "\"bridge\": \"pods\"",
+            "\"bridge\": \"island\"",
+            "the bridge island has no uplink",
+        ),
+        (
+            "\"bridge\": \"pods\"",
+            "\"bridge\": \"eth0\"",
+            "not a Linux bridge",
+        ),
     ] {
         node.edit(from, to);
         node.expect(&[problem]).await;
         assert_eq!(node.installed().as_deref(), Some(EXAMPLE), "{to}");
     }
-    node.edit("\"bridge\": \"pods\"", "\"bridge\": \"island\", \"isGateway\": true");
+    node.edit(
+        "\"bridge\": \"pods\"",
+        "\"bridge\": \"island\", \"isGateway\": true",
+    );
     node.expect(&[]).await;
 }
 
@@ -134,7 +189,8 @@ async fn a_plugin_is_queried_again_when_its_file_changes() {
     node.expect(&[]).await;
     node.remove("bin/bridge");
     node.write("bin/bridge", "");
-    fs::set_permissions(node.path("bin/bridge"), fs::Permissions::from_mode(0o644)).expect("it is ours");
+    fs::set_permissions(node.path("bin/bridge"), fs::Permissions::from_mode(0o644))
+        .expect("it is ours");
     node.expect(&["its mode 644 is not executable"]).await;
     assert!(node.installed().is_some());
 }
@@ -158,12 +214,23 @@ async fn a_file_that_sorts_first_is_reported_unless_it_leads_to_ours() {
     node.write("net.d/00-multus.conf", r#"{"type": "multus-shim"}"#);
     node.write("net.d/05-cilium.conflist.bak", "{}");
     node.expect(&[]).await;
-    node.write("net.d/10-flannel.conflist", r#"{"plugins": [{"type": "flannel"}]}"#);
-    node.expect(&["10-flannel.conflist sorts before 10-pods.holdfast.conflist"]).await;
-    node.write("net.d/00-multus.conf", r#"{"type": "multus-shim", "clusterNetwork": "/x/10-pods.holdfast.conflist"}"#);
+    node.write(
+        "net.d/10-flannel.conflist",
+        r#"{"plugins": [{"type": "flannel"}]}"#,
+    );
+    node.expect(&["10-flannel.conflist sorts before 10-pods.holdfast.conflist"])
+        .await;
+    node.write(
+        "net.d/00-multus.conf",
+        r#"{"type": "multus-shim", "clusterNetwork": "/x/10-pods.holdfast.conflist"}"#,
+    );
     node.expect(&[]).await;
-    node.write("net.d/00-multus.conf", r#"{"type": "multus", "delegates": [{"type": "flannel"}]}"#);
-    node.expect(&["makes Multus use another default network"]).await;
+    node.write(
+        "net.d/00-multus.conf",
+        r#"{"type": "multus", "delegates": [{"type": "flannel"}]}"#,
+    );
+    node.expect(&["makes Multus use another default network"])
+        .await;
     node.write("net.d/10-pods.holdfast.conflist.cilium_bak", "{}");
     node.expect(&["cni.exclusive=false"]).await;
 }
@@ -173,22 +240,41 @@ async fn a_chained_plugin_stays_and_a_removed_one_goes() {
     let mut node = Node::new();
     let file = node.path("net.d/10-pods.holdfast.conflist");
     let list_types = || {
-        let plugins = read_json(&file)["plugins"].as_array().cloned().expect("a list");
-        plugins.iter().map(|it| it["type"].as_str().expect("text")).collect::<Vec<_>>().join(" ")
+        let plugins = read_json(&file)["plugins"]
+            .as_array()
+            .cloned()
+            .expect("a list");
+        plugins
+            .iter()
+            .map(|it| it["type"].as_str().expect("text"))
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     node.expect(&[]).await;
     let mut chained = read_json(&file);
-    chained["plugins"].as_array_mut().expect("a list").push(serde_json::json!({"type": "mesh"}));
+    chained["plugins"]
+        .as_array_mut()
+        .expect("a list")
+        .push(serde_json::json!({"type": "mesh"}));
     fs::write(&file, chained.to_string()).expect("writes");
     node.expect(&[]).await;
-    assert_eq!(fs::read_to_string(&file).expect("reads"), chained.to_string(), "it is not even rewritten");
+    assert_eq!(
+        fs::read_to_string(&file).expect("reads"),
+        chained.to_string(),
+        "it is not even rewritten"
+    );
 
     let mut shorter: Value = serde_json::from_str(EXAMPLE).expect("JSON");
-    shorter["plugins"].as_array_mut().expect("a list").truncate(1);
+    shorter["plugins"]
+        .as_array_mut()
+        .expect("a list")
+        .truncate(1);
     node.write("wanted/10-pods.conflist", &shorter.to_string());
     node.expect(&[]).await;
     assert_eq!(list_types(), "bridge mesh");
-    node.installation.install_networks(&BTreeMap::new()).expect("removes");
+    node.installation
+        .install_networks(&BTreeMap::new())
+        .expect("removes");
     assert_eq!(node.path("net.d").read_dir().expect("reads").count(), 0);
 }
 
@@ -198,13 +284,23 @@ async fn the_copy_of_thin_multus_must_be_current_and_holds_back_an_uninstall() {
     node.expect(&[]).await;
     assert_eq!(node.installation.find_dependent_network(&PLUGINS), None);
     let copy = |node: &Node, network: &str| {
-        node.write("net.d/00-multus.conf", &format!(r#"{{"type": "multus", "delegates": [{network}]}}"#));
+        node.write(
+            "net.d/00-multus.conf",
+            &format!(r#"{{"type": "multus", "delegates": [{network}]}}"#),
+        );
     };
     copy(&node, EXAMPLE);
     node.expect(&[]).await;
-    copy(&node, &EXAMPLE.replace(r#""type": "bridge""#, r#""type": "bridge", "mtu": 1400"#));
-    node.expect(&["outdated copy of 10-pods.holdfast.conflist: restart"]).await;
-    assert_eq!(node.installation.find_dependent_network(&PLUGINS), Some(node.path("net.d/00-multus.conf")));
+    copy(
+        &node,
+        &EXAMPLE.replace(r#""type": "bridge""#, r#""type": "bridge", "mtu": 1400"#),
+    );
+    node.expect(&["outdated copy of 10-pods.holdfast.conflist: restart"])
+        .await;
+    assert_eq!(
+        node.installation.find_dependent_network(&PLUGINS),
+        Some(node.path("net.d/00-multus.conf"))
+    );
 }
 
 #[tokio::test]
@@ -214,11 +310,16 @@ async fn directories_that_the_runtime_does_not_use_are_reported() {
     for name in [sandbox, "netns/mine"] {
         node.write(name, "");
     }
-    let age = |path| File::open(path).and_then(|it| it.set_modified(SystemTime::UNIX_EPOCH)).expect("it is ours");
+    let age = |path| {
+        File::open(path)
+            .and_then(|it| it.set_modified(SystemTime::UNIX_EPOCH))
+            .expect("it is ours")
+    };
     age(node.path("netns/mine"));
     node.expect(&[]).await;
     age(node.path(sandbox));
-    node.expect(&["Pods run with a network that is not in"]).await;
+    node.expect(&["Pods run with a network that is not in"])
+        .await;
     node.inspector.is_called = true;
     node.expect(&[]).await;
     node.remove("bin/bridge");
@@ -230,7 +331,8 @@ async fn missing_sysctls_are_reported_and_hold_nothing_back() {
     let mut node = Node::new();
     node.remove(BRIDGE_NF);
     node.write("sys/net/ipv4/ip_forward", "0\n");
-    node.expect(&["load the module br_netfilter", "net.ipv4.ip_forward is 0"]).await;
+    node.expect(&["load the module br_netfilter", "net.ipv4.ip_forward is 0"])
+        .await;
     assert!(node.installed().is_some());
     node.installation.ignored_checks = vec![Check::Sysctls];
     node.expect(&[]).await;

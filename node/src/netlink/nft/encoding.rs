@@ -1,7 +1,8 @@
 //! Encodes set elements and comments as netlink attributes.
 
 use netlink_packet_netfilter::nftables::{
-    DataAttribute, ListAttribute, SetElementAttribute, SetElementFlags, SetElementList, SetElementMessage, Verdict,
+    DataAttribute, ListAttribute, SetElementAttribute, SetElementFlags, SetElementList,
+    SetElementMessage, Verdict,
 };
 
 use super::rule::{timeout_millis, verdict_data};
@@ -13,7 +14,10 @@ pub(super) fn element_list_message(
     set: &str,
     elements: &[ListAttribute<SetElementAttribute>],
 ) -> SetElementMessage {
-    let mut attributes = vec![SetElementList::Table(id.name()), SetElementList::Set(set.to_owned())];
+    let mut attributes = vec![
+        SetElementList::Table(id.name()),
+        SetElementList::Set(set.to_owned()),
+    ];
     attributes.extend((!elements.is_empty()).then(|| SetElementList::Elements(elements.to_vec())));
     SetElementMessage { attributes }
 }
@@ -32,5 +36,10 @@ pub(super) fn encode_element(key: &[u8], value: &Value) -> ListAttribute<SetElem
 }
 
 pub(super) fn encode_comment(text: &str) -> Vec<u8> {
-    [&[0, u8::try_from(text.len() + 1).expect("comments are short")], text.as_bytes(), &[0]].concat()
+    [
+        &[0, u8::try_from(text.len() + 1).expect("comments are short")],
+        text.as_bytes(),
+        &[0],
+    ]
+    .concat()
 }

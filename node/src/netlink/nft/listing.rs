@@ -18,19 +18,37 @@ const NOISE: [&str; 5] = [
 ];
 
 fn format_expression(expression: &Expressions) -> String {
-    if let Expressions::Other { expression_type, attributes } = expression {
+    if let Expressions::Other {
+        expression_type,
+        attributes,
+    } = expression
+    {
         let attributes = attributes.iter().map(|attribute| {
             let mut value = vec![0; attribute.value_len()];
             attribute.emit_value(&mut value);
             if expression_type == "dynset" && attribute.kind() == 1 {
                 return String::from_utf8_lossy(&value).replace('\0', "");
             }
-            format!("{}={}", attribute.kind(), value.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
+            format!(
+                "{}={}",
+                attribute.kind(),
+                value
+                    .iter()
+                    .fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+            )
         });
-        return format!("{expression_type}({})", attributes.collect::<Vec<_>>().join(", "));
+        return format!(
+            "{expression_type}({})",
+            attributes.collect::<Vec<_>>().join(", ")
+        );
     }
-    let text = NOISE.iter().fold(format!("{expression:?}"), |text, noise| text.replace(noise, ""));
-    text.replace("([", "(").replace("])", ")").replace("Other(0)", "Drop").replace("Other(1)", "Accept")
+    let text = NOISE.iter().fold(format!("{expression:?}"), |text, noise| {
+        text.replace(noise, "")
+    });
+    text.replace("([", "(")
+        .replace("])", ")")
+        .replace("Other(0)", "Drop")
+        .replace("Other(1)", "Accept")
 }
 
 impl fmt::Display for Table {
@@ -47,7 +65,14 @@ impl fmt::Display for Table {
             }
         }
         for (name, chain) in &self.chains {
-            writeln!(f, "  chain {name}{}", chain.comment().map(|hook| format!(" {hook}")).unwrap_or_default())?;
+            writeln!(
+                f,
+                "  chain {name}{}",
+                chain
+                    .comment()
+                    .map(|hook| format!(" {hook}"))
+                    .unwrap_or_default()
+            )?;
             for rule in &chain.rules {
                 let attributes = rule.expressions.iter().flat_map(|it| match it {
                     ListAttribute::Element(attributes) => attributes,

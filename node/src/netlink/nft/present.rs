@@ -6,8 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::{
-    ChainMessage, NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute, SetElementList, SetElementMessage,
-    SetMessage,
+    ChainMessage, NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute, SetElementList,
+    SetElementMessage, SetMessage,
 };
 
 use super::encoding;
@@ -61,18 +61,31 @@ pub struct Count {
 impl KernelTable {
     pub fn read(netlink: &Netlink, table: TableId) -> io::Result<KernelTable> {
         let mut present = KernelTable::default();
-        let chains = table.message(NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() }));
-        present.chains.extend(netlink.dump("listing chains", chains, |payload| {
-            let chain = Attributes::from_netfilter(payload);
-            let name = chain
-                .get_string(NFTA_CHAIN_NAME)
-                .filter(|_| chain.get_string(NFTA_CHAIN_TABLE) == Some(table.name()))?;
-            Some((name, (parse_hook_comment(chain), Vec::new())))
-        })?);
-        for (chain, digest) in dump_rules(netlink, table, |rule| Some(parse_comment(rule, NFTA_RULE_USERDATA)))? {
-            present.chains.entry(chain).or_default().1.push(digest.unwrap_or_default());
+        let chains = table.message(NfTablesMessage::GetChain(ChainMessage {
+            attributes: Vec::new(),
+        }));
+        present
+            .chains
+            .extend(netlink.dump("listing chains", chains, |payload| {
+                let chain = Attributes::from_netfilter(payload);
+                let name = chain
+                    .get_string(NFTA_CHAIN_NAME)
+                    .filter(|_| chain.get_string(NFTA_CHAIN_TABLE) == Some(table.name()))?;
+                Some((name, (parse_hook_comment(chain), Vec::new())))
+            })?);
+        for (chain, digest) in dump_rules(netlink, table, |rule| {
+            Some(parse_comment(rule, NFTA_RULE_USERDATA))
+        })? {
+            present
+                .chains
+                .entry(chain)
+                .or_default()
+                .1
+                .push(digest.unwrap_or_default());
         }
-        let sets = NfTablesMessage::GetSet(SetMessage { attributes: vec![SetAttribute::Table(table.name())] });
+        let sets = NfTablesMessage::GetSet(SetMessage {
+            attributes: vec![SetAttribute::Table(table.name())],
+        });
         let name = |payload: &[u8]| {
             let set = Attributes::from_netfilter(payload);
             let flags = set.get_array(NFTA_SET_FLAGS).map_or(0, u32::from_be_bytes);
@@ -80,14 +93,18 @@ impl KernelTable {
         };
         // An anonymous set belongs to another program's rule, and is removed with it.
         let names = ignore_not_found(netlink.dump("listing sets", table.message(sets), name))?;
-        for (set, is_dynamic) in names.into_iter().filter(|(name, _)| !name.starts_with("__")) {
+        for (set, is_dynamic) in names
+            .into_iter()
+            .filter(|(name, _)| !name.starts_with("__"))
+        {
             if is_dynamic {
                 present.sets.insert(set, Elements::new());
                 continue;
             }
             let all = dump_elements(netlink, table, &set, parse_element)?;
             // Where one interval ends and the next begins, the start counts.
-            let (mut elements, starts): (Elements, Elements) = all.into_iter().partition(|(_, it)| *it == Value::End);
+            let (mut elements, starts): (Elements, Elements) =
+                all.into_iter().partition(|(_, it)| *it == Value::End);
             elements.extend(starts);
             present.sets.insert(set, elements);
         }
@@ -100,8 +117,11 @@ impl KernelTable {
 
     /// The elements of a set, of both families.
     pub fn set_elements(&self, set: &str) -> impl Iterator<Item = (IpAddr, &Value)> {
-        let elements =
-            Family::BOTH.map(|family| self.sets.get(&family_set_name(set, family))).into_iter().flatten().flatten();
+        let elements = Family::BOTH
+            .map(|family| self.sets.get(&family_set_name(set, family)))
+            .into_iter()
+            .flatten()
+            .flatten();
         elements.filter_map(|(key, value)| Some((from_octets(key)?, value)))
     }
 
@@ -110,7 +130,9 @@ impl KernelTable {
     }
 
     pub fn has_rule(&self, chain: &str, rule: &Rule) -> bool {
-        self.chains.get(chain).is_some_and(|(_, digests)| digests.contains(&rule.digest()))
+        self.chains
+            .get(chain)
+            .is_some_and(|(_, digests)| digests.contains(&rule.digest()))
     }
 
     /// Keeps only the sets and chains of some names, for a table with several writers.
@@ -124,8 +146,13 @@ impl KernelTable {
 /// The comment that names a chain's hook, unless the kernel has detached the chain from its link. Some kernels keep
 /// such a chain when the link is deleted, and do not attach it to the next link of that name.
 fn parse_hook_comment(chain: Attributes) -> Option<String> {
-    let link = chain.get(NFTA_CHAIN_HOOK).and_then(|hook| hook.get_string(NFTA_HOOK_DEV)).unwrap_or_default();
-    let is_true = |comment: &String| !comment.starts_with("Egress") || *comment == Hook::Egress(link).comment();
+    let link = chain
+        .get(NFTA_CHAIN_HOOK)
+        .and_then(|hook| hook.get_string(NFTA_HOOK_DEV))
+        .unwrap_or_default();
+    let is_true = |comment: &String| {
+        !comment.starts_with("Egress") || *comment == Hook::Egress(link).comment()
+    };
     parse_comment(chain, NFTA_CHAIN_USERDATA).filter(is_true)
 }
 
@@ -142,14 +169,27 @@ pub fn look_up_elements(
         let key = encoding::element_list_message(
             table,
             set,
-            &[encoding::encode_element(&number.to_ne_bytes(), &Value::None)],
+            &[encoding::encode_element(
+                &number.to_ne_bytes(),
+                &Value::None,
+            )],
         );
-        requests.push("reading an element", 0, table.message(NfTablesMessage::GetSetElement(key)));
+        requests.push(
+            "reading an element",
+            0,
+            table.message(NfTablesMessage::GetSetElement(key)),
+        );
     }
     let read = |payload: &[u8]| {
-        let (_, element) = Attributes::from_netfilter(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)?.entries().next()?;
-        let number = u32::from_ne_bytes(element.get(NFTA_SET_ELEM_KEY)?.get_array(NFTA_DATA_VALUE)?);
-        let left = element.get_array(NFTA_SET_ELEM_EXPIRATION).map(u64::from_be_bytes);
+        let (_, element) = Attributes::from_netfilter(payload)
+            .get(NFTA_SET_ELEM_LIST_ELEMENTS)?
+            .entries()
+            .next()?;
+        let number =
+            u32::from_ne_bytes(element.get(NFTA_SET_ELEM_KEY)?.get_array(NFTA_DATA_VALUE)?);
+        let left = element
+            .get_array(NFTA_SET_ELEM_EXPIRATION)
+            .map(u64::from_be_bytes);
         Some((number, left.map_or(Duration::MAX, Duration::from_millis)))
     };
     ignore_not_found(netlink.send(&requests, |payload| found.extend(read(payload))))?;
@@ -157,18 +197,35 @@ pub fn look_up_elements(
 }
 
 /// The addresses in a dynamic set, of both families, each with the time until it expires.
-pub fn read_expiries(netlink: &Netlink, table: TableId, set: &str) -> io::Result<BTreeMap<IpAddr, Duration>> {
+pub fn read_expiries(
+    netlink: &Netlink,
+    table: TableId,
+    set: &str,
+) -> io::Result<BTreeMap<IpAddr, Duration>> {
     let read = |it: Attributes| {
         let left = u64::from_be_bytes(it.get_array(NFTA_SET_ELEM_EXPIRATION)?);
-        Some((from_octets(&parse_element(it)?.0)?, Duration::from_millis(left)))
+        Some((
+            from_octets(&parse_element(it)?.0)?,
+            Duration::from_millis(left),
+        ))
     };
-    let [four, six] =
-        Family::BOTH.map(|family| ignore_not_found(dump_elements(netlink, table, &family_set_name(set, family), read)));
+    let [four, six] = Family::BOTH.map(|family| {
+        ignore_not_found(dump_elements(
+            netlink,
+            table,
+            &family_set_name(set, family),
+            read,
+        ))
+    });
     Ok(four?.into_iter().chain(six?).collect())
 }
 
 /// The clients and servers in a dynamic set of flows, of both families, each with the time until it expires.
-pub fn read_flows(netlink: &Netlink, table: TableId, set: &str) -> io::Result<Vec<(IpAddr, SocketAddr, Duration)>> {
+pub fn read_flows(
+    netlink: &Netlink,
+    table: TableId,
+    set: &str,
+) -> io::Result<Vec<(IpAddr, SocketAddr, Duration)>> {
     let read = |it: Attributes| {
         let (key, _) = parse_element(it)?;
         // The port is padded to four bytes.
@@ -180,8 +237,14 @@ pub fn read_flows(netlink: &Netlink, table: TableId, set: &str) -> io::Result<Ve
         Some((from_octets(client)?, server, Duration::from_millis(left)))
     };
 
-    let [four, six] =
-        Family::BOTH.map(|family| ignore_not_found(dump_elements(netlink, table, &family_set_name(set, family), read)));
+    let [four, six] = Family::BOTH.map(|family| {
+        ignore_not_found(dump_elements(
+            netlink,
+            table,
+            &family_set_name(set, family),
+            read,
+        ))
+    });
     Ok([four?, six?].concat())
 }
 
@@ -191,11 +254,20 @@ fn dump_elements<T>(
     set: &str,
     read: impl Fn(Attributes) -> Option<T>,
 ) -> io::Result<Vec<T>> {
-    let attributes = vec![SetElementList::Table(table.name()), SetElementList::Set(set.to_owned())];
-    let message = table.message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
+    let attributes = vec![
+        SetElementList::Table(table.name()),
+        SetElementList::Set(set.to_owned()),
+    ];
+    let message = table.message(NfTablesMessage::GetSetElement(SetElementMessage {
+        attributes,
+    }));
     let parts = netlink.dump("listing elements", message, |payload| {
         let list = Attributes::from_netfilter(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)?;
-        Some(list.entries().filter_map(|(_, it)| read(it)).collect::<Vec<_>>())
+        Some(
+            list.entries()
+                .filter_map(|(_, it)| read(it))
+                .collect::<Vec<_>>(),
+        )
     })?;
     Ok(parts.into_iter().flatten().collect())
 }
@@ -203,25 +275,44 @@ fn dump_elements<T>(
 /// Whether a table has a strict reverse path filter: a rule with `fib saddr . iif`.
 pub fn has_reverse_path_filter(netlink: &Netlink, table: TableId) -> io::Result<bool> {
     let strict = NFTA_FIB_F_SADDR | NFTA_FIB_F_IIF;
-    let flags = |rule: Attributes| find_expression(rule, "fib")?.get_array(NFTA_FIB_FLAGS).map(u32::from_be_bytes);
-    Ok(dump_rules(netlink, table, flags)?.iter().any(|(_, flags)| flags & strict == strict))
+    let flags = |rule: Attributes| {
+        find_expression(rule, "fib")?
+            .get_array(NFTA_FIB_FLAGS)
+            .map(u32::from_be_bytes)
+    };
+    Ok(dump_rules(netlink, table, flags)?
+        .iter()
+        .any(|(_, flags)| flags & strict == strict))
 }
 
 /// The attributes of a rule's first expression of this name.
 fn find_expression<'a>(rule: Attributes<'a>, name: &str) -> Option<Attributes<'a>> {
     let mut expressions = rule.get(NFTA_RULE_EXPRESSIONS)?.entries().map(|(_, it)| it);
-    expressions.find(|it| it.get_string(NFTA_EXPR_NAME).is_some_and(|found| found == name))?.get(NFTA_EXPR_DATA)
+    expressions
+        .find(|it| {
+            it.get_string(NFTA_EXPR_NAME)
+                .is_some_and(|found| found == name)
+        })?
+        .get(NFTA_EXPR_DATA)
 }
 
 /// The counters of each chain that has any, in the order of its rules.
-pub fn read_counters(netlink: &Netlink, table: TableId) -> io::Result<BTreeMap<String, Vec<Count>>> {
+pub fn read_counters(
+    netlink: &Netlink,
+    table: TableId,
+) -> io::Result<BTreeMap<String, Vec<Count>>> {
     let counted = dump_rules(netlink, table, |rule| {
         let counter = find_expression(rule, "counter")?;
         let number = |kind| counter.get_array(kind).map(u64::from_be_bytes);
-        Some(Count { packets: number(NFTA_COUNTER_PACKETS)?, bytes: number(NFTA_COUNTER_BYTES)? })
+        Some(Count {
+            packets: number(NFTA_COUNTER_PACKETS)?,
+            bytes: number(NFTA_COUNTER_BYTES)?,
+        })
     });
     let mut by_chain = BTreeMap::<_, Vec<_>>::new();
-    counted?.into_iter().for_each(|(chain, count)| by_chain.entry(chain).or_default().push(count));
+    counted?
+        .into_iter()
+        .for_each(|(chain, count)| by_chain.entry(chain).or_default().push(count));
     Ok(by_chain)
 }
 
@@ -230,7 +321,9 @@ fn dump_rules<T>(
     table: TableId,
     read: impl Fn(Attributes) -> Option<T>,
 ) -> io::Result<Vec<(String, T)>> {
-    let message = NfTablesMessage::GetRule(RuleMessage { attributes: vec![RuleAttribute::Table(table.name())] });
+    let message = NfTablesMessage::GetRule(RuleMessage {
+        attributes: vec![RuleAttribute::Table(table.name())],
+    });
     netlink.dump("listing rules", table.message(message), |payload| {
         let rule = Attributes::from_netfilter(payload);
         rule.get_string(NFTA_RULE_CHAIN).zip(read(rule))
@@ -250,7 +343,9 @@ pub fn is_parsable(object: Attributes) -> bool {
 fn parse_element(element: Attributes) -> Option<(Vec<u8>, Value)> {
     let value = if let Some(data) = element.get(NFTA_SET_ELEM_DATA) {
         match data.get(NFTA_DATA_VERDICT) {
-            Some(verdict) => Value::Goto(verdict.get_string(NFTA_VERDICT_CHAIN).unwrap_or_default()),
+            Some(verdict) => {
+                Value::Goto(verdict.get_string(NFTA_VERDICT_CHAIN).unwrap_or_default())
+            }
             None => Value::Data(data.get(NFTA_DATA_VALUE)?.0.to_vec()),
         }
     } else if element.get_array(NFTA_SET_ELEM_FLAGS) == Some(1u32.to_be_bytes()) {
@@ -258,12 +353,21 @@ fn parse_element(element: Attributes) -> Option<(Vec<u8>, Value)> {
     } else {
         parse_comment(element, NFTA_SET_ELEM_USERDATA).map_or(Value::None, Value::Comment)
     };
-    Some((element.get(NFTA_SET_ELEM_KEY)?.get(NFTA_DATA_VALUE)?.0.to_vec(), value))
+    Some((
+        element
+            .get(NFTA_SET_ELEM_KEY)?
+            .get(NFTA_DATA_VALUE)?
+            .0
+            .to_vec(),
+        value,
+    ))
 }
 
 /// A comment is user data of the type 0, with its length and its text.
 fn parse_comment(object: Attributes, kind: u16) -> Option<String> {
-    let [0, _, text @ .., 0] = object.get(kind)?.0 else { return None };
+    let [0, _, text @ .., 0] = object.get(kind)?.0 else {
+        return None;
+    };
     String::from_utf8(text.to_vec()).ok()
 }
 
@@ -271,9 +375,18 @@ fn parse_comment(object: Attributes, kind: u16) -> Option<String> {
 fn a_chain_without_its_link_has_no_hook() {
     use crate::netlink::socket::{attribute, encode_attributes, nested_attribute};
     let of_link = |link: Option<&str>| {
-        let device: Vec<_> = link.map(|name| attribute(NFTA_HOOK_DEV, name)).into_iter().collect();
+        let device: Vec<_> = link
+            .map(|name| attribute(NFTA_HOOK_DEV, name))
+            .into_iter()
+            .collect();
         let comment = attribute(NFTA_CHAIN_USERDATA, *b"\0\x0dEgress(eth0)\0");
-        parse_hook_comment(Attributes(&encode_attributes(&[nested_attribute(NFTA_CHAIN_HOOK, &device), comment])))
+        parse_hook_comment(Attributes(&encode_attributes(&[
+            nested_attribute(NFTA_CHAIN_HOOK, &device),
+            comment,
+        ])))
     };
-    assert_eq!([Some("eth0"), Some("eth1"), None].map(of_link), [Some("Egress(eth0)".to_owned()), None, None]);
+    assert_eq!(
+        [Some("eth0"), Some("eth1"), None].map(of_link),
+        [Some("Egress(eth0)".to_owned()), None, None]
+    );
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use netlink_packet_core::DefaultNla;
 use netlink_packet_netfilter::nftables::{
-    Bitwise, Cmp, DataAttribute, ExpressionAttribute, Expressions, Immediate, ListAttribute, Lookup, Meta, MetaKey,
-    Operator, Payload, Register, Verdict, VerdictAttribute,
+    Bitwise, Cmp, DataAttribute, ExpressionAttribute, Expressions, Immediate, ListAttribute,
+    Lookup, Meta, MetaKey, Operator, Payload, Register, Verdict, VerdictAttribute,
 };
 
 use crate::netlink::ip::{Family, Mac, octets};
@@ -75,7 +75,12 @@ pub(super) fn family_set_name(name: &str, family: Family) -> String {
 
 pub(super) fn verdict_data(code: Verdict, chain: Option<&str>) -> DataAttribute {
     let chain = chain.map(|chain| VerdictAttribute::Chain(chain.to_owned()));
-    DataAttribute::Verdict([VerdictAttribute::Code(code)].into_iter().chain(chain).collect())
+    DataAttribute::Verdict(
+        [VerdictAttribute::Code(code)]
+            .into_iter()
+            .chain(chain)
+            .collect(),
+    )
 }
 
 fn u32_attribute(kind: u16, value: u32) -> DefaultNla {
@@ -94,7 +99,10 @@ impl Rule {
 
     /// Like [`Rule::ip`], for a rule that first loads an address from conntrack, which fails for the other family.
     pub fn connection(family: Family) -> Rule {
-        Rule { family: Some(family), ..Rule::default() }
+        Rule {
+            family: Some(family),
+            ..Rule::default()
+        }
     }
 
     pub fn arp() -> Rule {
@@ -103,7 +111,10 @@ impl Rule {
 
     fn ether_type(family: Family, ether_type: u16) -> Rule {
         let rule = Rule::connection(family);
-        rule.equals(Field::Meta(MetaKey::EtherTypeProtocol), ether_type.to_be_bytes())
+        rule.equals(
+            Field::Meta(MetaKey::EtherTypeProtocol),
+            ether_type.to_be_bytes(),
+        )
     }
 
     pub fn equals(self, field: Field, value: impl Into<Vec<u8>>) -> Rule {
@@ -116,21 +127,29 @@ impl Rule {
 
     /// `th sport FIRST-LAST`.
     pub fn has_source_port(self, ports: &RangeInclusive<u16>) -> Rule {
-        let rule = self.load(Field::Transport(0, 2)).compare(Operator::GreatherThanEqual, ports.start().to_be_bytes());
+        let rule = self
+            .load(Field::Transport(0, 2))
+            .compare(Operator::GreatherThanEqual, ports.start().to_be_bytes());
         rule.compare(Operator::LessThanEqual, ports.end().to_be_bytes())
     }
 
     pub fn has_none_of<const N: usize>(self, field: Field, bits: [u8; N]) -> Rule {
-        self.load(field).bitwise(bits, [0; N]).compare(Operator::Equal, [0; N])
+        self.load(field)
+            .bitwise(bits, [0; N])
+            .compare(Operator::Equal, [0; N])
     }
 
     pub fn has_any_of<const N: usize>(self, field: Field, bits: [u8; N]) -> Rule {
-        self.load(field).bitwise(bits, [0; N]).compare(Operator::NotEqual, [0; N])
+        self.load(field)
+            .bitwise(bits, [0; N])
+            .compare(Operator::NotEqual, [0; N])
     }
 
     /// `FIELD & MASK == VALUE`.
     pub fn has_bits(self, field: Field, mask: u32, value: u32) -> Rule {
-        self.load(field).bitwise(mask.to_ne_bytes(), [0; 4]).compare(Operator::Equal, value.to_ne_bytes())
+        self.load(field)
+            .bitwise(mask.to_ne_bytes(), [0; 4])
+            .compare(Operator::Equal, value.to_ne_bytes())
     }
 
     pub fn in_set(self, field: Field, set: &str) -> Rule {
@@ -138,7 +157,8 @@ impl Rule {
     }
 
     pub fn not_in_set(self, field: Field, set: &str) -> Rule {
-        self.load(field).look_up(set, Lookup::Flags(NFT_LOOKUP_F_INV))
+        self.load(field)
+            .look_up(set, Lookup::Flags(NFT_LOOKUP_F_INV))
     }
 
     /// `update @SET { FIELD timeout TIME }`. The kernel does this without a transaction.
@@ -149,13 +169,27 @@ impl Rule {
 
     /// `update @SET { FIELD timeout TIME limit rate over RATE/hour burst BURST packets }`: a token bucket for each key.
     pub fn exceeds_meter(self, field: Field, set: &str, per_hour: u32, burst: u32) -> Rule {
-        let (rate, hour) = (attribute(1, u64::from(per_hour).to_be_bytes()), attribute(2, 3_600u64.to_be_bytes()));
+        let (rate, hour) = (
+            attribute(1, u64::from(per_hour).to_be_bytes()),
+            attribute(2, 3_600u64.to_be_bytes()),
+        );
         // The last two mean "packets" and "over".
-        let limit =
-            nested_attribute(2, &[rate, hour, u32_attribute(3, burst), u32_attribute(4, 0), u32_attribute(5, 1)]);
+        let limit = nested_attribute(
+            2,
+            &[
+                rate,
+                hour,
+                u32_attribute(3, burst),
+                u32_attribute(4, 0),
+                u32_attribute(5, 1),
+            ],
+        );
         // An element expires once its bucket is full again.
         let timeout = timeout_millis(Duration::from_hours(1) * burst / per_hour);
-        let options = [attribute(6, timeout.to_be_bytes()), nested_attribute(7, &[attribute(1, "limit\0"), limit])];
+        let options = [
+            attribute(6, timeout.to_be_bytes()),
+            nested_attribute(7, &[attribute(1, "limit\0"), limit]),
+        ];
         self.load(field).dynset(NFT_DYNSET_OP_UPDATE, set, options)
     }
 
@@ -185,7 +219,9 @@ impl Rule {
     }
 
     pub fn has_other_mark(self, mask: u32, value: u32) -> Rule {
-        let masked = self.load(Field::Meta(MetaKey::Mark)).bitwise(mask.to_ne_bytes(), [0; 4]);
+        let masked = self
+            .load(Field::Meta(MetaKey::Mark))
+            .bitwise(mask.to_ne_bytes(), [0; 4]);
         masked.compare(Operator::NotEqual, value.to_ne_bytes())
     }
 
@@ -197,17 +233,21 @@ impl Rule {
 
     /// `meta pkttype set host`.
     pub fn set_pkttype_host(self) -> Rule {
-        self.immediate(REGISTER, DataAttribute::Value(vec![0])).store_meta(MetaKey::PacketType)
+        self.immediate(REGISTER, DataAttribute::Value(vec![0]))
+            .store_meta(MetaKey::PacketType)
     }
 
     /// `ether daddr set FIELD map @MAP`.
     pub fn set_destination_mac(self, field: Field, map: &str) -> Rule {
-        self.load(field).look_up(map, Lookup::DestinationRegister(REGISTER)).store_destination_mac()
+        self.load(field)
+            .look_up(map, Lookup::DestinationRegister(REGISTER))
+            .store_destination_mac()
     }
 
     /// `ether daddr set MAC`.
     pub fn set_ether_daddr(self, mac: Mac) -> Rule {
-        self.immediate(REGISTER, DataAttribute::Value(mac.into())).store_destination_mac()
+        self.immediate(REGISTER, DataAttribute::Value(mac.into()))
+            .store_destination_mac()
     }
 
     /// `ip saddr set ADDRESS`, for ICMP. Only the checksum of IPv6's ICMP covers the address.
@@ -220,8 +260,12 @@ impl Rule {
             u32_attribute(4, family.address_len()),
             u32_attribute(5, NFT_REG_1),
         ];
-        store.extend(family.pick(vec![u32_attribute(6, 1), u32_attribute(7, 10)], vec![u32_attribute(8, 1)]));
-        self.immediate(REGISTER, DataAttribute::Value(octets(address))).push_raw("payload", store)
+        store.extend(family.pick(
+            vec![u32_attribute(6, 1), u32_attribute(7, 10)],
+            vec![u32_attribute(8, 1)],
+        ));
+        self.immediate(REGISTER, DataAttribute::Value(octets(address)))
+            .push_raw("payload", store)
     }
 
     /// `tcp option maxseg size set SIZE`, which never raises it.
@@ -234,18 +278,25 @@ impl Rule {
             u32_attribute(6, 1),
             u32_attribute(7, NFT_REG_1),
         ];
-        self.immediate(REGISTER, DataAttribute::Value(size.to_be_bytes().into())).push_raw("exthdr", option)
+        self.immediate(REGISTER, DataAttribute::Value(size.to_be_bytes().into()))
+            .push_raw("exthdr", option)
     }
 
     /// `snat to ADDRESS:PORTS`.
     pub fn snat(self, address: IpAddr, ports: Option<&RangeInclusive<u16>>) -> Rule {
         // The type, the family, and the registers of the address and of the two ports.
-        let mut nat =
-            vec![u32_attribute(1, 0), u32_attribute(2, self.family().pick(2, 10)), u32_attribute(3, NFT_REG_1)];
+        let mut nat = vec![
+            u32_attribute(1, 0),
+            u32_attribute(2, self.family().pick(2, 10)),
+            u32_attribute(3, NFT_REG_1),
+        ];
         let mut rule = self.immediate(REGISTER, DataAttribute::Value(octets(address)));
         if let Some(ports) = ports {
             nat.extend([u32_attribute(5, 2), u32_attribute(6, 3)]);
-            for (register, port) in [(Register::Reg2, ports.start()), (Register::Reg3, ports.end())] {
+            for (register, port) in [
+                (Register::Reg2, ports.start()),
+                (Register::Reg3, ports.end()),
+            ] {
                 rule = rule.immediate(register, DataAttribute::Value(port.to_be_bytes().into()));
             }
         }
@@ -258,9 +309,21 @@ impl Rule {
 
     /// `limit rate over RATE bytes/second burst BURST bytes`.
     pub fn exceeds_rate(self, rate: u64, burst: u32) -> Rule {
-        let (rate, second) = (attribute(1, rate.to_be_bytes()), attribute(2, 1u64.to_be_bytes()));
+        let (rate, second) = (
+            attribute(1, rate.to_be_bytes()),
+            attribute(2, 1u64.to_be_bytes()),
+        );
         // The last two mean "bytes" and "over".
-        self.push_raw("limit", vec![rate, second, u32_attribute(3, burst), u32_attribute(4, 1), u32_attribute(5, 1)])
+        self.push_raw(
+            "limit",
+            vec![
+                rate,
+                second,
+                u32_attribute(3, burst),
+                u32_attribute(4, 1),
+                u32_attribute(5, 1),
+            ],
+        )
     }
 
     pub fn counter(self) -> Rule {
@@ -272,7 +335,8 @@ impl Rule {
     }
 
     pub fn vmap(self, field: Field, map: &str) -> Rule {
-        self.load(field).look_up(map, Lookup::DestinationRegister(Register::Verdict))
+        self.load(field)
+            .look_up(map, Lookup::DestinationRegister(Register::Verdict))
     }
 
     pub fn accept(self) -> Rule {
@@ -297,59 +361,100 @@ impl Rule {
 
     /// The rule's comment in the kernel. Rules are compared by it, because the kernel dumps them in another form.
     pub(super) fn digest(&self) -> String {
-        format!("{:016x}", xxhash_rust::xxh3::xxh3_64(&encode_attributes(&self.expressions)))
+        format!(
+            "{:016x}",
+            xxhash_rust::xxh3::xxh3_64(&encode_attributes(&self.expressions))
+        )
     }
 
     fn family(&self) -> Family {
-        self.family.expect("a rule that reads addresses is of a family")
+        self.family
+            .expect("a rule that reads addresses is of a family")
     }
 
     fn load(self, field: Field) -> Rule {
         let payload_to = |register, base, offset, length| {
             let register = Payload::DestinationRegister(register);
-            Expressions::Payload(vec![register, Payload::Base(base), Payload::Offset(offset), Payload::Len(length)])
+            Expressions::Payload(vec![
+                register,
+                Payload::Base(base),
+                Payload::Offset(offset),
+                Payload::Len(length),
+            ])
         };
         let payload = |base, offset, length| payload_to(REGISTER, base, offset, length);
         // The register, a key of `enum nft_ct_keys`, and the direction.
         let ct = |key, direction: Option<u8>| {
             let attributes = [u32_attribute(1, NFT_REG_1), u32_attribute(2, key)].into_iter();
-            raw_expression("ct", attributes.chain(direction.map(|it| attribute(3, [it]))).collect())
+            raw_expression(
+                "ct",
+                attributes
+                    .chain(direction.map(|it| attribute(3, [it])))
+                    .collect(),
+            )
         };
         let load = match field {
-            Field::Meta(key) => Expressions::Meta(vec![Meta::Key(key), Meta::DestinationRegister(REGISTER)]),
+            Field::Meta(key) => {
+                Expressions::Meta(vec![Meta::Key(key), Meta::DestinationRegister(REGISTER)])
+            }
             Field::Network(offset, length) => payload(1, offset, length),
             Field::Transport(offset, length) => payload(2, offset, length),
             Field::Source => payload(1, self.family().pick(12, 8), self.family().address_len()),
-            Field::Destination => payload(1, self.family().pick(16, 24), self.family().address_len()),
+            Field::Destination => {
+                payload(1, self.family().pick(16, 24), self.family().address_len())
+            }
             Field::OriginalSource => ct(self.family().pick(19, 21), Some(0)),
             Field::OriginalDestination => ct(self.family().pick(20, 22), Some(0)),
             Field::ReplyDestination => ct(self.family().pick(20, 22), Some(1)),
             Field::ReplySource => ct(self.family().pick(19, 21), Some(1)),
             Field::Flow => {
                 let family = self.family();
-                let after = |addresses: u32| Register::from(NFT_REG32_00 + addresses * family.address_len() / 4);
-                let destination = payload_to(after(1), 1, family.pick(16, 24), family.address_len());
-                return self.load(Field::Source).push(destination).push(payload_to(after(2), 2, 2, 2));
+                let after = |addresses: u32| {
+                    Register::from(NFT_REG32_00 + addresses * family.address_len() / 4)
+                };
+                let destination =
+                    payload_to(after(1), 1, family.pick(16, 24), family.address_len());
+                return self.load(Field::Source).push(destination).push(payload_to(
+                    after(2),
+                    2,
+                    2,
+                    2,
+                ));
             }
             Field::State => ct(0, None),
             Field::Status => ct(2, None),
-            Field::ConnectionId(other) => return self.push(ct(23, None)).bitwise([0xff; 4], other.to_be_bytes()),
+            Field::ConnectionId(other) => {
+                return self
+                    .push(ct(23, None))
+                    .bitwise([0xff; 4], other.to_be_bytes());
+            }
             // nft(8) could not list a rule that looks up an immediate.
             Field::Constant(value) => {
-                return self.load(Field::Meta(MetaKey::Mark)).bitwise([0; 4], value.to_ne_bytes());
+                return self
+                    .load(Field::Meta(MetaKey::Mark))
+                    .bitwise([0; 4], value.to_ne_bytes());
             }
             Field::Direction => ct(1, None),
             // The register, "the type", and "of the destination".
-            Field::DestinationType => {
-                raw_expression("fib", vec![u32_attribute(1, NFT_REG_1), u32_attribute(2, 3), u32_attribute(3, 2)])
-            }
+            Field::DestinationType => raw_expression(
+                "fib",
+                vec![
+                    u32_attribute(1, NFT_REG_1),
+                    u32_attribute(2, 3),
+                    u32_attribute(3, 2),
+                ],
+            ),
         };
         self.push(load)
     }
 
     fn compare(self, operator: Operator, value: impl Into<Vec<u8>>) -> Rule {
         let data = Cmp::Data(DataAttribute::Value(value.into()));
-        self.push(Expressions::Cmp(vec![Cmp::SourceRegister(REGISTER), Cmp::Op(operator), data]))
+        self.push(Expressions::Cmp(vec![
+            Cmp::SourceRegister(REGISTER),
+            Cmp::Op(operator),
+            data,
+        ]))
     }
 
     fn bitwise<const N: usize>(self, and: [u8; N], xor: [u8; N]) -> Rule {
@@ -363,7 +468,8 @@ impl Rule {
     }
 
     fn set_name(&self, set: &str) -> String {
-        self.family.map_or_else(|| set.to_owned(), |family| family_set_name(set, family))
+        self.family
+            .map_or_else(|| set.to_owned(), |family| family_set_name(set, family))
     }
 
     fn look_up(mut self, set: &str, how: Lookup) -> Rule {
@@ -372,26 +478,49 @@ impl Rule {
             self.required_sets.push(set.clone());
         }
 
-        self.push(Expressions::Lookup(vec![Lookup::Set(set), Lookup::SourceRegister(REGISTER), how]))
+        self.push(Expressions::Lookup(vec![
+            Lookup::Set(set),
+            Lookup::SourceRegister(REGISTER),
+            how,
+        ]))
     }
 
-    fn dynset(self, operation: u32, set: &str, options: impl IntoIterator<Item = DefaultNla>) -> Rule {
-        let attributes =
-            [attribute(1, self.set_name(set) + "\0"), u32_attribute(3, operation), u32_attribute(4, NFT_REG_1)];
+    fn dynset(
+        self,
+        operation: u32,
+        set: &str,
+        options: impl IntoIterator<Item = DefaultNla>,
+    ) -> Rule {
+        let attributes = [
+            attribute(1, self.set_name(set) + "\0"),
+            u32_attribute(3, operation),
+            u32_attribute(4, NFT_REG_1),
+        ];
         self.push_raw("dynset", attributes.into_iter().chain(options).collect())
     }
 
     fn store_meta(self, key: MetaKey) -> Rule {
-        self.push(Expressions::Meta(vec![Meta::Key(key), Meta::SourceRegister(REGISTER)]))
+        self.push(Expressions::Meta(vec![
+            Meta::Key(key),
+            Meta::SourceRegister(REGISTER),
+        ]))
     }
 
     fn store_destination_mac(self) -> Rule {
-        let store = vec![Payload::SourceRegister(REGISTER), Payload::Base(0), Payload::Offset(0), Payload::Len(6)];
+        let store = vec![
+            Payload::SourceRegister(REGISTER),
+            Payload::Base(0),
+            Payload::Offset(0),
+            Payload::Len(6),
+        ];
         self.push(Expressions::Payload(store))
     }
 
     fn immediate(self, register: Register, data: DataAttribute) -> Rule {
-        self.push(Expressions::Immediate(vec![Immediate::DestinationRegister(register), Immediate::Data(data)]))
+        self.push(Expressions::Immediate(vec![
+            Immediate::DestinationRegister(register),
+            Immediate::Data(data),
+        ]))
     }
 
     fn push_raw(self, name: &str, attributes: Vec<DefaultNla>) -> Rule {
@@ -406,5 +535,8 @@ impl Rule {
 
 /// An expression that the netlink crate has no type for.
 fn raw_expression(name: &str, attributes: Vec<DefaultNla>) -> Expressions {
-    Expressions::Other { expression_type: name.to_owned(), attributes }
+    Expressions::Other {
+        expression_type: name.to_owned(),
+        attributes,
+    }
 }

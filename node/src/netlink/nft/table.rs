@@ -98,20 +98,40 @@ pub struct Table {
 
 impl Table {
     pub fn new(id: TableId) -> Table {
-        Table { id, sets: BTreeMap::new(), chains: BTreeMap::new() }
+        Table {
+            id,
+            sets: BTreeMap::new(),
+            chains: BTreeMap::new(),
+        }
     }
 
-    pub fn add_chain(&mut self, name: &str, hook: Option<Hook>, rules: impl IntoIterator<Item = Rule>) {
-        self.chains.insert(name.to_owned(), Chain { hook, rules: rules.into_iter().collect() });
+    pub fn add_chain(
+        &mut self,
+        name: &str,
+        hook: Option<Hook>,
+        rules: impl IntoIterator<Item = Rule>,
+    ) {
+        self.chains.insert(
+            name.to_owned(),
+            Chain {
+                hook,
+                rules: rules.into_iter().collect(),
+            },
+        );
     }
 
     /// Removes the rules that need a key from an empty set, because each rule costs every packet that reaches it. A
     /// transaction that fills the set also restores them. No rule may have an effect before its last lookup.
     pub fn remove_unmatchable_rules(&mut self) {
-        let stays_empty =
-            |set: &Set| set.elements.is_empty() && !matches!(set.kind, SetKind::Dynamic | SetKind::DynamicFlows);
-        let is_unmatchable =
-            |rule: &Rule| rule.required_sets.iter().filter_map(|name| self.sets.get(name)).any(stays_empty);
+        let stays_empty = |set: &Set| {
+            set.elements.is_empty() && !matches!(set.kind, SetKind::Dynamic | SetKind::DynamicFlows)
+        };
+        let is_unmatchable = |rule: &Rule| {
+            rule.required_sets
+                .iter()
+                .filter_map(|name| self.sets.get(name))
+                .any(stays_empty)
+        };
 
         for chain in self.chains.values_mut() {
             chain.rules.retain(|rule| !is_unmatchable(rule));
@@ -120,31 +140,67 @@ impl Table {
 
     /// A dynamic set of 32-bit numbers.
     pub fn add_number_set(&mut self, name: &str) {
-        self.sets.insert(name.to_owned(), Set { family: None, kind: SetKind::Dynamic, elements: Elements::new() });
+        self.sets.insert(
+            name.to_owned(),
+            Set {
+                family: None,
+                kind: SetKind::Dynamic,
+                elements: Elements::new(),
+            },
+        );
     }
 
     /// A map for each family.
-    pub fn add_map(&mut self, name: &str, kind: SetKind, elements: impl IntoIterator<Item = (IpAddr, Value)>) {
-        self.add_sets(name, kind, elements.into_iter().map(|(address, value)| (octets(address), value)));
+    pub fn add_map(
+        &mut self,
+        name: &str,
+        kind: SetKind,
+        elements: impl IntoIterator<Item = (IpAddr, Value)>,
+    ) {
+        self.add_sets(
+            name,
+            kind,
+            elements
+                .into_iter()
+                .map(|(address, value)| (octets(address), value)),
+        );
     }
 
     /// A set of clients with their servers, for each family.
     pub fn add_flow_set(&mut self, name: &str, flows: impl Iterator<Item = (IpAddr, SocketAddr)>) {
         let padded = |port: u16| [port.to_be_bytes(), [0; 2]].concat();
-        let keys = flows.map(|(client, server)| [octets(client), octets(server.ip()), padded(server.port())].concat());
+        let keys = flows.map(|(client, server)| {
+            [octets(client), octets(server.ip()), padded(server.port())].concat()
+        });
         self.add_sets(name, SetKind::Flows, keys.map(|key| (key, Value::None)));
     }
 
-    fn add_sets(&mut self, name: &str, kind: SetKind, elements: impl Iterator<Item = (Vec<u8>, Value)>) {
+    fn add_sets(
+        &mut self,
+        name: &str,
+        kind: SetKind,
+        elements: impl Iterator<Item = (Vec<u8>, Value)>,
+    ) {
         let (v4, v6) = elements.partition(|(key, _)| key.len() < 16);
         for (family, elements) in [(Family::V4, v4), (Family::V6, v6)] {
-            self.sets.insert(family_set_name(name, family), Set { family: Some(family), kind, elements });
+            self.sets.insert(
+                family_set_name(name, family),
+                Set {
+                    family: Some(family),
+                    kind,
+                    elements,
+                },
+            );
         }
     }
 
     /// A set for each family.
     pub fn add_set(&mut self, name: &str, addresses: impl IntoIterator<Item = IpAddr>) {
-        self.add_map(name, SetKind::Plain, addresses.into_iter().map(|address| (address, Value::None)));
+        self.add_map(
+            name,
+            SetKind::Plain,
+            addresses.into_iter().map(|address| (address, Value::None)),
+        );
     }
 
     /// A set of intervals for each family.
@@ -162,14 +218,23 @@ impl Table {
 
     /// A verdict map for one family. Returns its name, which follows from its content, so that it never changes.
     pub fn add_range_map(&mut self, prefix: &str, chains: &Ranges<String>) -> String {
-        let content =
-            chains.starts().flat_map(|(start, chain)| octets(start).into_iter().chain(chain.bytes()).chain([0]));
-        let name = format!("{prefix}-{:032x}-v", xxhash_rust::xxh3::xxh3_128(&content.collect::<Vec<_>>()));
-        self.sets.entry(family_set_name(&name, chains.family())).or_insert_with(|| Set {
-            family: Some(chains.family()),
-            kind: SetKind::RangesToChain,
-            elements: chains.starts().map(|(start, chain)| (octets(start), Value::Goto(chain.clone()))).collect(),
-        });
+        let content = chains
+            .starts()
+            .flat_map(|(start, chain)| octets(start).into_iter().chain(chain.bytes()).chain([0]));
+        let name = format!(
+            "{prefix}-{:032x}-v",
+            xxhash_rust::xxh3::xxh3_128(&content.collect::<Vec<_>>())
+        );
+        self.sets
+            .entry(family_set_name(&name, chains.family()))
+            .or_insert_with(|| Set {
+                family: Some(chains.family()),
+                kind: SetKind::RangesToChain,
+                elements: chains
+                    .starts()
+                    .map(|(start, chain)| (octets(start), Value::Goto(chain.clone())))
+                    .collect(),
+            });
         name
     }
 }

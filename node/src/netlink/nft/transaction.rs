@@ -4,11 +4,14 @@ use std::io;
 
 use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_netfilter::nftables::{
-    self as nft, ChainAttribute, ChainMessage, DevHookNumber, InetHookNumber, NfTablesMessage, RuleAttribute,
-    RuleMessage, SetAttribute, SetFlags, SetMessage, TableAttribute, TableFlags, TableMessage,
+    self as nft, ChainAttribute, ChainMessage, DevHookNumber, InetHookNumber, NfTablesMessage,
+    RuleAttribute, RuleMessage, SetAttribute, SetFlags, SetMessage, TableAttribute, TableFlags,
+    TableMessage,
 };
 use netlink_packet_netfilter::none::ControlMessage;
-use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
+use netlink_packet_netfilter::{
+    NetfilterHeader, NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem,
+};
 
 use super::encoding::{element_list_message, encode_comment, encode_element};
 use super::present::KernelTable;
@@ -47,7 +50,12 @@ impl Transaction {
     pub fn reconcile_table(&mut self, wanted: &Table, present: &KernelTable) {
         let id = wanted.id;
         if present.is_empty() {
-            self.push(id, "", NLM_F_CREATE, NfTablesMessage::NewTable(table_message(id)));
+            self.push(
+                id,
+                "",
+                NLM_F_CREATE,
+                NfTablesMessage::NewTable(table_message(id)),
+            );
         }
         let mut stale = Vec::new();
         for (name, chain) in &wanted.chains {
@@ -56,7 +64,15 @@ impl Transaction {
                     self.remove_chain(id, name);
                     self.add_chain(id, name, chain);
                 }
-                Some((_, digests)) if chain.rules.iter().map(Rule::digest).eq(digests.iter().cloned()) => continue,
+                Some((_, digests))
+                    if chain
+                        .rules
+                        .iter()
+                        .map(Rule::digest)
+                        .eq(digests.iter().cloned()) =>
+                {
+                    continue;
+                }
                 Some(_) => {}
                 None => self.add_chain(id, name, chain),
             }
@@ -70,7 +86,11 @@ impl Transaction {
                     self.replace_elements(id, name, kernel_elements(set));
                 }
                 Some(elements) => {
-                    self.remove_elements(id, name, diff_elements(elements, &set.elements).map(|(key, _)| key));
+                    self.remove_elements(
+                        id,
+                        name,
+                        diff_elements(elements, &set.elements).map(|(key, _)| key),
+                    );
                     self.add_elements(id, name, diff_elements(&set.elements, elements));
                 }
                 None => {
@@ -82,27 +102,62 @@ impl Transaction {
         for (name, chain) in stale {
             self.replace_rules(id, name, &chain.rules);
         }
-        let unwanted = present.chains.keys().filter(|name| !wanted.chains.contains_key(*name));
-        unwanted.clone().for_each(|name| self.replace_rules(id, name, &[]));
-        for name in present.sets.keys().filter(|name| !wanted.sets.contains_key(*name)) {
-            let attributes = vec![SetAttribute::Table(id.name()), SetAttribute::Name(name.clone())];
-            self.push(id, name, 0, NfTablesMessage::DeleteSet(SetMessage { attributes }));
+        let unwanted = present
+            .chains
+            .keys()
+            .filter(|name| !wanted.chains.contains_key(*name));
+        unwanted
+            .clone()
+            .for_each(|name| self.replace_rules(id, name, &[]));
+        for name in present
+            .sets
+            .keys()
+            .filter(|name| !wanted.sets.contains_key(*name))
+        {
+            let attributes = vec![
+                SetAttribute::Table(id.name()),
+                SetAttribute::Name(name.clone()),
+            ];
+            self.push(
+                id,
+                name,
+                0,
+                NfTablesMessage::DeleteSet(SetMessage { attributes }),
+            );
         }
         unwanted.for_each(|name| self.remove_chain(id, name));
     }
 
     /// Creates the table, its chains and its sets if they are missing. Their contents stay as they are.
     pub fn ensure_table(&mut self, wanted: &Table) {
-        self.push(wanted.id, "", NLM_F_CREATE, NfTablesMessage::NewTable(table_message(wanted.id)));
-        wanted.chains.iter().for_each(|(name, chain)| self.add_chain(wanted.id, name, chain));
-        wanted.sets.iter().for_each(|(name, set)| self.add_set(wanted.id, name, set));
+        self.push(
+            wanted.id,
+            "",
+            NLM_F_CREATE,
+            NfTablesMessage::NewTable(table_message(wanted.id)),
+        );
+        wanted
+            .chains
+            .iter()
+            .for_each(|(name, chain)| self.add_chain(wanted.id, name, chain));
+        wanted
+            .sets
+            .iter()
+            .for_each(|(name, set)| self.add_set(wanted.id, name, set));
     }
 
     /// Creates a table without sets that no other process can change or flush. It is deleted when the socket closes.
     pub fn create_owned_table(&mut self, wanted: &Table) {
         let mut message = table_message(wanted.id);
-        message.attributes.push(TableAttribute::Flags(TableFlags::Owner));
-        self.push(wanted.id, "", NLM_F_CREATE, NfTablesMessage::NewTable(message));
+        message
+            .attributes
+            .push(TableAttribute::Flags(TableFlags::Owner));
+        self.push(
+            wanted.id,
+            "",
+            NLM_F_CREATE,
+            NfTablesMessage::NewTable(message),
+        );
         for (name, chain) in &wanted.chains {
             self.add_chain(wanted.id, name, chain);
             self.replace_rules(wanted.id, name, &chain.rules);
@@ -114,13 +169,20 @@ impl Transaction {
     }
 
     pub fn replace_set_elements(&mut self, wanted: &Table) {
-        wanted.sets.iter().for_each(|(name, set)| self.replace_elements(wanted.id, name, &set.elements));
+        wanted
+            .sets
+            .iter()
+            .for_each(|(name, set)| self.replace_elements(wanted.id, name, &set.elements));
     }
 
     /// Removes these elements from their sets, whether or not the sets have them.
     pub fn ensure_elements_absent(&mut self, unwanted: &Table) {
         for (name, set) in &unwanted.sets {
-            let all: Vec<_> = set.elements.iter().map(|(key, value)| encode_element(key, value)).collect();
+            let all: Vec<_> = set
+                .elements
+                .iter()
+                .map(|(key, value)| encode_element(key, value))
+                .collect();
             for part in all.chunks(ELEMENTS_MAX) {
                 self.push(
                     unwanted.id,
@@ -138,8 +200,16 @@ impl Transaction {
     }
 
     fn replace_rules(&mut self, id: TableId, chain: &str, rules: &[Rule]) {
-        let attributes = vec![RuleAttribute::Table(id.name()), RuleAttribute::Chain(chain.to_owned())];
-        self.push(id, chain, 0, NfTablesMessage::DeleteRule(RuleMessage { attributes }));
+        let attributes = vec![
+            RuleAttribute::Table(id.name()),
+            RuleAttribute::Chain(chain.to_owned()),
+        ];
+        self.push(
+            id,
+            chain,
+            0,
+            NfTablesMessage::DeleteRule(RuleMessage { attributes }),
+        );
         for rule in rules {
             self.append_rule(id, chain, rule);
         }
@@ -152,12 +222,25 @@ impl Transaction {
             RuleAttribute::Expressions(rule.expressions.clone()),
             RuleAttribute::UserData(encode_comment(&rule.digest())),
         ];
-        self.push(id, chain, NLM_F_CREATE | NLM_F_APPEND, NfTablesMessage::NewRule(RuleMessage { attributes }));
+        self.push(
+            id,
+            chain,
+            NLM_F_CREATE | NLM_F_APPEND,
+            NfTablesMessage::NewRule(RuleMessage { attributes }),
+        );
     }
 
     /// An element that exists fails the transaction.
-    fn add_elements<'a>(&mut self, id: TableId, set: &str, all: impl IntoIterator<Item = (&'a Vec<u8>, &'a Value)>) {
-        let all: Vec<_> = all.into_iter().map(|(key, value)| encode_element(key, value)).collect();
+    fn add_elements<'a>(
+        &mut self,
+        id: TableId,
+        set: &str,
+        all: impl IntoIterator<Item = (&'a Vec<u8>, &'a Value)>,
+    ) {
+        let all: Vec<_> = all
+            .into_iter()
+            .map(|(key, value)| encode_element(key, value))
+            .collect();
         for part in all.chunks(ELEMENTS_MAX) {
             self.push(
                 id,
@@ -169,10 +252,23 @@ impl Transaction {
     }
 
     /// An element that is missing or has expired fails the transaction.
-    fn remove_elements<'a>(&mut self, id: TableId, set: &str, keys: impl IntoIterator<Item = &'a Vec<u8>>) {
-        let all: Vec<_> = keys.into_iter().map(|key| encode_element(key, &Value::None)).collect();
+    fn remove_elements<'a>(
+        &mut self,
+        id: TableId,
+        set: &str,
+        keys: impl IntoIterator<Item = &'a Vec<u8>>,
+    ) {
+        let all: Vec<_> = keys
+            .into_iter()
+            .map(|key| encode_element(key, &Value::None))
+            .collect();
         for part in all.chunks(ELEMENTS_MAX) {
-            self.push(id, set, 0, NfTablesMessage::DeleteSetElement(element_list_message(id, set, part)));
+            self.push(
+                id,
+                set,
+                0,
+                NfTablesMessage::DeleteSetElement(element_list_message(id, set, part)),
+            );
         }
     }
 
@@ -182,7 +278,12 @@ impl Transaction {
         set: &str,
         elements: impl IntoIterator<Item = (&'a Vec<u8>, &'a Value)>,
     ) {
-        self.push(id, set, 0, NfTablesMessage::DeleteSetElement(element_list_message(id, set, &[])));
+        self.push(
+            id,
+            set,
+            0,
+            NfTablesMessage::DeleteSetElement(element_list_message(id, set, &[])),
+        );
         self.add_elements(id, set, elements);
     }
 
@@ -212,41 +313,90 @@ impl Transaction {
         if let Some((kind, length)) = data {
             attributes.extend([SetAttribute::DataType(kind), SetAttribute::DataLen(length)]);
         }
-        self.push(id, name, NLM_F_CREATE, NfTablesMessage::NewSet(SetMessage { attributes }));
+        self.push(
+            id,
+            name,
+            NLM_F_CREATE,
+            NfTablesMessage::NewSet(SetMessage { attributes }),
+        );
     }
 
     fn add_chain(&mut self, id: TableId, name: &str, chain: &Chain) {
-        let mut attributes = vec![ChainAttribute::Table(id.name()), ChainAttribute::Name(name.to_owned())];
-        attributes.extend(chain.comment().map(|text| ChainAttribute::UserData(encode_comment(&text))));
+        let mut attributes = vec![
+            ChainAttribute::Table(id.name()),
+            ChainAttribute::Name(name.to_owned()),
+        ];
+        attributes.extend(
+            chain
+                .comment()
+                .map(|text| ChainAttribute::UserData(encode_comment(&text))),
+        );
         if let Some(hook) = &chain.hook {
             let (kind, number, priority, link) = match hook {
                 Hook::Filter(number, priority) => ("filter", (*number).into(), *priority, None),
-                Hook::Snat(priority) => ("nat", InetHookNumber::PostRouting.into(), *priority, None),
-                Hook::Reroute(priority) => ("route", InetHookNumber::LocalOut.into(), *priority, None),
+                Hook::Snat(priority) => {
+                    ("nat", InetHookNumber::PostRouting.into(), *priority, None)
+                }
+                Hook::Reroute(priority) => {
+                    ("route", InetHookNumber::LocalOut.into(), *priority, None)
+                }
                 // It runs last, so that it sees the packet after all other chains.
-                Hook::Egress(link) => ("filter", DevHookNumber::Egress.into(), i32::MAX, Some(link.clone())),
+                Hook::Egress(link) => (
+                    "filter",
+                    DevHookNumber::Egress.into(),
+                    i32::MAX,
+                    Some(link.clone()),
+                ),
             };
-            let mut hook = vec![nft::Hook::Number(number), nft::Hook::Priority(priority.cast_unsigned())];
+            let mut hook = vec![
+                nft::Hook::Number(number),
+                nft::Hook::Priority(priority.cast_unsigned()),
+            ];
             hook.extend(link.map(nft::Hook::NetDeviceName));
-            attributes.extend([ChainAttribute::Type(kind.to_owned()), ChainAttribute::Hook(hook)]);
+            attributes.extend([
+                ChainAttribute::Type(kind.to_owned()),
+                ChainAttribute::Hook(hook),
+            ]);
         }
-        self.push(id, name, NLM_F_CREATE, NfTablesMessage::NewChain(ChainMessage { attributes }));
+        self.push(
+            id,
+            name,
+            NLM_F_CREATE,
+            NfTablesMessage::NewChain(ChainMessage { attributes }),
+        );
     }
 
     fn remove_chain(&mut self, id: TableId, name: &str) {
-        let attributes = vec![ChainAttribute::Table(id.name()), ChainAttribute::Name(name.to_owned())];
-        self.push(id, name, 0, NfTablesMessage::DeleteChain(ChainMessage { attributes }));
+        let attributes = vec![
+            ChainAttribute::Table(id.name()),
+            ChainAttribute::Name(name.to_owned()),
+        ];
+        self.push(
+            id,
+            name,
+            0,
+            NfTablesMessage::DeleteChain(ChainMessage { attributes }),
+        );
     }
 
     fn push(&mut self, id: TableId, object: &str, flags: u16, message: NfTablesMessage) {
-        let purpose = format!("nftables: {:?} {object} in {:?} {}", message.message_type(), id.0, id.1);
+        let purpose = format!(
+            "nftables: {:?} {object} in {:?} {}",
+            message.message_type(),
+            id.0,
+            id.1
+        );
         self.0.push(purpose, flags, id.message(message));
     }
 
     fn push_control(&mut self, message: ControlMessage) {
-        let header =
-            NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, u8::from(NetfilterSubsystem::NfTables).into());
-        self.0.push("nftables", 0, NetfilterMessage::new(header, message));
+        let header = NetfilterHeader::new(
+            NetfilterProtoFamily::Unspec,
+            0,
+            u8::from(NetfilterSubsystem::NfTables).into(),
+        );
+        self.0
+            .push("nftables", 0, NetfilterMessage::new(header, message));
     }
 }
 
@@ -254,16 +404,29 @@ impl Transaction {
 fn kernel_elements(set: &Set) -> impl Iterator<Item = (&Vec<u8>, &Value)> {
     static END: Value = Value::End;
     let has_ranges = set.kind == SetKind::RangesToChain;
-    set.elements.iter().enumerate().flat_map(move |(at, (key, value))| {
-        (has_ranges && at > 0).then_some((key, &END)).into_iter().chain([(key, value)])
-    })
+    set.elements
+        .iter()
+        .enumerate()
+        .flat_map(move |(at, (key, value))| {
+            (has_ranges && at > 0)
+                .then_some((key, &END))
+                .into_iter()
+                .chain([(key, value)])
+        })
 }
 
 /// The elements that `others` lacks, or has with another value.
-fn diff_elements<'a>(elements: &'a Elements, others: &'a Elements) -> impl Iterator<Item = (&'a Vec<u8>, &'a Value)> {
-    elements.iter().filter(|(key, value)| others.get(*key) != Some(value))
+fn diff_elements<'a>(
+    elements: &'a Elements,
+    others: &'a Elements,
+) -> impl Iterator<Item = (&'a Vec<u8>, &'a Value)> {
+    elements
+        .iter()
+        .filter(|(key, value)| others.get(*key) != Some(value))
 }
 
 fn table_message(id: TableId) -> TableMessage {
-    TableMessage { attributes: vec![TableAttribute::Name(id.name())] }
+    TableMessage {
+        attributes: vec![TableAttribute::Name(id.name())],
+    }
 }

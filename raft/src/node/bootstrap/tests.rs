@@ -19,13 +19,19 @@ struct Passive {
 }
 
 fn start(config: NodeConfig) -> Passive {
-    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("threads");
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .expect("threads");
     let replica = runtime.block_on(async { open(&config) });
     let service = PeerServer::new(PeerService::new(&replica));
     runtime.spawn(async move {
         let listener = bind(&config.address).await;
         let server = tonic::transport::Server::builder().add_service(service);
-        server.serve_with_incoming(TcpListenerStream::new(listener)).await
+        server
+            .serve_with_incoming(TcpListenerStream::new(listener))
+            .await
     });
     Passive { replica, runtime }
 }
@@ -100,7 +106,11 @@ impl Passive {
         self.runtime.block_on(async move {
             let deadline = Instant::now() + Duration::from_secs(30);
             let is_led = async || match replica.running() {
-                Some(running) => running.reads.wait_until_linearizable(deadline).await.is_ok(),
+                Some(running) => running
+                    .reads
+                    .wait_until_linearizable(deadline)
+                    .await
+                    .is_ok(),
                 None => false,
             };
             while !is_led().await {
@@ -112,7 +122,10 @@ impl Passive {
 }
 
 fn configs(dir: &std::path::Path) -> Vec<NodeConfig> {
-    let members: Vec<_> = ["a", "b", "c"].into_iter().map(|name| (name.to_owned(), free_address())).collect();
+    let members: Vec<_> = ["a", "b", "c"]
+        .into_iter()
+        .map(|name| (name.to_owned(), free_address()))
+        .collect();
     let config = |(name, address): &(String, String)| {
         let mut config = NodeConfig::new(name.as_str(), dir.join(name), address.as_str());
         config.initial_members.clone_from(&members);
@@ -132,7 +145,9 @@ fn crash_after(last: BootstrapStep, all_crash: bool) {
     let first = start(configs[0].clone());
     let mut rest: Vec<_> = configs[1..].iter().cloned().map(start).collect();
     first.form(last);
-    let recorded = ClusterRecord::load(&configs[0].data_dir).expect("the file is sound").map(|group| group.cluster);
+    let recorded = ClusterRecord::load(&configs[0].data_dir)
+        .expect("the file is sound")
+        .map(|group| group.cluster);
     assert_eq!(recorded.is_some(), last >= BootstrapStep::Recorded);
     first.crash();
     if all_crash {
@@ -143,11 +158,20 @@ fn crash_after(last: BootstrapStep, all_crash: bool) {
     again.form(BootstrapStep::Started);
     again.wait_led();
     let cluster = again.replica.peers.cluster();
-    assert!(cluster.is_some() && (recorded.is_none() || recorded == cluster), "{recorded:?}, then {cluster:?}");
+    assert!(
+        cluster.is_some() && (recorded.is_none() || recorded == cluster),
+        "{recorded:?}, then {cluster:?}"
+    );
     for config in &configs {
-        let group =
-            ClusterRecord::load(&config.data_dir).expect("the file is sound").expect("each replica has the group");
-        assert_eq!((Some(group.cluster), group.founders.len()), (cluster, 3), "{}", config.name);
+        let group = ClusterRecord::load(&config.data_dir)
+            .expect("the file is sound")
+            .expect("each replica has the group");
+        assert_eq!(
+            (Some(group.cluster), group.founders.len()),
+            (cluster, 3),
+            "{}",
+            config.name
+        );
     }
     again.crash();
     rest.into_iter().for_each(Passive::crash);
@@ -168,7 +192,11 @@ fn a_crash_at_any_step_is_harmless() {
 
 #[test]
 fn a_crash_of_all_replicas_at_any_step_is_harmless() {
-    for last in [BootstrapStep::Recorded, BootstrapStep::Joined(1), BootstrapStep::Joined(2)] {
+    for last in [
+        BootstrapStep::Recorded,
+        BootstrapStep::Joined(1),
+        BootstrapStep::Joined(2),
+    ] {
         crash_after(last, true);
     }
 }
@@ -196,12 +224,20 @@ fn replicas_with_different_initial_members_do_not_bootstrap() {
     let mut configs = configs(dir.path());
     let usual = configs[1].initial_members.clone();
     configs[1].initial_members[2].1 = free_address();
-    let (first, second, third) = (start(configs[0].clone()), start(configs[1].clone()), start(configs[2].clone()));
+    let (first, second, third) = (
+        start(configs[0].clone()),
+        start(configs[1].clone()),
+        start(configs[2].clone()),
+    );
     let why = first.runtime.block_on(async {
         let give_up = Instant::now() + Duration::from_secs(30);
         loop {
             match coordinate_bootstrap(&first.replica, BootstrapStep::Started).await {
-                Err(BootstrapError::Retry(why)) if why.contains("need the same --initial-members") => return why,
+                Err(BootstrapError::Retry(why))
+                    if why.contains("need the same --initial-members") =>
+                {
+                    return why;
+                }
                 other => assert!(Instant::now() < give_up, "{other:?}"),
             }
             tokio::task::yield_now().await;
@@ -223,14 +259,24 @@ fn a_join_request_for_another_replica_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = configs(dir.path()).remove(0);
     let passive = start(config.clone());
-    let route = Some(pb::Route { cluster: 7, target: passive.replica.node_id() ^ 1 });
-    let request = pb::JoinRequest { token: String::new(), route, members: Vec::new() };
+    let route = Some(pb::Route {
+        cluster: 7,
+        target: passive.replica.node_id() ^ 1,
+    });
+    let request = pb::JoinRequest {
+        token: String::new(),
+        route,
+        members: Vec::new(),
+    };
     let refused = passive
         .runtime
         .block_on(handle_join_request(&passive.replica, &request))
         .expect_err("the invitation is for another replica");
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
-    assert_eq!(ClusterRecord::load(&config.data_dir).expect("the file is sound"), None);
+    assert_eq!(
+        ClusterRecord::load(&config.data_dir).expect("the file is sound"),
+        None
+    );
     passive.crash();
 }
 
@@ -238,12 +284,24 @@ fn a_join_request_for_another_replica_is_refused() {
 fn a_first_member_that_is_added_to_a_cluster_stops_bootstrapping() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = start(configs(dir.path()).remove(0));
-    let route = Some(pb::Route { cluster: 7, target: first.replica.node_id() });
-    let request = pb::JoinRequest { token: String::new(), route, members: Vec::new() };
+    let route = Some(pb::Route {
+        cluster: 7,
+        target: first.replica.node_id(),
+    });
+    let request = pb::JoinRequest {
+        token: String::new(),
+        route,
+        members: Vec::new(),
+    };
     first.runtime.block_on(async {
         let forming = tokio::spawn(run(first.replica.clone(), None));
-        handle_join_request(&first.replica, &request).await.expect("it is empty");
-        tokio::time::timeout(Duration::from_secs(30), forming).await.expect("the formation ends").expect("no panic");
+        handle_join_request(&first.replica, &request)
+            .await
+            .expect("it is empty");
+        tokio::time::timeout(Duration::from_secs(30), forming)
+            .await
+            .expect("the formation ends")
+            .expect("no panic");
     });
     first.crash();
 }

@@ -17,5 +17,8 @@ pub(super) fn write_bootstrap_version(dir: &Path) -> Result<(), Error> {
 
 /// Returns 0 without a readable file, which at worst delays the next cluster version.
 pub(crate) fn read_bootstrap_version(dir: &Path) -> Rules {
-    std::fs::read_to_string(dir.join(FILE)).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
+    std::fs::read_to_string(dir.join(FILE))
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(0)
 }

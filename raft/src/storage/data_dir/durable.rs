@@ -33,9 +33,16 @@ pub(super) fn read_value<T: DeserializeOwned>(path: &Path, kind: Kind) -> Result
     match std::fs::read(path) {
         Ok(bytes) => codec::decode(kind, &bytes).map(Some).map_err(|error| {
             if error.is_newer() {
-                return Error::NewerFormat { place: path.display().to_string(), source: error };
+                return Error::NewerFormat {
+                    place: path.display().to_string(),
+                    source: error,
+                };
             }
-            Error::Damaged { path: path.to_owned(), offset: 0, why: error.to_string() }
+            Error::Damaged {
+                path: path.to_owned(),
+                offset: 0,
+                why: error.to_string(),
+            }
         }),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(Error::io("read", path)(error)),

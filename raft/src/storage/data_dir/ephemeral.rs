@@ -7,7 +7,11 @@ use super::set_aside::SET_ASIDE_PREFIX;
 use crate::error::Error;
 
 /// `OVERLAYFS_SUPER_MAGIC`, `TMPFS_MAGIC` and `RAMFS_MAGIC` of `linux/magic.h`.
-const FILE_SYSTEMS: [(u32, &str); 3] = [(0x794c_7630, "overlayfs"), (0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
+const FILE_SYSTEMS: [(u32, &str); 3] = [
+    (0x794c_7630, "overlayfs"),
+    (0x0102_1994, "tmpfs"),
+    (0x8584_58f6, "ramfs"),
+];
 
 /// The policy for a data directory on overlayfs, tmpfs or ramfs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,8 +32,13 @@ impl EphemeralStorage {
             return Ok(None);
         }
         match find_ephemeral_file_system(data_dir) {
-            Some(file_system) if self == EphemeralStorage::Refuse && !has_replica_data(data_dir) => {
-                Err(Error::EphemeralStorage { path: data_dir.to_owned(), file_system })
+            Some(file_system)
+                if self == EphemeralStorage::Refuse && !has_replica_data(data_dir) =>
+            {
+                Err(Error::EphemeralStorage {
+                    path: data_dir.to_owned(),
+                    file_system,
+                })
             }
             found => Ok(found),
         }
@@ -37,8 +46,14 @@ impl EphemeralStorage {
 }
 
 fn find_ephemeral_file_system(data_dir: &Path) -> Option<&'static str> {
-    let found = std::path::absolute(data_dir).ok()?.ancestors().find_map(|it| rustix::fs::statfs(it).ok())?;
-    FILE_SYSTEMS.iter().find(|(magic, _)| u32::try_from(found.f_type) == Ok(*magic)).map(|(_, name)| *name)
+    let found = std::path::absolute(data_dir)
+        .ok()?
+        .ancestors()
+        .find_map(|it| rustix::fs::statfs(it).ok())?;
+    FILE_SYSTEMS
+        .iter()
+        .find(|(magic, _)| u32::try_from(found.f_type) == Ok(*magic))
+        .map(|(_, name)| *name)
 }
 
 /// Data that was set aside counts too, or a restore could not bring the other replicas back.

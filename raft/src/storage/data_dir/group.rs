@@ -29,7 +29,10 @@ impl ClusterRecord {
     pub(crate) fn new(founders: BTreeMap<NodeId, Member>) -> ClusterRecord {
         let random = rand::random::<u64>() >> (u64::BITS - RANDOM_BITS);
         // 0 means "none" in messages.
-        ClusterRecord { cluster: ClusterId((wall_clock_ms() << RANDOM_BITS) | random | 1), founders }
+        ClusterRecord {
+            cluster: ClusterId((wall_clock_ms() << RANDOM_BITS) | random | 1),
+            founders,
+        }
     }
 
     /// Reads the cluster from a data directory; `None` if the replica never joined one.

@@ -21,8 +21,13 @@ pub(crate) struct Identity {
 impl Identity {
     pub(crate) fn new(name: &str) -> Identity {
         // 0 means "none" in messages.
-        let node = std::iter::repeat_with(rand::random).find(|node| *node != 0).expect("random numbers are not all 0");
-        Identity { node, name: name.to_owned() }
+        let node = std::iter::repeat_with(rand::random)
+            .find(|node| *node != 0)
+            .expect("random numbers are not all 0");
+        Identity {
+            node,
+            name: name.to_owned(),
+        }
     }
 
     /// Reads the identity from a data directory, or generates a new ID and writes it.
@@ -31,7 +36,11 @@ impl Identity {
         if let Some(identity) = Identity::load(dir)? {
             if identity.name != name {
                 let path = dir.join(FILE);
-                return Err(Error::OtherReplica { path, found: identity.name, name: name.to_owned() });
+                return Err(Error::OtherReplica {
+                    path,
+                    found: identity.name,
+                    name: name.to_owned(),
+                });
             }
             return Ok(identity);
         }

@@ -21,7 +21,11 @@ impl DirLock {
         // A mounted volume may belong to another user, who has then chosen its mode.
         drop(make_private(dir));
         let path = dir.join("lock");
-        let open = File::options().create(true).truncate(false).write(true).open(&path);
+        let open = File::options()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(&path);
         let file = open.map_err(Error::io("open", &path))?;
         for _ in 0..100 {
             match file.try_lock() {
@@ -30,7 +34,9 @@ impl DirLock {
                 Err(TryLockError::Error(source)) => return Err(Error::io("lock", &path)(source)),
             }
         }
-        Err(Error::InUse { path: dir.to_owned() })
+        Err(Error::InUse {
+            path: dir.to_owned(),
+        })
     }
 }
 
@@ -39,7 +45,10 @@ impl DirLock {
 /// A shared directory is left unchanged: one that is world-writable, or that has files but no replica identity.
 fn make_private(dir: &Path) -> std::io::Result<()> {
     let mode = dir.metadata()?.permissions().mode();
-    let is_empty = dir.read_dir()?.flatten().all(|file| file.file_name() == "lost+found");
+    let is_empty = dir
+        .read_dir()?
+        .flatten()
+        .all(|file| file.file_name() == "lost+found");
     if mode & 0o002 == 0 && (is_empty || dir.join("identity").exists()) {
         std::fs::set_permissions(dir, Permissions::from_mode(mode & !0o007))?;
     }

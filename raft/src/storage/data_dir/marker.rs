@@ -38,7 +38,9 @@ impl Marker {
     pub(crate) fn clear(self, data_dir: &Path) -> Result<(), Error> {
         let path = data_dir.join(self.file_name());
         match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::io("remove", path)(error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(Error::io("remove", path)(error))
+            }
             _ => sync_parent(&path).map_err(Error::io("sync", data_dir)),
         }
     }
@@ -56,7 +58,9 @@ impl Marker {
 
 pub(crate) fn ensure_not_half_restored(data_dir: &Path) -> Result<(), Error> {
     match Marker::Restoring.read(data_dir)? {
-        Some(_) => Err(Error::HalfRestored { path: data_dir.to_owned() }),
+        Some(_) => Err(Error::HalfRestored {
+            path: data_dir.to_owned(),
+        }),
         None => Ok(()),
     }
 }

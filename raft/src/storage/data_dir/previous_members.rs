@@ -18,7 +18,9 @@ pub(crate) struct PreviousMembers(pub(crate) BTreeSet<NodeId>);
 impl PreviousMembers {
     /// Empty if the replica was never restored.
     pub(crate) fn load(dir: &Path) -> Result<PreviousMembers, Error> {
-        Ok(PreviousMembers(read_value(&dir.join(FILE), Kind::LogState)?.unwrap_or_default()))
+        Ok(PreviousMembers(
+            read_value(&dir.join(FILE), Kind::LogState)?.unwrap_or_default(),
+        ))
     }
 
     /// The write is durable when this returns.

@@ -22,13 +22,18 @@ pub(crate) fn set_aside_removed_data(data_dir: &Path) -> Result<PathBuf, Error> 
 
 fn move_files(from: &Path, to: &Path) -> io::Result<()> {
     let marker = Marker::Removed.file_name();
-    let sync_both = || [to, from].into_iter().try_for_each(|directory| File::open(directory)?.sync_all());
+    let sync_both = || {
+        [to, from]
+            .into_iter()
+            .try_for_each(|directory| File::open(directory)?.sync_all())
+    };
 
     let entries = fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()?;
     fs::create_dir_all(to)?;
     for name in entries.iter().map(fs::DirEntry::file_name) {
         let text = name.to_string_lossy();
-        if ![marker, "lock", "lost+found"].contains(&&*text) && !text.starts_with(SET_ASIDE_PREFIX) {
+        if ![marker, "lock", "lost+found"].contains(&&*text) && !text.starts_with(SET_ASIDE_PREFIX)
+        {
             fs::rename(from.join(&name), to.join(&name))?;
         }
     }

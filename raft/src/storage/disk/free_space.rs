@@ -43,7 +43,10 @@ pub(crate) struct DataDisk {
 
 impl DataDisk {
     pub(crate) fn new(free_space: &FreeSpace, dir: &Path) -> DataDisk {
-        DataDisk { free_space: free_space.clone(), dir: dir.to_owned() }
+        DataDisk {
+            free_space: free_space.clone(),
+            dir: dir.to_owned(),
+        }
     }
 
     /// Its free space in bytes; `None` if that could not be measured.

@@ -16,7 +16,10 @@ impl DiskReserve {
     /// The reserve in a data directory. It is removed at once if the disk is full: the replica must write to start.
     pub(crate) fn open(dir: &Path, disk: &DataDisk) -> DiskReserve {
         let reserve = DiskReserve(dir.join("disk-reserve"));
-        if disk.free_bytes().is_some_and(|free| free < Self::BYTES as u64 / 2) {
+        if disk
+            .free_bytes()
+            .is_some_and(|free| free < Self::BYTES as u64 / 2)
+        {
             reserve.remove();
         }
         reserve
@@ -34,7 +37,8 @@ impl DiskReserve {
             tracing::warn!(free, "the disk is full: removing the disk reserve");
             self.remove();
         } else if !is_there && free >= watermark.saturating_add(2 * size) {
-            let made = std::fs::write(&self.0, vec![0; Self::BYTES]).and_then(|()| File::open(&self.0)?.sync_all());
+            let made = std::fs::write(&self.0, vec![0; Self::BYTES])
+                .and_then(|()| File::open(&self.0)?.sync_all());
             if let Err(error) = made {
                 tracing::warn!(file = %self.0.display(), %error, "cannot write the disk reserve");
                 self.remove();

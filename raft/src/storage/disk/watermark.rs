@@ -41,7 +41,12 @@ const HARD_LIMIT_DIVISOR: u64 = 4;
 
 impl Watermark {
     pub(crate) fn new(name: &str, bytes: u64) -> Watermark {
-        Watermark { bytes, name: name.to_owned(), own: AtomicU64::new(u64::MAX), voters: Mutex::default() }
+        Watermark {
+            bytes,
+            name: name.to_owned(),
+            own: AtomicU64::new(u64::MAX),
+            voters: Mutex::default(),
+        }
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -70,11 +75,18 @@ impl Watermark {
     pub(crate) fn check_space_for(&self, commands: &[Command]) -> Result<(), ProposeError> {
         let voters = self.voters();
         let (admits, watermark) = self.admission_level(&voters);
-        let all_free = || commands.iter().all(|command| is_allowed_on_low_disk(&command.action));
+        let all_free = || {
+            commands
+                .iter()
+                .all(|command| is_allowed_on_low_disk(&command.action))
+        };
         if admits == AdmissionLevel::All || (admits == AdmissionLevel::Freeing && all_free()) {
             return Ok(());
         }
-        Err(ProposeError::DiskFull { watermark, free: voters })
+        Err(ProposeError::DiskFull {
+            watermark,
+            free: voters,
+        })
     }
 
     /// A new leader uses only its own disk until its first poll.
@@ -111,7 +123,12 @@ fn quorum_lacks_space(voters: &[VoterSpace], bytes: u64) -> bool {
 /// the IPs of another object. Every other action adds or moves rows.
 fn is_allowed_on_low_disk(action: &Action) -> bool {
     if let Action::PutSettings(put) = action {
-        return PutSettings { history_rows: None, history_age: None, force: false, ..*put } == PutSettings::default();
+        return PutSettings {
+            history_rows: None,
+            history_age: None,
+            force: false,
+            ..*put
+        } == PutSettings::default();
     }
     matches!(
         action,
@@ -164,13 +181,25 @@ mod tests {
         for (free, admits) in [
             (&[][..], (AdmissionLevel::All, 400)),
             (&[Some(400), Some(400), Some(0)], (AdmissionLevel::All, 400)),
-            (&[Some(400), Some(399), Some(0)], (AdmissionLevel::Freeing, 400)),
-            (&[Some(400), Some(100), Some(0)], (AdmissionLevel::Freeing, 400)),
-            (&[Some(400), Some(99), Some(0)], (AdmissionLevel::Nothing, 100)),
+            (
+                &[Some(400), Some(399), Some(0)],
+                (AdmissionLevel::Freeing, 400),
+            ),
+            (
+                &[Some(400), Some(100), Some(0)],
+                (AdmissionLevel::Freeing, 400),
+            ),
+            (
+                &[Some(400), Some(99), Some(0)],
+                (AdmissionLevel::Nothing, 100),
+            ),
             (&[Some(0), Some(0), Some(0)], (AdmissionLevel::Nothing, 100)),
             // A voter that does not answer may be down, and that is not its disk's fault.
             (&[Some(400), None, None], (AdmissionLevel::All, 400)),
-            (&[Some(400), Some(399), None], (AdmissionLevel::Freeing, 400)),
+            (
+                &[Some(400), Some(399), None],
+                (AdmissionLevel::Freeing, 400),
+            ),
         ] {
             assert_eq!(admitted(&watermark(free)), admits, "{free:?}");
         }
@@ -182,7 +211,13 @@ mod tests {
         let attach = Attach {
             id: AttachmentId::default(),
             boot: text(),
-            pod: PodRef { namespace: text(), name: text(), uid: text(), container_id: None, interface: None },
+            pod: PodRef {
+                namespace: text(),
+                name: text(),
+                uid: text(),
+                container_id: None,
+                interface: None,
+            },
             network: text(),
             sandbox: text(),
             pools: Vec::new(),
@@ -191,11 +226,24 @@ mod tests {
         };
         assert!(!is_allowed_on_low_disk(&Action::Attach(attach)));
         for action in [
-            Action::PutAgent(PutAgent { node: text(), machine: text(), boot: text() }),
-            Action::DeleteAgent(DeleteAgent { node: text(), boot: text() }),
-            Action::Detach(Detach { id: AttachmentId::default(), boot: text() }),
+            Action::PutAgent(PutAgent {
+                node: text(),
+                machine: text(),
+                boot: text(),
+            }),
+            Action::DeleteAgent(DeleteAgent {
+                node: text(),
+                boot: text(),
+            }),
+            Action::Detach(Detach {
+                id: AttachmentId::default(),
+                boot: text(),
+            }),
             Action::PutSessions(PutSessions::default()),
-            Action::PutWitnesses(Witnesses { cluster: 1, sets: Vec::new() }),
+            Action::PutWitnesses(Witnesses {
+                cluster: 1,
+                sets: Vec::new(),
+            }),
             Action::PutExclusions(PutExclusions::default()),
         ] {
             assert!(is_allowed_on_low_disk(&action), "{action:?}");
@@ -205,13 +253,31 @@ mod tests {
     #[test]
     fn a_new_leader_uses_its_own_free_space_until_the_first_poll() {
         let watermark = Watermark::new("r1", 400);
-        assert_eq!(admitted(&watermark).0, AdmissionLevel::All, "no disk was measured yet");
+        assert_eq!(
+            admitted(&watermark).0,
+            AdmissionLevel::All,
+            "no disk was measured yet"
+        );
         watermark.set_own_free_bytes(99);
         assert_eq!(admitted(&watermark).0, AdmissionLevel::Nothing);
-        assert_eq!(watermark.voters(), [("r1".to_owned(), Some(99))], "the error names this replica");
-        watermark.set_voter_space([(1, ("r1".to_owned(), Some(99))), (2, ("r2".to_owned(), Some(400)))].into());
+        assert_eq!(
+            watermark.voters(),
+            [("r1".to_owned(), Some(99))],
+            "the error names this replica"
+        );
+        watermark.set_voter_space(
+            [
+                (1, ("r1".to_owned(), Some(99))),
+                (2, ("r2".to_owned(), Some(400))),
+            ]
+            .into(),
+        );
         assert_eq!(admitted(&watermark).0, AdmissionLevel::Nothing);
-        watermark.set_voter_space((1..4).map(|node| (node, ("r".to_owned(), Some(99 + 400 * (node / 2))))).collect());
+        watermark.set_voter_space(
+            (1..4)
+                .map(|node| (node, ("r".to_owned(), Some(99 + 400 * (node / 2)))))
+                .collect(),
+        );
         assert_eq!(admitted(&watermark).0, AdmissionLevel::All);
     }
 }

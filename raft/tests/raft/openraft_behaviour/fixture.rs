@@ -10,14 +10,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_raft::types::{Member, Proposal, Reply, SnapshotFile, TypeConfig};
-use openraft::error::{Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::error::{
+    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
+};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
 use openraft::storage::{LogFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::{
-    CommittedLeaderId, Config, Entry, EntryPayload, LogId, LogState, Membership, OptionalSend, Raft, RaftLogReader,
-    RaftMetrics, RaftSnapshotBuilder, Snapshot, SnapshotMeta, SnapshotPolicy, StorageError, StorageIOError,
-    StoredMembership, Vote,
+    CommittedLeaderId, Config, Entry, EntryPayload, LogId, LogState, Membership, OptionalSend,
+    Raft, RaftLogReader, RaftMetrics, RaftSnapshotBuilder, Snapshot, SnapshotMeta, SnapshotPolicy,
+    StorageError, StorageIOError, StoredMembership, Vote,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -122,15 +126,27 @@ impl Shared {
 
     /// How often this call was made.
     pub fn count(&self, call: &Call) -> usize {
-        self.calls.borrow().iter().filter(|made| *made == call).count()
+        self.calls
+            .borrow()
+            .iter()
+            .filter(|made| *made == call)
+            .count()
     }
 
     /// Waits until this call was made so often.
     pub async fn called(&self, call: Call, times: usize) {
         let mut calls = self.calls.subscribe();
-        let there = calls.wait_for(|calls| calls.iter().filter(|made| **made == call).count() >= times);
-        let waited = tokio::time::timeout_at(soon().into(), there).await.map(|found| found.is_ok());
-        assert_eq!(waited, Ok(true), "{call:?} was not made {times} times: {:?}", self.calls.borrow());
+        let there =
+            calls.wait_for(|calls| calls.iter().filter(|made| **made == call).count() >= times);
+        let waited = tokio::time::timeout_at(soon().into(), there)
+            .await
+            .map(|found| found.is_ok());
+        assert_eq!(
+            waited,
+            Ok(true),
+            "{call:?} was not made {times} times: {:?}",
+            self.calls.borrow()
+        );
     }
 
     /// The index of the last entry that a peer was sent.
@@ -147,8 +163,17 @@ impl Shared {
     }
 
     fn current_snapshot(&self) -> Option<Snapshot<TypeConfig>> {
-        let meta = self.ledger().snapshot.clone().filter(|_| *self.snapshots.borrow() != Snapshots::Gone)?;
-        Some(Snapshot { meta, snapshot: Box::new(SnapshotFile { path: "none".into() }) })
+        let meta = self
+            .ledger()
+            .snapshot
+            .clone()
+            .filter(|_| *self.snapshots.borrow() != Snapshots::Gone)?;
+        Some(Snapshot {
+            meta,
+            snapshot: Box::new(SnapshotFile {
+                path: "none".into(),
+            }),
+        })
     }
 }
 
@@ -160,7 +185,13 @@ impl RaftLogReader<TypeConfig> for Log {
         &mut self,
         range: RB,
     ) -> Stored<Vec<Entry<TypeConfig>>> {
-        Ok(self.0.log().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+        Ok(self
+            .0
+            .log()
+            .entries
+            .range(range)
+            .map(|(_, entry)| entry.clone())
+            .collect())
     }
 }
 
@@ -170,7 +201,10 @@ impl RaftLogStorage<TypeConfig> for Log {
     async fn get_log_state(&mut self) -> Stored<LogState<TypeConfig>> {
         let log = self.0.log();
         let last = log.entries.last_key_value().map(|(_, entry)| entry.log_id);
-        Ok(LogState { last_purged_log_id: log.purged, last_log_id: last.max(log.purged) })
+        Ok(LogState {
+            last_purged_log_id: log.purged,
+            last_log_id: last.max(log.purged),
+        })
     }
 
     async fn get_log_reader(&mut self) -> Log {
@@ -192,7 +226,8 @@ impl RaftLogStorage<TypeConfig> for Log {
         I: IntoIterator<Item = Entry<TypeConfig>> + OptionalSend,
     {
         let mut log = self.0.log();
-        log.entries.extend(entries.into_iter().map(|entry| (entry.log_id.index, entry)));
+        log.entries
+            .extend(entries.into_iter().map(|entry| (entry.log_id.index, entry)));
         if *self.0.holds_back.borrow() {
             log.flushed.push(callback);
         } else {
@@ -232,20 +267,31 @@ impl RaftSnapshotBuilder<TypeConfig> for Ledger {
         };
         let meta = match snapshots {
             Snapshots::Failed => {
-                return Err(StorageIOError::write_snapshot(None, &io::Error::other("no space left")).into());
+                return Err(StorageIOError::write_snapshot(
+                    None,
+                    &io::Error::other("no space left"),
+                )
+                .into());
             }
             Snapshots::Empty => SnapshotMeta::default(),
             Snapshots::Taken | Snapshots::Gone => meta,
         };
         ledger.snapshot = Some(meta.clone());
-        Ok(Snapshot { meta, snapshot: Box::new(SnapshotFile { path: "none".into() }) })
+        Ok(Snapshot {
+            meta,
+            snapshot: Box::new(SnapshotFile {
+                path: "none".into(),
+            }),
+        })
     }
 }
 
 impl RaftStateMachine<TypeConfig> for Ledger {
     type SnapshotBuilder = Ledger;
 
-    async fn applied_state(&mut self) -> Stored<(Option<LogId<u64>>, StoredMembership<u64, Member>)> {
+    async fn applied_state(
+        &mut self,
+    ) -> Stored<(Option<LogId<u64>>, StoredMembership<u64, Member>)> {
         let ledger = self.0.ledger();
         Ok((ledger.applied, ledger.membership.clone()))
     }
@@ -271,11 +317,17 @@ impl RaftStateMachine<TypeConfig> for Ledger {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Stored<Box<SnapshotFile>> {
-        Ok(Box::new(SnapshotFile { path: "none".into() }))
+        Ok(Box::new(SnapshotFile {
+            path: "none".into(),
+        }))
     }
 
     /// Returns only after the log was purged.
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta<u64, Member>, _: Box<SnapshotFile>) -> Stored<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta<u64, Member>,
+        _: Box<SnapshotFile>,
+    ) -> Stored<()> {
         self.0.record(Call::Install);
         self.0.called(Call::Purge, 1).await;
         let mut ledger = self.0.ledger();
@@ -298,7 +350,10 @@ impl RaftNetworkFactory<TypeConfig> for Peer {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, _: &Member) -> Peer {
-        Peer { shared: self.shared.clone(), target }
+        Peer {
+            shared: self.shared.clone(),
+            target,
+        }
     }
 }
 
@@ -332,14 +387,19 @@ impl RaftNetwork<TypeConfig> for Peer {
                 Ok(AppendEntriesResponse::Success)
             }
             Peers::Hang | Peers::OneFollows => pending().await,
-            Peers::Unreachable => {
-                Err(RPCError::Unreachable(Unreachable::new(&io::Error::other("no route to the peer"))))
-            }
+            Peers::Unreachable => Err(RPCError::Unreachable(Unreachable::new(&io::Error::other(
+                "no route to the peer",
+            )))),
         }
     }
 
-    async fn vote(&mut self, request: VoteRequest<u64>, _: RPCOption) -> Answered<VoteResponse<u64>> {
-        self.shared.record(Call::RequestVote(request.vote.leader_id.term));
+    async fn vote(
+        &mut self,
+        request: VoteRequest<u64>,
+        _: RPCOption,
+    ) -> Answered<VoteResponse<u64>> {
+        self.shared
+            .record(Call::RequestVote(request.vote.leader_id.term));
         Ok(VoteResponse::new(request.vote, None, true))
     }
 
@@ -354,12 +414,12 @@ impl RaftNetwork<TypeConfig> for Peer {
         let peers = *self.shared.peers.borrow();
         match peers {
             Peers::Hang | Peers::OneFollows | Peers::Lack => pending().await,
-            Peers::Unreachable => {
-                Err(StreamingError::Unreachable(Unreachable::new(&io::Error::other("no route to the peer"))))
-            }
-            Peers::FailSnapshots => {
-                Err(StreamingError::Network(NetworkError::new(&io::Error::other("the connection broke"))))
-            }
+            Peers::Unreachable => Err(StreamingError::Unreachable(Unreachable::new(
+                &io::Error::other("no route to the peer"),
+            ))),
+            Peers::FailSnapshots => Err(StreamingError::Network(NetworkError::new(
+                &io::Error::other("the connection broke"),
+            ))),
             Peers::Follow | Peers::TakeNothing => Ok(SnapshotResponse::new(vote)),
         }
     }
@@ -389,9 +449,17 @@ pub fn millis(time: Duration) -> u64 {
 
 pub async fn start(shared: &Arc<Shared>, config: Config) -> Raft<TypeConfig> {
     let config = Arc::new(config.validate().expect("the configuration is valid"));
-    let raft =
-        Raft::new(1, config, Peer { shared: shared.clone(), target: 0 }, Log(shared.clone()), Ledger(shared.clone()))
-            .await;
+    let raft = Raft::new(
+        1,
+        config,
+        Peer {
+            shared: shared.clone(),
+            target: 0,
+        },
+        Log(shared.clone()),
+        Ledger(shared.clone()),
+    )
+    .await;
     raft.expect("openraft starts")
 }
 
@@ -404,22 +472,36 @@ pub async fn leader(shared: &Arc<Shared>) -> Raft<TypeConfig> {
     let raft = start(shared, config()).await;
     raft.initialize(members()).await.expect("the log is empty");
     raft.trigger().elect().await.expect("openraft is running");
-    reaches(&raft, "this replica leads", |metrics| metrics.current_leader == Some(1)).await;
+    reaches(&raft, "this replica leads", |metrics| {
+        metrics.current_leader == Some(1)
+    })
+    .await;
     raft
 }
 
 /// Waits until the metrics satisfy a condition.
-pub async fn reaches(raft: &Raft<TypeConfig>, what: &str, is_there: impl FnMut(&Metrics) -> bool) -> Metrics {
+pub async fn reaches(
+    raft: &Raft<TypeConfig>,
+    what: &str,
+    is_there: impl FnMut(&Metrics) -> bool,
+) -> Metrics {
     let mut metrics = raft.metrics();
     let there = tokio::time::timeout_at(soon().into(), metrics.wait_for(is_there)).await;
-    let there = there.ok().and_then(|there| there.ok().map(|metrics| metrics.clone()));
+    let there = there
+        .ok()
+        .and_then(|there| there.ok().map(|metrics| metrics.clone()));
     there.unwrap_or_else(|| panic!("{what}: {:?}", raft.metrics().borrow()))
 }
 
 /// Whether openraft runs for ten election timeouts, and its metrics do not satisfy a condition meanwhile.
-pub async fn never_reaches(raft: &Raft<TypeConfig>, is_there: impl FnMut(&Metrics) -> bool) -> bool {
+pub async fn never_reaches(
+    raft: &Raft<TypeConfig>,
+    is_there: impl FnMut(&Metrics) -> bool,
+) -> bool {
     let mut metrics = raft.metrics();
-    tokio::time::timeout(ELECTION * 10, metrics.wait_for(is_there)).await.is_err()
+    tokio::time::timeout(ELECTION * 10, metrics.wait_for(is_there))
+        .await
+        .is_err()
 }
 
 pub fn id(term: u64, index: u64) -> LogId<u64> {
@@ -427,18 +509,34 @@ pub fn id(term: u64, index: u64) -> LogId<u64> {
 }
 
 /// An append from replica 2, which leads this term.
-pub fn append(term: u64, entries: impl IntoIterator<Item = u64>) -> AppendEntriesRequest<TypeConfig> {
+pub fn append(
+    term: u64,
+    entries: impl IntoIterator<Item = u64>,
+) -> AppendEntriesRequest<TypeConfig> {
     let entry = |index| {
         let payload = match index {
-            0 => EntryPayload::Membership(Membership::new(vec![members().into_keys().collect()], members())),
+            0 => EntryPayload::Membership(Membership::new(
+                vec![members().into_keys().collect()],
+                members(),
+            )),
             _ => EntryPayload::Normal(Proposal::from(Bytes::from_static(b"entry"))),
         };
-        Entry { log_id: id(term, index), payload }
+        Entry {
+            log_id: id(term, index),
+            payload,
+        }
     };
     let entries: Vec<_> = entries.into_iter().map(entry).collect();
-    let before = entries.first().and_then(|entry| entry.log_id.index.checked_sub(1));
+    let before = entries
+        .first()
+        .and_then(|entry| entry.log_id.index.checked_sub(1));
     let prev_log_id = before.map(|index| id(term, index));
-    AppendEntriesRequest { vote: Vote::new_committed(term, 2), prev_log_id, entries, leader_commit: None }
+    AppendEntriesRequest {
+        vote: Vote::new_committed(term, 2),
+        prev_log_id,
+        entries,
+        leader_commit: None,
+    }
 }
 
 /// Writes this many entries and waits until each is committed.
@@ -446,6 +544,8 @@ pub async fn write(raft: &Raft<TypeConfig>, entries: usize) {
     for _ in 0..entries {
         let writing = raft.client_write(Proposal::from(Bytes::from_static(b"entry")));
         let written = tokio::time::timeout_at(soon().into(), writing).await;
-        written.expect("the entry is committed in time").expect("the entry is committed");
+        written
+            .expect("the entry is committed in time")
+            .expect("the entry is committed");
     }
 }

@@ -6,7 +6,10 @@ use holdfast_statemachine::{Action, Ledger, Name, Rejection, address, rules};
 
 /// Six pairs of hexadecimal digits. The text ends up in Events and on terminals.
 fn is_mac(text: &str) -> bool {
-    text.len() == 17 && text.split(':').all(|pair| pair.len() == 2 && pair.bytes().all(|it| it.is_ascii_hexdigit()))
+    text.len() == 17
+        && text
+            .split(':')
+            .all(|pair| pair.len() == 2 && pair.bytes().all(|it| it.is_ascii_hexdigit()))
 }
 
 /// Builds the Decline commands that follow these Detaches. `conflicts` has a MAC address for each IP.
@@ -23,9 +26,18 @@ pub fn build_decline_actions<'a>(
     }
     let decline = |(address, mac): (&String, &String)| {
         let address = address::parse(address).ok().filter(|_| is_mac(mac))?;
-        let ends = |id| detaches.iter().any(|it| matches!(it, Action::Detach(Detach { id: ended, .. }) if ended == id));
+        let ends = |id| {
+            detaches
+                .iter()
+                .any(|it| matches!(it, Action::Detach(Detach { id: ended, .. }) if ended == id))
+        };
         let (id, row) = ledger.attachments_of(address).find(|(id, _)| ends(*id))?;
-        Some(Decline { node: id.node.clone(), pod: row.pod.clone(), address, mac: mac.as_str().into() })
+        Some(Decline {
+            node: id.node.clone(),
+            pod: row.pod.clone(),
+            address,
+            mac: mac.as_str().into(),
+        })
     };
     let mut declines: Vec<Decline> = conflicts.into_iter().filter_map(decline).collect();
     // An address has many spellings.
@@ -36,14 +48,21 @@ pub fn build_decline_actions<'a>(
 
 /// Explains why a Pod's IPAMClaim has another IP than the Pod requests.
 pub fn explain_unmoved_claim(rejection: &Rejection, attach: &Attach) -> String {
-    let Rejection::OwnerHolds { owner, address, .. } = rejection else { return rejection.to_string() };
+    let Rejection::OwnerHolds { owner, address, .. } = rejection else {
+        return rejection.to_string();
+    };
     let requested: Vec<String> = attach.addresses.iter().map(ToString::to_string).collect();
-    format!("{owner} still has {address}, not {}: see its status and Events", requested.join(", "))
+    format!(
+        "{owner} still has {address}, not {}: see its status and Events",
+        requested.join(", ")
+    )
 }
 
 /// Explains why a second NIC cannot use the IPAMClaim of the interface `first`.
 pub fn explain_shared_claim(claim: &Name, first: &Name) -> String {
-    format!("interface {first} of this Pod already has the IP of IPAMClaim {claim}: give each NIC a network of its own")
+    format!(
+        "interface {first} of this Pod already has the IP of IPAMClaim {claim}: give each NIC a network of its own"
+    )
 }
 
 /// Adds the cause or the remedy to a rejection, if another Pod has the address or the pool's ranges are not in effect.
@@ -54,9 +73,17 @@ pub fn explain_rejection(ledger: &Ledger, rejection: &Rejection) -> Option<Strin
             ledger.pool_waiting(pool)?
         ));
     }
-    let Rejection::AddressHeld { address, by: Holder::Pod { .. } } = rejection else { return None };
+    let Rejection::AddressHeld {
+        address,
+        by: Holder::Pod { .. },
+    } = rejection
+    else {
+        return None;
+    };
     let Some((id, _)) = ledger.attachments_of(*address).next() else {
-        return Some(format!("{rejection} until that Pod is deleted; if its Node is dead, power it off and fence it"));
+        return Some(format!(
+            "{rejection} until that Pod is deleted; if its Node is dead, power it off and fence it"
+        ));
     };
     let node = &id.node;
     Some(format!(

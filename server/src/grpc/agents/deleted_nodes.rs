@@ -28,20 +28,43 @@ pub async fn remove_silent_agents(node: Node, last_seen: Arc<LastSeen>) {
 
         node.read(|ledger| {
             let agents = ledger.tables().agents();
-            last_seen.revoke_skipping(|name, boot| agents.get(name).is_some_and(|row| row.boot == *boot));
+            last_seen.revoke_skipping(|name, boot| {
+                agents.get(name).is_some_and(|row| row.boot == *boot)
+            });
         });
 
-        let (agents, silence) =
-            node.read(|it| (agents_of_deleted_nodes(it), last_seen::heartbeat_timeout(it.tables().agents().len())));
-        let is_silent =
-            |node| leading_since.elapsed() >= silence && last_seen.is_silent(term, node, silence, Instant::now());
-        for agent in agents.iter().filter(|it| is_silent(&it.node)).cloned().collect::<Vec<_>>() {
+        let (agents, silence) = node.read(|it| {
+            (
+                agents_of_deleted_nodes(it),
+                last_seen::heartbeat_timeout(it.tables().agents().len()),
+            )
+        });
+        let is_silent = |node| {
+            leading_since.elapsed() >= silence
+                && last_seen.is_silent(term, node, silence, Instant::now())
+        };
+        for agent in agents
+            .iter()
+            .filter(|it| is_silent(&it.node))
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             let name = agent.node.clone();
-            let command =
-                Command { source: Source::Kubernetes, only_in_term: Some(term), action: Action::DeleteAgent(agent) };
-            match node.propose_here(vec![command], Instant::now() + PROPOSAL_TIMEOUT).await {
-                Ok(_) => info!(node = %name, "the agent of a deleted Node is silent; ending its attachments"),
-                Err(error) => warn!(node = %name, %error, "failed to remove the agent of a deleted Node; retrying"),
+            let command = Command {
+                source: Source::Kubernetes,
+                only_in_term: Some(term),
+                action: Action::DeleteAgent(agent),
+            };
+            match node
+                .propose_here(vec![command], Instant::now() + PROPOSAL_TIMEOUT)
+                .await
+            {
+                Ok(_) => {
+                    info!(node = %name, "the agent of a deleted Node is silent; ending its attachments")
+                }
+                Err(error) => {
+                    warn!(node = %name, %error, "failed to remove the agent of a deleted Node; retrying")
+                }
             }
         }
     }
@@ -49,6 +72,14 @@ pub async fn remove_silent_agents(node: Node, last_seen: Arc<LastSeen>) {
 
 fn agents_of_deleted_nodes(ledger: &Ledger) -> Vec<DeleteAgent> {
     let tables = ledger.tables();
-    let agents = tables.agents().iter().filter(|(node, _)| !tables.nodes().contains_key(*node));
-    agents.map(|(node, row)| DeleteAgent { node: node.clone(), boot: row.boot.clone() }).collect()
+    let agents = tables
+        .agents()
+        .iter()
+        .filter(|(node, _)| !tables.nodes().contains_key(*node));
+    agents
+        .map(|(node, row)| DeleteAgent {
+            node: node.clone(),
+            boot: row.boot.clone(),
+        })
+        .collect()
 }

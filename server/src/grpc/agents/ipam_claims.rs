@@ -24,13 +24,26 @@ pub struct VmInterface {
 impl VmInterface {
     /// `None` if the Pod gets an IP of its own: without a claim, below cluster version 3, or if it already runs with
     /// another than its claim's.
-    pub fn build_action(&self, ledger: &Ledger, pods: &PodView, attach: &Attach) -> Result<Option<Action>, Unserved> {
-        let Some(claim) = self.claim.as_ref().filter(|_| rules::supports_ipam_claims(ledger.tables().clock().rules))
+    pub fn build_action(
+        &self,
+        ledger: &Ledger,
+        pods: &PodView,
+        attach: &Attach,
+    ) -> Result<Option<Action>, Unserved> {
+        let Some(claim) = self
+            .claim
+            .as_ref()
+            .filter(|_| rules::supports_ipam_claims(ledger.tables().clock().rules))
         else {
             return self.check_not_migrating(pods, attach).map(|()| None);
         };
         let held = ledger.claim_addresses(&StatefulSetId::for_claim(&attach.pod.namespace, claim));
-        if self.in_use && !attach.addresses.iter().all(|address| held.contains(address)) {
+        if self.in_use
+            && !attach
+                .addresses
+                .iter()
+                .all(|address| held.contains(address))
+        {
             return Ok(None);
         }
 
@@ -38,40 +51,82 @@ impl VmInterface {
         if !self.in_use {
             let source = self.find_source(ledger, pods, attach);
             check_source_has_claimed_addresses(source.as_ref(), claim, &held)?;
-            check_no_imported_vm(ledger, pods, attach, &held, source.as_ref().map(|(name, _)| name))?;
+            check_no_imported_vm(
+                ledger,
+                pods,
+                attach,
+                &held,
+                source.as_ref().map(|(name, _)| name),
+            )?;
         }
 
-        let mut users = held.iter().flat_map(|address| ledger.attachments_of(*address)).map(|(_, row)| &row.pod);
-        let peer = users.find(|pod| pods.find_launcher(pod).is_some_and(|other| self.is_migrating_with(&other)));
+        let mut users = held
+            .iter()
+            .flat_map(|address| ledger.attachments_of(*address))
+            .map(|(_, row)| &row.pod);
+        let peer = users.find(|pod| {
+            pods.find_launcher(pod)
+                .is_some_and(|other| self.is_migrating_with(&other))
+        });
         let migration_peer = peer.map(|pod| pod.uid.clone());
-        Ok(Some(Action::AttachClaim(AttachClaim { attach: attach.clone(), claim: claim.clone(), uid, migration_peer })))
+        Ok(Some(Action::AttachClaim(AttachClaim {
+            attach: attach.clone(),
+            claim: claim.clone(),
+            uid,
+            migration_peer,
+        })))
     }
 
     pub fn is_migration_target(&self) -> bool {
-        self.launcher.as_ref().is_some_and(Launcher::is_migration_target)
+        self.launcher
+            .as_ref()
+            .is_some_and(Launcher::is_migration_target)
     }
 
     /// The source of this target, with its IPs on the interface. If another IPAM allocated them, it has no attachment.
-    fn find_source(&self, ledger: &Ledger, pods: &PodView, target: &Attach) -> Option<(Name, Vec<IpAddr>)> {
-        let launcher = self.launcher.as_ref().filter(|it| it.is_migration_target())?;
+    fn find_source(
+        &self,
+        ledger: &Ledger,
+        pods: &PodView,
+        target: &Attach,
+    ) -> Option<(Name, Vec<IpAddr>)> {
+        let launcher = self
+            .launcher
+            .as_ref()
+            .filter(|it| it.is_migration_target())?;
         let attached = ledger.tables().attachments().iter().find(|(id, row)| {
             (&id.interface, &row.network, &row.pod.namespace)
                 == (&target.id.interface, &target.network, &target.pod.namespace)
-                && pods.find_launcher(&row.pod).is_some_and(|other| launcher.is_migration_target_of(&other))
+                && pods
+                    .find_launcher(&row.pod)
+                    .is_some_and(|other| launcher.is_migration_target_of(&other))
         });
 
         attached
-            .map(|(_, row)| (row.pod.name.clone(), row.addresses.iter().map(|it| it.address).collect()))
-            .or_else(|| pods.find_migration_source(&target.pod.namespace, launcher, &target.id.interface))
+            .map(|(_, row)| {
+                (
+                    row.pod.name.clone(),
+                    row.addresses.iter().map(|it| it.address).collect(),
+                )
+            })
+            .or_else(|| {
+                pods.find_migration_source(&target.pod.namespace, launcher, &target.id.interface)
+            })
     }
 
     /// Without a claim, a target would get another IP, and the guest would go on using one that is then freed.
     fn check_not_migrating(&self, pods: &PodView, target: &Attach) -> Result<(), Unserved> {
         let is_guest_interface = !self.in_use && &*target.id.interface != POD_INTERFACE;
-        let launcher = self.launcher.as_ref().filter(|it| is_guest_interface && it.is_migration_target());
-        let source =
-            launcher.and_then(|it| pods.find_migration_source(&target.pod.namespace, it, &target.id.interface));
-        let Some((pod, addresses)) = source else { return Ok(()) };
+        let launcher = self
+            .launcher
+            .as_ref()
+            .filter(|it| is_guest_interface && it.is_migration_target());
+        let source = launcher.and_then(|it| {
+            pods.find_migration_source(&target.pod.namespace, it, &target.id.interface)
+        });
+        let Some((pod, addresses)) = source else {
+            return Ok(());
+        };
 
         Err(Unserved::Refused(format!(
             "the VM runs in Pod {pod} with {}, and cannot keep it in a migration without an IPAMClaim: set \
@@ -83,7 +138,9 @@ impl VmInterface {
     /// After a restore, the two Nodes of a migration report their running sandboxes in any order.
     fn is_migrating_with(&self, other: &Launcher) -> bool {
         let own = self.launcher.as_ref();
-        own.is_some_and(|own| own.is_migration_target_of(other) || (self.in_use && other.is_migration_target_of(own)))
+        own.is_some_and(|own| {
+            own.is_migration_target_of(other) || (self.in_use && other.is_migration_target_of(own))
+        })
     }
 }
 
@@ -93,8 +150,12 @@ fn check_source_has_claimed_addresses(
     claim: &Name,
     held: &[IpAddr],
 ) -> Result<(), Unserved> {
-    let Some((pod, addresses)) = source else { return Ok(()) };
-    let Some(other) = addresses.iter().find(|address| !held.contains(address)) else { return Ok(()) };
+    let Some((pod, addresses)) = source else {
+        return Ok(());
+    };
+    let Some(other) = addresses.iter().find(|address| !held.contains(address)) else {
+        return Ok(());
+    };
 
     Err(Unserved::NotYet(format!(
         "the VM runs in Pod {pod} with {other}, which is not the IP of IPAMClaim {claim}: see the claim's Events, or \
@@ -113,12 +174,20 @@ fn check_no_imported_vm(
     let is_fenced = |name: &Name| {
         let node = pods.find_node(&attach.pod.namespace, name);
         node.is_some_and(|node| {
-            ledger.tables().nodes().get(&node).is_none_or(|row| row.fenced || row.kubelet == Kubelet::OutOfService)
+            ledger
+                .tables()
+                .nodes()
+                .get(&node)
+                .is_none_or(|row| row.fenced || row.kubelet == Kubelet::OutOfService)
         })
     };
 
     for address in held {
-        let is_attached = |name: &Name| ledger.attachments_of(*address).any(|(_, row)| row.pod.name == *name);
+        let is_attached = |name: &Name| {
+            ledger
+                .attachments_of(*address)
+                .any(|(_, row)| row.pod.name == *name)
+        };
         let other = ledger.users_naming(*address).find(|user| {
             user.kind == UserKind::VmPod
                 && user.namespace == attach.pod.namespace
@@ -128,7 +197,9 @@ fn check_no_imported_vm(
                 && !is_fenced(&user.name)
         });
         if let Some(user) = other {
-            return Err(Unserved::NotYet(format!("{address} is still in use by {user}")));
+            return Err(Unserved::NotYet(format!(
+                "{address} is still in use by {user}"
+            )));
         }
     }
     Ok(())

@@ -51,7 +51,11 @@ enum Skipping {
 impl Term {
     fn get_or_start(known: &mut Option<Term>, term_number: u64, now: Instant) -> &mut Term {
         known.take_if(|term| term.number != term_number);
-        known.get_or_insert_with(|| Term { number: term_number, began: now, last_heartbeats: HashMap::new() })
+        known.get_or_insert_with(|| Term {
+            number: term_number,
+            began: now,
+            last_heartbeats: HashMap::new(),
+        })
     }
 }
 
@@ -59,27 +63,43 @@ impl LastSeen {
     /// Whether a Node's agent has sent a heartbeat in this term.
     pub fn has_heartbeat(&self, term_number: u64, node: &Name) -> bool {
         let term = self.0.lock();
-        term.as_ref().is_some_and(|term| term.number == term_number && term.last_heartbeats.contains_key(node))
+        term.as_ref().is_some_and(|term| {
+            term.number == term_number && term.last_heartbeats.contains_key(node)
+        })
     }
 
     /// Whether some running agents may not have sent a heartbeat in this term yet.
     pub fn is_early_in_term(&self, term_number: u64, silence: Duration, now: Instant) -> bool {
         let term = self.0.lock();
-        term.as_ref()
-            .is_none_or(|term| term.number != term_number || now.saturating_duration_since(term.began) < silence)
+        term.as_ref().is_none_or(|term| {
+            term.number != term_number || now.saturating_duration_since(term.began) < silence
+        })
     }
 
     /// Whether a Node's agent has sent no heartbeat for this long, within this term.
-    pub fn is_silent(&self, term_number: u64, node: &Name, silence: Duration, now: Instant) -> bool {
+    pub fn is_silent(
+        &self,
+        term_number: u64,
+        node: &Name,
+        silence: Duration,
+        now: Instant,
+    ) -> bool {
         let mut term = self.0.lock();
         let term = Term::get_or_start(&mut term, term_number, now);
-        now.saturating_duration_since(term.last_heartbeats.get(node).map_or(term.began, |it| it.at)) >= silence
+        now.saturating_duration_since(
+            term.last_heartbeats
+                .get(node)
+                .map_or(term.began, |it| it.at),
+        ) >= silence
     }
 
     /// Lets the reports of a Node's stream count as heartbeats, until its next call.
     pub fn allow_skipping(&self, node: &Name) {
         let mut term = self.0.lock();
-        if let Some(last) = term.as_mut().and_then(|term| term.last_heartbeats.get_mut(node)) {
+        if let Some(last) = term
+            .as_mut()
+            .and_then(|term| term.last_heartbeats.get_mut(node))
+        {
             last.skipping = Skipping::Allowed;
         }
     }
@@ -98,8 +118,12 @@ impl LastSeen {
     /// makes the agent call again.
     pub fn try_record_report(&self, agent: &PutAgent, now: Instant) -> bool {
         let mut term = self.0.lock();
-        let last = term.as_mut().and_then(|term| term.last_heartbeats.get_mut(&agent.node));
-        let Some(last) = last.filter(|it| it.boot == agent.boot) else { return true };
+        let last = term
+            .as_mut()
+            .and_then(|term| term.last_heartbeats.get_mut(&agent.node));
+        let Some(last) = last.filter(|it| it.boot == agent.boot) else {
+            return true;
+        };
 
         match last.skipping {
             Skipping::Off => {}
@@ -132,14 +156,20 @@ impl LastSeen {
             {
                 term.last_heartbeats.retain(|_, it| is_recent(it.at));
             }
-            let is_taken =
-                term.last_heartbeats.get(&agent.node).is_some_and(|it| it.boot != agent.boot && is_recent(it.at));
+            let is_taken = term
+                .last_heartbeats
+                .get(&agent.node)
+                .is_some_and(|it| it.boot != agent.boot && is_recent(it.at));
             if is_taken || (is_recorded.is_some() && is_recent(term.began)) {
                 return false;
             }
         }
 
-        let heartbeat = Heartbeat { boot: agent.boot.clone(), at: now, skipping: Skipping::Off };
+        let heartbeat = Heartbeat {
+            boot: agent.boot.clone(),
+            at: now,
+            skipping: Skipping::Off,
+        };
         term.last_heartbeats.insert(agent.node.clone(), heartbeat);
         true
     }
@@ -157,7 +187,11 @@ fn another_boot_waits_until_the_recorded_one_is_silent() {
         (60, 2, "c", Some(false), false),
         (70, 2, "c", Some(false), true),
     ] {
-        let agent = PutAgent { node: "n".into(), machine: "m".into(), boot: boot.into() };
+        let agent = PutAgent {
+            node: "n".into(),
+            machine: "m".into(),
+            boot: boot.into(),
+        };
         let now = start + Duration::from_secs(second);
         assert_eq!(
             last_seen.try_record_heartbeat(term, &agent, is_recorded, heartbeat_timeout(1), now),
@@ -173,7 +207,11 @@ fn reports_keep_a_node_alive_only_while_its_boot_may_skip_heartbeats() {
     let start = Instant::now();
     let silence = heartbeat_timeout(5_000);
     let node = Name::from("n");
-    let agent = |boot: &str| PutAgent { node: node.clone(), machine: "m".into(), boot: boot.into() };
+    let agent = |boot: &str| PutAgent {
+        node: node.clone(),
+        machine: "m".into(),
+        boot: boot.into(),
+    };
     let report = |boot, timeouts| {
         let now = start + silence * timeouts;
         let may_continue = last_seen.try_record_report(&agent(boot), now);

@@ -21,7 +21,9 @@ use holdfast_raft::Node;
 use holdfast_statemachine::attachment::{Attach, DeleteAgent, Detach, PutAgent};
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, SetAside};
-use holdfast_statemachine::{Action, Command, Ledger, Mode, Name, Rejection, Source, Waiting, rules};
+use holdfast_statemachine::{
+    Action, Command, Ledger, Mode, Name, Rejection, Source, Waiting, rules,
+};
 use tokio::time::timeout_at;
 use tonic::{Request, Response, Status};
 use tracing::info;
@@ -59,7 +61,11 @@ impl AgentCall {
     /// The source is `Kubernetes`: the bridge releases a Pod's addresses when it ends, but only those of its own
     /// source.
     fn build_command(&self, action: Action) -> Command {
-        Command { source: Source::Kubernetes, only_in_term: Some(self.term), action }
+        Command {
+            source: Source::Kubernetes,
+            only_in_term: Some(self.term),
+            action,
+        }
     }
 }
 
@@ -75,13 +81,25 @@ struct PodFacts {
 }
 
 impl PodFacts {
-    fn build_action(&self, ledger: &Ledger, pods: &PodView, attach: &Attach) -> Result<Action, Unserved> {
-        let identity = self.identity.clone().filter(|_| rules::returns_addresses(ledger.tables().clock().rules));
-        Ok(match (self.vm.build_action(ledger, pods, attach)?, identity) {
-            (Some(claimed), _) => claimed,
-            (None, Some(identity)) => Action::AttachRetained(AttachRetained::new(attach.clone(), identity)),
-            (None, None) => Action::Attach(attach.clone()),
-        })
+    fn build_action(
+        &self,
+        ledger: &Ledger,
+        pods: &PodView,
+        attach: &Attach,
+    ) -> Result<Action, Unserved> {
+        let identity = self
+            .identity
+            .clone()
+            .filter(|_| rules::returns_addresses(ledger.tables().clock().rules));
+        Ok(
+            match (self.vm.build_action(ledger, pods, attach)?, identity) {
+                (Some(claimed), _) => claimed,
+                (None, Some(identity)) => {
+                    Action::AttachRetained(AttachRetained::new(attach.clone(), identity))
+                }
+                (None, None) => Action::Attach(attach.clone()),
+            },
+        )
     }
 }
 
@@ -119,10 +137,13 @@ fn rejection_status(rejection: &Rejection) -> Status {
 
 fn is_transient(rejection: &Rejection) -> bool {
     match rejection {
-        Rejection::Unreserved { waiting, .. } => {
-            waiting.iter().all(|waiting| matches!(waiting, Waiting::Queued | Waiting::NotAdopted))
-        }
-        _ => matches!(rejection, Rejection::OtherPod { .. } | Rejection::NotAdopted | Rejection::NoAgent { .. }),
+        Rejection::Unreserved { waiting, .. } => waiting
+            .iter()
+            .all(|waiting| matches!(waiting, Waiting::Queued | Waiting::NotAdopted)),
+        _ => matches!(
+            rejection,
+            Rejection::OtherPod { .. } | Rejection::NotAdopted | Rejection::NoAgent { .. }
+        ),
     }
 }
 
@@ -140,15 +161,30 @@ pub fn authorize_agent(caller: &Caller, agent: Option<&v1::AgentId>) -> Result<P
 /// Rejects the token of a Node that has since been recreated. Only the leader's ledger is recent enough for this.
 fn check_node_uid(node: &Node, caller: &Caller, name: &Name) -> Result<(), Status> {
     let uid = node.read(|ledger| ledger.tables().nodes().get(name).map(|row| row.uid.clone()));
-    if caller.node_uid.as_deref().zip(uid).is_some_and(|(of_token, uid)| *of_token != *uid) {
-        return Err(refused(&format!("the token belongs to a previous Node named {name}: delete this agent's Pod")));
+    if caller
+        .node_uid
+        .as_deref()
+        .zip(uid)
+        .is_some_and(|(of_token, uid)| *of_token != *uid)
+    {
+        return Err(refused(&format!(
+            "the token belongs to a previous Node named {name}: delete this agent's Pod"
+        )));
     }
     Ok(())
 }
 
 impl AgentService {
-    pub fn new(node: Node, kubernetes: Option<Kubernetes>, last_seen: Arc<LastSeen>) -> AgentService {
-        AgentService { node, kubernetes, last_seen }
+    pub fn new(
+        node: Node,
+        kubernetes: Option<Kubernetes>,
+        last_seen: Arc<LastSeen>,
+    ) -> AgentService {
+        AgentService {
+            node,
+            kubernetes,
+            last_seen,
+        }
     }
 
     /// The service's background task. It never ends.
@@ -156,25 +192,61 @@ impl AgentService {
         deleted_nodes::remove_silent_agents(self.node.clone(), self.last_seen.clone())
     }
 
-    fn authorize_call<T>(&self, request: &Request<T>, agent: Option<&v1::AgentId>) -> Result<AgentCall, Status> {
+    fn authorize_call<T>(
+        &self,
+        request: &Request<T>,
+        agent: Option<&v1::AgentId>,
+    ) -> Result<AgentCall, Status> {
         let caller = Caller::of(request.extensions());
         let agent = authorize_agent(&caller, agent)?;
         let pods = match &self.kubernetes {
-            Some(Kubernetes { mode: Mode::Standalone, pods, .. }) => pods.clone(),
-            Some(_) => return Err(refused("the controller runs in antrea mode, where Antrea allocates Pod IPs")),
-            None => return Err(refused("the controller runs without --kubernetes, so it knows no Pods")),
+            Some(Kubernetes {
+                mode: Mode::Standalone,
+                pods,
+                ..
+            }) => pods.clone(),
+            Some(_) => {
+                return Err(refused(
+                    "the controller runs in antrea mode, where Antrea allocates Pod IPs",
+                ));
+            }
+            None => {
+                return Err(refused(
+                    "the controller runs without --kubernetes, so it knows no Pods",
+                ));
+            }
         };
-        let term = self.node.leads_now().ok_or_else(|| unavailable("this replica is not the leader", None))?;
+        let term = self
+            .node
+            .leads_now()
+            .ok_or_else(|| unavailable("this replica is not the leader", None))?;
         check_node_uid(&self.node, &caller, &agent.node)?;
-        Ok(AgentCall { caller, agent, term, deadline: request_deadline(request.metadata()), pods })
+        Ok(AgentCall {
+            caller,
+            agent,
+            term,
+            deadline: request_deadline(request.metadata()),
+            pods,
+        })
     }
 
     /// Proposes commands as one entry. Returns the first rejection.
-    async fn propose(&self, call: &AgentCall, commands: Vec<Command>) -> Result<Option<Rejection>, Status> {
+    async fn propose(
+        &self,
+        call: &AgentCall,
+        commands: Vec<Command>,
+    ) -> Result<Option<Rejection>, Status> {
         // The history records what Nodes do. The audit log records when somebody else acts on their behalf.
-        let audit = commands.first().filter(|_| call.caller.role != Role::Node).map(|first| {
-            Audit::begin(call.caller.clone(), first.action.name(), vec![format!("Node {}", call.agent.node)])
-        });
+        let audit = commands
+            .first()
+            .filter(|_| call.caller.role != Role::Node)
+            .map(|first| {
+                Audit::begin(
+                    call.caller.clone(),
+                    first.action.name(),
+                    vec![format!("Node {}", call.agent.node)],
+                )
+            });
         let proposed = self
             .node
             .propose_here(commands, call.deadline)
@@ -182,14 +254,26 @@ impl AgentService {
             .map_err(|error| status::from_propose_error(&error))?;
         let refusal = proposed.outcomes.into_iter().find_map(Result::err);
         if let Some(audit) = audit {
-            audit.finish([refusal.as_ref().map_or("done", Rejection::code)], Some(proposed.index));
+            audit.finish(
+                [refusal.as_ref().map_or("done", Rejection::code)],
+                Some(proposed.index),
+            );
         }
         Ok(refusal)
     }
 
-    async fn propose_actions(&self, call: &AgentCall, actions: impl IntoIterator<Item = Action>) -> Result<(), Status> {
-        let commands = actions.into_iter().map(|action| call.build_command(action)).collect();
-        self.propose(call, commands).await?.map_or(Ok(()), |rejection| Err(rejection_status(&rejection)))
+    async fn propose_actions(
+        &self,
+        call: &AgentCall,
+        actions: impl IntoIterator<Item = Action>,
+    ) -> Result<(), Status> {
+        let commands = actions
+            .into_iter()
+            .map(|action| call.build_command(action))
+            .collect();
+        self.propose(call, commands)
+            .await?
+            .map_or(Ok(()), |rejection| Err(rejection_status(&rejection)))
     }
 
     fn heartbeat_timeout(&self) -> Duration {
@@ -198,14 +282,32 @@ impl AgentService {
 
     /// Registers the agent, unless another agent of its Node is alive.
     async fn register_agent(&self, call: &AgentCall) -> Result<(), Status> {
-        let PutAgent { node, machine, boot } = &call.agent;
-        let recorded =
-            self.node.read(|it| it.tables().agents().get(node).map(|row| (row.machine == *machine, row.boot == *boot)));
-        let actions = if recorded == Some((true, true)) { Vec::new() } else { self.plan_registration(call)? };
+        let PutAgent {
+            node,
+            machine,
+            boot,
+        } = &call.agent;
+        let recorded = self.node.read(|it| {
+            it.tables()
+                .agents()
+                .get(node)
+                .map(|row| (row.machine == *machine, row.boot == *boot))
+        });
+        let actions = if recorded == Some((true, true)) {
+            Vec::new()
+        } else {
+            self.plan_registration(call)?
+        };
 
         let silence = self.heartbeat_timeout();
         let has_recorded_boot = recorded.map(|(_, same_boot)| same_boot);
-        if !self.last_seen.try_record_heartbeat(call.term, &call.agent, has_recorded_boot, silence, Instant::now()) {
+        if !self.last_seen.try_record_heartbeat(
+            call.term,
+            &call.agent,
+            has_recorded_boot,
+            silence,
+            Instant::now(),
+        ) {
             let seconds = silence.as_secs();
             let todo = "if this persists, give each machine a unique Node name";
             return Err(refused(&format!(
@@ -216,7 +318,11 @@ impl AgentService {
         if actions.len() > 1 {
             info!(%node, "the Node has its previous firmware UUID and a new disk; accepting it as reimaged");
         }
-        if actions.is_empty() { Ok(()) } else { self.propose_actions(call, actions).await }
+        if actions.is_empty() {
+            Ok(())
+        } else {
+            self.propose_actions(call, actions).await
+        }
     }
 
     /// The commands that record a new agent. A rejection becomes the Node's problem, because its Pods get no IPs.
@@ -225,9 +331,14 @@ impl AgentService {
         let refusal = match self.node.preview(&call.build_command(put.clone())) {
             Ok(_) => return Ok(vec![put]),
             Err(rejection @ Rejection::OtherAgent { .. }) => {
-                match self.node.read(|ledger| reimage::build_rejoin_actions(ledger, &call.agent)) {
+                match self
+                    .node
+                    .read(|ledger| reimage::build_rejoin_actions(ledger, &call.agent))
+                {
                     Ok(actions) => return Ok(actions),
-                    Err(unproven) => format!("{rejection}. It does not count as reimaged, because {unproven}"),
+                    Err(unproven) => {
+                        format!("{rejection}. It does not count as reimaged, because {unproven}")
+                    }
                 }
             }
             Err(rejection @ Rejection::OutOfService { .. }) => rejection.to_string(),
@@ -236,7 +347,9 @@ impl AgentService {
         };
 
         let problem = messages::sanitize_problem(&format!("the agent is rejected: {refusal}"));
-        call.pods.node_problems.report(&call.agent.node, vec![problem], Instant::now());
+        call.pods
+            .node_problems
+            .report(&call.agent.node, vec![problem], Instant::now());
         Err(refused(&refusal))
     }
 
@@ -267,8 +380,13 @@ impl AgentService {
             return Ok(PodFacts::default());
         }
 
-        let resolved = timeout_at(call.deadline.into(), call.pods.resolve_pod(&attach.id.node, &attach.pod)).await;
-        let resolved = resolved.map_err(|_| unavailable("the Kubernetes API is not responding", None))??;
+        let resolved = timeout_at(
+            call.deadline.into(),
+            call.pods.resolve_pod(&attach.id.node, &attach.pod),
+        )
+        .await;
+        let resolved =
+            resolved.map_err(|_| unavailable("the Kubernetes API is not responding", None))??;
         if !in_use {
             resolved.check_network(&attach.id.interface)?;
         }
@@ -280,45 +398,78 @@ impl AgentService {
         if attach.addresses.is_empty() {
             // The annotation may be meant for another network of the Pod.
             let is_of_network = |address: &IpAddr| {
-                self.node
-                    .read(|ledger| ledger.pool_with(*address).is_some_and(|pool| attach.pools.contains(&pool.name)))
+                self.node.read(|ledger| {
+                    ledger
+                        .pool_with(*address)
+                        .is_some_and(|pool| attach.pools.contains(&pool.name))
+                })
             };
-            attach.addresses = wish.addresses.into_iter().filter(|it| is_annotated || is_of_network(it)).collect();
+            attach.addresses = wish
+                .addresses
+                .into_iter()
+                .filter(|it| is_annotated || is_of_network(it))
+                .collect();
         }
         if is_annotated {
             attach.pools = wish.pools;
         }
         if attach.pools.is_empty() && self.previous_sandbox_pod_uid(attach).is_none() {
             let (network, key) = (&attach.network, annotations::POOLS);
-            let why =
-                format!("network {network} has no pools configured: annotate the Pod or its Namespace with {key}");
+            let why = format!(
+                "network {network} has no pools configured: annotate the Pod or its Namespace with {key}"
+            );
             return Err(refused(&why).into());
         }
 
-        let claim = wish.claims.into_iter().find(|it| it.interface == attach.id.interface).map(|it| it.claim);
-        let vm = VmInterface { claim, launcher: wish.launcher, in_use };
-        Ok(PodFacts { reservations: wish.reservations, vm, identity: resolved.identity, preferences })
+        let claim = wish
+            .claims
+            .into_iter()
+            .find(|it| it.interface == attach.id.interface)
+            .map(|it| it.claim);
+        let vm = VmInterface {
+            claim,
+            launcher: wish.launcher,
+            in_use,
+        };
+        Ok(PodFacts {
+            reservations: wish.reservations,
+            vm,
+            identity: resolved.identity,
+            preferences,
+        })
     }
 
     /// Proposes an attachment as soon as the ledger accepts it. Waits for at most `ATTACH_WAIT`. Returns whether it
     /// has an IPAMClaim's addresses for the target of a live migration.
-    async fn propose_attach(&self, call: &AgentCall, mut attach: Attach, in_use: bool) -> Result<bool, AttachError> {
+    async fn propose_attach(
+        &self,
+        call: &AgentCall,
+        mut attach: Attach,
+        in_use: bool,
+    ) -> Result<bool, AttachError> {
         let until = call.deadline.min(Instant::now() + ATTACH_WAIT);
         let facts = self.fill_attach_from_pod(call, &mut attach, in_use).await?;
         if !facts.preferences.is_empty() && !in_use {
-            self.propose_actions(call, [Action::SetAside(facts.preferences.clone())]).await?;
+            self.propose_actions(call, [Action::SetAside(facts.preferences.clone())])
+                .await?;
         }
 
         let pod = &attach.pod;
         let mut revision = self.node.subscribe();
         loop {
             revision.mark_unchanged();
-            let is_unbound = |id: &StatefulSetId| !self.node.read(|ledger| ledger.is_bound_in(id, &pod.uid));
+            let is_unbound =
+                |id: &StatefulSetId| !self.node.read(|ledger| ledger.is_bound_in(id, &pod.uid));
             let unattached = if facts.reservations.iter().any(is_unbound) {
-                AttachError::NotYet(format!("Pod {}/{} is not bound to its ordinal yet", pod.namespace, pod.name))
+                AttachError::NotYet(format!(
+                    "Pod {}/{} is not bound to its ordinal yet",
+                    pod.namespace, pod.name
+                ))
             } else {
-                let command =
-                    call.build_command(self.node.read(|ledger| facts.build_action(ledger, &call.pods, &attach))?);
+                let command = call.build_command(
+                    self.node
+                        .read(|ledger| facts.build_action(ledger, &call.pods, &attach))?,
+                );
                 let is_claimed = matches!(command.action, Action::AttachClaim(_));
                 // Keep commands that would be rejected out of the log.
                 let refusal = match self.node.preview(&command) {
@@ -329,16 +480,20 @@ impl AgentService {
                     None => return Ok(is_claimed && facts.vm.is_migration_target()),
                     Some(Rejection::Detached { .. }) => return Err(AttachError::Detached),
                     // The bridge may be a moment behind the claim.
-                    Some(Rejection::Unknown { kind, name }) if kind == "IPAMClaim" => AttachError::NotYet(format!(
-                        "IPAMClaim {}/{name} has no IP yet: see its status and Events",
-                        pod.namespace
-                    )),
+                    Some(Rejection::Unknown { kind, name }) if kind == "IPAMClaim" => {
+                        AttachError::NotYet(format!(
+                            "IPAMClaim {}/{name} has no IP yet: see its status and Events",
+                            pod.namespace
+                        ))
+                    }
                     // The bridge may be about to move the claim to the IP that the Pod requests.
                     Some(late @ Rejection::OwnerHolds { .. }) if is_claimed => {
                         AttachError::NotYet(conflicts::explain_unmoved_claim(&late, &attach))
                     }
                     Some(Rejection::InUse { by, pod: user, .. })
-                        if is_claimed && user.uid == pod.uid && by.interface != attach.id.interface =>
+                        if is_claimed
+                            && user.uid == pod.uid
+                            && by.interface != attach.id.interface =>
                     {
                         return Err(refused(&conflicts::explain_shared_claim(
                             &facts.vm.claim.unwrap_or_default(),
@@ -347,9 +502,14 @@ impl AgentService {
                         .into());
                     }
                     Some(Rejection::OtherPod { pod: other }) if other.name != pod.name => {
-                        AttachError::NotYet(format!("Pod {} has the same identity and still holds its IPs", other.name))
+                        AttachError::NotYet(format!(
+                            "Pod {} has the same identity and still holds its IPs",
+                            other.name
+                        ))
                     }
-                    Some(passing) if is_transient(&passing) => AttachError::NotYet(passing.to_string()),
+                    Some(passing) if is_transient(&passing) => {
+                        AttachError::NotYet(passing.to_string())
+                    }
                     // A restored ledger has sandboxes that ended long ago. An agent reports their ends once it has the
                     // list, and after its running sandboxes, so waiting here for its own would be in vain.
                     Some(Rejection::InUse { address, by, .. })
@@ -361,7 +521,10 @@ impl AgentService {
                                     Instant::now(),
                                 )) =>
                     {
-                        let why = format!("{address} is still attached to an earlier sandbox on Node {}", by.node);
+                        let why = format!(
+                            "{address} is still attached to an earlier sandbox on Node {}",
+                            by.node
+                        );
                         return Err(AttachError::NotYet(why));
                     }
                     // The previous Pod's DEL, or a pool that was made with the Pod, may be a moment late.
@@ -377,7 +540,12 @@ impl AgentService {
                     }
                 }
             };
-            if Instant::now() >= until || !matches!(timeout_at(until.into(), revision.changed()).await, Ok(Ok(()))) {
+            if Instant::now() >= until
+                || !matches!(
+                    timeout_at(until.into(), revision.changed()).await,
+                    Ok(Ok(()))
+                )
+            {
                 return Err(unattached);
             }
         }
@@ -403,14 +571,19 @@ impl Agent for AgentService {
         let response = self.node.read(|ledger| {
             let here = || ledger.tables().attachments_on(&call.agent.node);
             let listed = is_first || request.get_ref().recorded != Some(here().count() as u64);
-            let attachments = if listed { here().map(messages::encode_attachment).collect() } else { Vec::new() };
+            let attachments = if listed {
+                here().map(messages::encode_attachment).collect()
+            } else {
+                Vec::new()
+            };
             let pause = last_seen::heartbeat_interval(ledger.tables().agents().len());
             v1::HeartbeatResponse {
                 listed,
                 attachments,
                 pause_ms: pause.as_millis().try_into().unwrap_or(u32::MAX),
                 // An agent that skips calls learns later of changes to its attachments, so only a busy leader allows it.
-                counts_session_heartbeats: pause > IPAM_HEARTBEAT || holdfast_egress::simulates_large_cluster(),
+                counts_session_heartbeats: pause > IPAM_HEARTBEAT
+                    || holdfast_egress::simulates_large_cluster(),
             }
         });
 
@@ -420,51 +593,89 @@ impl Agent for AgentService {
         Ok(Response::new(response))
     }
 
-    async fn attach(&self, request: Request<v1::AttachRequest>) -> Result<Response<v1::AttachResponse>, Status> {
+    async fn attach(
+        &self,
+        request: Request<v1::AttachRequest>,
+    ) -> Result<Response<v1::AttachResponse>, Status> {
         let call = self.authorize_call(&request, request.get_ref().agent.as_ref())?;
-        let attach = messages::parse_attach_request(&call.agent, request.get_ref()).map_err(invalid)?;
+        let attach =
+            messages::parse_attach_request(&call.agent, request.get_ref()).map_err(invalid)?;
         let id = attach.id.clone();
         let mut response = v1::AttachResponse::default();
-        match self.propose_attach(&call, attach, request.get_ref().in_use).await {
+        match self
+            .propose_attach(&call, attach, request.get_ref().in_use)
+            .await
+        {
             Ok(is_migration_target) => {
-                let row = self.node.read(|it| it.tables().attachments().get(&id).cloned());
+                let row = self
+                    .node
+                    .read(|it| it.tables().attachments().get(&id).cloned());
                 let row = row.ok_or_else(|| rejection_status(&Rejection::Detached { id }))?;
                 response.is_migration_target = is_migration_target;
-                (response.addresses, response.pod_uid) =
-                    (messages::encode_addresses(&row), runtime_uid(&row.pod.uid).into());
+                (response.addresses, response.pod_uid) = (
+                    messages::encode_addresses(&row),
+                    runtime_uid(&row.pod.uid).into(),
+                );
             }
             Err(AttachError::Detached) if request.get_ref().can_rename => response.detached = true,
-            Err(AttachError::Detached) => return Err(rejection_status(&Rejection::Detached { id })),
+            Err(AttachError::Detached) => {
+                return Err(rejection_status(&Rejection::Detached { id }));
+            }
             Err(AttachError::NotYet(why)) => response.waits_for = why,
             Err(AttachError::Failed(status)) => return Err(status),
         }
         Ok(Response::new(response))
     }
 
-    async fn detach(&self, request: Request<v1::DetachRequest>) -> Result<Response<v1::DetachResponse>, Status> {
+    async fn detach(
+        &self,
+        request: Request<v1::DetachRequest>,
+    ) -> Result<Response<v1::DetachResponse>, Status> {
         let call = self.authorize_call(&request, request.get_ref().agent.as_ref())?;
         let ids = &request.get_ref().ids;
         if !(1..=DETACH_MAX).contains(&ids.len()) {
-            return Err(invalid(Invalid::new("ids", ids.len(), format!("1 to {DETACH_MAX} attachments"))));
+            return Err(invalid(Invalid::new(
+                "ids",
+                ids.len(),
+                format!("1 to {DETACH_MAX} attachments"),
+            )));
         }
         let mut actions = Vec::new();
         for id in ids {
-            let id = messages::parse_attachment_id(&call.agent, id).map_err(|error| invalid(error.within("ids")))?;
-            actions.push(Action::Detach(Detach { id, boot: call.agent.boot.clone() }));
+            let id = messages::parse_attachment_id(&call.agent, id)
+                .map_err(|error| invalid(error.within("ids")))?;
+            actions.push(Action::Detach(Detach {
+                id,
+                boot: call.agent.boot.clone(),
+            }));
         }
-        let declines =
-            self.node.read(|ledger| conflicts::build_decline_actions(ledger, &actions, &request.get_ref().conflicts));
+        let declines = self.node.read(|ledger| {
+            conflicts::build_decline_actions(ledger, &actions, &request.get_ref().conflicts)
+        });
         actions.extend(declines);
         self.propose_actions(&call, actions).await?;
         Ok(Response::new(v1::DetachResponse {}))
     }
 
-    async fn leave(&self, request: Request<v1::LeaveRequest>) -> Result<Response<v1::LeaveResponse>, Status> {
+    async fn leave(
+        &self,
+        request: Request<v1::LeaveRequest>,
+    ) -> Result<Response<v1::LeaveResponse>, Status> {
         let call = self.authorize_call(&request, request.get_ref().agent.as_ref())?;
         let PutAgent { node, boot, .. } = call.agent.clone();
-        let is_recorded = || self.node.read(|ledger| ledger.tables().agents().contains_key(&node));
+        let is_recorded = || {
+            self.node
+                .read(|ledger| ledger.tables().agents().contains_key(&node))
+        };
         if is_recorded() {
-            self.propose_actions(&call, [Action::DeleteAgent(DeleteAgent { node: node.clone(), boot })]).await?;
+            self.propose_actions(
+                &call,
+                [Action::DeleteAgent(DeleteAgent {
+                    node: node.clone(),
+                    boot,
+                })],
+            )
+            .await?;
         }
         if is_recorded() {
             return Err(refused(&format!("Node {node} still has attachments")));
@@ -476,9 +687,19 @@ impl Agent for AgentService {
         &self,
         _: Request<v1::ListProblemsRequest>,
     ) -> Result<Response<v1::ListProblemsResponse>, Status> {
-        self.node.leads_now().ok_or_else(|| unavailable("this replica is not the leader", None))?;
-        let all = self.kubernetes.iter().flat_map(|it| it.pods.node_problems.list(Instant::now()));
-        let nodes = all.map(|(name, problems)| v1::list_problems_response::Node { name: name.to_string(), problems });
-        Ok(Response::new(v1::ListProblemsResponse { nodes: nodes.collect() }))
+        self.node
+            .leads_now()
+            .ok_or_else(|| unavailable("this replica is not the leader", None))?;
+        let all = self
+            .kubernetes
+            .iter()
+            .flat_map(|it| it.pods.node_problems.list(Instant::now()));
+        let nodes = all.map(|(name, problems)| v1::list_problems_response::Node {
+            name: name.to_string(),
+            problems,
+        });
+        Ok(Response::new(v1::ListProblemsResponse {
+            nodes: nodes.collect(),
+        }))
     }
 }

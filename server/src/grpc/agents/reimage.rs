@@ -34,12 +34,24 @@ pub enum Unproven {
 /// that the sandboxes of the previous boot are gone, and detaches them.
 pub fn build_rejoin_actions(ledger: &Ledger, agent: &PutAgent) -> Result<Vec<Action>, Unproven> {
     let agents = ledger.tables().agents();
-    let previous = agents.get(&agent.node).map(|row| row.machine.clone()).unwrap_or_default();
-    let others = agents.iter().filter(|(node, _)| **node != agent.node).map(|(node, row)| (&**node, &*row.machine));
+    let previous = agents
+        .get(&agent.node)
+        .map(|row| row.machine.clone())
+        .unwrap_or_default();
+    let others = agents
+        .iter()
+        .filter(|(node, _)| **node != agent.node)
+        .map(|(node, row)| (&**node, &*row.machine));
     prove_same_machine(&previous, &agent.machine, others)?;
 
-    let rebooted = PutAgent { machine: previous, ..agent.clone() };
-    Ok(vec![Action::PutAgent(rebooted), Action::PutAgent(agent.clone())])
+    let rebooted = PutAgent {
+        machine: previous,
+        ..agent.clone()
+    };
+    Ok(vec![
+        Action::PutAgent(rebooted),
+        Action::PutAgent(agent.clone()),
+    ])
 }
 
 /// `others` has the name and the `machine` of every other Node.
@@ -51,7 +63,10 @@ fn prove_same_machine<'a>(
     let present = find_firmware_uuid(present).ok_or(Unproven::NoneNow)?;
     let previous = find_firmware_uuid(previous).ok_or(Unproven::NoneBefore)?;
     if present != previous {
-        return Err(Unproven::Changed { present: present.to_owned(), previous: previous.to_owned() });
+        return Err(Unproven::Changed {
+            present: present.to_owned(),
+            previous: previous.to_owned(),
+        });
     }
 
     match others.find(|(_, machine)| find_firmware_uuid(machine) == Some(present)) {
@@ -61,8 +76,12 @@ fn prove_same_machine<'a>(
 }
 
 fn find_firmware_uuid(machine: &str) -> Option<&str> {
-    let uuid = machine.get(DISK_ID_LENGTH..).filter(|uuid| uuid.len() == UUID_LENGTH)?;
-    let is_one_digit = uuid.bytes().all(|byte| byte == b'-' || byte == uuid.as_bytes()[0]);
+    let uuid = machine
+        .get(DISK_ID_LENGTH..)
+        .filter(|uuid| uuid.len() == UUID_LENGTH)?;
+    let is_one_digit = uuid
+        .bytes()
+        .all(|byte| byte == b'-' || byte == uuid.as_bytes()[0]);
 
     (!is_one_digit && !PLACEHOLDER_UUIDS.contains(&uuid)).then_some(uuid)
 }
@@ -80,18 +99,32 @@ mod tests {
     fn prove(previous: &str, present: &str, neighbour: &str) -> Result<(), Unproven> {
         let machine = |disk: &str, uuid: &str| disk.repeat(DISK_ID_LENGTH) + uuid;
         let neighbour = machine("c", neighbour);
-        prove_same_machine(&machine("a", previous), &machine("b", present), [("other", &*neighbour)].into_iter())
+        prove_same_machine(
+            &machine("a", previous),
+            &machine("b", present),
+            [("other", &*neighbour)].into_iter(),
+        )
     }
 
     #[test]
     fn only_the_same_unique_firmware_uuid_is_proof() {
         assert_eq!(prove(OURS, OURS, THEIRS), Ok(()));
-        assert_eq!(prove(OURS, OURS, OURS), Err(Unproven::Shared("other".to_owned())));
+        assert_eq!(
+            prove(OURS, OURS, OURS),
+            Err(Unproven::Shared("other".to_owned()))
+        );
         assert_eq!(prove("", OURS, THEIRS), Err(Unproven::NoneBefore));
-        assert!(matches!(prove(THEIRS, OURS, ""), Err(Unproven::Changed { .. })));
+        assert!(matches!(
+            prove(THEIRS, OURS, ""),
+            Err(Unproven::Changed { .. })
+        ));
 
-        let blank =
-            ["", "not settable", "00000000-0000-0000-0000-000000000000", "ffffffff-ffff-ffff-ffff-ffffffffffff"];
+        let blank = [
+            "",
+            "not settable",
+            "00000000-0000-0000-0000-000000000000",
+            "ffffffff-ffff-ffff-ffff-ffffffffffff",
+        ];
         for uuid in blank.into_iter().chain(PLACEHOLDER_UUIDS) {
             assert_eq!(prove(uuid, uuid, THEIRS), Err(Unproven::NoneNow), "{uuid}");
         }
@@ -99,6 +132,10 @@ mod tests {
 
     #[test]
     fn agents_recognise_the_rejection() {
-        assert!(Rejection::OtherAgent { node: "n".into() }.to_string().starts_with(NODE_NAME_TAKEN));
+        assert!(
+            Rejection::OtherAgent { node: "n".into() }
+                .to_string()
+                .starts_with(NODE_NAME_TAKEN)
+        );
     }
 }

@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::{ClientError, v1};
 use holdfast_statemachine::command::{
-    DeletePool, EgressItem, Grant, Observe, Observed, Owner, OwnerRef, PodOwner, PutEgress, PutPool, RangeSpec,
-    ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention, StatefulSetId,
+    DeletePool, EgressItem, Grant, Observe, Observed, Owner, OwnerRef, PodOwner, PutEgress,
+    PutPool, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention,
+    StatefulSetId,
 };
 use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::scheduler::Explanation;
@@ -19,7 +20,12 @@ fn pod(name: &str, ordinal: Option<(StatefulSetId, u32)>, pool: &str) -> Action 
     pod_in("default", name, ordinal, pool)
 }
 
-fn pod_in(namespace: &str, name: &str, ordinal: Option<(StatefulSetId, u32)>, pool: &str) -> Action {
+fn pod_in(
+    namespace: &str,
+    name: &str,
+    ordinal: Option<(StatefulSetId, u32)>,
+    pool: &str,
+) -> Action {
     let owner = Owner::Pod(PodOwner {
         namespace: namespace.into(),
         name: name.into(),
@@ -27,20 +33,47 @@ fn pod_in(namespace: &str, name: &str, ordinal: Option<(StatefulSetId, u32)>, po
         ordinal,
         ..PodOwner::default()
     });
-    Action::Grant(Grant { owner, kind: PoolKind::IpPool, pools: vec![pool.into()], addresses: Vec::new() })
+    Action::Grant(Grant {
+        owner,
+        kind: PoolKind::IpPool,
+        pools: vec![pool.into()],
+        addresses: Vec::new(),
+    })
 }
 
 async fn fill(served: &TestServer) {
-    let set = StatefulSetId { namespace: "default".into(), name: "web".into() };
-    let Action::Reserve(web) = reserve("web", 2, "p") else { panic!("it reserves") };
-    let web = Reserve { spec: ReserveSpec { headroom: 2, ..web.spec }, ..web };
-    let Action::PutPool(cooling) = ip_pool("cooling", "10.0.2.10", "10.0.2.10") else { panic!("it puts") };
-    let Action::PutPool(strict) = ip_pool("strict", "10.0.4.10", "10.0.4.10") else { panic!("it puts") };
+    let set = StatefulSetId {
+        namespace: "default".into(),
+        name: "web".into(),
+    };
+    let Action::Reserve(web) = reserve("web", 2, "p") else {
+        panic!("it reserves")
+    };
+    let web = Reserve {
+        spec: ReserveSpec {
+            headroom: 2,
+            ..web.spec
+        },
+        ..web
+    };
+    let Action::PutPool(cooling) = ip_pool("cooling", "10.0.2.10", "10.0.2.10") else {
+        panic!("it puts")
+    };
+    let Action::PutPool(strict) = ip_pool("strict", "10.0.4.10", "10.0.4.10") else {
+        panic!("it puts")
+    };
     served
         .apply(&[
             ip_pool("p", "10.0.0.10", "10.0.0.19"),
-            Action::PutPool(PutPool { cool_down: 3_600_000, ..cooling }),
-            Action::PutPool(PutPool { cool_down: 3_600_000, strict: true, ..strict }),
+            Action::PutPool(PutPool {
+                cool_down: 3_600_000,
+                ..cooling
+            }),
+            Action::PutPool(PutPool {
+                cool_down: 3_600_000,
+                strict: true,
+                ..strict
+            }),
             ip_pool("both", "10.0.3.10", "10.0.3.11"),
             external_pool("both", "198.51.100.0/30"),
             node("a", true),
@@ -57,7 +90,13 @@ async fn fill(served: &TestServer) {
         .await;
     for name in ["former", "late"] {
         let owner = OwnerRef::Named(name.into());
-        served.apply(&[Action::ReleaseGrant(ReleaseGrant { owner, uid: "".into(), revision: None })]).await;
+        served
+            .apply(&[Action::ReleaseGrant(ReleaseGrant {
+                owner,
+                uid: "".into(),
+                revision: None,
+            })])
+            .await;
     }
 }
 
@@ -66,31 +105,73 @@ async fn everything_is_found_by_its_name() {
     let served = TestServer::start().await;
     fill(&served).await;
     for (what, kind, text) in [
-        ("10.0.0.10", "Address", "in IPPool p is held by StatefulSet default/web ordinal 0 since"),
+        (
+            "10.0.0.10",
+            "Address",
+            "in IPPool p is held by StatefulSet default/web ordinal 0 since",
+        ),
         ("10.0.0.10", "Address", "its Pod is default/web-0"),
-        ("10.0.0.12", "Address", "in IPPool p is free, and is headroom of StatefulSet default/web"),
+        (
+            "10.0.0.12",
+            "Address",
+            "in IPPool p is free, and is headroom of StatefulSet default/web",
+        ),
         ("10.0.0.14", "Address", "is held by Pod default/alone"),
         ("10.0.0.15", "Address", "is held by vm since"),
         ("10.0.0.19", "Address", "10.0.0.19 in IPPool p is free"),
-        ("10.0.2.10", "Address", "in IPPool cooling is free, and in cool-down until"),
+        (
+            "10.0.2.10",
+            "Address",
+            "in IPPool cooling is free, and in cool-down until",
+        ),
         ("10.0.2.10", "Address", "former held it"),
-        ("10.0.4.10", "Address", "in IPPool strict is reserved for its previous holder, late, and in cool-down until"),
+        (
+            "10.0.4.10",
+            "Address",
+            "in IPPool strict is reserved for its previous holder, late, and in cool-down until",
+        ),
         ("198.51.100.1", "Address", "is held by Egress out since"),
         ("198.51.100.1", "Address", "it is on Node a since revision"),
         ("192.0.2.1", "Address", "192.0.2.1 is in no pool"),
-        ("p", "IPPool", "IPPool p is ready; StatefulSet default/large is waiting for it"),
-        ("default/web", "StatefulSet", "is Granted: it holds 2 addresses (10.0.0.10-11), and is not waiting"),
-        ("large", "StatefulSet", "is Pending: it holds no address, and has been waiting since revision"),
-        ("default/web-0", "Pod", "is bound to ordinal 0 of StatefulSet default/web, and uses 10.0.0.10"),
+        (
+            "p",
+            "IPPool",
+            "IPPool p is ready; StatefulSet default/large is waiting for it",
+        ),
+        (
+            "default/web",
+            "StatefulSet",
+            "is Granted: it holds 2 addresses (10.0.0.10-11), and is not waiting",
+        ),
+        (
+            "large",
+            "StatefulSet",
+            "is Pending: it holds no address, and has been waiting since revision",
+        ),
+        (
+            "default/web-0",
+            "Pod",
+            "is bound to ordinal 0 of StatefulSet default/web, and uses 10.0.0.10",
+        ),
         ("alone", "Pod", "Pod default/alone holds 10.0.0.14"),
         ("out", "Egress", "is on Node a since revision"),
-        ("waits", "Egress", "Egress waits has been waiting since revision"),
+        (
+            "waits",
+            "Egress",
+            "Egress waits has been waiting since revision",
+        ),
         ("waits", "Egress", "there is no ExternalIPPool nowhere"),
-        ("a", "Node", "Node a is Ready, and hosts 1 of at most 1 egress IPs; it is at capacity"),
+        (
+            "a",
+            "Node",
+            "Node a is Ready, and hosts 1 of at most 1 egress IPs; it is at capacity",
+        ),
         ("vm", "Owner", "holds 10.0.0.15"),
     ] {
         let found = explain(&served, what).await;
-        let [it] = found.as_slice() else { panic!("{what}: {found:#?}") };
+        let [it] = found.as_slice() else {
+            panic!("{what}: {found:#?}")
+        };
         assert!(it.kind == kind && it.text.contains(text), "{what}: {it:#?}");
     }
 }
@@ -100,50 +181,108 @@ async fn all_objects_with_a_name_are_explained_unless_a_kind_is_given() {
     let served = TestServer::start().await;
     fill(&served).await;
     let ask = async |what: &str, kind: &str| {
-        let request = v1::ExplainRequest { read: None, what: what.to_owned(), kind: kind.to_owned() };
+        let request = v1::ExplainRequest {
+            read: None,
+            what: what.to_owned(),
+            kind: kind.to_owned(),
+        };
         let answer = served.client().explain(request).await?;
         Ok::<Vec<String>, ClientError>(answer.items.into_iter().map(|it| it.kind).collect())
     };
-    assert_eq!(ask("both", "").await, Ok(vec!["IPPool".to_owned(), "ExternalIPPool".to_owned()]));
+    assert_eq!(
+        ask("both", "").await,
+        Ok(vec!["IPPool".to_owned(), "ExternalIPPool".to_owned()])
+    );
     assert_eq!(ask("both", "Pool").await.map(|found| found.len()), Ok(2));
-    assert_eq!(ask("both", "ExternalIPPool").await, Ok(vec!["ExternalIPPool".to_owned()]));
-    let missing = |kind: &str| Err(ClientError::NotFound { kind: kind.to_owned(), name: "both".to_owned() });
+    assert_eq!(
+        ask("both", "ExternalIPPool").await,
+        Ok(vec!["ExternalIPPool".to_owned()])
+    );
+    let missing = |kind: &str| {
+        Err(ClientError::NotFound {
+            kind: kind.to_owned(),
+            name: "both".to_owned(),
+        })
+    };
     assert_eq!(ask("both", "Egress").await, missing("Egress"));
     let refused = ask("10.0.0.300", "Address").await;
-    assert!(matches!(&refused, Err(ClientError::Invalid { field, .. }) if field == "what"), "{refused:?}");
+    assert!(
+        matches!(&refused, Err(ClientError::Invalid { field, .. }) if field == "what"),
+        "{refused:?}"
+    );
 }
 
 /// A name means the IPPool, or the ExternalIPPool if no IPPool has that name.
 #[tokio::test]
 async fn a_grant_needs_no_kind() {
     let served = TestServer::start().await;
-    served.apply(&[ip_pool("both", "10.0.3.10", "10.0.3.11"), external_pool("both", "198.51.100.0/30")]).await;
-    served.apply(&[external_pool("uplink", "192.0.2.0/30")]).await;
-    for (owner, pool, address) in [("vm-1", "both", "10.0.3.10"), ("vm-2", "uplink", "192.0.2.1")] {
-        let owner = Some(v1::Owner { name: owner.to_owned(), ..v1::Owner::default() });
-        let grant = v1::Grant { owner, pools: vec![pool.to_owned()], ..v1::Grant::default() };
-        let commands = vec![v1::Command { action: Some(v1::command::Action::Grant(grant)) }];
-        let answer = served.client().propose(v1::ProposeRequest { source: String::new(), commands }).await;
-        assert_eq!(answer.expect("it answers").results[0].granted[0].first, address);
+    served
+        .apply(&[
+            ip_pool("both", "10.0.3.10", "10.0.3.11"),
+            external_pool("both", "198.51.100.0/30"),
+        ])
+        .await;
+    served
+        .apply(&[external_pool("uplink", "192.0.2.0/30")])
+        .await;
+    for (owner, pool, address) in [
+        ("vm-1", "both", "10.0.3.10"),
+        ("vm-2", "uplink", "192.0.2.1"),
+    ] {
+        let owner = Some(v1::Owner {
+            name: owner.to_owned(),
+            ..v1::Owner::default()
+        });
+        let grant = v1::Grant {
+            owner,
+            pools: vec![pool.to_owned()],
+            ..v1::Grant::default()
+        };
+        let commands = vec![v1::Command {
+            action: Some(v1::command::Action::Grant(grant)),
+        }];
+        let answer = served
+            .client()
+            .propose(v1::ProposeRequest {
+                source: String::new(),
+                commands,
+            })
+            .await;
+        assert_eq!(
+            answer.expect("it answers").results[0].granted[0].first,
+            address
+        );
     }
 }
 
 /// A reservation in the namespace `default`, with a modified spec.
-fn reserve_with(name: &str, replicas: u32, pool: &str, change: impl FnOnce(&mut ReserveSpec)) -> Action {
-    let Action::Reserve(mut reserve) = reserve(name, replicas, pool) else { panic!("it reserves") };
+fn reserve_with(
+    name: &str,
+    replicas: u32,
+    pool: &str,
+    change: impl FnOnce(&mut ReserveSpec),
+) -> Action {
+    let Action::Reserve(mut reserve) = reserve(name, replicas, pool) else {
+        panic!("it reserves")
+    };
     change(&mut reserve.spec);
     Action::Reserve(reserve)
 }
 
 fn set(name: &str) -> StatefulSetId {
-    StatefulSetId { namespace: "default".into(), name: name.into() }
+    StatefulSetId {
+        namespace: "default".into(),
+        name: name.into(),
+    }
 }
 
 /// Asserts that each name has one explanation, with this text.
 async fn expect(served: &TestServer, cases: &[(&str, &str)]) {
     for (what, text) in cases {
         let found = explain(served, what).await;
-        let [it] = found.as_slice() else { panic!("{what}: {found:#?}") };
+        let [it] = found.as_slice() else {
+            panic!("{what}: {found:#?}")
+        };
         assert!(it.text.contains(text), "{what}: {it:#?}");
     }
 }
@@ -151,8 +290,13 @@ async fn expect(served: &TestServer, cases: &[(&str, &str)]) {
 #[tokio::test]
 async fn an_unallocatable_address_is_explained() {
     let served = TestServer::start().await;
-    let Action::PutEgress(own) = egress("own", "x") else { panic!("it puts") };
-    let items = vec![EgressItem { pool: None, address: Some("192.0.2.200".parse().expect("an address")) }];
+    let Action::PutEgress(own) = egress("own", "x") else {
+        panic!("it puts")
+    };
+    let items = vec![EgressItem {
+        pool: None,
+        address: Some("192.0.2.200".parse().expect("an address")),
+    }];
     served
         .apply(&[
             ip_pool("p", "10.0.0.10", "10.0.0.19"),
@@ -163,8 +307,16 @@ async fn an_unallocatable_address_is_explained() {
             Action::PutEgress(PutEgress { items, ..own }),
         ])
         .await;
-    let pool = PoolId { kind: PoolKind::IpPool, name: "gone".into() };
-    served.apply(&[Action::DeletePool(DeletePool { pool, uid: "uid-gone".into() })]).await;
+    let pool = PoolId {
+        kind: PoolKind::IpPool,
+        name: "gone".into(),
+    };
+    served
+        .apply(&[Action::DeletePool(DeletePool {
+            pool,
+            uid: "uid-gone".into(),
+        })])
+        .await;
     expect(
         &served,
         &[
@@ -184,8 +336,16 @@ async fn an_unallocatable_address_is_explained() {
 #[tokio::test]
 async fn a_pod_without_an_address_shows_why_its_stateful_set_is_waiting() {
     let served = TestServer::start().await;
-    served.apply(&[reserve("web", 1, "p"), pod("web-0", Some((set("web"), 0)), "p")]).await;
-    let (waits, why) = ("uses no address; the StatefulSet has been waiting since revision", "there is no IPPool p");
+    served
+        .apply(&[
+            reserve("web", 1, "p"),
+            pod("web-0", Some((set("web"), 0)), "p"),
+        ])
+        .await;
+    let (waits, why) = (
+        "uses no address; the StatefulSet has been waiting since revision",
+        "there is no IPPool p",
+    );
     expect(&served, &[("default/web-0", waits), ("default/web-0", why)]).await;
 }
 
@@ -204,9 +364,16 @@ async fn a_retained_address_shows_its_expiry() {
         .await;
     let unbind = |name: &str| {
         let owner = OwnerRef::Pod("default".into(), name.into());
-        Action::ReleaseGrant(ReleaseGrant { owner, uid: format!("uid-{name}").into(), revision: None })
+        Action::ReleaseGrant(ReleaseGrant {
+            owner,
+            uid: format!("uid-{name}").into(),
+            revision: None,
+        })
     };
-    let release = ReleaseReservation { id: set("deleted"), uid: "uid-deleted".into() };
+    let release = ReleaseReservation {
+        id: set("deleted"),
+        uid: "uid-deleted".into(),
+    };
     served
         .apply(&[
             Action::ReleaseReservation(release),
@@ -233,9 +400,19 @@ async fn a_retained_address_shows_its_expiry() {
 #[tokio::test]
 async fn previous_addresses_and_many_blocks_are_counted() {
     let served = TestServer::start().await;
-    let Action::PutPool(gaps) = ip_pool("gaps", "10.0.1.0", "10.0.1.0") else { panic!("it puts") };
-    let single = |n: u32| RangeSpec::StartEnd(format!("10.0.1.{}", 2 * n).into(), format!("10.0.1.{}", 2 * n).into());
-    let gaps = PutPool { ranges: (1..=12).map(single).collect(), ..gaps };
+    let Action::PutPool(gaps) = ip_pool("gaps", "10.0.1.0", "10.0.1.0") else {
+        panic!("it puts")
+    };
+    let single = |n: u32| {
+        RangeSpec::StartEnd(
+            format!("10.0.1.{}", 2 * n).into(),
+            format!("10.0.1.{}", 2 * n).into(),
+        )
+    };
+    let gaps = PutPool {
+        ranges: (1..=12).map(single).collect(),
+        ..gaps
+    };
     served
         .apply(&[
             ip_pool("p", "10.0.0.10", "10.0.0.19"),
@@ -261,19 +438,42 @@ async fn previous_addresses_and_many_blocks_are_counted() {
 #[tokio::test]
 async fn a_pod_is_found_in_every_namespace() {
     let served = TestServer::start().await;
-    served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.19")]).await;
-    served.apply(&[pod_in("tools", "shell", None, "p"), pod_in("lab", "probe", None, "p")]).await;
-    expect(&served, &[("shell", "Pod tools/shell holds 10.0.0.10"), ("probe", "Pod lab/probe holds")]).await;
+    served
+        .apply(&[ip_pool("p", "10.0.0.10", "10.0.0.19")])
+        .await;
+    served
+        .apply(&[
+            pod_in("tools", "shell", None, "p"),
+            pod_in("lab", "probe", None, "p"),
+        ])
+        .await;
+    expect(
+        &served,
+        &[
+            ("shell", "Pod tools/shell holds 10.0.0.10"),
+            ("probe", "Pod lab/probe holds"),
+        ],
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn a_malformed_address_gets_a_correction() {
     let served = TestServer::start().await;
     for what in ["::ffff:10.0.0.5", "10.0.0.5/32", "10.0.0.5/24"] {
-        let request = v1::ExplainRequest { read: None, what: what.to_owned(), kind: String::new() };
+        let request = v1::ExplainRequest {
+            read: None,
+            what: what.to_owned(),
+            kind: String::new(),
+        };
         let refused = served.client().explain(request).await;
-        let Err(ClientError::Invalid { value, allowed, .. }) = &refused else { panic!("{what}: {refused:?}") };
-        assert!(value == what && allowed.contains("write 10.0.0.5"), "{refused:?}");
+        let Err(ClientError::Invalid { value, allowed, .. }) = &refused else {
+            panic!("{what}: {refused:?}")
+        };
+        assert!(
+            value == what && allowed.contains("write 10.0.0.5"),
+            "{refused:?}"
+        );
     }
 }
 
@@ -281,25 +481,59 @@ async fn a_malformed_address_gets_a_correction() {
 #[tokio::test]
 async fn a_pod_that_antrea_gave_an_address_is_found() {
     let served = TestServer::start().await;
-    let entries =
-        vec![Observed { address: "10.0.0.12".parse().expect("an address"), owner: "Pod db/pg".into(), ordinal: None }];
+    let entries = vec![Observed {
+        address: "10.0.0.12".parse().expect("an address"),
+        owner: "Pod db/pg".into(),
+        ordinal: None,
+    }];
     let actions = [
         Action::Adopt(Adopt::Begin { mode: Mode::Antrea }),
         Action::Adopt(Adopt::End),
         ip_pool("p", "10.0.0.10", "10.0.0.19"),
-        Action::Observe(Observe { pool: "p".into(), entries, gone: Vec::new() }),
+        Action::Observe(Observe {
+            pool: "p".into(),
+            entries,
+            gone: Vec::new(),
+        }),
     ];
-    let command = |action| Command { source: Source::Kubernetes, only_in_term: None, action };
+    let command = |action| Command {
+        source: Source::Kubernetes,
+        only_in_term: None,
+        action,
+    };
     let deadline = Instant::now() + Duration::from_secs(10);
-    let proposed = served.replica.propose(actions.map(command).to_vec(), deadline).await.expect("it is applied");
-    assert!(proposed.outcomes.iter().all(Result::is_ok), "{:?}", proposed.outcomes);
-    expect(&served, &[("db/pg", "Pod db/pg holds 10.0.0.12, allocated by Antrea"), ("pg", "Pod db/pg")]).await;
+    let proposed = served
+        .replica
+        .propose(actions.map(command).to_vec(), deadline)
+        .await
+        .expect("it is applied");
+    assert!(
+        proposed.outcomes.iter().all(Result::is_ok),
+        "{:?}",
+        proposed.outcomes
+    );
+    expect(
+        &served,
+        &[
+            ("db/pg", "Pod db/pg holds 10.0.0.12, allocated by Antrea"),
+            ("pg", "Pod db/pg"),
+        ],
+    )
+    .await;
 }
 
 /// `consistent-hash` leaves a Node out if each of its points belongs to another one.
 #[test]
 fn a_node_that_is_not_on_the_ring_is_counted() {
     let nodes = vec![("a".into(), None), ("b".into(), Some(Ineligible::NotReady))];
-    let nodes = Explanation { not_ready: 1, eligible: 1, nodes, ..Explanation::default() };
-    assert_eq!(views::format_ineligible_counts(&nodes), "1 NotReady, 1 NotOnRing");
+    let nodes = Explanation {
+        not_ready: 1,
+        eligible: 1,
+        nodes,
+        ..Explanation::default()
+    };
+    assert_eq!(
+        views::format_ineligible_counts(&nodes),
+        "1 NotReady, 1 NotOnRing"
+    );
 }

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::{Client, v1};
 use holdfast_raft::{
-    ClusterId, MemberChange, MemberError, Phase, ProposeError, Proposed, ReadError, Role, RulesStatus, Status,
+    ClusterId, MemberChange, MemberError, Phase, ProposeError, Proposed, ReadError, Role,
+    RulesStatus, Status,
 };
 use holdfast_statemachine::store::Options;
 use holdfast_statemachine::{Action, Command, Entry, Key, Revision, Row, Store};
@@ -47,7 +48,8 @@ pub struct MockReplica {
 impl MockReplica {
     pub fn new() -> MockReplica {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let opened = Store::open(directory.path(), Options::default()).expect("an empty store opens");
+        let opened =
+            Store::open(directory.path(), Options::default()).expect("an empty store opens");
         MockReplica {
             store: Arc::new(opened.store),
             index: Arc::default(),
@@ -74,37 +76,69 @@ impl MockReplica {
 
     fn apply(&self, commands: Vec<Command>) -> Proposed {
         let index = self.index.fetch_add(1, Ordering::SeqCst) + 1;
-        let entry = Entry { index, term: 1, proposed_at: 1_000_000 + index, commands };
-        let applied = self.store.apply(&entry, &index.to_be_bytes()).expect("the store writes");
-        self.revision.send_replace(self.store.read(|ledger| ledger.tables().clock().revision));
-        Proposed { index, term: 1, outcomes: applied.outcomes }
+        let entry = Entry {
+            index,
+            term: 1,
+            proposed_at: 1_000_000 + index,
+            commands,
+        };
+        let applied = self
+            .store
+            .apply(&entry, &index.to_be_bytes())
+            .expect("the store writes");
+        self.revision
+            .send_replace(self.store.read(|ledger| ledger.tables().clock().revision));
+        Proposed {
+            index,
+            term: 1,
+            outcomes: applied.outcomes,
+        }
     }
 }
 
 impl Replica for MockReplica {
-    async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
+    async fn propose(
+        &self,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
         let fate = self.failures.lock().pop();
         match fate {
             None => Ok(self.apply(commands)),
-            Some(InjectedFailure::NoLeader) => Err(ProposeError::NotReady { why: "no leader is known".to_owned() }),
-            Some(InjectedFailure::Overloaded) => Err(ProposeError::Overloaded { commands: 7, bytes: 9 }),
+            Some(InjectedFailure::NoLeader) => Err(ProposeError::NotReady {
+                why: "no leader is known".to_owned(),
+            }),
+            Some(InjectedFailure::Overloaded) => Err(ProposeError::Overloaded {
+                commands: 7,
+                bytes: 9,
+            }),
             Some(InjectedFailure::AnswerLost) => {
                 self.apply(commands);
-                Err(ProposeError::Unknown { why: "leadership lost".to_owned() })
+                Err(ProposeError::Unknown {
+                    why: "leadership lost".to_owned(),
+                })
             }
             Some(InjectedFailure::Stuck) => {
                 tokio::time::sleep_until(deadline.into()).await;
-                Err(ProposeError::Unknown { why: "no answer by the deadline".to_owned() })
+                Err(ProposeError::Unknown {
+                    why: "no answer by the deadline".to_owned(),
+                })
             }
         }
     }
 
     async fn read_index(&self, _: Instant) -> Result<(), ReadError> {
         let one_less = |left: u64| left.checked_sub(1);
-        if self.unconfirmed.fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less).is_err() {
+        if self
+            .unconfirmed
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less)
+            .is_err()
+        {
             return Ok(());
         }
-        Err(ReadError::Deadline { why: "no quorum".to_owned() })
+        Err(ReadError::Deadline {
+            why: "no quorum".to_owned(),
+        })
     }
 
     fn staleness(&self) -> Option<Duration> {
@@ -147,7 +181,11 @@ impl Replica for MockReplica {
             snapshot: None,
             purged: None,
             revision: *self.revision.borrow(),
-            rules: RulesStatus { in_force: 1, known: 1, held_back: Vec::new() },
+            rules: RulesStatus {
+                in_force: 1,
+                known: 1,
+                held_back: Vec::new(),
+            },
             log_bytes: 0,
             clock_skew_ms: Some(-61_000),
             free_bytes: 1,
@@ -161,7 +199,9 @@ impl Replica for MockReplica {
     }
 
     async fn change(&self, _: MemberChange, _: Instant) -> Result<(), MemberError> {
-        Err(MemberError::Refused { why: "it is alone".to_owned() })
+        Err(MemberError::Refused {
+            why: "it is alone".to_owned(),
+        })
     }
 
     async fn snapshot(&self, _: Instant) -> Result<u64, MemberError> {
@@ -169,7 +209,9 @@ impl Replica for MockReplica {
     }
 
     async fn compare(&self, _: Instant) -> Result<holdfast_api::v1::CompareResponse, ReadError> {
-        Err(ReadError::NotReady { why: "it has no group".to_owned() })
+        Err(ReadError::NotReady {
+            why: "it has no group".to_owned(),
+        })
     }
 
     fn snapshot_file(&self) -> Option<PathBuf> {
@@ -191,14 +233,24 @@ impl TestServer {
     }
 
     pub async fn start_with(replica: MockReplica, address: &str) -> TestServer {
-        let listener = TcpListener::bind(address).await.expect("a port on loopback");
+        let listener = TcpListener::bind(address)
+            .await
+            .expect("a port on loopback");
         let address = listener.local_addr().expect("it is bound");
         let (stop, stopped) = oneshot::channel::<()>();
         let served = replica.clone();
         let done = tokio::spawn(async move {
-            serve_replica(served, None, None, |routes| routes, listener, async { drop(stopped.await) }).await
+            serve_replica(served, None, None, |routes| routes, listener, async {
+                drop(stopped.await)
+            })
+            .await
         });
-        TestServer { replica, address, stop, done }
+        TestServer {
+            replica,
+            address,
+            stop,
+            done,
+        }
     }
 
     pub fn client(&self) -> Client {
@@ -211,14 +263,23 @@ impl TestServer {
 
     /// Every row of the replica.
     pub fn replica_rows(&self) -> Vec<(Key, Row)> {
-        self.replica.store.read(|ledger| ledger.tables().rows().collect())
+        self.replica
+            .store
+            .read(|ledger| ledger.tables().rows().collect())
     }
 
     /// Proposes, in as many calls as it takes, and expects that no command is refused.
     pub async fn apply(&self, actions: &[Action]) {
         for actions in actions.chunks(COMMANDS_MAX) {
-            let request = v1::ProposeRequest { source: String::new(), commands: actions.to_vec().to_message() };
-            let response = self.client().propose(request).await.expect("the replica answers");
+            let request = v1::ProposeRequest {
+                source: String::new(),
+                commands: actions.to_vec().to_message(),
+            };
+            let response = self
+                .client()
+                .propose(request)
+                .await
+                .expect("the replica answers");
             for result in response.results {
                 assert_eq!(result.refusal, None, "{result:?}");
             }
@@ -227,7 +288,10 @@ impl TestServer {
 
     pub async fn stop(self) -> MockReplica {
         drop(self.stop);
-        self.done.await.expect("the server does not panic").expect("the server ends well");
+        self.done
+            .await
+            .expect("the server does not panic")
+            .expect("the server ends well");
         self.replica
     }
 }

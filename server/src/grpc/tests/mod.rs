@@ -12,23 +12,39 @@ mod watching;
 
 use holdfast_api::v1;
 use holdfast_statemachine::command::{
-    Contiguity, EgressItem, Grant, Kubelet, Labels, Owner, PutEgress, PutNode, PutPool, RangeSpec, Reserve,
-    ReserveSpec, Retention, StatefulSetId, Subnet, Tenants,
+    Contiguity, EgressItem, Grant, Kubelet, Labels, Owner, PutEgress, PutNode, PutPool, RangeSpec,
+    Reserve, ReserveSpec, Retention, StatefulSetId, Subnet, Tenants,
 };
 use holdfast_statemachine::{Action, PoolId, PoolKind};
 
 async fn explain(served: &mock_replica::TestServer, what: &str) -> Vec<v1::Explanation> {
-    let request = v1::ExplainRequest { read: None, what: what.to_owned(), kind: String::new() };
-    served.client().explain(request).await.expect("it is there").items
+    let request = v1::ExplainRequest {
+        read: None,
+        what: what.to_owned(),
+        kind: String::new(),
+    };
+    served
+        .client()
+        .explain(request)
+        .await
+        .expect("it is there")
+        .items
 }
 
 fn ip_pool(name: &str, start: &str, end: &str) -> Action {
     Action::PutPool(PutPool {
-        pool: PoolId { kind: PoolKind::IpPool, name: name.into() },
+        pool: PoolId {
+            kind: PoolKind::IpPool,
+            name: name.into(),
+        },
         uid: format!("uid-{name}").into(),
         tenants: Tenants::default(),
         ranges: vec![RangeSpec::StartEnd(start.into(), end.into())],
-        subnet: Some(Subnet { gateway: "10.0.0.1".into(), prefix_length: 16, vlan: None }),
+        subnet: Some(Subnet {
+            gateway: "10.0.0.1".into(),
+            prefix_length: 16,
+            vlan: None,
+        }),
         node_selector: holdfast_statemachine::command::Selector::default(),
         cool_down: 0,
         strict: false,
@@ -37,7 +53,10 @@ fn ip_pool(name: &str, start: &str, end: &str) -> Action {
 
 fn external_pool(name: &str, cidr: &str) -> Action {
     Action::PutPool(PutPool {
-        pool: PoolId { kind: PoolKind::ExternalIpPool, name: name.into() },
+        pool: PoolId {
+            kind: PoolKind::ExternalIpPool,
+            name: name.into(),
+        },
         uid: format!("uid-{name}").into(),
         tenants: Tenants::default(),
         ranges: vec![RangeSpec::Cidr(cidr.into())],
@@ -50,7 +69,10 @@ fn external_pool(name: &str, cidr: &str) -> Action {
 
 fn grant(owner: &str, pool: &str) -> Action {
     Action::Grant(Grant {
-        owner: Owner::Named { name: owner.into(), uid: "".into() },
+        owner: Owner::Named {
+            name: owner.into(),
+            uid: "".into(),
+        },
         kind: PoolKind::IpPool,
         pools: vec![pool.into()],
         addresses: Vec::new(),
@@ -59,7 +81,10 @@ fn grant(owner: &str, pool: &str) -> Action {
 
 fn reserve(name: &str, replicas: u32, pool: &str) -> Action {
     Action::Reserve(Reserve {
-        id: StatefulSetId { namespace: "default".into(), name: name.into() },
+        id: StatefulSetId {
+            namespace: "default".into(),
+            name: name.into(),
+        },
         uid: format!("uid-{name}").into(),
         spec: ReserveSpec {
             start: 0,
@@ -93,7 +118,10 @@ fn egress(name: &str, pool: &str) -> Action {
         uid: format!("uid-{name}").into(),
         created: None,
         plural: false,
-        items: vec![EgressItem { pool: Some(pool.into()), address: None }],
+        items: vec![EgressItem {
+            pool: Some(pool.into()),
+            address: None,
+        }],
         rest: "".into(),
     })
 }

@@ -34,7 +34,8 @@ fn parse_statefulset_pod_name(name: &str) -> Option<(&str, u32)> {
 }
 
 fn name_encodes_ordinal(pod: &PodRef, (id, ordinal): &Ordinal) -> bool {
-    pod.namespace == id.namespace && parse_statefulset_pod_name(&pod.name) == Some((&id.name, *ordinal))
+    pod.namespace == id.namespace
+        && parse_statefulset_pod_name(&pod.name) == Some((&id.name, *ordinal))
 }
 
 fn bound_pod(tables: &Tables, at: &Ordinal) -> Option<PodRef> {
@@ -43,32 +44,62 @@ fn bound_pod(tables: &Tables, at: &Ordinal) -> Option<PodRef> {
 
 impl Bindings {
     pub(in crate::ledger) fn by_uid(&self, tables: &Tables, uid: &str) -> Option<Ordinal> {
-        self.by_uid.get(uid_hash(uid)).into_iter().find(|at| bound_pod(tables, at).is_some_and(|pod| pod.uid == uid))
+        self.by_uid
+            .get(uid_hash(uid))
+            .into_iter()
+            .find(|at| bound_pod(tables, at).is_some_and(|pod| pod.uid == uid))
     }
 
     /// A Pod on several networks has several bindings: R24.2.
-    pub(in crate::ledger) fn all_by_uid(&self, tables: &Tables, uid: &str) -> Vec<(Ordinal, BoundPod)> {
+    pub(in crate::ledger) fn all_by_uid(
+        &self,
+        tables: &Tables,
+        uid: &str,
+    ) -> Vec<(Ordinal, BoundPod)> {
         let with_pod = |at: Ordinal| tables.ordinals().get(&at)?.pod.map(|bound| (at, bound));
-        self.by_uid.get(uid_hash(uid)).into_iter().filter_map(with_pod).filter(|(_, it)| it.pod.uid == uid).collect()
+        self.by_uid
+            .get(uid_hash(uid))
+            .into_iter()
+            .filter_map(with_pod)
+            .filter(|(_, it)| it.pod.uid == uid)
+            .collect()
     }
 
-    pub(in crate::ledger) fn by_name(&self, tables: &Tables, namespace: &str, name: &str) -> Option<Ordinal> {
-        let parsed = parse_statefulset_pod_name(name)
-            .map(|(set, n)| (StatefulSetId { namespace: namespace.into(), name: set.into() }, n));
-        let mut candidates = parsed.into_iter().chain(self.by_name.get(name_hash(namespace, name)));
-        candidates.find(|at| bound_pod(tables, at).is_some_and(|pod| pod.namespace == namespace && pod.name == name))
+    pub(in crate::ledger) fn by_name(
+        &self,
+        tables: &Tables,
+        namespace: &str,
+        name: &str,
+    ) -> Option<Ordinal> {
+        let parsed = parse_statefulset_pod_name(name).map(|(set, n)| {
+            (
+                StatefulSetId {
+                    namespace: namespace.into(),
+                    name: set.into(),
+                },
+                n,
+            )
+        });
+        let mut candidates = parsed
+            .into_iter()
+            .chain(self.by_name.get(name_hash(namespace, name)));
+        candidates.find(|at| {
+            bound_pod(tables, at).is_some_and(|pod| pod.namespace == namespace && pod.name == name)
+        })
     }
 
     pub(super) fn bind(&mut self, pod: &PodRef, at: &Ordinal) {
         self.by_uid.insert(uid_hash(&pod.uid), at);
         if !name_encodes_ordinal(pod, at) {
-            self.by_name.insert(name_hash(&pod.namespace, &pod.name), at);
+            self.by_name
+                .insert(name_hash(&pod.namespace, &pod.name), at);
         }
     }
 
     pub(super) fn unbind(&mut self, pod: &PodRef, at: &Ordinal) {
         self.by_uid.remove(uid_hash(&pod.uid), at);
-        self.by_name.remove(name_hash(&pod.namespace, &pod.name), at);
+        self.by_name
+            .remove(name_hash(&pod.namespace, &pod.name), at);
     }
 }
 
@@ -107,24 +138,58 @@ mod tests {
     use crate::row::{OrdinalRow, Stamp};
 
     fn at(ordinal: u32) -> Ordinal {
-        (StatefulSetId { namespace: "default".into(), name: "db".into() }, ordinal)
+        (
+            StatefulSetId {
+                namespace: "default".into(),
+                name: "db".into(),
+            },
+            ordinal,
+        )
     }
 
     #[test]
     fn a_pod_is_found_despite_a_misleading_name_or_hash_collision() {
-        let pods =
-            [("default", "db-0"), ("default", "db-2"), ("default", "db-02"), ("other", "db-3"), ("default", "db")];
+        let pods = [
+            ("default", "db-0"),
+            ("default", "db-2"),
+            ("default", "db-02"),
+            ("other", "db-3"),
+            ("default", "db"),
+        ];
         let (mut tables, mut bindings) = (Tables::default(), Bindings::default());
         for (ordinal, (namespace, name)) in (0..).zip(pods) {
-            let (namespace, name, uid) = (namespace.into(), name.into(), format!("uid-{ordinal}").into());
-            let pod = PodRef { namespace, name, uid, container_id: None, interface: None };
+            let (namespace, name, uid) = (
+                namespace.into(),
+                name.into(),
+                format!("uid-{ordinal}").into(),
+            );
+            let pod = PodRef {
+                namespace,
+                name,
+                uid,
+                container_id: None,
+                interface: None,
+            };
             bindings.bind(&pod, &at(ordinal));
-            let pod = Some(BoundPod { pod, pools: Vec::new(), source: Source::Api });
-            let row = OrdinalRow { pod, retained: None, stamp: Stamp::default(), left: None };
+            let pod = Some(BoundPod {
+                pod,
+                pools: Vec::new(),
+                source: Source::Api,
+            });
+            let row = OrdinalRow {
+                pod,
+                retained: None,
+                stamp: Stamp::default(),
+                left: None,
+            };
             OrdinalRow::set(&mut tables, &at(ordinal), Some(&row));
         }
         for (ordinal, (namespace, name)) in (0..).zip(pods) {
-            assert_eq!(bindings.by_name(&tables, namespace, name), Some(at(ordinal)), "{namespace}/{name}");
+            assert_eq!(
+                bindings.by_name(&tables, namespace, name),
+                Some(at(ordinal)),
+                "{namespace}/{name}"
+            );
         }
         assert_eq!(bindings.by_name(&tables, "default", "db-1"), None);
 

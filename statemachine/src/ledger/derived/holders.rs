@@ -47,7 +47,9 @@ type ByOwner = PackedSet<(OwnerKey, IpAddr)>;
 const LOWEST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 fn addresses_of(all: &ByOwner, owner: OwnerKey) -> impl Iterator<Item = IpAddr> {
-    all.iter_from(&(owner.clone(), LOWEST)).take_while(move |(of, _)| *of == owner).map(|(_, address)| address)
+    all.iter_from(&(owner.clone(), LOWEST))
+        .take_while(move |(of, _)| *of == owner)
+        .map(|(_, address)| address)
 }
 
 /// The allocated addresses by holder, and the cooling ones by previous holder.
@@ -67,7 +69,10 @@ impl Holders {
     }
 
     /// The addresses of a named owner or a Pod outside reservations, ascending.
-    pub(in crate::ledger) fn owner_addresses(&self, owner: &OwnerKey) -> impl Iterator<Item = IpAddr> + '_ {
+    pub(in crate::ledger) fn owner_addresses(
+        &self,
+        owner: &OwnerKey,
+    ) -> impl Iterator<Item = IpAddr> + '_ {
         addresses_of(&self.owners, owner.clone())
     }
 
@@ -102,15 +107,23 @@ impl Holders {
         &'a self,
         set: &'a StatefulSetId,
     ) -> impl Iterator<Item = IpAddr> + 'a {
-        let on_networks = self.cooling.iter_from(&(OwnerKey::Reservation(set.on_network("")), LOWEST));
-        let on_networks =
-            on_networks.take_while(|(owner, _)| matches!(owner, OwnerKey::Reservation(id) if set.includes(id)));
-        addresses_of(&self.cooling, OwnerKey::Reservation(set.clone())).chain(on_networks.map(|(_, address)| address))
+        let on_networks = self
+            .cooling
+            .iter_from(&(OwnerKey::Reservation(set.on_network("")), LOWEST));
+        let on_networks = on_networks.take_while(
+            |(owner, _)| matches!(owner, OwnerKey::Reservation(id) if set.includes(id)),
+        );
+        addresses_of(&self.cooling, OwnerKey::Reservation(set.clone()))
+            .chain(on_networks.map(|(_, address)| address))
     }
 
     pub(super) fn insert(&mut self, holder: &Holder, address: IpAddr) {
         match holder {
-            Holder::Ordinal { id, ordinal, former } => {
+            Holder::Ordinal {
+                id,
+                ordinal,
+                former,
+            } => {
                 let holdings = match self.reservations.get_mut(id) {
                     Some(holdings) => holdings,
                     None => self.reservations.entry(id.clone()).or_default(),
@@ -118,13 +131,19 @@ impl Holders {
                 holdings.insert(*ordinal, *former, address);
             }
             Holder::Egress { .. } | Holder::Observed { .. } => {}
-            Holder::Named { .. } | Holder::Pod { .. } => self.owners.insert(&(OwnerKey::from_holder(holder), address)),
+            Holder::Named { .. } | Holder::Pod { .. } => self
+                .owners
+                .insert(&(OwnerKey::from_holder(holder), address)),
         }
     }
 
     pub(super) fn remove(&mut self, holder: &Holder, address: IpAddr) {
         match holder {
-            Holder::Ordinal { id, ordinal, former } => {
+            Holder::Ordinal {
+                id,
+                ordinal,
+                former,
+            } => {
                 if let Some(holdings) = self.reservations.get_mut(id) {
                     holdings.remove(*ordinal, *former, address);
                     if holdings.is_empty() {
@@ -133,16 +152,20 @@ impl Holders {
                 }
             }
             Holder::Egress { .. } | Holder::Observed { .. } => {}
-            Holder::Named { .. } | Holder::Pod { .. } => self.owners.remove(&(OwnerKey::from_holder(holder), address)),
+            Holder::Named { .. } | Holder::Pod { .. } => self
+                .owners
+                .remove(&(OwnerKey::from_holder(holder), address)),
         }
     }
 
     pub(super) fn start_cooling(&mut self, former: &Holder, address: IpAddr) {
-        self.cooling.insert(&(OwnerKey::from_holder(former), address));
+        self.cooling
+            .insert(&(OwnerKey::from_holder(former), address));
     }
 
     pub(super) fn end_cooling(&mut self, former: &Holder, address: IpAddr) {
-        self.cooling.remove(&(OwnerKey::from_holder(former), address));
+        self.cooling
+            .remove(&(OwnerKey::from_holder(former), address));
     }
 }
 
@@ -155,7 +178,8 @@ pub(in crate::ledger) struct Holdings {
 
 impl Holdings {
     fn is_empty(&self) -> bool {
-        self.current.iter().all(|runs| runs.len() == 0) && self.superseded.iter().all(BTreeMap::is_empty)
+        self.current.iter().all(|runs| runs.len() == 0)
+            && self.superseded.iter().all(BTreeMap::is_empty)
     }
 
     pub(in crate::ledger) fn current(&self, family: Family) -> &Runs {
@@ -179,24 +203,45 @@ impl Holdings {
     /// The addresses of one ordinal, ascending.
     pub(in crate::ledger) fn ordinal_addresses(&self, ordinal: u32) -> BTreeSet<IpAddr> {
         let current = self.current.iter().filter_map(|family| family.get(ordinal));
-        let former = self.superseded.iter().filter_map(|family| family.get(&ordinal)).flatten().copied();
+        let former = self
+            .superseded
+            .iter()
+            .filter_map(|family| family.get(&ordinal))
+            .flatten()
+            .copied();
         current.chain(former).collect()
     }
 
     /// The ordinals from `first` on that hold anything, at most `most` of them.
     pub(in crate::ledger) fn ordinals_from(&self, first: u32, most: usize) -> BTreeSet<u32> {
         // The lowest ordinals of all are among the lowest of each map.
-        let current =
-            self.current.iter().flat_map(|family| family.iter_from(first).take(most).map(|(ordinal, _)| ordinal));
-        let former =
-            self.superseded.iter().flat_map(|family| family.range(first..).take(most).map(|(ordinal, _)| *ordinal));
-        current.chain(former).collect::<BTreeSet<u32>>().into_iter().take(most).collect()
+        let current = self.current.iter().flat_map(|family| {
+            family
+                .iter_from(first)
+                .take(most)
+                .map(|(ordinal, _)| ordinal)
+        });
+        let former = self.superseded.iter().flat_map(|family| {
+            family
+                .range(first..)
+                .take(most)
+                .map(|(ordinal, _)| *ordinal)
+        });
+        current
+            .chain(former)
+            .collect::<BTreeSet<u32>>()
+            .into_iter()
+            .take(most)
+            .collect()
     }
 
     fn insert(&mut self, ordinal: u32, former: bool, address: IpAddr) {
         let family = Family::of(address) as usize;
         if former {
-            self.superseded[family].entry(ordinal).or_default().insert(address);
+            self.superseded[family]
+                .entry(ordinal)
+                .or_default()
+                .insert(address);
             return;
         }
         // While a command runs, an ordinal may have two current addresses for a moment. The later one counts.

@@ -37,7 +37,10 @@ impl PodTermination {
     fn termination_time(self, pod: &LostPod) -> Millis {
         match self {
             PodTermination::None => 0,
-            PodTermination::TerminatingSince(since) => since.max(pod.since).saturating_add(pod.grace).min(pod.until),
+            PodTermination::TerminatingSince(since) => since
+                .max(pod.since)
+                .saturating_add(pod.grace)
+                .min(pod.until),
             PodTermination::Unknown => pod.until,
         }
     }
@@ -64,11 +67,19 @@ impl LostPods {
     }
 
     fn worst_node_state(&self) -> PodTermination {
-        self.nodes.last().map(|(remains, _)| *remains).unwrap_or_default()
+        self.nodes
+            .last()
+            .map(|(remains, _)| *remains)
+            .unwrap_or_default()
     }
 
     /// The caller must then call `refresh_deadline` for the address.
-    pub(super) fn update_row(&mut self, address: IpAddr, old: Option<&LostRow>, new: Option<&LostRow>) {
+    pub(super) fn update_row(
+        &mut self,
+        address: IpAddr,
+        old: Option<&LostRow>,
+        new: Option<&LostRow>,
+    ) {
         for pod in old.into_iter().flat_map(|row| &row.pods) {
             remove_from(&mut self.by_node, &pod.node, &address);
         }
@@ -78,7 +89,12 @@ impl LostPods {
     }
 
     /// Returns the addresses for which the caller must call `refresh_deadline`.
-    pub(super) fn update_node(&mut self, name: &Name, old: Option<&NodeRow>, new: Option<&NodeRow>) -> Vec<IpAddr> {
+    pub(super) fn update_node(
+        &mut self,
+        name: &Name,
+        old: Option<&NodeRow>,
+        new: Option<&NodeRow>,
+    ) -> Vec<IpAddr> {
         let before = PodTermination::from_node(old);
         let now = PodTermination::from_node(new);
         if before == now {
@@ -92,14 +108,28 @@ impl LostPods {
         }
 
         let here = self.by_node.get(&Some(name.clone())).into_iter().flatten();
-        let anywhere = self.by_node.get(&None).filter(|_| self.worst_node_state() != everywhere).into_iter().flatten();
+        let anywhere = self
+            .by_node
+            .get(&None)
+            .filter(|_| self.worst_node_state() != everywhere)
+            .into_iter()
+            .flatten();
         here.chain(anywhere).copied().collect()
     }
 
     /// Recomputes when the last Pod of an address terminates. Returns the old time and the new.
-    pub(super) fn refresh_deadline(&mut self, tables: &Tables, address: IpAddr) -> (Option<Millis>, Option<Millis>) {
+    pub(super) fn refresh_deadline(
+        &mut self,
+        tables: &Tables,
+        address: IpAddr,
+    ) -> (Option<Millis>, Option<Millis>) {
         let row = tables.lost().get(&address);
-        let now = row.and_then(|row| row.pods.iter().map(|pod| self.termination_time(tables, pod)).max());
+        let now = row.and_then(|row| {
+            row.pods
+                .iter()
+                .map(|pod| self.termination_time(tables, pod))
+                .max()
+        });
         let before = match now {
             Some(end) => self.deadlines.insert(address, end),
             None => self.deadlines.remove(&address),

@@ -25,9 +25,9 @@ use crate::kinds::Kind;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
 use crate::packed::{PackedSet, pack_enum};
 use crate::row::{
-    AdoptionRow, AgentRow, AttachmentRow, CoolingRow, EgressItemRow, EgressRest, EgressRow, EgressSpread, GrantRow,
-    IdentityRow, LostRow, NodeRow, OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow,
-    RetiredRow, RunningRow,
+    AdoptionRow, AgentRow, AttachmentRow, CoolingRow, EgressItemRow, EgressRest, EgressRow,
+    EgressSpread, GrantRow, IdentityRow, LostRow, NodeRow, OrdinalRow, PlacementRow, PoolRow,
+    PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow, RunningRow,
 };
 use crate::scheduler::{AddressInput, NodeInput, Scheduler};
 use crate::session::{ExclusionRow, Liveness, Session};
@@ -106,8 +106,16 @@ impl PoolUsers {
     }
 
     /// The first user of a pool from this bound on.
-    pub(super) fn first_user_from(&self, pool: &PoolId, from: Bound<&PoolUser>) -> Option<PoolUser> {
-        self.0.get(pool)?.range((from, Bound::Unbounded)).next().cloned()
+    pub(super) fn first_user_from(
+        &self,
+        pool: &PoolId,
+        from: Bound<&PoolUser>,
+    ) -> Option<PoolUser> {
+        self.0
+            .get(pool)?
+            .range((from, Bound::Unbounded))
+            .next()
+            .cloned()
     }
 
     /// Replaces a user's pool references.
@@ -117,7 +125,10 @@ impl PoolUsers {
         before: Option<(PoolUser, impl Iterator<Item = &'a Name>)>,
         now: Option<(PoolUser, impl Iterator<Item = &'a Name>)>,
     ) {
-        let id = |name: &Name| PoolId { kind, name: name.clone() };
+        let id = |name: &Name| PoolId {
+            kind,
+            name: name.clone(),
+        };
         if let Some((user, pools)) = before {
             pools.for_each(|pool| remove_from(&mut self.0, &id(pool), &user));
         }
@@ -130,7 +141,13 @@ impl PoolUsers {
 /// A row type that may feed indexes.
 pub(super) trait Derive: Kind {
     /// Handles a row's change from `old` to `new`. The tables already have the new one.
-    fn update_indexes(derived: &mut Derived, tables: &Tables, key: &Self::Key, old: Option<&Self>, new: Option<&Self>);
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        key: &Self::Key,
+        old: Option<&Self>,
+        new: Option<&Self>,
+    );
 
     /// Saves memory for an unpacked row that is about to be put, by reusing equal names of other rows.
     fn intern_names(&mut self, _key: &mut Self::Key, _: &Tables) {}
@@ -147,7 +164,13 @@ macro_rules! nothing_is_derived_from {
 nothing_is_derived_from!(PoolUse, EgressRest, RunningRow);
 
 impl Derive for Settings {
-    fn update_indexes(derived: &mut Derived, tables: &Tables, (): &(), _: Option<&Settings>, _: Option<&Settings>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        (): &(),
+        _: Option<&Settings>,
+        _: Option<&Settings>,
+    ) {
         let settings = tables.settings();
         let scheduler = &mut derived.scheduler;
         scheduler.set_default_capacity(settings.default_capacity);
@@ -175,7 +198,9 @@ impl Derive for PoolRow {
             derived.spaces.set_ranges(tables, pool, before, now);
         }
         if let Some(row) = new {
-            derived.spaces.set_leaving(pool, &leaving_ranges(tables, row));
+            derived
+                .spaces
+                .set_leaving(pool, &leaving_ranges(tables, row));
             derived.update_withheld(tables, pool);
         }
 
@@ -183,7 +208,9 @@ impl Derive for PoolRow {
         let tenants = new.map(|row| &row.wanted.tenants);
         let have_tenants_changed = former_tenants != tenants;
         if have_tenants_changed {
-            derived.shares.set_quota(pool, tenants.and_then(|tenants| tenants.quota));
+            derived
+                .shares
+                .set_quota(pool, tenants.and_then(|tenants| tenants.quota));
         }
 
         for user in derived.pool_users.users(pool).cloned().collect::<Vec<_>>() {
@@ -193,7 +220,11 @@ impl Derive for PoolRow {
                         derived.update_headroom(tables, &id, &Family::ALL);
                     }
                     // The family of a pool without ranges in effect is that of its wanted ones.
-                    if have_ranges_changed || have_tenants_changed || now.is_empty() || old.is_none() {
+                    if have_ranges_changed
+                        || have_tenants_changed
+                        || now.is_empty()
+                        || old.is_none()
+                    {
                         derived.requeue_reservation(tables, &id);
                     }
                 }
@@ -208,18 +239,33 @@ impl Derive for PoolRow {
             }
         }
 
-        let since = |row: Option<&PoolRow>| row.and_then(|row| row.waiting.as_ref()).map(|(since, _)| *since);
-        derived.waiters.update_waiter(since(old), since(new), || Waiter::Pool(pool.clone()));
+        let since = |row: Option<&PoolRow>| {
+            row.and_then(|row| row.waiting.as_ref())
+                .map(|(since, _)| *since)
+        };
+        derived
+            .waiters
+            .update_waiter(since(old), since(new), || Waiter::Pool(pool.clone()));
         derived.waiters.on_pools_changed();
     }
 }
 
 /// The addresses of a waiting pool that its wanted ranges do not have: R3.23.
 fn leaving_ranges(tables: &Tables, row: &PoolRow) -> Vec<crate::Range> {
-    let mode = tables.adoption().map_or(crate::Mode::Standalone, |row| row.mode);
-    let wanted = row.waiting.as_ref().and_then(|_| pool_spec::usable_in(mode, &row.wanted).ok());
-    let Some(wanted) = wanted else { return Vec::new() };
-    row.ranges.iter().flat_map(|range| range.without_all(&wanted)).collect()
+    let mode = tables
+        .adoption()
+        .map_or(crate::Mode::Standalone, |row| row.mode);
+    let wanted = row
+        .waiting
+        .as_ref()
+        .and_then(|_| pool_spec::usable_in(mode, &row.wanted).ok());
+    let Some(wanted) = wanted else {
+        return Vec::new();
+    };
+    row.ranges
+        .iter()
+        .flat_map(|range| range.without_all(&wanted))
+        .collect()
 }
 
 impl Derive for RetiredRow {
@@ -230,7 +276,8 @@ impl Derive for RetiredRow {
         old: Option<&RetiredRow>,
         new: Option<&RetiredRow>,
     ) {
-        let ranges = |row: Option<&RetiredRow>| row.map(|row| row.ranges.clone()).unwrap_or_default();
+        let ranges =
+            |row: Option<&RetiredRow>| row.map(|row| row.ranges.clone()).unwrap_or_default();
         let before = ranges(old);
         let now = ranges(new);
         if before != now {
@@ -275,10 +322,16 @@ impl Derive for GrantRow {
     ) {
         derived.requeue_if_named(*address);
 
-        derived.update_pool_space(tables, *address, old.map(|row| &row.pool), new.map(|row| &row.pool));
+        derived.update_pool_space(
+            tables,
+            *address,
+            old.map(|row| &row.pool),
+            new.map(|row| &row.pool),
+        );
 
-        let share =
-            |row: Option<&GrantRow>| row.and_then(|row| Some((row.pool.clone(), row.holder.namespace()?.clone())));
+        let share = |row: Option<&GrantRow>| {
+            row.and_then(|row| Some((row.pool.clone(), row.holder.namespace()?.clone())))
+        };
         derived.move_namespace_usage(share(old), share(new));
 
         if let Some(row) = old {
@@ -292,13 +345,22 @@ impl Derive for GrantRow {
         let before = old.and_then(reservation_of);
         let now = new.and_then(reservation_of);
         let family = [Family::of(*address)];
-        for id in before.into_iter().chain(now.filter(|id| before != Some(*id))) {
-            let Some(row) = tables.reservations().get(id) else { continue };
+        for id in before
+            .into_iter()
+            .chain(now.filter(|id| before != Some(*id)))
+        {
+            let Some(row) = tables.reservations().get(id) else {
+                continue;
+            };
             derived.update_headroom_from_row(tables, id, row, &family);
             derived.requeue_if_waiting(row);
         }
 
-        if [old, new].iter().flatten().any(|row| matches!(row.holder, Holder::Egress { .. })) {
+        if [old, new]
+            .iter()
+            .flatten()
+            .any(|row| matches!(row.holder, Holder::Egress { .. }))
+        {
             derived.sync_scheduler_address(tables, *address);
         }
     }
@@ -314,14 +376,18 @@ impl Derive for CoolingRow {
     ) {
         if let Some(row) = old {
             if let Some(until) = row.until {
-                derived.deadlines.remove(&(until, Deadline::CoolDown(*address)));
+                derived
+                    .deadlines
+                    .remove(&(until, Deadline::CoolDown(*address)));
             }
             derived.holders.end_cooling(&row.former, *address);
             derived.spaces.end_cooling(*address, row);
         }
         if let Some(row) = new {
             if let Some(until) = row.until {
-                derived.deadlines.insert(&(until, Deadline::CoolDown(*address)));
+                derived
+                    .deadlines
+                    .insert(&(until, Deadline::CoolDown(*address)));
             }
             derived.holders.start_cooling(&row.former, *address);
             derived.spaces.start_cooling(*address, row);
@@ -338,8 +404,9 @@ impl Derive for CoolingRow {
             }
         }
         // Nobody else gets a closed address, so it counts against its previous holder's quota: R20.4.
-        let share =
-            |row: Option<&CoolingRow>| row.and_then(|row| Some((row.pool.clone(), row.former.namespace()?.clone())));
+        let share = |row: Option<&CoolingRow>| {
+            row.and_then(|row| Some((row.pool.clone(), row.former.namespace()?.clone())))
+        };
         derived.move_namespace_usage(share(closed[0]), share(closed[1]));
         if closed[0].is_some()
             && let Some(pool) = derived.spaces.pool_containing(*address).cloned()
@@ -350,7 +417,13 @@ impl Derive for CoolingRow {
 }
 
 impl Derive for IdentityRow {
-    fn update_indexes(derived: &mut Derived, _: &Tables, address: &IpAddr, old: Option<&Self>, new: Option<&Self>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        _: &Tables,
+        address: &IpAddr,
+        old: Option<&Self>,
+        new: Option<&Self>,
+    ) {
         let key = |row: &IdentityRow| (row.namespace.clone(), row.identity.name.clone());
         if let Some(row) = old {
             remove_from(&mut derived.addresses_by_identity, &key(row), address);
@@ -375,7 +448,13 @@ impl Derive for LostRow {
 }
 
 impl Derive for AgentRow {
-    fn update_indexes(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&AgentRow>, _: Option<&AgentRow>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        node: &Name,
+        _: Option<&AgentRow>,
+        _: Option<&AgentRow>,
+    ) {
         derived.update_attachment_deadline(tables, node);
     }
 }
@@ -399,12 +478,32 @@ impl Derive for AttachmentRow {
 
     fn intern_names(&mut self, id: &mut AttachmentId, tables: &Tables) {
         let node = id.node.clone();
-        let Some((other, row)) = tables.attachments_on(&node).next() else { return };
-        let ours = [&mut id.node, &mut id.interface, &mut self.network, &mut self.boot, &mut self.pod.namespace];
-        let ours = ours.into_iter().chain(self.addresses.iter_mut().map(|it| &mut it.gateway));
-        let theirs = [&other.node, &other.interface, &row.network, &row.boot, &row.pod.namespace];
-        let theirs = theirs.into_iter().chain(row.addresses.iter().map(|it| &it.gateway));
-        ours.zip(theirs).filter(|(ours, theirs)| *ours == *theirs).for_each(|(ours, theirs)| ours.clone_from(theirs));
+        let Some((other, row)) = tables.attachments_on(&node).next() else {
+            return;
+        };
+        let ours = [
+            &mut id.node,
+            &mut id.interface,
+            &mut self.network,
+            &mut self.boot,
+            &mut self.pod.namespace,
+        ];
+        let ours = ours
+            .into_iter()
+            .chain(self.addresses.iter_mut().map(|it| &mut it.gateway));
+        let theirs = [
+            &other.node,
+            &other.interface,
+            &row.network,
+            &row.boot,
+            &row.pod.namespace,
+        ];
+        let theirs = theirs
+            .into_iter()
+            .chain(row.addresses.iter().map(|it| &it.gateway));
+        ours.zip(theirs)
+            .filter(|(ours, theirs)| *ours == *theirs)
+            .for_each(|(ours, theirs)| ours.clone_from(theirs));
     }
 }
 
@@ -423,16 +522,22 @@ impl Derive for ReservationRow {
             let user = || PoolUser::Reservation(id.clone());
             let before = before.as_ref().map(|spec| (user(), spec.pools.iter()));
             let now = now.as_ref().map(|spec| (user(), spec.pools.iter()));
-            derived.pool_users.update_user(PoolKind::IpPool, before, now);
+            derived
+                .pool_users
+                .update_user(PoolKind::IpPool, before, now);
         }
 
-        let is_to_plan =
-            |row: Option<&ReservationRow>| row.and_then(|row| row.pending).is_some_and(|pending| pending.plan);
+        let is_to_plan = |row: Option<&ReservationRow>| {
+            row.and_then(|row| row.pending)
+                .is_some_and(|pending| pending.plan)
+        };
         if before != now || is_to_plan(old) != is_to_plan(new) {
             derived.update_headroom(tables, id, &Family::ALL);
         }
 
-        let pending = |row: Option<&ReservationRow>| row.and_then(|row| row.pending).map(|pending| pending.since);
+        let pending = |row: Option<&ReservationRow>| {
+            row.and_then(|row| row.pending).map(|pending| pending.since)
+        };
         if let Some(since) = pending(old) {
             derived.pending.remove(&(since, id.clone()));
         }
@@ -440,8 +545,13 @@ impl Derive for ReservationRow {
             derived.pending.insert((since, id.clone()));
         }
 
-        let since = |row: Option<&ReservationRow>| row.and_then(|row| row.waiting.as_ref()).map(|(since, _)| *since);
-        derived.waiters.update_waiter(since(old), since(new), || Waiter::Reservation(id.clone()));
+        let since = |row: Option<&ReservationRow>| {
+            row.and_then(|row| row.waiting.as_ref())
+                .map(|(since, _)| *since)
+        };
+        derived
+            .waiters
+            .update_waiter(since(old), since(new), || Waiter::Reservation(id.clone()));
         derived.requeue_reservation(tables, id);
     }
 }
@@ -485,19 +595,28 @@ impl Derive for EgressRow {
         let items = |row: Option<&EgressRow>| row.map(|row| row.items.clone()).unwrap_or_default();
         let before = items(old);
         let now = items(new);
-        let created = |row: Option<&EgressRow>| row.map(|row| PoolUser::Egress(row.created.clone()));
+        let created =
+            |row: Option<&EgressRow>| row.map(|row| PoolUser::Egress(row.created.clone()));
         if before != now || created(old) != created(new) {
-            let before = created(old).map(|user| (user, before.iter().filter_map(|item| item.pool.as_ref())));
-            let now = created(new).map(|user| (user, now.iter().filter_map(|item| item.pool.as_ref())));
-            derived.pool_users.update_user(PoolKind::ExternalIpPool, before, now);
+            let before = created(old)
+                .map(|user| (user, before.iter().filter_map(|item| item.pool.as_ref())));
+            let now =
+                created(new).map(|user| (user, now.iter().filter_map(|item| item.pool.as_ref())));
+            derived
+                .pool_users
+                .update_user(PoolKind::ExternalIpPool, before, now);
         }
 
         let since = |item: &EgressItemRow| item.waiting.as_ref().map(|(since, _)| *since);
         for item in &before {
-            derived.waiters.update_waiter(since(item), None, || Waiter::Item(name.clone(), 0));
+            derived
+                .waiters
+                .update_waiter(since(item), None, || Waiter::Item(name.clone(), 0));
         }
         for (position, item) in (0u32..).zip(&now) {
-            derived.waiters.update_waiter(None, since(item), || Waiter::Item(name.clone(), position));
+            derived
+                .waiters
+                .update_waiter(None, since(item), || Waiter::Item(name.clone(), position));
         }
 
         // A requested address blocks a pool's range change, but an automatically chosen one does not.
@@ -507,7 +626,11 @@ impl Derive for EgressRow {
             }
         }
 
-        let named = before.iter().chain(&now).flat_map(|item| [item.asked, item.chosen]).flatten();
+        let named = before
+            .iter()
+            .chain(&now)
+            .flat_map(|item| [item.asked, item.chosen])
+            .flatten();
         for address in named.collect::<BTreeSet<IpAddr>>() {
             derived.sync_scheduler_address(tables, address);
         }
@@ -515,7 +638,13 @@ impl Derive for EgressRow {
 }
 
 impl Derive for EgressSpread {
-    fn update_indexes(derived: &mut Derived, _: &Tables, egress: &Name, _: Option<&Self>, new: Option<&Self>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        _: &Tables,
+        egress: &Name,
+        _: Option<&Self>,
+        new: Option<&Self>,
+    ) {
         derived.scheduler.set_zonal(egress, new.is_some());
     }
 }
@@ -528,7 +657,9 @@ impl Derive for PlacementRow {
         _: Option<&PlacementRow>,
         new: Option<&PlacementRow>,
     ) {
-        derived.scheduler.set_placement(*address, new.map(|row| (&row.node, row.pinned)));
+        derived
+            .scheduler
+            .set_placement(*address, new.map(|row| (&row.node, row.pinned)));
     }
 }
 
@@ -551,19 +682,37 @@ impl Derive for NodeRow {
 }
 
 impl Derive for Liveness {
-    fn update_indexes(derived: &mut Derived, tables: &Tables, (): &(), _: Option<&Self>, _: Option<&Self>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        (): &(),
+        _: Option<&Self>,
+        _: Option<&Self>,
+    ) {
         derived.sync_scheduler_nodes(tables);
     }
 }
 
 impl Derive for Session {
-    fn update_indexes(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&Self>, _: Option<&Self>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        node: &Name,
+        _: Option<&Self>,
+        _: Option<&Self>,
+    ) {
         derived.sync_scheduler_node(tables, node);
     }
 }
 
 impl Derive for ExclusionRow {
-    fn update_indexes(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&Self>, _: Option<&Self>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        node: &Name,
+        _: Option<&Self>,
+        _: Option<&Self>,
+    ) {
         derived.sync_scheduler_node(tables, node);
     }
 }
@@ -593,11 +742,18 @@ impl Derive for AdoptionRow {
 impl Derived {
     pub(super) fn attached_to(&self, address: IpAddr) -> impl Iterator<Item = &AttachmentId> {
         let from = self.attached.range((address, AttachmentId::default())..);
-        from.take_while(move |(of, _)| *of == address).map(|(_, id)| id)
+        from.take_while(move |(of, _)| *of == address)
+            .map(|(_, id)| id)
     }
 
     /// Frees an address in the pool that it was granted from, and holds it in the pool that it is granted from now.
-    fn update_pool_space(&mut self, tables: &Tables, address: IpAddr, before: Option<&PoolId>, now: Option<&PoolId>) {
+    fn update_pool_space(
+        &mut self,
+        tables: &Tables,
+        address: IpAddr,
+        before: Option<&PoolId>,
+        now: Option<&PoolId>,
+    ) {
         if before == now {
             return;
         }
@@ -611,15 +767,25 @@ impl Derived {
         self.spaces.hold(pool, address);
 
         // A held leaving address blocks the pool's range change, so other pools may no longer have to wait for it.
-        if let Some((since, _)) = tables.pools().get(pool).and_then(|row| row.waiting.as_ref())
-            && self.spaces.free_space(pool).is_some_and(|space| space.is_leaving(address))
+        if let Some((since, _)) = tables
+            .pools()
+            .get(pool)
+            .and_then(|row| row.waiting.as_ref())
+            && self
+                .spaces
+                .free_space(pool)
+                .is_some_and(|space| space.is_leaving(address))
         {
             self.waiters.on_blocking_address_held(*since);
         }
     }
 
     /// Moves one address from one Namespace's usage of a pool to another's.
-    fn move_namespace_usage(&mut self, before: Option<(PoolId, Name)>, now: Option<(PoolId, Name)>) {
+    fn move_namespace_usage(
+        &mut self,
+        before: Option<(PoolId, Name)>,
+        now: Option<(PoolId, Name)>,
+    ) {
         if before == now {
             return;
         }
@@ -659,7 +825,9 @@ impl Derived {
     fn update_headroom(&mut self, tables: &Tables, id: &StatefulSetId, families: &[Family]) {
         match tables.reservations().get(id) {
             Some(row) => self.update_headroom_from_row(tables, id, row, families),
-            None => families.iter().for_each(|family| self.spaces.set_tail(id, *family, None)),
+            None => families
+                .iter()
+                .for_each(|family| self.spaces.set_tail(id, *family, None)),
         }
     }
 
@@ -692,11 +860,23 @@ impl Derived {
         let held = self.holders.reservation_holdings(id)?;
         let block = held.single_block(family)?;
         // Addresses that are still to be granted are kept free like headroom.
-        let left = if is_to_plan { spec.replicas.saturating_sub(held.len(family)) } else { 0 };
+        let left = if is_to_plan {
+            spec.replicas.saturating_sub(held.len(family))
+        } else {
+            0
+        };
         let want = spec.headroom.saturating_add(left);
         let pool = &tables.grants().get(&block.first)?.pool;
-        let in_one_range = self.spaces.free_space(pool)?.range_of(block.first)?.contains(block.last);
-        (want > 0 && in_one_range && pool.kind == PoolKind::IpPool && spec.pools.contains(&pool.name)).then(|| Tail {
+        let in_one_range = self
+            .spaces
+            .free_space(pool)?
+            .range_of(block.first)?
+            .contains(block.last);
+        (want > 0
+            && in_one_range
+            && pool.kind == PoolKind::IpPool
+            && spec.pools.contains(&pool.name))
+        .then(|| Tail {
             pool: pool.clone(),
             last: block.last,
             want,
@@ -704,10 +884,17 @@ impl Derived {
     }
 
     fn sync_scheduler_node(&mut self, tables: &Tables, name: &Name) {
-        let Some((row, life)) = tables.nodes().get(name).zip(tables.life(name)) else { return };
+        let Some((row, life)) = tables.nodes().get(name).zip(tables.life(name)) else {
+            return;
+        };
         let excluded = tables.excluded(name).cloned().unwrap_or_default();
-        let input =
-            NodeInput { labels: row.labels.clone(), life, drained: row.drained, excluded, capacity: row.capacity };
+        let input = NodeInput {
+            labels: row.labels.clone(),
+            life,
+            drained: row.drained,
+            excluded,
+            capacity: row.capacity,
+        };
         self.scheduler.put_node(name, input);
     }
 
@@ -725,8 +912,12 @@ impl Derived {
         }
         match input {
             Some(input) => {
-                let at = tables.placements().get(&address).map(|row| (row.node.clone(), row.pinned));
-                self.scheduler.put_address(address, AddressInput { at, ..input });
+                let at = tables
+                    .placements()
+                    .get(&address)
+                    .map(|row| (row.node.clone(), row.pinned));
+                self.scheduler
+                    .put_address(address, AddressInput { at, ..input });
             }
             None => drop(self.scheduler.remove_address(address)),
         }
@@ -734,7 +925,11 @@ impl Derived {
 
     /// Has a pending reservation retried, because its needs may have changed.
     fn requeue_reservation(&mut self, tables: &Tables, id: &StatefulSetId) {
-        tables.reservations().get(id).into_iter().for_each(|row| self.requeue_if_waiting(row));
+        tables
+            .reservations()
+            .get(id)
+            .into_iter()
+            .for_each(|row| self.requeue_if_waiting(row));
     }
 
     fn requeue_if_waiting(&mut self, row: &ReservationRow) {
@@ -744,7 +939,11 @@ impl Derived {
     }
 
     fn requeue_egress_items(&mut self, tables: &Tables, egress: &Name) {
-        let items = tables.egresses().get(egress).into_iter().flat_map(|row| &row.items);
+        let items = tables
+            .egresses()
+            .get(egress)
+            .into_iter()
+            .flat_map(|row| &row.items);
         for (since, _) in items.filter_map(|item| item.waiting.as_ref()) {
             self.waiters.requeue(*since);
         }
@@ -754,10 +953,19 @@ impl Derived {
 /// The scheduler's input for an address, without its placement. `None` unless an Egress holds it for one of its items.
 fn scheduler_input_for(tables: &Tables, address: IpAddr) -> Option<AddressInput> {
     let grant = tables.grants().get(&address)?;
-    let Holder::Egress { name } = &grant.holder else { return None };
+    let Holder::Egress { name } = &grant.holder else {
+        return None;
+    };
     let row = tables.egresses().get(name)?;
-    let has = |item: &EgressItemRow| item.pool.as_ref() == Some(&grant.pool.name) && item.granted() == Some(address);
+    let has = |item: &EgressItemRow| {
+        item.pool.as_ref() == Some(&grant.pool.name) && item.granted() == Some(address)
+    };
     let (position, item) = (0u32..).zip(&row.items).find(|(_, item)| has(item))?;
     let order = (row.created.clone(), position);
-    Some(AddressInput { egress: name.clone(), order, pool: item.pool.clone()?, at: None })
+    Some(AddressInput {
+        egress: name.clone(),
+        order,
+        pool: item.pool.clone()?,
+        at: None,
+    })
 }

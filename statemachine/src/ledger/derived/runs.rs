@@ -21,7 +21,8 @@ impl Block {
     }
 
     fn is_continued_by(self, next: Block) -> bool {
-        self.last_ordinal.checked_add(1) == Some(next.first_ordinal) && offset(self.last, 1) == Some(next.first)
+        self.last_ordinal.checked_add(1) == Some(next.first_ordinal)
+            && offset(self.last, 1) == Some(next.first)
     }
 }
 
@@ -49,43 +50,83 @@ impl Runs {
 
     /// The block of all addresses, if they are one.
     pub(in crate::ledger) fn single_block(&self) -> Option<Block> {
-        self.blocks.values().next().copied().filter(|_| self.blocks.len() == 1)
+        self.blocks
+            .values()
+            .next()
+            .copied()
+            .filter(|_| self.blocks.len() == 1)
     }
 
     /// The ordinals from `first` on, ascending, with their addresses.
-    pub(in crate::ledger) fn iter_from(&self, first: u32) -> impl Iterator<Item = (u32, IpAddr)> + '_ {
-        let from = self.block_containing(first).map_or(first, |block| block.first_ordinal);
+    pub(in crate::ledger) fn iter_from(
+        &self,
+        first: u32,
+    ) -> impl Iterator<Item = (u32, IpAddr)> + '_ {
+        let from = self
+            .block_containing(first)
+            .map_or(first, |block| block.first_ordinal);
         self.blocks.range(from..).flat_map(move |(_, block)| {
-            (first.max(block.first_ordinal)..=block.last_ordinal).map(|ordinal| (ordinal, block.address(ordinal)))
+            (first.max(block.first_ordinal)..=block.last_ordinal)
+                .map(|ordinal| (ordinal, block.address(ordinal)))
         })
     }
 
     /// Gives an ordinal an address, in place of the one that it had.
     pub(in crate::ledger) fn insert(&mut self, ordinal: u32, address: IpAddr) {
         self.remove(ordinal);
-        let mut block = Block { first: address, last: address, first_ordinal: ordinal, last_ordinal: ordinal };
-        let around = [ordinal.checked_sub(1), ordinal.checked_add(1)].map(|other| self.block_containing(other?));
+        let mut block = Block {
+            first: address,
+            last: address,
+            first_ordinal: ordinal,
+            last_ordinal: ordinal,
+        };
+        let around = [ordinal.checked_sub(1), ordinal.checked_add(1)]
+            .map(|other| self.block_containing(other?));
         if let Some(before) = around[0].filter(|before| before.is_continued_by(block)) {
-            block = Block { first: before.first, first_ordinal: before.first_ordinal, ..block };
+            block = Block {
+                first: before.first,
+                first_ordinal: before.first_ordinal,
+                ..block
+            };
         }
         if let Some(behind) = around[1].filter(|behind| block.is_continued_by(*behind)) {
             self.blocks.remove(&behind.first_ordinal);
-            block = Block { last: behind.last, last_ordinal: behind.last_ordinal, ..block };
+            block = Block {
+                last: behind.last,
+                last_ordinal: behind.last_ordinal,
+                ..block
+            };
         }
         self.blocks.insert(block.first_ordinal, block);
         self.len += 1;
     }
 
     pub(super) fn remove(&mut self, ordinal: u32) {
-        let Some(block) = self.block_containing(ordinal) else { return };
+        let Some(block) = self.block_containing(ordinal) else {
+            return;
+        };
         self.blocks.remove(&block.first_ordinal);
         if block.first_ordinal < ordinal {
             let last_ordinal = ordinal - 1;
-            self.blocks.insert(block.first_ordinal, Block { last: block.address(last_ordinal), last_ordinal, ..block });
+            self.blocks.insert(
+                block.first_ordinal,
+                Block {
+                    last: block.address(last_ordinal),
+                    last_ordinal,
+                    ..block
+                },
+            );
         }
         if ordinal < block.last_ordinal {
             let first_ordinal = ordinal + 1;
-            self.blocks.insert(first_ordinal, Block { first: block.address(first_ordinal), first_ordinal, ..block });
+            self.blocks.insert(
+                first_ordinal,
+                Block {
+                    first: block.address(first_ordinal),
+                    first_ordinal,
+                    ..block
+                },
+            );
         }
         self.len -= 1;
     }

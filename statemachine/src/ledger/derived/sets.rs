@@ -2,7 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn insert_into<K: Ord + Clone, V: Ord>(sets: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: V) {
+pub(super) fn insert_into<K: Ord + Clone, V: Ord>(
+    sets: &mut BTreeMap<K, BTreeSet<V>>,
+    key: &K,
+    value: V,
+) {
     if let Some(set) = sets.get_mut(key) {
         set.insert(value);
     } else {

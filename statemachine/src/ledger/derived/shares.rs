@@ -15,17 +15,30 @@ pub(in crate::ledger) struct NamespaceUsage {
 
 impl NamespaceUsage {
     pub(in crate::ledger) fn held(&self, pool: &PoolId, namespace: &Name) -> u64 {
-        self.held.get(pool).and_then(|held| held.get(namespace)).copied().unwrap_or(0)
+        self.held
+            .get(pool)
+            .and_then(|held| held.get(namespace))
+            .copied()
+            .unwrap_or(0)
     }
 
     pub(in crate::ledger) fn remaining_quota(&self, pool: &PoolId, namespace: &Name) -> u128 {
         let left = |quota: &u32| u64::from(*quota).saturating_sub(self.held(pool, namespace));
-        self.quotas.get(pool).map_or(u128::MAX, |quota| left(quota).into())
+        self.quotas
+            .get(pool)
+            .map_or(u128::MAX, |quota| left(quota).into())
     }
 
     /// The Namespaces that hold addresses of a pool, and how many each holds.
-    pub(in crate::ledger) fn usage_by_namespace(&self, pool: &PoolId) -> impl Iterator<Item = (&Name, u64)> {
-        self.held.get(pool).into_iter().flatten().map(|(namespace, held)| (namespace, *held))
+    pub(in crate::ledger) fn usage_by_namespace(
+        &self,
+        pool: &PoolId,
+    ) -> impl Iterator<Item = (&Name, u64)> {
+        self.held
+            .get(pool)
+            .into_iter()
+            .flatten()
+            .map(|(namespace, held)| (namespace, *held))
     }
 
     pub(super) fn add(&mut self, pool: &PoolId, namespace: &Name) {
@@ -37,7 +50,9 @@ impl NamespaceUsage {
     }
 
     pub(super) fn remove(&mut self, pool: &PoolId, namespace: &Name) {
-        let Some(held) = self.held.get_mut(pool) else { return };
+        let Some(held) = self.held.get_mut(pool) else {
+            return;
+        };
         if let Some(count) = held.get_mut(namespace) {
             *count -= 1;
             if *count == 0 {

@@ -46,20 +46,32 @@ impl Spaces {
     }
 
     pub(in crate::ledger) fn is_in_effective_ranges(&self, pool: &PoolId, address: IpAddr) -> bool {
-        self.pools.get(pool).is_some_and(|space| space.range_of(address).is_some())
+        self.pools
+            .get(pool)
+            .is_some_and(|space| space.range_of(address).is_some())
     }
 
     pub(in crate::ledger) fn is_in_any_pool(&self, address: IpAddr) -> bool {
-        self.effective.pool_containing(address).is_some() || self.retired.pool_containing(address).is_some()
+        self.effective.pool_containing(address).is_some()
+            || self.retired.pool_containing(address).is_some()
     }
 
     /// The held addresses of the retired row of this name, ascending.
-    pub(in crate::ledger) fn retired_addresses(&self, pool: &PoolId) -> impl Iterator<Item = IpAddr> + '_ {
-        self.retired_addresses.get(pool).into_iter().flatten().copied()
+    pub(in crate::ledger) fn retired_addresses(
+        &self,
+        pool: &PoolId,
+    ) -> impl Iterator<Item = IpAddr> + '_ {
+        self.retired_addresses
+            .get(pool)
+            .into_iter()
+            .flatten()
+            .copied()
     }
 
     pub(in crate::ledger) fn count_retired_addresses(&self, pool: &PoolId) -> u64 {
-        self.retired_addresses.get(pool).map_or(0, |held| held.len() as u64)
+        self.retired_addresses
+            .get(pool)
+            .map_or(0, |held| held.len() as u64)
     }
 
     /// The pools with held addresses outside their ranges in effect.
@@ -67,11 +79,17 @@ impl Spaces {
         self.retired_addresses.keys()
     }
 
-    pub(in crate::ledger) fn pools_overlapping(&self, range: Range) -> impl Iterator<Item = &PoolId> {
+    pub(in crate::ledger) fn pools_overlapping(
+        &self,
+        range: Range,
+    ) -> impl Iterator<Item = &PoolId> {
         self.effective.pools_overlapping(range)
     }
 
-    pub(in crate::ledger) fn retired_pools_overlapping(&self, range: Range) -> impl Iterator<Item = &PoolId> {
+    pub(in crate::ledger) fn retired_pools_overlapping(
+        &self,
+        range: Range,
+    ) -> impl Iterator<Item = &PoolId> {
         self.retired.pools_overlapping(range)
     }
 
@@ -88,14 +106,22 @@ impl Spaces {
     }
 
     pub(super) fn hold(&mut self, pool: &PoolId, address: IpAddr) {
-        match self.pools.get_mut(pool).filter(|space| space.range_of(address).is_some()) {
+        match self
+            .pools
+            .get_mut(pool)
+            .filter(|space| space.range_of(address).is_some())
+        {
             Some(space) => drop(space.hold(address)),
             None => insert_into(&mut self.retired_addresses, pool, address),
         }
     }
 
     pub(super) fn release(&mut self, pool: &PoolId, address: IpAddr) {
-        match self.pools.get_mut(pool).filter(|space| space.range_of(address).is_some()) {
+        match self
+            .pools
+            .get_mut(pool)
+            .filter(|space| space.range_of(address).is_some())
+        {
             Some(space) => drop(space.release(address)),
             None => remove_from(&mut self.retired_addresses, pool, &address),
         }
@@ -109,7 +135,11 @@ impl Spaces {
     }
 
     pub(super) fn end_cooling(&mut self, address: IpAddr, row: &CoolingRow) {
-        let Some(space) = self.effective.pool_containing(address).and_then(|pool| self.pools.get_mut(pool)) else {
+        let Some(space) = self
+            .effective
+            .pool_containing(address)
+            .and_then(|pool| self.pools.get_mut(pool))
+        else {
             return;
         };
         if row.is_closed() {
@@ -149,12 +179,21 @@ impl Spaces {
 
     /// Returns whether that changes anything.
     pub(super) fn set_withheld(&mut self, pool: &PoolId, withheld: &[Range]) -> bool {
-        self.pools.get_mut(pool).is_some_and(|space| space.set_withheld(withheld))
+        self.pools
+            .get_mut(pool)
+            .is_some_and(|space| space.set_withheld(withheld))
     }
 
     /// Returns whether that changes anything.
-    pub(super) fn set_address_withheld(&mut self, pool: &PoolId, address: IpAddr, is_withheld: bool) -> bool {
-        self.pools.get_mut(pool).is_some_and(|space| space.set_address_withheld(address, is_withheld))
+    pub(super) fn set_address_withheld(
+        &mut self,
+        pool: &PoolId,
+        address: IpAddr,
+        is_withheld: bool,
+    ) -> bool {
+        self.pools
+            .get_mut(pool)
+            .is_some_and(|space| space.set_address_withheld(address, is_withheld))
     }
 
     pub(super) fn set_retired(&mut self, pool: &PoolId, before: &[Range], now: &[Range]) {
@@ -163,18 +202,31 @@ impl Spaces {
 
     /// Rebuilds a pool's free space from its held and cooling addresses. The caller must set the tails of its blocks
     /// again.
-    pub(super) fn set_ranges(&mut self, tables: &Tables, pool: &PoolId, before: &[Range], now: &[Range]) {
+    pub(super) fn set_ranges(
+        &mut self,
+        tables: &Tables,
+        pool: &PoolId,
+        before: &[Range],
+        now: &[Range],
+    ) {
         self.effective.replace(before, now, pool);
         let mut held: BTreeSet<IpAddr> = self.retired_addresses.remove(pool).unwrap_or_default();
         for range in before {
             let inside = tables.grants().range(range.first()..=range.last());
-            held.extend(inside.filter(|(_, grant)| grant.pool == *pool).map(|(address, _)| address));
+            held.extend(
+                inside
+                    .filter(|(_, grant)| grant.pool == *pool)
+                    .map(|(address, _)| address),
+            );
         }
         let mut space = FreeSpace::new(now);
-        let retired_addresses: BTreeSet<IpAddr> =
-            held.into_iter().filter(|address| space.range_of(*address).is_none() || !space.hold(*address)).collect();
+        let retired_addresses: BTreeSet<IpAddr> = held
+            .into_iter()
+            .filter(|address| space.range_of(*address).is_none() || !space.hold(*address))
+            .collect();
         if !retired_addresses.is_empty() {
-            self.retired_addresses.insert(pool.clone(), retired_addresses);
+            self.retired_addresses
+                .insert(pool.clone(), retired_addresses);
         }
         for range in now {
             for (address, row) in tables.cooling().range(range.first()..=range.last()) {
@@ -217,7 +269,11 @@ impl RangeMap {
     }
 
     fn remove(&mut self, range: Range, pool: &PoolId) {
-        if self.0.get(&range.first()).is_some_and(|(known, of)| *known == range && of == pool) {
+        if self
+            .0
+            .get(&range.first())
+            .is_some_and(|(known, of)| *known == range && of == pool)
+        {
             self.0.remove(&range.first());
         }
     }
@@ -229,6 +285,8 @@ impl RangeMap {
 
     fn pools_overlapping(&self, range: Range) -> impl Iterator<Item = &PoolId> {
         let below = self.0.range(..=range.last()).rev();
-        below.take_while(move |(_, (other, _))| other.intersection(range).is_some()).map(|(_, (_, pool))| pool)
+        below
+            .take_while(move |(_, (other, _))| other.intersection(range).is_some())
+            .map(|(_, (_, pool))| pool)
     }
 }

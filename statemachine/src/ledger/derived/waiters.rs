@@ -28,9 +28,18 @@ pub(in crate::ledger) enum Condition {
     /// It cannot be met until a spec changes.
     Never,
     /// One of these pools has `count` free addresses, contiguous if `in_one_run` is set, within the Namespace's quota.
-    Room { pools: Vec<PoolId>, count: u128, in_one_run: bool, namespace: Option<Name> },
+    Room {
+        pools: Vec<PoolId>,
+        count: u128,
+        in_one_run: bool,
+        namespace: Option<Name>,
+    },
     /// The Namespace's remaining quota of the pool is at least `count`.
-    Share { pool: PoolId, namespace: Name, count: u128 },
+    Share {
+        pool: PoolId,
+        namespace: Name,
+        count: u128,
+    },
     /// One of these pools has the address, and it is free.
     Address { pools: Vec<PoolId>, address: IpAddr },
 }
@@ -39,31 +48,64 @@ impl Condition {
     pub(in crate::ledger) fn is_met(&self, spaces: &Spaces, shares: &NamespaceUsage) -> bool {
         match self {
             Condition::Never => false,
-            Condition::Share { pool, namespace, count } => shares.remaining_quota(pool, namespace) >= *count,
-            Condition::Room { pools, count, in_one_run, namespace } => {
+            Condition::Share {
+                pool,
+                namespace,
+                count,
+            } => shares.remaining_quota(pool, namespace) >= *count,
+            Condition::Room {
+                pools,
+                count,
+                in_one_run,
+                namespace,
+            } => {
                 let room = |pool: &PoolId| {
-                    spaces
-                        .free_space(pool)
-                        .map_or(0, |space| if *in_one_run { space.largest_free_run() } else { space.free() })
+                    spaces.free_space(pool).map_or(0, |space| {
+                        if *in_one_run {
+                            space.largest_free_run()
+                        } else {
+                            space.free()
+                        }
+                    })
                 };
-                let is_open =
-                    |pool| namespace.as_ref().is_none_or(|namespace| shares.remaining_quota(pool, namespace) >= *count);
-                pools.iter().any(|pool| room(pool) >= *count && is_open(pool))
+                let is_open = |pool| {
+                    namespace
+                        .as_ref()
+                        .is_none_or(|namespace| shares.remaining_quota(pool, namespace) >= *count)
+                };
+                pools
+                    .iter()
+                    .any(|pool| room(pool) >= *count && is_open(pool))
             }
-            Condition::Address { pools, address } => {
-                pools.iter().any(|pool| spaces.free_space(pool).is_some_and(|space| space.is_free(*address)))
-            }
+            Condition::Address { pools, address } => pools.iter().any(|pool| {
+                spaces
+                    .free_space(pool)
+                    .is_some_and(|space| space.is_free(*address))
+            }),
         }
     }
 
     /// The events that may satisfy an unmet condition.
-    pub(in crate::ledger) fn wake_triggers(&self, spaces: &Spaces, shares: &NamespaceUsage) -> Vec<Watch> {
+    pub(in crate::ledger) fn wake_triggers(
+        &self,
+        spaces: &Spaces,
+        shares: &NamespaceUsage,
+    ) -> Vec<Watch> {
         match self {
             Condition::Never => Vec::new(),
-            Condition::Share { pool, namespace, count } => {
+            Condition::Share {
+                pool,
+                namespace,
+                count,
+            } => {
                 vec![Watch::Share(pool.clone(), namespace.clone(), *count)]
             }
-            Condition::Room { pools, count, in_one_run, namespace } => {
+            Condition::Room {
+                pools,
+                count,
+                in_one_run,
+                namespace,
+            } => {
                 let watch = |pool: &PoolId| match namespace {
                     Some(namespace) if shares.remaining_quota(pool, namespace) < *count => {
                         Watch::Share(pool.clone(), namespace.clone(), *count)
@@ -76,8 +118,13 @@ impl Condition {
             // If none of these pools has the address, one gets it only when its ranges change, which requeues all its
             // users anyway.
             Condition::Address { pools, address } => {
-                let theirs = pools.iter().any(|pool| spaces.is_in_effective_ranges(pool, *address));
-                theirs.then_some(Watch::Address(*address)).into_iter().collect()
+                let theirs = pools
+                    .iter()
+                    .any(|pool| spaces.is_in_effective_ranges(pool, *address));
+                theirs
+                    .then_some(Watch::Address(*address))
+                    .into_iter()
+                    .collect()
             }
         }
     }
@@ -132,7 +179,9 @@ impl PartialEq for Waiters {
 impl Waiters {
     /// All waiters, by their first wait.
     pub(in crate::ledger) fn all(&self) -> impl Iterator<Item = (Revision, &Waiter)> {
-        self.order.iter().map(|(since, waiting)| (*since, &waiting.waiter))
+        self.order
+            .iter()
+            .map(|(since, waiting)| (*since, &waiting.waiter))
     }
 
     pub(in crate::ledger) fn get(&self, since: Revision) -> Option<&Waiter> {
@@ -163,7 +212,14 @@ impl Waiters {
             self.due.remove(&since);
         }
         if let Some(since) = now {
-            self.order.insert(since, Waiting { waiter: waiter(), conditions: None, watched: Vec::new() });
+            self.order.insert(
+                since,
+                Waiting {
+                    waiter: waiter(),
+                    conditions: None,
+                    watched: Vec::new(),
+                },
+            );
             self.due.insert(since);
         }
     }
@@ -200,7 +256,12 @@ impl Waiters {
             return;
         }
         let watches = |count| Watch::Share(pool.clone(), namespace.clone(), count);
-        if self.by_watch.range(watches(0)..=watches(u128::MAX)).next().is_some() {
+        if self
+            .by_watch
+            .range(watches(0)..=watches(u128::MAX))
+            .next()
+            .is_some()
+        {
             self.freed_shares.insert((pool, namespace));
         }
     }
@@ -212,7 +273,10 @@ impl Waiters {
     /// An address that blocks a pool's range change was allocated. Other pools may no longer have to wait for that
     /// pool, unless another address already blocked it.
     pub(super) fn on_blocking_address_held(&mut self, since: Revision) {
-        self.pools |= self.order.get(&since).is_none_or(|waiting| waiting.watched.is_empty());
+        self.pools |= self
+            .order
+            .get(&since)
+            .is_none_or(|waiting| waiting.watched.is_empty());
     }
 
     /// A held address no longer blocks a pool's range change.
@@ -223,7 +287,10 @@ impl Waiters {
     pub(in crate::ledger) fn should_recheck_pools(&self) -> bool {
         let watched = |address: &IpAddr| {
             let waiter = self.by_watch.get(&Watch::Address(*address));
-            waiter.into_iter().flatten().any(|since| matches!(self.get(*since), Some(Waiter::Pool(_))))
+            waiter
+                .into_iter()
+                .flatten()
+                .any(|since| matches!(self.get(*since), Some(Waiter::Pool(_))))
         };
         self.pools || self.freed.iter().any(watched)
     }
@@ -238,28 +305,61 @@ impl Waiters {
     }
 
     /// The first reservation or Egress item to retry.
-    pub(in crate::ledger) fn first_due(&self, spaces: &Spaces, shares: &NamespaceUsage) -> Option<Revision> {
+    pub(in crate::ledger) fn first_due(
+        &self,
+        spaces: &Spaces,
+        shares: &NamespaceUsage,
+    ) -> Option<Revision> {
         let first = |waiters: &BTreeSet<Revision>| {
-            waiters.iter().find(|since| !matches!(self.get(**since), Some(Waiter::Pool(_)))).copied()
+            waiters
+                .iter()
+                .find(|since| !matches!(self.get(**since), Some(Waiter::Pool(_))))
+                .copied()
         };
-        let up_to = |least: Watch, most: Watch| self.by_watch.range(least..=most).filter_map(|(_, of)| first(of)).min();
-        let in_pools = self.freed_in.iter().filter_map(|pool| spaces.free_space(pool).map(|space| (pool, space)));
+        let up_to = |least: Watch, most: Watch| {
+            self.by_watch
+                .range(least..=most)
+                .filter_map(|(_, of)| first(of))
+                .min()
+        };
+        let in_pools = self
+            .freed_in
+            .iter()
+            .filter_map(|pool| spaces.free_space(pool).map(|space| (pool, space)));
         let in_pools = in_pools.flat_map(|(pool, space)| {
-            let count = up_to(Watch::Count(pool.clone(), 0), Watch::Count(pool.clone(), space.free()));
-            let run = up_to(Watch::Run(pool.clone(), 0), Watch::Run(pool.clone(), space.largest_free_run()));
+            let count = up_to(
+                Watch::Count(pool.clone(), 0),
+                Watch::Count(pool.clone(), space.free()),
+            );
+            let run = up_to(
+                Watch::Run(pool.clone(), 0),
+                Watch::Run(pool.clone(), space.largest_free_run()),
+            );
             [count, run]
         });
         let free = |address: &&IpAddr| {
             let mut pools = self.freed_in.iter();
-            pools.any(|pool| spaces.free_space(pool).is_some_and(|space| space.is_free(**address)))
+            pools.any(|pool| {
+                spaces
+                    .free_space(pool)
+                    .is_some_and(|space| space.is_free(**address))
+            })
         };
-        let addresses =
-            self.freed.iter().filter(free).map(|address| self.by_watch.get(&Watch::Address(*address)).and_then(first));
+        let addresses = self
+            .freed
+            .iter()
+            .filter(free)
+            .map(|address| self.by_watch.get(&Watch::Address(*address)).and_then(first));
         let of_namespaces = self.freed_shares.iter().map(|(pool, namespace)| {
             let watches = |count| Watch::Share(pool.clone(), namespace.clone(), count);
             up_to(watches(0), watches(shares.remaining_quota(pool, namespace)))
         });
-        in_pools.chain(addresses).chain(of_namespaces).chain([first(&self.due)]).flatten().min()
+        in_pools
+            .chain(addresses)
+            .chain(of_namespaces)
+            .chain([first(&self.due)])
+            .flatten()
+            .min()
     }
 
     pub(in crate::ledger) fn conditions(&self, since: Revision) -> Option<&[Condition]> {
@@ -267,7 +367,12 @@ impl Waiters {
     }
 
     /// Records that a waiter has an unmet condition, and the events that wake it.
-    pub(in crate::ledger) fn checked(&mut self, since: Revision, conditions: Vec<Condition>, watches: Vec<Watch>) {
+    pub(in crate::ledger) fn checked(
+        &mut self,
+        since: Revision,
+        conditions: Vec<Condition>,
+        watches: Vec<Watch>,
+    ) {
         self.watch(since, watches);
         self.checked.push(since);
         self.due.remove(&since);
@@ -300,7 +405,9 @@ impl Waiters {
 
     fn watch(&mut self, since: Revision, watches: Vec<Watch>) {
         self.unwatch(since);
-        let Some(waiting) = self.order.get_mut(&since) else { return };
+        let Some(waiting) = self.order.get_mut(&since) else {
+            return;
+        };
         for watch in &watches {
             insert_into(&mut self.by_watch, watch, since);
         }
@@ -308,7 +415,9 @@ impl Waiters {
     }
 
     fn unwatch(&mut self, since: Revision) {
-        let Some(waiting) = self.order.get_mut(&since) else { return };
+        let Some(waiting) = self.order.get_mut(&since) else {
+            return;
+        };
         for watch in std::mem::take(&mut waiting.watched) {
             remove_from(&mut self.by_watch, &watch, &since);
         }

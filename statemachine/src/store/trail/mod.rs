@@ -71,7 +71,9 @@ impl Trail {
         since: Millis,
     ) -> Result<(), StoreError> {
         self.is_head_changed |= self.head.is_none();
-        let head = self.head.get_or_insert_with(|| Head::new(change.revision, change.at));
+        let head = self
+            .head
+            .get_or_insert_with(|| Head::new(change.revision, change.at));
         // While older records await their removal, an end must not go before its beginning.
         if change.at < since && self.queues.find_older_than(since).is_none() {
             head.advance_past(change.revision, change.at);
@@ -81,15 +83,28 @@ impl Trail {
         for record in Record::from_change(change) {
             let group = record.group();
             let id = group.id();
-            let empty = || Queue { group, first: 0, next: 0, oldest: change.at, cut: None };
+            let empty = || Queue {
+                group,
+                first: 0,
+                next: 0,
+                oldest: change.at,
+                cut: None,
+            };
             let mut queue = self.queues.remove(id).unwrap_or_else(empty);
-            let place = Place { queue: id, number: queue.next };
+            let place = Place {
+                queue: id,
+                number: queue.next,
+            };
             queue.next += 1;
             self.queues.put(id, queue);
             self.changed.insert(id);
             staged.put(&place.key(), Some(&encode(&record)?), None)?;
             if let Some(address) = record.subject.address() {
-                staged.put(&place.index_key(address), Some(&encode(&record.sort_key())?), None)?;
+                staged.put(
+                    &place.index_key(address),
+                    Some(&encode(&record.sort_key())?),
+                    None,
+                )?;
             }
         }
         Ok(())
@@ -104,7 +119,9 @@ impl Trail {
         most: u64,
         steps: u64,
     ) -> Result<u64, StoreError> {
-        let Some(head) = &mut self.head else { return Ok(0) };
+        let Some(head) = &mut self.head else {
+            return Ok(0);
+        };
         while let Some(gap) = head.gaps.first().copied().filter(|gap| gap.to < since) {
             head.gaps.remove(0);
             head.advance_past(gap.resumes, gap.to);
@@ -113,9 +130,17 @@ impl Trail {
         let mut dropped = 0;
         for _ in 0..steps {
             let too_old = self.queues.find_older_than(since).map(|id| (id, None));
-            let too_many = || self.queues.find_fullest(most).map(|(id, tenant)| (id, Some(tenant)));
-            let Some((id, fullest)) = too_old.or_else(too_many) else { break };
-            let Some(mut queue) = self.queues.remove(id) else { break };
+            let too_many = || {
+                self.queues
+                    .find_fullest(most)
+                    .map(|(id, tenant)| (id, Some(tenant)))
+            };
+            let Some((id, fullest)) = too_old.or_else(too_many) else {
+                break;
+            };
+            let Some(mut queue) = self.queues.remove(id) else {
+                break;
+            };
             self.changed.insert(id);
             if queue.len() == 0 {
                 // It only remembered a cut, which is too old to matter now.
@@ -123,8 +148,12 @@ impl Trail {
                 self.is_head_changed = true;
                 continue;
             }
-            let place = Place { queue: id, number: queue.first };
-            let missing = || StoreError::Damaged(format!("{place:?} of the audit trail is missing"));
+            let place = Place {
+                queue: id,
+                number: queue.first,
+            };
+            let missing =
+                || StoreError::Damaged(format!("{place:?} of the audit trail is missing"));
             let record = place.read(staged.disk)?.ok_or_else(missing)?;
             queue.oldest = record.edge.at;
             if fullest.is_some() || record.edge.at < since {

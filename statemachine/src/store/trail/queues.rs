@@ -31,12 +31,19 @@ impl Queues {
     }
 
     pub(super) fn for_tenant(&self, tenant: &Tenant) -> impl Iterator<Item = &Queue> {
-        self.shares.get(tenant).into_iter().flat_map(|share| &share.by_length).filter_map(|(_, id)| self.get(*id))
+        self.shares
+            .get(tenant)
+            .into_iter()
+            .flat_map(|share| &share.by_length)
+            .filter_map(|(_, id)| self.get(*id))
     }
 
     /// A queue that may have a record from before this time.
     pub(super) fn find_older_than(&self, since: Millis) -> Option<QueueId> {
-        self.by_age.first().filter(|(oldest, _)| *oldest < since).map(|(_, id)| *id)
+        self.by_age
+            .first()
+            .filter(|(oldest, _)| *oldest < since)
+            .map(|(_, id)| *id)
     }
 
     /// If there are more than `most` records: the tenant that has the most, and its longest queue.

@@ -28,7 +28,11 @@ pub struct Coverage {
 impl Store {
     /// The history's coverage of an address or an owner. Any tenant may have held an address, so all cuts apply to it.
     pub fn history_coverage(&self, search_key: SearchKey<'_>) -> Result<Coverage, StoreError> {
-        let Head { revision, at: since, gaps } = self.history_head()?;
+        let Head {
+            revision,
+            at: since,
+            gaps,
+        } = self.history_head()?;
         let mut cuts = BTreeMap::new();
         let mut note = |queue: &Queue| {
             if let Some((at, tenant)) = queue.cut.as_ref().filter(|(at, _)| *at >= since) {
@@ -39,9 +43,17 @@ impl Store {
         let trail = self.trail.read();
         match search_key {
             SearchKey::Address(_) => trail.queues.all().for_each(&mut note),
-            SearchKey::Owner(text) => trail.queues.for_tenant(&Tenant::from_owner(text)).for_each(&mut note),
+            SearchKey::Owner(text) => trail
+                .queues
+                .for_tenant(&Tenant::from_owner(text))
+                .for_each(&mut note),
         }
-        Ok(Coverage { revision, since, gaps, cuts })
+        Ok(Coverage {
+            revision,
+            since,
+            gaps,
+            cuts,
+        })
     }
 
     /// The number of records dropped because the history was full, since the store was opened.
@@ -61,7 +73,10 @@ impl Store {
                 Err(StoreError::TooOld { .. }) if self.history_extent().first != first => continue,
                 changes => changes?.first().map(|change| change.at),
             };
-            return Ok(Head::new(first, at.unwrap_or_else(|| self.read(|ledger| ledger.tables().clock().time))));
+            return Ok(Head::new(
+                first,
+                at.unwrap_or_else(|| self.read(|ledger| ledger.tables().clock().time)),
+            ));
         }
     }
 
@@ -76,19 +91,32 @@ impl Store {
         let mut found: Vec<((Revision, bool), Place)> = Vec::new();
         match search_key {
             SearchKey::Address(address) => {
-                for item in disk.tree.range(Place::FIRST.index_key(address)..=Place::LAST.index_key(address))? {
+                for item in disk
+                    .tree
+                    .range(Place::FIRST.index_key(address)..=Place::LAST.index_key(address))?
+                {
                     let (key, value) = item?;
-                    found.push((decode_value(Kind::Trail, &key, &value)?, Place::from_key(&key)?));
+                    found.push((
+                        decode_value(Kind::Trail, &key, &value)?,
+                        Place::from_key(&key)?,
+                    ));
                 }
             }
             // An index of owners would double the writes of every entry, for a query that is rare.
             SearchKey::Owner(text) => {
                 let numbers = |queue: &Queue| (queue.group.id(), queue.first..queue.next);
-                let queues: Vec<(QueueId, Range<u64>)> =
-                    self.trail.read().queues.for_tenant(&Tenant::from_owner(text)).map(numbers).collect();
+                let queues: Vec<(QueueId, Range<u64>)> = self
+                    .trail
+                    .read()
+                    .queues
+                    .for_tenant(&Tenant::from_owner(text))
+                    .map(numbers)
+                    .collect();
                 for (queue, numbers) in queues {
                     for place in numbers.map(|number| Place { queue, number }) {
-                        let record = place.read(disk)?.filter(|record| search_key.matches_subject(&record.subject));
+                        let record = place
+                            .read(disk)?
+                            .filter(|record| search_key.matches_subject(&record.subject));
                         found.extend(record.map(|record| (record.sort_key(), place)));
                     }
                 }
@@ -98,7 +126,11 @@ impl Store {
         found.sort_unstable();
         for (order, place) in found.into_iter().rev() {
             // It may have been dropped meanwhile.
-            place.read(disk)?.filter(|record| record.sort_key() == order).into_iter().for_each(&mut each);
+            place
+                .read(disk)?
+                .filter(|record| record.sort_key() == order)
+                .into_iter()
+                .for_each(&mut each);
         }
         Ok(())
     }

@@ -27,7 +27,11 @@ pub(crate) struct Head {
 
 impl Head {
     pub(crate) fn new(revision: Revision, at: Millis) -> Head {
-        Head { revision, at, gaps: Vec::new() }
+        Head {
+            revision,
+            at,
+            gaps: Vec::new(),
+        }
     }
 
     /// Notes that a change is dropped for its age.
@@ -67,7 +71,9 @@ impl Tenant {
     /// The tenant that has all records of an owner, which is named as in [`owner_text`](crate::store::owner_text).
     pub(super) fn from_owner(text: &str) -> Tenant {
         match text.split_once('/') {
-            Some(("statefulset" | "pod", rest)) => Tenant::Namespace(rest.split('/').next().unwrap_or(rest).into()),
+            Some(("statefulset" | "pod", rest)) => {
+                Tenant::Namespace(rest.split('/').next().unwrap_or(rest).into())
+            }
             Some(("node", name)) => Tenant::Node(name.into()),
             Some(("egress", name)) => Tenant::Egress(name.into()),
             _ => Tenant::Owners,
@@ -107,7 +113,15 @@ impl Group {
             Tenant::Owners => (3, ""),
         };
         let node = self.node.as_deref().unwrap_or_default();
-        xxh3_64(&[&[kind, u8::from(self.is_held_by_pod)], name.as_bytes(), &[0], node.as_bytes()].concat())
+        xxh3_64(
+            &[
+                &[kind, u8::from(self.is_held_by_pod)],
+                name.as_bytes(),
+                &[0],
+                node.as_bytes(),
+            ]
+            .concat(),
+        )
     }
 
     /// The tenants that its records count against.
@@ -150,8 +164,15 @@ impl Record {
     /// The record of the interval that a change ended, then that of the one it began.
     pub(crate) fn from_change(change: &Change) -> impl DoubleEndedIterator<Item = Record> {
         let (ended, begun) = ended_and_begun_subjects(change.event.clone());
-        let record = move |subject, begins| Record { subject, edge: Edge::from_change(change), begins };
-        ended.map(|it| record(it, false)).into_iter().chain(begun.map(|it| record(it, true)))
+        let record = move |subject, begins| Record {
+            subject,
+            edge: Edge::from_change(change),
+            begins,
+        };
+        ended
+            .map(|it| record(it, false))
+            .into_iter()
+            .chain(begun.map(|it| record(it, true)))
     }
 
     pub(super) fn sort_key(&self) -> (Revision, bool) {
@@ -160,15 +181,37 @@ impl Record {
 
     pub(super) fn group(&self) -> Group {
         let (tenant, node) = match &self.subject {
-            Subject::Held { holder: Holder::Egress { name }, .. } => (Tenant::Egress(name.clone()), None),
-            Subject::Held { holder, .. } => {
-                (holder.namespace().cloned().map_or(Tenant::Owners, Tenant::Namespace), None)
+            Subject::Held {
+                holder: Holder::Egress { name },
+                ..
+            } => (Tenant::Egress(name.clone()), None),
+            Subject::Held { holder, .. } => (
+                holder
+                    .namespace()
+                    .cloned()
+                    .map_or(Tenant::Owners, Tenant::Namespace),
+                None,
+            ),
+            Subject::Carried { egress, node, .. } => {
+                (Tenant::Egress(egress.clone()), Some(node.clone()))
             }
-            Subject::Carried { egress, node, .. } => (Tenant::Egress(egress.clone()), Some(node.clone())),
             Subject::Bound { id, .. } => (Tenant::Namespace(id.namespace.clone()), None),
-            Subject::Attached { id, pod, .. } => (Tenant::Namespace(pod.namespace.clone()), Some(id.node.clone())),
+            Subject::Attached { id, pod, .. } => (
+                Tenant::Namespace(pod.namespace.clone()),
+                Some(id.node.clone()),
+            ),
         };
-        Group { tenant, node, is_held_by_pod: matches!(self.subject, Subject::Held { holder: Holder::Pod { .. }, .. }) }
+        Group {
+            tenant,
+            node,
+            is_held_by_pod: matches!(
+                self.subject,
+                Subject::Held {
+                    holder: Holder::Pod { .. },
+                    ..
+                }
+            ),
+        }
     }
 }
 
@@ -180,11 +223,22 @@ pub(super) struct Place {
 }
 
 impl Place {
-    pub(super) const FIRST: Place = Place { queue: 0, number: 0 };
-    pub(super) const LAST: Place = Place { queue: u64::MAX, number: u64::MAX };
+    pub(super) const FIRST: Place = Place {
+        queue: 0,
+        number: 0,
+    };
+    pub(super) const LAST: Place = Place {
+        queue: u64::MAX,
+        number: u64::MAX,
+    };
 
     pub(super) fn key(self) -> Vec<u8> {
-        [&[TRAIL_RECORDS][..], &self.queue.to_be_bytes(), &self.number.to_be_bytes()].concat()
+        [
+            &[TRAIL_RECORDS][..],
+            &self.queue.to_be_bytes(),
+            &self.number.to_be_bytes(),
+        ]
+        .concat()
     }
 
     /// The key under which the index has [`Record::sort_key`].
@@ -199,14 +253,24 @@ impl Place {
     /// The place at the end of either kind of key.
     pub(super) fn from_key(key: &[u8]) -> Result<Place, StoreError> {
         let place = key.split_last_chunk().and_then(|(rest, number)| {
-            Some(Place { queue: u64::from_be_bytes(*rest.last_chunk()?), number: u64::from_be_bytes(*number) })
+            Some(Place {
+                queue: u64::from_be_bytes(*rest.last_chunk()?),
+                number: u64::from_be_bytes(*number),
+            })
         });
-        place.ok_or_else(|| StoreError::Damaged(format!("{} is not a key of the audit trail", key.escape_ascii())))
+        place.ok_or_else(|| {
+            StoreError::Damaged(format!(
+                "{} is not a key of the audit trail",
+                key.escape_ascii()
+            ))
+        })
     }
 
     /// The record, unless it was dropped.
     pub(super) fn read(self, disk: &Disk) -> Result<Option<Record>, StoreError> {
         let key = self.key();
-        disk.read_value(&key)?.map(|value| decode_value(Kind::Trail, &key, &value)).transpose()
+        disk.read_value(&key)?
+            .map(|value| decode_value(Kind::Trail, &key, &value))
+            .transpose()
     }
 }

@@ -21,15 +21,21 @@ impl Tally {
         let add = |sum: &mut u128, key: &[u8]| *sum = sum.wrapping_add(xxh3_128(key));
         match key.first() {
             Some(&TRAIL_QUEUES) => {
-                let Queue { group, first, next, .. } = decode_value(Kind::Trail, key, value)?;
+                let Queue {
+                    group, first, next, ..
+                } = decode_value(Kind::Trail, key, value)?;
                 let queue = group.id();
-                (first..next).for_each(|number| add(&mut self.expected, &Place { queue, number }.key()));
+                (first..next)
+                    .for_each(|number| add(&mut self.expected, &Place { queue, number }.key()));
             }
             Some(&TRAIL_RECORDS) => {
                 let record: Record = decode_value(Kind::Trail, key, value)?;
                 add(&mut self.found, key);
                 if let Some(address) = record.subject.address() {
-                    add(&mut self.expected, &Place::from_key(key)?.index_key(address));
+                    add(
+                        &mut self.expected,
+                        &Place::from_key(key)?.index_key(address),
+                    );
                 }
             }
             Some(&TRAIL_INDEX) => {

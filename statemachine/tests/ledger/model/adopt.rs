@@ -3,11 +3,15 @@
 use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Conflict, ConflictReason, Mode};
-use holdfast_statemachine::command::{Extended, Grant, Owner, PodOwner, PutEgress, Retention, StatefulSetId};
+use holdfast_statemachine::command::{
+    Extended, Grant, Owner, PodOwner, PutEgress, Retention, StatefulSetId,
+};
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{AdoptionRow, Holder, OrdinalRow, Policy, ReservationRow, Stamp};
 use holdfast_statemachine::session::Liveness;
-use holdfast_statemachine::{Action, Event, Family, Name, Outcome, PoolId, Rejection, Source, Waiting};
+use holdfast_statemachine::{
+    Action, Event, Family, Name, Outcome, PoolId, Rejection, Source, Waiting,
+};
 
 use super::outcome::malformed;
 use super::reservation::pod_ref;
@@ -16,8 +20,15 @@ use super::{Model, Verdict};
 
 fn holder_of(owner: &Owner, source: &Source) -> Holder {
     match owner {
-        Owner::Named { name, uid } => Holder::Named { name: name.clone(), uid: uid.clone(), source: source.clone() },
-        Owner::Pod(pod) => Holder::Pod { pod: pod_ref(pod), source: source.clone() },
+        Owner::Named { name, uid } => Holder::Named {
+            name: name.clone(),
+            uid: uid.clone(),
+            source: source.clone(),
+        },
+        Owner::Pod(pod) => Holder::Pod {
+            pod: pod_ref(pod),
+            source: source.clone(),
+        },
     }
 }
 
@@ -39,7 +50,9 @@ impl Model {
     }
 
     pub(super) fn mode(&self) -> Mode {
-        self.adoption.as_ref().map_or(Mode::Standalone, |row| row.mode)
+        self.adoption
+            .as_ref()
+            .map_or(Mode::Standalone, |row| row.mode)
     }
 
     /// R16.6, R16.5, R17.9; all else goes on: R16.8, R17.10.
@@ -73,10 +86,14 @@ impl Model {
             Action::Pin(_) => Some("Pin"),
             Action::Unpin(_) => Some("Unpin"),
             Action::Rebalance(_) => Some("Rebalance"),
-            Action::PutSettings(put) => {
-                put.policy.is_some_and(|policy| policy != self.settings().policy).then_some("another policy")
-            }
-            Action::Grant(Grant { owner: Owner::Named { .. }, .. }) => Some("a Grant to a named owner"),
+            Action::PutSettings(put) => put
+                .policy
+                .is_some_and(|policy| policy != self.settings().policy)
+                .then_some("another policy"),
+            Action::Grant(Grant {
+                owner: Owner::Named { .. },
+                ..
+            }) => Some("a Grant to a named owner"),
             Action::PutAgent(_)
             | Action::DeleteAgent(_)
             | Action::Attach(_)
@@ -87,12 +104,18 @@ impl Model {
             Action::RetainPod(_) => Some("RetainPod"),
             Action::Withhold(_) => Some("Withhold"),
             Action::Decline(_) => Some("holdfast-announce"),
-            Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => Some("the Egress gateway"),
+            Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => {
+                Some("the Egress gateway")
+            }
             _ => None,
         };
         match what {
             // The reason is left empty, since only what is refused is compared.
-            Some(what) => Err(Rejection::Mode { mode: Mode::Antrea, what: what.into(), why: "".into() }),
+            Some(what) => Err(Rejection::Mode {
+                mode: Mode::Antrea,
+                what: what.into(),
+                why: "".into(),
+            }),
             None => Ok(()),
         }
     }
@@ -123,11 +146,18 @@ impl Model {
             return if same {
                 Ok(Outcome::default())
             } else {
-                Err(Rejection::OtherMode { recorded: row.mode, asked: mode })
+                Err(Rejection::OtherMode {
+                    recorded: row.mode,
+                    asked: mode,
+                })
             };
         }
         if mode == Mode::Antrea && (!self.pools.is_empty() || !self.retired.is_empty()) {
-            return Err(Rejection::Mode { mode, what: "a ledger that has pools".into(), why: "".into() });
+            return Err(Rejection::Mode {
+                mode,
+                what: "a ledger that has pools".into(),
+                why: "".into(),
+            });
         }
         self.adoption = Some(AdoptionRow {
             mode,
@@ -159,13 +189,20 @@ impl Model {
         }
         for item in items {
             match item {
-                AdoptItem::Address { by: AdoptedBy::Owner(Owner::Named { name, .. }), .. } if name.is_empty() => {
+                AdoptItem::Address {
+                    by: AdoptedBy::Owner(Owner::Named { name, .. }),
+                    ..
+                } if name.is_empty() => {
                     return Err(malformed("owner.name"));
                 }
-                AdoptItem::Address { by: AdoptedBy::Owner(Owner::Pod(pod)), .. }
-                | AdoptItem::Address { by: AdoptedBy::Ordinal { pod: Some(pod), .. }, .. }
-                    if pod.uid.is_empty() =>
-                {
+                AdoptItem::Address {
+                    by: AdoptedBy::Owner(Owner::Pod(pod)),
+                    ..
+                }
+                | AdoptItem::Address {
+                    by: AdoptedBy::Ordinal { pod: Some(pod), .. },
+                    ..
+                } if pod.uid.is_empty() => {
                     return Err(malformed("owner.uid"));
                 }
                 _ => {}
@@ -176,7 +213,12 @@ impl Model {
             let conflicts = match item {
                 AdoptItem::Address { pool, address, by } => {
                     let (claimed_by, why) = self.adopt_address(source, pool, *address, by);
-                    let one = |why| Conflict { address: *address, pool: pool.clone(), claimed_by, why };
+                    let one = |why| Conflict {
+                        address: *address,
+                        pool: pool.clone(),
+                        claimed_by,
+                        why,
+                    };
                     why.map(one).into_iter().collect()
                 }
                 AdoptItem::Egress { put, chosen, .. } => self.adopt_egress(source, put, chosen),
@@ -191,7 +233,10 @@ impl Model {
                 }
             }
         }
-        Ok(Outcome { notes, ..Outcome::default() })
+        Ok(Outcome {
+            notes,
+            ..Outcome::default()
+        })
     }
 
     /// R16.38 to R16.40
@@ -202,7 +247,9 @@ impl Model {
         let mut notes = Vec::new();
         for (address, claimed_by) in used.iter().cloned() {
             let held = self.grants.get(&address).cloned();
-            if let Some(row) = held.filter(|row| row.holder == claimed_by || self.gives(&row.pool, address)) {
+            if let Some(row) =
+                held.filter(|row| row.holder == claimed_by || self.gives(&row.pool, address))
+            {
                 match &row.holder {
                     Holder::Egress { name } => self.remove_egress(name),
                     _ => self.free(address),
@@ -214,7 +261,12 @@ impl Model {
                     self.end_if_empty(id);
                 }
                 let why = ConflictReason::Revoked { from: row.holder };
-                let conflict = Conflict { address, pool: row.pool, claimed_by, why };
+                let conflict = Conflict {
+                    address,
+                    pool: row.pool,
+                    claimed_by,
+                    why,
+                };
                 self.record_conflict(&conflict);
                 notes.push(Note::Conflict(conflict));
             }
@@ -223,7 +275,10 @@ impl Model {
             }
         }
         self.let_pools_go_on();
-        Ok(Outcome { notes, ..Outcome::default() })
+        Ok(Outcome {
+            notes,
+            ..Outcome::default()
+        })
     }
 
     /// R16.11, R16.13
@@ -251,9 +306,11 @@ impl Model {
     ) -> (Holder, Option<ConflictReason>) {
         let claimant = match by {
             AdoptedBy::Owner(owner) => holder_of(owner, source),
-            AdoptedBy::Ordinal { id, ordinal, .. } => {
-                Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former: false }
-            }
+            AdoptedBy::Ordinal { id, ordinal, .. } => Holder::Ordinal {
+                id: id.clone(),
+                ordinal: *ordinal,
+                former: false,
+            },
         };
         if !self.pools.contains_key(pool) {
             return (claimant, Some(ConflictReason::UnknownPool));
@@ -280,17 +337,24 @@ impl Model {
         if let Some(row) = self.grants.get(&address) {
             let by = row.holder.clone();
             let its_ordinal = match (owner, &by) {
-                (Owner::Pod(pod), Holder::Ordinal { id, ordinal, .. }) => {
-                    self.all_bound_where(|bound| bound.pod.uid == pod.uid).contains(&(id.clone(), *ordinal))
-                }
+                (Owner::Pod(pod), Holder::Ordinal { id, ordinal, .. }) => self
+                    .all_bound_where(|bound| bound.pod.uid == pod.uid)
+                    .contains(&(id.clone(), *ordinal)),
                 _ => false,
             };
-            return (!is_owner(&by, claimant) && !its_ordinal).then_some(ConflictReason::Held { by });
+            return (!is_owner(&by, claimant) && !its_ordinal)
+                .then_some(ConflictReason::Held { by });
         }
-        let held: Vec<IpAddr> =
-            self.grants.iter().filter(|(_, row)| same_owner(&row.holder, claimant)).map(|(a, _)| *a).collect();
+        let held: Vec<IpAddr> = self
+            .grants
+            .iter()
+            .filter(|(_, row)| same_owner(&row.holder, claimant))
+            .map(|(a, _)| *a)
+            .collect();
         if let (Owner::Pod(_), Err(refused)) = (owner, self.may_end_former(source, claimant)) {
-            return Some(ConflictReason::Refused { code: refused.code().into() });
+            return Some(ConflictReason::Refused {
+                code: refused.code().into(),
+            });
         }
         for held in held {
             let by = self.grants[&held].holder.clone();
@@ -313,41 +377,69 @@ impl Model {
         address: IpAddr,
         by: &AdoptedBy,
     ) -> Option<ConflictReason> {
-        let AdoptedBy::Ordinal { id, uid, ordinal, pod, pools } = by else { return None };
+        let AdoptedBy::Ordinal {
+            id,
+            uid,
+            ordinal,
+            pod,
+            pools,
+        } = by
+        else {
+            return None;
+        };
         let mut bound_otherwise = None;
         if let Some(pod) = pod {
             let mut all = self.all_bound_where(|bound| bound.pod.uid == pod.uid);
             all.sort_by_key(|at| *at != (id.clone(), *ordinal));
-            let at = all.into_iter().next().filter(|_| !self.is_bindable(source, pod, id, *ordinal));
-            let there = self.ordinals.get(&(id.clone(), *ordinal)).and_then(|row| row.pod.as_ref());
+            let at = all
+                .into_iter()
+                .next()
+                .filter(|_| !self.is_bindable(source, pod, id, *ordinal));
+            let there = self
+                .ordinals
+                .get(&(id.clone(), *ordinal))
+                .and_then(|row| row.pod.as_ref());
             match (at, there) {
                 (Some((of, n)), _) if (&of, n) != (id, *ordinal) => {
                     bound_otherwise = Some(ConflictReason::PodBound { id: of, ordinal: n });
                 }
-                (None, Some(bound)) if (&bound.pod.namespace, &bound.pod.name) != (&pod.namespace, &pod.name) => {
-                    bound_otherwise = Some(ConflictReason::OrdinalBound { pod: bound.pod.clone() });
+                (None, Some(bound))
+                    if (&bound.pod.namespace, &bound.pod.name) != (&pod.namespace, &pod.name) =>
+                {
+                    bound_otherwise = Some(ConflictReason::OrdinalBound {
+                        pod: bound.pod.clone(),
+                    });
                 }
                 _ => {}
             }
         }
         if let Some(row) = self.grants.get(&address) {
             let own = match &row.holder {
-                Holder::Ordinal { id: of, ordinal: n, .. } => (of, n) == (id, ordinal),
+                Holder::Ordinal {
+                    id: of, ordinal: n, ..
+                } => (of, n) == (id, ordinal),
                 Holder::Pod { pod: held, .. } => pod.as_ref().is_some_and(|pod| {
-                    (&held.namespace, &held.name, &held.uid) == (&pod.namespace, &pod.name, &pod.uid)
+                    (&held.namespace, &held.name, &held.uid)
+                        == (&pod.namespace, &pod.name, &pod.uid)
                 }),
                 _ => false,
             };
             if !own {
-                return Some(ConflictReason::Held { by: row.holder.clone() });
+                return Some(ConflictReason::Held {
+                    by: row.holder.clone(),
+                });
             }
         } else {
             let other = self.current(id, *ordinal, Family::of(address));
             match pod {
-                None if other.is_some() => return Some(ConflictReason::OrdinalHolds { address: other? }),
+                None if other.is_some() => {
+                    return Some(ConflictReason::OrdinalHolds { address: other? });
+                }
                 Some(pod) if other.is_some() || bound_otherwise.is_some() => {
                     if let Err(refused) = self.hold_by_pod(source, pod, pool, address) {
-                        return Some(ConflictReason::Refused { code: refused.code().into() });
+                        return Some(ConflictReason::Refused {
+                            code: refused.code().into(),
+                        });
                     }
                 }
                 _ => self.hold_by_ordinal(source, (pool, address), (id, uid, *ordinal)),
@@ -358,7 +450,9 @@ impl Model {
             && self.is_bindable(source, pod, id, *ordinal)
         {
             if let Err(refused) = self.may_bind(source, pod, id, *ordinal) {
-                return Some(ConflictReason::Refused { code: refused.code().into() });
+                return Some(ConflictReason::Refused {
+                    code: refused.code().into(),
+                });
             }
             self.bind(source, pod, id, *ordinal, pools);
         }
@@ -373,7 +467,10 @@ impl Model {
         pool: &PoolId,
         address: IpAddr,
     ) -> Result<(), Rejection> {
-        let holder = Holder::Pod { pod: pod_ref(pod), source: source.clone() };
+        let holder = Holder::Pod {
+            pod: pod_ref(pod),
+            source: source.clone(),
+        };
         self.may_end_former(source, &holder)?;
         for held in self.held_by_pod(&pod.namespace, &pod.name) {
             if uid(&self.grants[&held].holder) != &*pod.uid {
@@ -391,31 +488,49 @@ impl Model {
         (pool, address): (&PoolId, IpAddr),
         (id, uid, ordinal): (&StatefulSetId, &Name, u32),
     ) {
-        self.take(address, pool, &Holder::Ordinal { id: id.clone(), ordinal, former: false });
+        self.take(
+            address,
+            pool,
+            &Holder::Ordinal {
+                id: id.clone(),
+                ordinal,
+                former: false,
+            },
+        );
         let stamp = self.grants[&address].stamp;
-        let row = self.reservations.entry(id.clone()).or_insert_with(|| ReservationRow {
-            source: source.clone(),
-            uid: uid.clone(),
-            spec: None,
-            when_deleted: Retention::Release,
-            waiting: None,
-            stamp,
-            pending: None,
-        });
+        let row = self
+            .reservations
+            .entry(id.clone())
+            .or_insert_with(|| ReservationRow {
+                source: source.clone(),
+                uid: uid.clone(),
+                spec: None,
+                when_deleted: Retention::Release,
+                waiting: None,
+                stamp,
+                pending: None,
+            });
         if row.spec.is_none() && row.uid.is_empty() {
             row.uid = uid.clone();
             row.stamp = stamp;
         }
-        self.ordinals.entry((id.clone(), ordinal)).or_insert(OrdinalRow {
-            pod: None,
-            retained: None,
-            stamp,
-            left: None,
-        });
+        self.ordinals
+            .entry((id.clone(), ordinal))
+            .or_insert(OrdinalRow {
+                pod: None,
+                retained: None,
+                stamp,
+                left: None,
+            });
     }
 
     /// R16.26 to R16.30
-    fn adopt_egress(&mut self, source: &Source, put: &PutEgress, chosen: &[IpAddr]) -> Vec<Conflict> {
+    fn adopt_egress(
+        &mut self,
+        source: &Source,
+        put: &PutEgress,
+        chosen: &[IpAddr],
+    ) -> Vec<Conflict> {
         let before = self.clone();
         let named: Vec<(PoolId, IpAddr)> = put
             .items
@@ -423,19 +538,34 @@ impl Model {
             .filter_map(|item| Some((super::egress::external(item.pool.as_ref()?), item.address?)))
             .collect();
         let conflict = |(pool, address): (PoolId, IpAddr), why| {
-            let claimed_by = Holder::Egress { name: put.name.clone() };
-            Conflict { address, pool, claimed_by, why }
+            let claimed_by = Holder::Egress {
+                name: put.name.clone(),
+            };
+            Conflict {
+                address,
+                pool,
+                claimed_by,
+                why,
+            }
         };
         let unmet = match self.declare_egress(source, put, chosen, false) {
             Ok(unmet) => unmet,
             Err(rejection) => {
                 *self = before;
-                let why = ConflictReason::Refused { code: rejection.code().into() };
-                return named.into_iter().map(|named| conflict(named, why.clone())).collect();
+                let why = ConflictReason::Refused {
+                    code: rejection.code().into(),
+                };
+                return named
+                    .into_iter()
+                    .map(|named| conflict(named, why.clone()))
+                    .collect();
             }
         };
         let reason = |(pool, address): (PoolId, IpAddr)| {
-            let waiting = unmet.iter().find(|(unmet, _)| *unmet == address).map(|(_, waiting)| waiting.clone())?;
+            let waiting = unmet
+                .iter()
+                .find(|(unmet, _)| *unmet == address)
+                .map(|(_, waiting)| waiting.clone())?;
             let why = match waiting {
                 Waiting::UnknownPool { .. } => ConflictReason::UnknownPool,
                 Waiting::AddressOutside { .. } => ConflictReason::Outside,
@@ -449,9 +579,18 @@ impl Model {
 
     /// R16.31
     fn place_as_told(&mut self, egress: &Name, address: IpAddr, node: &Name) {
-        let Some(row) = self.egresses.get(egress) else { return };
-        let Some(item) = row.items.iter().find(|item| item.granted() == Some(address)) else { return };
-        let pool = super::egress::external(item.pool.as_ref().expect("what is granted is of a pool"));
+        let Some(row) = self.egresses.get(egress) else {
+            return;
+        };
+        let Some(item) = row
+            .items
+            .iter()
+            .find(|item| item.granted() == Some(address))
+        else {
+            return;
+        };
+        let pool =
+            super::egress::external(item.pool.as_ref().expect("what is granted is of a pool"));
         let hash = self.settings().policy == Policy::ConsistentHash;
         if hash || self.placements.contains_key(&address) || !self.nodes.contains_key(node) {
             return;

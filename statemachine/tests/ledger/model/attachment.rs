@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 use holdfast_statemachine::attachment::{
-    AgentRow, Attach, AttachClaim, AttachmentId, AttachmentRow, DeleteAgent, Detach, InterfaceAddress, PutAgent,
+    AgentRow, Attach, AttachClaim, AttachmentId, AttachmentRow, DeleteAgent, Detach,
+    InterfaceAddress, PutAgent,
 };
 use holdfast_statemachine::command::{Grant, Kubelet, Owner, PodOwner, StatefulSetId};
 use holdfast_statemachine::row::{Holder, PodRef, Stamp};
@@ -17,7 +18,11 @@ use super::{Model, Verdict};
 
 /// R21.6
 fn check_text(field: &str, text: &str) -> Result<(), Rejection> {
-    if (1..=512).contains(&text.len()) { Ok(()) } else { Err(malformed(field)) }
+    if (1..=512).contains(&text.len()) {
+        Ok(())
+    } else {
+        Err(malformed(field))
+    }
 }
 
 /// R21.6
@@ -34,14 +39,22 @@ fn check_attach(attach: &Attach) -> Result<(), Rejection> {
     if attach.pools.len() > 16 {
         return Err(malformed("pools"));
     }
-    if Family::ALL.into_iter().any(|family| by_name(attach, family).len() > 1) {
+    if Family::ALL
+        .into_iter()
+        .any(|family| by_name(attach, family).len() > 1)
+    {
         return Err(malformed("addresses"));
     }
     Ok(())
 }
 
 fn by_name(attach: &Attach, family: Family) -> Vec<IpAddr> {
-    attach.addresses.iter().copied().filter(|address| Family::of(*address) == family).collect()
+    attach
+        .addresses
+        .iter()
+        .copied()
+        .filter(|address| Family::of(*address) == family)
+        .collect()
 }
 
 fn has(row: &AttachmentRow, address: IpAddr) -> bool {
@@ -54,24 +67,44 @@ impl Model {
     }
 
     fn count_attachments(&self, node: &Name) -> usize {
-        self.attachments.keys().filter(|id| id.node == *node).count()
+        self.attachments
+            .keys()
+            .filter(|id| id.node == *node)
+            .count()
     }
 
     /// R21.2, R21.3
     pub(super) fn put_agent(&mut self, put: &PutAgent) -> Verdict {
-        let PutAgent { node, machine, boot } = put.clone();
+        let PutAgent {
+            node,
+            machine,
+            boot,
+        } = put.clone();
         check_text("machine", &machine)?;
         check_text("boot", &boot)?;
-        if self.nodes.get(&node).ok_or_else(|| unknown("Node", &node))?.kubelet == Kubelet::OutOfService {
+        if self
+            .nodes
+            .get(&node)
+            .ok_or_else(|| unknown("Node", &node))?
+            .kubelet
+            == Kubelet::OutOfService
+        {
             return Err(Rejection::OutOfService { node });
         }
         let old = self.agents.get(&node);
-        if self.count_attachments(&node) > 0 && old.is_some_and(|row| row.machine != machine && row.boot != boot) {
+        if self.count_attachments(&node) > 0
+            && old.is_some_and(|row| row.machine != machine && row.boot != boot)
+        {
             return Err(Rejection::OtherAgent { node });
         }
         if old.is_none_or(|row| row.machine != machine || row.boot != boot) {
             let detached = old.map(|row| row.detached.clone()).unwrap_or_default();
-            let row = AgentRow { machine, boot: boot.clone(), detached, stamp: Stamp::default() };
+            let row = AgentRow {
+                machine,
+                boot: boot.clone(),
+                detached,
+                stamp: Stamp::default(),
+            };
             self.agents.insert(node.clone(), row);
             self.emit(Event::AgentAccepted { node, boot });
         }
@@ -82,7 +115,11 @@ impl Model {
     fn check_agent(&self, node: &Name, boot: &Name) -> Result<(), Rejection> {
         check_text("boot", boot)?;
         let is_agent = self.agents.get(node).is_some_and(|row| row.boot == *boot);
-        if is_agent { Ok(()) } else { Err(Rejection::NoAgent { node: node.clone() }) }
+        if is_agent {
+            Ok(())
+        } else {
+            Err(Rejection::NoAgent { node: node.clone() })
+        }
     }
 
     /// R21.5
@@ -115,7 +152,11 @@ impl Model {
             if row.pod.uid == attach.pod.uid && row.network == attach.network {
                 return Ok(Outcome::default());
             }
-            return Err(Rejection::InUse { address: row.addresses[0].address, by: id.clone(), pod: row.pod.clone() });
+            return Err(Rejection::InUse {
+                address: row.addresses[0].address,
+                by: id.clone(),
+                pod: row.pod.clone(),
+            });
         }
         if self.agents[&id.node].detached.contains(&id.fingerprint()) {
             return Err(Rejection::Detached { id: id.clone() });
@@ -123,10 +164,19 @@ impl Model {
         if self.count_attachments(&id.node) >= 4_096 {
             return Err(malformed("node"));
         }
-        let (own, mut others): (Vec<_>, Vec<_>) = self.attachments.clone().into_iter().partition(|(other, row)| {
-            other.node == id.node && other.interface == id.interface && row.pod.uid == attach.pod.uid
-        });
-        let addresses = match own.into_iter().find(|(_, row)| row.network == attach.network) {
+        let (own, mut others): (Vec<_>, Vec<_>) =
+            self.attachments
+                .clone()
+                .into_iter()
+                .partition(|(other, row)| {
+                    other.node == id.node
+                        && other.interface == id.interface
+                        && row.pod.uid == attach.pod.uid
+                });
+        let addresses = match own
+            .into_iter()
+            .find(|(_, row)| row.network == attach.network)
+        {
             Some((_, predecessor)) => {
                 others.clear();
                 predecessor.addresses
@@ -142,15 +192,40 @@ impl Model {
         });
         for one in &addresses {
             if let Some((by, row)) = others.iter().find(|(_, row)| has(row, one.address)) {
-                return Err(Rejection::InUse { address: one.address, by: by.clone(), pod: row.pod.clone() });
+                return Err(Rejection::InUse {
+                    address: one.address,
+                    by: by.clone(),
+                    pod: row.pod.clone(),
+                });
             }
         }
-        let Attach { pod, network, boot, sandbox, .. } = attach.clone();
-        let pod = PodRef { container_id: None, interface: None, ..pod };
-        let row = AttachmentRow { pod, network, boot, sandbox, addresses, stamp: Stamp::default() };
+        let Attach {
+            pod,
+            network,
+            boot,
+            sandbox,
+            ..
+        } = attach.clone();
+        let pod = PodRef {
+            container_id: None,
+            interface: None,
+            ..pod
+        };
+        let row = AttachmentRow {
+            pod,
+            network,
+            boot,
+            sandbox,
+            addresses,
+            stamp: Stamp::default(),
+        };
         self.attachments.insert(id.clone(), row.clone());
         for one in &row.addresses {
-            self.emit(Event::Attached { address: one.address, id: id.clone(), pod: row.pod.clone() });
+            self.emit(Event::Attached {
+                address: one.address,
+                id: id.clone(),
+                pod: row.pod.clone(),
+            });
         }
         Ok(Outcome::default())
     }
@@ -158,41 +233,81 @@ impl Model {
     /// What Pods of this name hold outside reservations, ascending, and as whom they hold it.
     fn held_under_name(&self, of: &PodRef) -> Vec<(IpAddr, PodRef)> {
         let with_pod = |address: IpAddr| {
-            let Holder::Pod { pod, .. } = &self.grants[&address].holder else { unreachable!("a Pod holds it") };
+            let Holder::Pod { pod, .. } = &self.grants[&address].holder else {
+                unreachable!("a Pod holds it")
+            };
             (address, pod.clone())
         };
-        self.held_by_pod(&of.namespace, &of.name).into_iter().map(with_pod).collect()
+        self.held_by_pod(&of.namespace, &of.name)
+            .into_iter()
+            .map(with_pod)
+            .collect()
     }
 
     /// R26.1, R26.4, R26.5
-    pub(super) fn claimed_addresses(&self, command: &AttachClaim) -> Result<Vec<InterfaceAddress>, Rejection> {
+    pub(super) fn claimed_addresses(
+        &self,
+        command: &AttachClaim,
+    ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let (attach, pools) = (&command.attach, self.known_pools(&command.attach)?);
         let id = StatefulSetId {
             namespace: attach.pod.namespace.clone(),
             name: format!("ipamclaim:{}", command.claim).into(),
         };
-        let row = self.reservations.get(&id).filter(|row| row.uid == command.uid);
+        let row = self
+            .reservations
+            .get(&id)
+            .filter(|row| row.uid == command.uid);
         let row = row.ok_or_else(|| unknown("IPAMClaim", &command.claim))?;
         let mut found = Vec::new();
-        for family in Family::ALL.into_iter().filter(|family| pools.iter().any(|pool| self.family(pool) == *family)) {
-            let waiting = row.waiting.clone().map(|(_, waiting)| waiting).unwrap_or_default();
-            let address =
-                self.current(&id, 0, family).ok_or(Rejection::Unreserved { id: id.clone(), ordinal: 0, waiting })?;
+        for family in Family::ALL
+            .into_iter()
+            .filter(|family| pools.iter().any(|pool| self.family(pool) == *family))
+        {
+            let waiting = row
+                .waiting
+                .clone()
+                .map(|(_, waiting)| waiting)
+                .unwrap_or_default();
+            let address = self.current(&id, 0, family).ok_or(Rejection::Unreserved {
+                id: id.clone(),
+                ordinal: 0,
+                waiting,
+            })?;
             if !pools.iter().any(|pool| self.gives(pool, address)) {
                 return Err(Rejection::AddressOutside { address, pools });
             }
             found.push(address);
         }
-        if attach.addresses.iter().any(|address| !found.contains(address)) {
+        if attach
+            .addresses
+            .iter()
+            .any(|address| !found.contains(address))
+        {
             let row = self.grants[&found[0]].clone();
-            return Err(Rejection::OwnerHolds { owner: row.holder, address: found[0], pool: row.pool });
+            return Err(Rejection::OwnerHolds {
+                owner: row.holder,
+                address: found[0],
+                pool: row.pool,
+            });
         }
-        Ok(found.into_iter().map(|address| self.with_subnet(address)).collect())
+        Ok(found
+            .into_iter()
+            .map(|address| self.with_subnet(address))
+            .collect())
     }
 
     fn with_subnet(&self, address: IpAddr) -> InterfaceAddress {
-        let subnet = self.pools[&self.pool_of(address)].wanted.subnet.clone().expect("an IPPool has one");
-        InterfaceAddress { address, prefix_length: subnet.prefix_length, gateway: subnet.gateway }
+        let subnet = self.pools[&self.pool_of(address)]
+            .wanted
+            .subnet
+            .clone()
+            .expect("an IPPool has one");
+        InterfaceAddress {
+            address,
+            prefix_length: subnet.prefix_length,
+            gateway: subnet.gateway,
+        }
     }
 
     fn known_pools(&self, attach: &Attach) -> Result<Vec<PoolId>, Rejection> {
@@ -209,15 +324,28 @@ impl Model {
     /// R21.11
     fn pools_to_attach(&self, attach: &Attach) -> Result<Vec<PoolId>, Rejection> {
         let pools = self.known_pools(attach)?;
-        let bound = self.ordinals.values().filter_map(|row| row.pod.clone()).map(|bound| bound.pod);
-        let holding = self.held_under_name(&attach.pod).into_iter().map(|(_, pod)| pod);
+        let bound = self
+            .ordinals
+            .values()
+            .filter_map(|row| row.pod.clone())
+            .map(|bound| bound.pod);
+        let holding = self
+            .held_under_name(&attach.pod)
+            .into_iter()
+            .map(|(_, pod)| pod);
         for pod in bound.chain(holding) {
-            if pod.namespace == attach.pod.namespace && pod.name == attach.pod.name && pod.uid != attach.pod.uid {
+            if pod.namespace == attach.pod.namespace
+                && pod.name == attach.pod.name
+                && pod.uid != attach.pod.uid
+            {
                 return Err(Rejection::OtherPod { pod });
             }
         }
         for &address in &attach.addresses {
-            if pools.iter().all(|pool| self.family(pool) != Family::of(address)) {
+            if pools
+                .iter()
+                .all(|pool| self.family(pool) != Family::of(address))
+            {
                 return Err(Rejection::AddressOutside { address, pools });
             }
         }
@@ -232,9 +360,17 @@ impl Model {
         identity: Option<&Name>,
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let named = self.pools_to_attach(attach)?;
-        let (mut found, mut lacking, mut asked) = (Vec::<IpAddr>::new(), Vec::<PoolId>::new(), Vec::<IpAddr>::new());
+        let (mut found, mut lacking, mut asked) = (
+            Vec::<IpAddr>::new(),
+            Vec::<PoolId>::new(),
+            Vec::<IpAddr>::new(),
+        );
         for family in Family::ALL {
-            let pools: Vec<PoolId> = named.iter().filter(|pool| self.family(pool) == family).cloned().collect();
+            let pools: Vec<PoolId> = named
+                .iter()
+                .filter(|pool| self.family(pool) == family)
+                .cloned()
+                .collect();
             let own = self.own_addresses(attach, &pools, family);
             match (own.first().copied(), by_name(attach, family).pop()) {
                 (None, wish) => {
@@ -246,34 +382,78 @@ impl Model {
                 }
                 (Some(address), Some(wish)) if !own.contains(&wish) => {
                     let row = self.grants[&address].clone();
-                    return Err(Rejection::OwnerHolds { owner: row.holder, address, pool: row.pool });
+                    return Err(Rejection::OwnerHolds {
+                        owner: row.holder,
+                        address,
+                        pool: row.pool,
+                    });
                 }
                 (Some(first), wish) => found.push(wish.unwrap_or(first)),
             }
         }
-        let PodRef { namespace, name, uid, .. } = attach.pod.clone();
+        let PodRef {
+            namespace,
+            name,
+            uid,
+            ..
+        } = attach.pod.clone();
         // R21.23
         if !lacking.is_empty() && self.held_by_pod(&namespace, &name).len() >= 32 {
             return Err(malformed("interface"));
         }
-        let (interface, namespace_labels) = (Some(attach.id.interface.clone()), attach.namespace_labels.clone());
-        let pod = PodOwner { namespace, name, uid, interface, namespace_labels, ..PodOwner::default() };
-        let holder = Holder::Pod { pod: pod_ref(&pod), source: source.clone() };
-        let grant = Grant { owner: Owner::Pod(pod), kind: PoolKind::IpPool, pools: Vec::new(), addresses: asked };
+        let (interface, namespace_labels) = (
+            Some(attach.id.interface.clone()),
+            attach.namespace_labels.clone(),
+        );
+        let pod = PodOwner {
+            namespace,
+            name,
+            uid,
+            interface,
+            namespace_labels,
+            ..PodOwner::default()
+        };
+        let holder = Holder::Pod {
+            pod: pod_ref(&pod),
+            source: source.clone(),
+        };
+        let grant = Grant {
+            owner: Owner::Pod(pod),
+            kind: PoolKind::IpPool,
+            pools: Vec::new(),
+            addresses: asked,
+        };
         let before = self.grants.clone();
         self.grant_new((&holder, identity), &grant, &lacking)?;
-        found.extend(self.grants.keys().filter(|address| !before.contains_key(*address)));
+        found.extend(
+            self.grants
+                .keys()
+                .filter(|address| !before.contains_key(*address)),
+        );
         found.sort_unstable();
-        Ok(found.into_iter().map(|address| self.with_subnet(address)).collect())
+        Ok(found
+            .into_iter()
+            .map(|address| self.with_subnet(address))
+            .collect())
     }
 
     /// The addresses that the Pod has already and that count, in order: R21.12.
     fn own_addresses(&self, attach: &Attach, pools: &[PoolId], family: Family) -> Vec<IpAddr> {
         let held = self.held_under_name(&attach.pod);
-        let for_this = held.iter().filter(|(_, pod)| pod.interface.as_ref() == Some(&attach.id.interface));
+        let for_this = held
+            .iter()
+            .filter(|(_, pod)| pod.interface.as_ref() == Some(&attach.id.interface));
         let mut own: Vec<IpAddr> = for_this.map(|(address, _)| *address).collect();
-        own.extend(self.serving(attach).iter().filter_map(|at| self.reserved_address(at, family)));
-        own.extend(held.iter().filter(|(_, pod)| pod.interface.is_none()).map(|(address, _)| *address));
+        own.extend(
+            self.serving(attach)
+                .iter()
+                .filter_map(|at| self.reserved_address(at, family)),
+        );
+        own.extend(
+            held.iter()
+                .filter(|(_, pod)| pod.interface.is_none())
+                .map(|(address, _)| *address),
+        );
         own.retain(|address| pools.iter().any(|pool| self.gives(pool, *address)));
         for (id, row) in &self.attachments {
             if row.pod.uid == attach.pod.uid && id.interface != attach.id.interface {
@@ -284,23 +464,44 @@ impl Model {
     }
 
     /// R21.21
-    fn reserved_address(&self, (id, ordinal): &(StatefulSetId, u32), family: Family) -> Option<IpAddr> {
+    fn reserved_address(
+        &self,
+        (id, ordinal): &(StatefulSetId, u32),
+        family: Family,
+    ) -> Option<IpAddr> {
         let is_given = |address: &IpAddr| self.gives(&self.pool_of(*address), *address);
         let current = self.current(id, *ordinal, family).filter(is_given);
-        self.pod_uses(id, *ordinal, family).filter(is_given).or(current)
+        self.pod_uses(id, *ordinal, family)
+            .filter(is_given)
+            .or(current)
     }
 
     /// R21.13
-    fn refuse_unreserved(&self, at: (StatefulSetId, u32), pools: &[PoolId], family: Family) -> Result<(), Rejection> {
+    fn refuse_unreserved(
+        &self,
+        at: (StatefulSetId, u32),
+        pools: &[PoolId],
+        family: Family,
+    ) -> Result<(), Rejection> {
         let binding = self.binding(&at);
         let names = |pool: &PoolId| binding.pools.contains(&pool.name);
-        let is_served = self.reserved_address(&at, family).is_some_and(|address| names(&self.pool_of(address)));
+        let is_served = self
+            .reserved_address(&at, family)
+            .is_some_and(|address| names(&self.pool_of(address)));
         if is_served || !pools.iter().any(names) {
             return Ok(());
         }
         let (id, ordinal) = at;
-        let waiting = self.reservations[&id].waiting.clone().map(|(_, waiting)| waiting).unwrap_or_default();
-        Err(Rejection::Unreserved { id, ordinal, waiting })
+        let waiting = self.reservations[&id]
+            .waiting
+            .clone()
+            .map(|(_, waiting)| waiting)
+            .unwrap_or_default();
+        Err(Rejection::Unreserved {
+            id,
+            ordinal,
+            waiting,
+        })
     }
 
     /// R21.8, R21.17
@@ -309,7 +510,11 @@ impl Model {
         check_text("container", &id.container)?;
         check_text("interface", &id.interface)?;
         self.check_agent(&id.node, &detach.boot)?;
-        let last = &mut self.agents.get_mut(&id.node).expect("it was checked").detached;
+        let last = &mut self
+            .agents
+            .get_mut(&id.node)
+            .expect("it was checked")
+            .detached;
         if last.contains(&id.fingerprint()) {
             return Ok(Outcome::default());
         }
@@ -320,24 +525,36 @@ impl Model {
         if self.attachments.contains_key(id) {
             self.end_attachment(id);
         } else {
-            self.emit(Event::Detached { id: id.clone(), had: None });
+            self.emit(Event::Detached {
+                id: id.clone(),
+                had: None,
+            });
         }
         Ok(Outcome::default())
     }
 
     /// The first attachment of a Node without an agent: R21.18.
     pub(super) fn first_abandoned(&self) -> Option<AttachmentId> {
-        self.attachments.keys().find(|id| !self.agents.contains_key(&id.node)).cloned()
+        self.attachments
+            .keys()
+            .find(|id| !self.agents.contains_key(&id.node))
+            .cloned()
     }
 
     /// R21.17, R21.20
     pub(super) fn end_attachment(&mut self, id: &AttachmentId) {
         let row = self.attachments.remove(id).expect("it is recorded");
         for one in &row.addresses {
-            self.emit(Event::Detached { id: id.clone(), had: Some((one.address, row.pod.clone())) });
+            self.emit(Event::Detached {
+                id: id.clone(),
+                had: Some((one.address, row.pod.clone())),
+            });
         }
         for address in row.addresses.iter().map(|one| one.address) {
-            let is_kept = self.cooling.get(&address).is_some_and(|row| row.until.is_none());
+            let is_kept = self
+                .cooling
+                .get(&address)
+                .is_some_and(|row| row.until.is_none());
             if is_kept && !self.is_in_use(address) {
                 self.pods_ended(address);
             }

@@ -29,11 +29,17 @@ impl Model {
     pub(super) fn deadlines(&mut self) {
         while !self.is_spent() {
             let retentions = self.ordinals.iter().filter_map(|((id, ordinal), row)| {
-                row.retained.map(|retained| (retained.until, Passed::Retention(id.clone(), *ordinal)))
+                row.retained
+                    .map(|retained| (retained.until, Passed::Retention(id.clone(), *ordinal)))
             });
-            let cooling = self.cooling.iter().filter_map(|(address, row)| Some((row.until?, *address)));
+            let cooling = self
+                .cooling
+                .iter()
+                .filter_map(|(address, row)| Some((row.until?, *address)));
             let cool_downs = cooling.map(|(until, address)| (until, Passed::CoolDown(address)));
-            let lost = self.ends_of_lost_pods().map(|(end, address)| (end, Passed::LostPods(address)));
+            let lost = self
+                .ends_of_lost_pods()
+                .map(|(end, address)| (end, Passed::LostPods(address)));
             let abandoned = self.first_abandoned().map(|id| (0, Passed::Attachment(id)));
             match retentions
                 .chain(cool_downs)
@@ -69,60 +75,99 @@ impl Model {
 
     /// Lets the first thing go on that can: R18.10, R18.11, R8.5, R8.8. `false` if there is none.
     fn go_on(&mut self) -> bool {
-        let work = self.reservations.iter().filter_map(|(id, row)| Some((row.pending?.since, id.clone()))).min();
+        let work = self
+            .reservations
+            .iter()
+            .filter_map(|(id, row)| Some((row.pending?.since, id.clone())))
+            .min();
         if let Some((_, id)) = work {
             self.continue_work(&id);
             return true;
         }
-        let work = self.pool_works.iter().map(|(id, work)| (work.since, id.clone())).min();
+        let work = self
+            .pool_works
+            .iter()
+            .map(|(id, work)| (work.since, id.clone()))
+            .min();
         if let Some((_, id)) = work {
             self.continue_pool_work(&id);
             return true;
         }
         !self.adopting()
-            && self.waiters().into_iter().any(|(_, object, item)| match object {
-                ObjectId::Pool(id) => self.pool_goes_on(&id),
-                ObjectId::Reservation(id) => self.reservation_goes_on(&id),
-                ObjectId::Egress(name) => self.item_goes_on(&name, item),
-                ObjectId::Node(_) | ObjectId::Pod(..) => false,
-            })
+            && self
+                .waiters()
+                .into_iter()
+                .any(|(_, object, item)| match object {
+                    ObjectId::Pool(id) => self.pool_goes_on(&id),
+                    ObjectId::Reservation(id) => self.reservation_goes_on(&id),
+                    ObjectId::Egress(name) => self.item_goes_on(&name, item),
+                    ObjectId::Node(_) | ObjectId::Pod(..) => false,
+                })
     }
 
     /// R16.38
     pub(super) fn let_pools_go_on(&mut self) -> bool {
-        self.waiters().into_iter().any(|(_, object, _)| matches!(object, ObjectId::Pool(id) if self.pool_goes_on(&id)))
+        self.waiters()
+            .into_iter()
+            .any(|(_, object, _)| matches!(object, ObjectId::Pool(id) if self.pool_goes_on(&id)))
     }
 
     /// Whether anything could go on without a command. After an entry that did not spend its budget, nothing can.
     pub fn could_go_on(&self) -> bool {
         // The trial may make changes, which need a cause.
-        let mut trial = Model { cause: Some(Cause::Deadline), spent: 0, ..self.clone() };
+        let mut trial = Model {
+            cause: Some(Cause::Deadline),
+            spent: 0,
+            ..self.clone()
+        };
         trial.go_on()
     }
 
     /// The next deadline, passed or not.
     pub fn next_end(&self) -> Option<Millis> {
-        let retentions = self.ordinals.values().filter_map(|row| row.retained.map(|retained| retained.until));
+        let retentions = self
+            .ordinals
+            .values()
+            .filter_map(|row| row.retained.map(|retained| retained.until));
         let cool_downs = self.cooling.values().filter_map(|row| row.until);
         let abandoned = self.first_abandoned().map(|_| 0);
-        retentions.chain(cool_downs).chain(self.ends_of_lost_pods().map(|(end, _)| end)).chain(abandoned).min()
+        retentions
+            .chain(cool_downs)
+            .chain(self.ends_of_lost_pods().map(|(end, _)| end))
+            .chain(abandoned)
+            .min()
     }
 
     /// Who waits, in order, with the revision of the first wait and the item of an Egress: R8.1.
     fn waiters(&self) -> Vec<(Revision, ObjectId, usize)> {
         let mut waiters = BTreeMap::new();
         for (id, row) in &self.pools {
-            waiters.extend(row.waiting.iter().map(|(since, _)| (*since, (ObjectId::Pool(id.clone()), 0))));
+            waiters.extend(
+                row.waiting
+                    .iter()
+                    .map(|(since, _)| (*since, (ObjectId::Pool(id.clone()), 0))),
+            );
         }
         for (id, row) in &self.reservations {
-            waiters.extend(row.waiting.iter().map(|(since, _)| (*since, (ObjectId::Reservation(id.clone()), 0))));
+            waiters.extend(
+                row.waiting
+                    .iter()
+                    .map(|(since, _)| (*since, (ObjectId::Reservation(id.clone()), 0))),
+            );
         }
         for (name, row) in &self.egresses {
             for (i, item) in row.items.iter().enumerate() {
-                waiters.extend(item.waiting.iter().map(|(since, _)| (*since, (ObjectId::Egress(name.clone()), i))));
+                waiters.extend(
+                    item.waiting
+                        .iter()
+                        .map(|(since, _)| (*since, (ObjectId::Egress(name.clone()), i))),
+                );
             }
         }
-        waiters.into_iter().map(|(since, (object, item))| (since, object, item)).collect()
+        waiters
+            .into_iter()
+            .map(|(since, (object, item))| (since, object, item))
+            .collect()
     }
 
     /// R3.13
@@ -139,7 +184,8 @@ impl Model {
     fn reservation_goes_on(&mut self, id: &StatefulSetId) -> bool {
         let passes = |waiting: &Waiting| matches!(waiting, Waiting::Queued | Waiting::NotAdopted);
         let waiting = self.reservations[id].waiting.clone();
-        let goes = waiting.is_some_and(|(_, waiting)| waiting.iter().any(passes)) || self.can_be_met(id);
+        let goes =
+            waiting.is_some_and(|(_, waiting)| waiting.iter().any(passes)) || self.can_be_met(id);
         if goes {
             self.begin_work(id, true, None);
         }
@@ -149,7 +195,8 @@ impl Model {
     /// R8.4, R8.6
     fn item_goes_on(&mut self, name: &Name, item: usize) -> bool {
         let waiting = self.egresses[name].items[item].waiting.clone();
-        let passes = waiting.is_some_and(|(_, waiting)| matches!(waiting, Waiting::Queued | Waiting::NotAdopted));
+        let passes = waiting
+            .is_some_and(|(_, waiting)| matches!(waiting, Waiting::Queued | Waiting::NotAdopted));
         let goes = passes || self.find_item(name, item, None).is_ok();
         if goes {
             self.serve_item(name, item);
@@ -162,8 +209,18 @@ impl Model {
         let revision = self.clock.revision;
         let row = self.reservations.get_mut(id).expect("it is there");
         row.pending = Some(match row.pending {
-            None => Pending { since: revision, plan, next: 0, left },
-            Some(old) => Pending { since: old.since, plan: plan || old.plan, next: 0, left: old.left.or(left) },
+            None => Pending {
+                since: revision,
+                plan,
+                next: 0,
+                left,
+            },
+            Some(old) => Pending {
+                since: old.since,
+                plan: plan || old.plan,
+                next: 0,
+                left: old.left.or(left),
+            },
         });
         self.continue_work(id);
     }
@@ -177,7 +234,11 @@ impl Model {
         let mut served = None;
         if let Some(spec) = self.spec(id).filter(|_| work.plan) {
             let stopped = !self.return_to_ordinals(id, &spec) || !self.restore_former(id);
-            let done = if stopped { None } else { Some(self.serve(id)).filter(|served| !served.stopped) };
+            let done = if stopped {
+                None
+            } else {
+                Some(self.serve(id)).filter(|served| !served.stopped)
+            };
             self.spent += u64::from(spec.replicas) / 64;
             if done.is_none() {
                 self.record_waiting(id, vec![Waiting::Queued]);
@@ -189,10 +250,18 @@ impl Model {
             self.free_former(id);
         }
         let mut pending = None;
-        let ordinals: Vec<u32> = self.known_ordinals(id).into_iter().filter(|ordinal| *ordinal >= work.next).collect();
+        let ordinals: Vec<u32> = self
+            .known_ordinals(id)
+            .into_iter()
+            .filter(|ordinal| *ordinal >= work.next)
+            .collect();
         for (nth, ordinal) in (1..).zip(ordinals) {
             if self.is_spent() {
-                pending = Some(Pending { plan: false, next: ordinal, ..work });
+                pending = Some(Pending {
+                    plan: false,
+                    next: ordinal,
+                    ..work
+                });
                 break;
             }
             self.look_at(id, ordinal, work.left);

@@ -21,7 +21,9 @@ impl Model {
     }
 
     pub(super) fn is_closed(&self, address: IpAddr) -> bool {
-        self.cooling.get(&address).is_some_and(CoolingRow::is_closed)
+        self.cooling
+            .get(&address)
+            .is_some_and(CoolingRow::is_closed)
     }
 
     /// R25.1
@@ -31,30 +33,52 @@ impl Model {
         }
         let pool = self.pool_giving(address)?;
         if self.mode() == Mode::Standalone {
-            if let Some((node, _)) = self.node_addresses.iter().find(|(_, row)| row.addresses.contains(&address)) {
+            if let Some((node, _)) = self
+                .node_addresses
+                .iter()
+                .find(|(_, row)| row.addresses.contains(&address))
+            {
                 return Some(Withheld::Node(node.clone()));
             }
-            let subnet = self.pools[pool].wanted.subnet.as_ref().map(|it| parsed_subnet(it).expect("it was put"));
+            let subnet = self.pools[pool]
+                .wanted
+                .subnet
+                .as_ref()
+                .map(|it| parsed_subnet(it).expect("it was put"));
             match subnet.filter(|subnet| subnet.len() > 2) {
                 Some(subnet) if address == subnet.first() => return Some(Withheld::Network),
-                Some(subnet) if address == subnet.last() && address.is_ipv4() => return Some(Withheld::Broadcast),
+                Some(subnet) if address == subnet.last() && address.is_ipv4() => {
+                    return Some(Withheld::Broadcast);
+                }
                 _ => {}
             }
         }
-        let mut excluded = self.pool_exclusions.get(pool).into_iter().flat_map(|row| &row.ranges);
+        let mut excluded = self
+            .pool_exclusions
+            .get(pool)
+            .into_iter()
+            .flat_map(|row| &row.ranges);
         if excluded.any(|range| range.contains(address)) {
             return Some(Withheld::Excluded);
         }
-        self.users_naming(address).into_iter().next().map(Withheld::NamedBy)
+        self.users_naming(address)
+            .into_iter()
+            .next()
+            .map(Withheld::NamedBy)
     }
 
     fn users_naming(&self, address: IpAddr) -> Vec<AddressUser> {
-        self.named.iter().filter(|(_, row)| row.addresses.contains(&address)).map(|(user, _)| user.clone()).collect()
+        self.named
+            .iter()
+            .filter(|(_, row)| row.addresses.contains(&address))
+            .map(|(user, _)| user.clone())
+            .collect()
     }
 
     /// R25.3, R25.4, R25.17
     pub(super) fn withheld_by_name(&self, address: IpAddr, owner: &Holder) -> Option<Withheld> {
-        self.withheld_from(address, owner).filter(|_| !self.adopting() && !self.is_closed(address))
+        self.withheld_from(address, owner)
+            .filter(|_| !self.adopting() && !self.is_closed(address))
     }
 
     fn withheld_from(&self, address: IpAddr, owner: &Holder) -> Option<Withheld> {
@@ -77,24 +101,43 @@ impl Model {
             (UserKind::VmPod, Holder::Ordinal { id, .. }) => {
                 id.namespace == user.namespace && id.name.starts_with("ipamclaim:")
             }
-            (UserKind::VmPod, Holder::Pod { pod, .. }) => pod.namespace == user.namespace && pod.name == user.name,
+            (UserKind::VmPod, Holder::Pod { pod, .. }) => {
+                pod.namespace == user.namespace && pod.name == user.name
+            }
             _ => false,
         };
-        users.iter().find(|user| !admits(user)).cloned().map(Withheld::NamedBy)
+        users
+            .iter()
+            .find(|user| !admits(user))
+            .cloned()
+            .map(Withheld::NamedBy)
     }
 
     /// R25.16
-    pub(super) fn withhold(&mut self, Withhold { user, addresses, .. }: &Withhold) -> Verdict {
+    pub(super) fn withhold(
+        &mut self,
+        Withhold {
+            user, addresses, ..
+        }: &Withhold,
+    ) -> Verdict {
         if addresses.len() > 256 {
             return Err(malformed("addresses"));
         }
 
-        let old = self.named.remove(user).map(|row| row.addresses).unwrap_or_default();
+        let old = self
+            .named
+            .remove(user)
+            .map(|row| row.addresses)
+            .unwrap_or_default();
         if !addresses.is_empty() {
-            self.named.insert(user.clone(), NamedAddresses::new(addresses.clone()));
+            self.named
+                .insert(user.clone(), NamedAddresses::new(addresses.clone()));
         }
         if old != *addresses {
-            self.emit(Event::Withheld { user: user.clone(), addresses: addresses.clone() });
+            self.emit(Event::Withheld {
+                user: user.clone(),
+                addresses: addresses.clone(),
+            });
         }
         Ok(Outcome::default())
     }
@@ -104,13 +147,24 @@ impl Model {
         let is_concerned = |address: &IpAddr| match action {
             Action::PutPool(put) => self.gives(&put.pool, *address),
             Action::Withhold(withhold) => withhold.addresses.contains(address),
-            Action::PutNode(put) => self.node_addresses.get(&put.name).is_some_and(|it| it.addresses.contains(address)),
-            Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some(_), .. }), addresses, .. }) => {
-                addresses.contains(address)
-            }
+            Action::PutNode(put) => self
+                .node_addresses
+                .get(&put.name)
+                .is_some_and(|it| it.addresses.contains(address)),
+            Action::Grant(Grant {
+                owner:
+                    Owner::Pod(PodOwner {
+                        ordinal: Some(_), ..
+                    }),
+                addresses,
+                ..
+            }) => addresses.contains(address),
             _ => false,
         };
-        let held = self.grants.iter().filter(|(address, _)| is_concerned(address));
+        let held = self
+            .grants
+            .iter()
+            .filter(|(address, _)| is_concerned(address));
         let notes = held.filter_map(|(address, row)| {
             Some(Note::Withheld {
                 address: *address,
@@ -122,15 +176,29 @@ impl Model {
     }
 
     /// R25.6, R25.7
-    pub(super) fn put_pool_excluding(&mut self, source: &Source, put: &PutPool, exclude: &[Range]) -> Verdict {
+    pub(super) fn put_pool_excluding(
+        &mut self,
+        source: &Source,
+        put: &PutPool,
+        exclude: &[Range],
+    ) -> Verdict {
         if exclude.len() > 1_024 {
             return Err(malformed("exclude"));
         }
         let revision = self.clock.revision;
         let outcome = self.put_pool(source, put)?;
-        let old = self.pool_exclusions.remove(&put.pool).map(|row| row.ranges).unwrap_or_default();
+        let old = self
+            .pool_exclusions
+            .remove(&put.pool)
+            .map(|row| row.ranges)
+            .unwrap_or_default();
         if !exclude.is_empty() {
-            self.pool_exclusions.insert(put.pool.clone(), PoolExclusions { ranges: exclude.to_vec() });
+            self.pool_exclusions.insert(
+                put.pool.clone(),
+                PoolExclusions {
+                    ranges: exclude.to_vec(),
+                },
+            );
         }
         if old != exclude && self.clock.revision == revision {
             self.emit(Event::Put(ObjectId::Pool(put.pool.clone())));
@@ -139,15 +207,29 @@ impl Model {
     }
 
     /// R25.6, R25.7
-    pub(super) fn put_node_at(&mut self, source: &Source, put: &PutNode, addresses: &[IpAddr]) -> Verdict {
+    pub(super) fn put_node_at(
+        &mut self,
+        source: &Source,
+        put: &PutNode,
+        addresses: &[IpAddr],
+    ) -> Verdict {
         if addresses.len() > 256 {
             return Err(malformed("addresses"));
         }
         let revision = self.clock.revision;
         let outcome = self.put_node(source, put)?;
-        let old = self.node_addresses.remove(&put.name).map(|row| row.addresses).unwrap_or_default();
+        let old = self
+            .node_addresses
+            .remove(&put.name)
+            .map(|row| row.addresses)
+            .unwrap_or_default();
         if !addresses.is_empty() {
-            self.node_addresses.insert(put.name.clone(), NodeAddresses { addresses: addresses.to_vec() });
+            self.node_addresses.insert(
+                put.name.clone(),
+                NodeAddresses {
+                    addresses: addresses.to_vec(),
+                },
+            );
         }
         if old != addresses && self.clock.revision == revision {
             self.emit(Event::Put(ObjectId::Node(put.name.clone())));
@@ -157,36 +239,79 @@ impl Model {
 
     /// R25.8, R25.10, R25.11
     pub(super) fn grant_running(&mut self, source: &Source, grant: &Grant) -> Verdict {
-        let Owner::Pod(owner @ PodOwner { ordinal: Some(named), uid, .. }) = &grant.owner else {
+        let Owner::Pod(
+            owner @ PodOwner {
+                ordinal: Some(named),
+                uid,
+                ..
+            },
+        ) = &grant.owner
+        else {
             return self.grant(source, grant);
         };
         let all = self.all_bound_where(|bound| bound.pod.uid == *uid);
         let bound = all.iter().find(|at| *at == named).or(all.first()).cloned();
         let bound = bound.filter(|_| !self.is_bindable(source, owner, &named.0, named.1));
-        let is_of_another = self.bound_where(|bound| bound.pod.uid == *uid && bound.source != *source).is_some();
-        if self.clock.rules < 2 || self.mode() == Mode::Antrea || is_of_another || grant.addresses.is_empty() {
+        let is_of_another = self
+            .bound_where(|bound| bound.pod.uid == *uid && bound.source != *source)
+            .is_some();
+        if self.clock.rules < 2
+            || self.mode() == Mode::Antrea
+            || is_of_another
+            || grant.addresses.is_empty()
+        {
             return self.grant(source, grant);
         }
-        let of_family = |family| grant.addresses.iter().filter(|address| Family::of(**address) == family).count();
+        let of_family = |family| {
+            grant
+                .addresses
+                .iter()
+                .filter(|address| Family::of(**address) == family)
+                .count()
+        };
         if Family::ALL.into_iter().any(|family| of_family(family) > 1) {
             return Err(malformed("addresses"));
         }
         let at = bound.clone().unwrap_or_else(|| named.clone());
-        let row = RunningRow { uid: uid.clone(), addresses: grant.addresses.clone() };
+        let row = RunningRow {
+            uid: uid.clone(),
+            addresses: grant.addresses.clone(),
+        };
         let is_news = self.running.insert(at.clone(), row.clone()) != Some(row) && bound.is_some();
         let outcome = self.grant(source, grant)?;
         let binding = self.ordinals[&at].pod.clone().expect("it is bound");
         let (id, ordinal) = at;
         if is_news {
-            self.emit(Event::Running { id: id.clone(), ordinal, pod: binding.pod, addresses: grant.addresses.clone() });
+            self.emit(Event::Running {
+                id: id.clone(),
+                ordinal,
+                pod: binding.pod,
+                addresses: grant.addresses.clone(),
+            });
         }
         let mut is_granted = false;
         for &address in &grant.addresses {
-            let is_foreign =
-                self.cooling.get(&address).is_some_and(|row| matches!(row.former, Holder::Observed { .. }));
-            let is_open = !self.grants.contains_key(&address) && !self.is_closed(address) && !is_foreign;
-            if let Some(pool) = binding.pools.iter().map(ip_pool).find(|pool| is_open && self.gives(pool, address)) {
-                self.take(address, &pool, &Holder::Ordinal { id: id.clone(), ordinal, former: true });
+            let is_foreign = self
+                .cooling
+                .get(&address)
+                .is_some_and(|row| matches!(row.former, Holder::Observed { .. }));
+            let is_open =
+                !self.grants.contains_key(&address) && !self.is_closed(address) && !is_foreign;
+            if let Some(pool) = binding
+                .pools
+                .iter()
+                .map(ip_pool)
+                .find(|pool| is_open && self.gives(pool, address))
+            {
+                self.take(
+                    address,
+                    &pool,
+                    &Holder::Ordinal {
+                        id: id.clone(),
+                        ordinal,
+                        former: true,
+                    },
+                );
                 is_granted = true;
             }
         }
@@ -200,8 +325,16 @@ impl Model {
 
     /// R25.12 to R25.15
     pub(super) fn decline(&mut self, decline: &Decline) -> Verdict {
-        let Decline { node, pod, address, mac } = decline.clone();
-        if [&node, &mac].iter().any(|text| text.is_empty() || text.len() > 512) {
+        let Decline {
+            node,
+            pod,
+            address,
+            mac,
+        } = decline.clone();
+        if [&node, &mac]
+            .iter()
+            .any(|text| text.is_empty() || text.len() > 512)
+        {
             return Err(malformed("mac"));
         }
         let holder = self.grants.get(&address).map(|row| row.holder.clone());
@@ -210,14 +343,27 @@ impl Model {
             Some(Holder::Pod { pod: holder, .. }) => holder.uid == pod.uid,
             Some(Holder::Ordinal { id, ordinal, .. }) => {
                 let fixed = self.spec(id).map(|spec| spec.fixed).unwrap_or_default();
-                self.all_bound_where(|bound| bound.pod.uid == pod.uid).contains(&(id.clone(), *ordinal))
-                    && fixed.iter().all(|fixed| Family::of(*fixed) != Family::of(address))
+                self.all_bound_where(|bound| bound.pod.uid == pod.uid)
+                    .contains(&(id.clone(), *ordinal))
+                    && fixed
+                        .iter()
+                        .all(|fixed| Family::of(*fixed) != Family::of(address))
             }
             Some(_) => false,
         };
         let is_in_use = self.is_attached(address) || self.lost.contains_key(&address);
-        let Some(pool) = self.pool_giving(address).cloned().filter(|_| may_go && !is_in_use) else {
-            self.emit(Event::Declined { address, pod, node, mac, cooling_until: None });
+        let Some(pool) = self
+            .pool_giving(address)
+            .cloned()
+            .filter(|_| may_go && !is_in_use)
+        else {
+            self.emit(Event::Declined {
+                address,
+                pod,
+                node,
+                mac,
+                cooling_until: None,
+            });
             return Ok(Outcome::default());
         };
         if holder.is_some() {
@@ -225,9 +371,26 @@ impl Model {
             self.free(address);
         }
         let (since, until) = (self.time(), Some(self.time() + 24 * 3_600_000));
-        let former = Holder::Observed { owner: format!("host {mac}").into() };
-        self.cooling.insert(address, CoolingRow { since, until, strict: false, former, pool });
-        self.emit(Event::Declined { address, pod, node, mac, cooling_until: until });
+        let former = Holder::Observed {
+            owner: format!("host {mac}").into(),
+        };
+        self.cooling.insert(
+            address,
+            CoolingRow {
+                since,
+                until,
+                strict: false,
+                former,
+                pool,
+            },
+        );
+        self.emit(Event::Declined {
+            address,
+            pod,
+            node,
+            mac,
+            cooling_until: until,
+        });
         if let Some(Holder::Ordinal { id, .. }) = holder
             && self.spec(&id).is_some()
         {

@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 
 use holdfast_statemachine::command::{DeleteEgress, EgressItem, ObjectId, PutEgress};
-use holdfast_statemachine::row::{CreationKey, EgressItemRow, EgressRest, EgressRow, Holder, Stamp};
+use holdfast_statemachine::row::{
+    CreationKey, EgressItemRow, EgressRest, EgressRow, Holder, Stamp,
+};
 use holdfast_statemachine::{Event, Name, Outcome, PoolId, PoolKind, Rejection, Source, Waiting};
 
 use super::outcome::{malformed, not_held, other_source};
@@ -14,7 +16,8 @@ fn check(items: &[EgressItem]) -> Result<(), Rejection> {
     if items.is_empty() {
         return Err(malformed("items"));
     }
-    if items.iter().any(|item| item.pool.is_some()) && items.iter().any(|item| item.pool.is_none()) {
+    if items.iter().any(|item| item.pool.is_some()) && items.iter().any(|item| item.pool.is_none())
+    {
         return Err(malformed("items"));
     }
     for (i, item) in items.iter().enumerate() {
@@ -40,31 +43,59 @@ fn check(items: &[EgressItem]) -> Result<(), Rejection> {
 
 /// What an item becomes beside the previous one of its pool: R10.5 to R10.8, R10.11, R16.27.
 fn matched(item: &EgressItem, former: Option<&EgressItemRow>, chosen: &[IpAddr]) -> EgressItemRow {
-    let asked = item.address.filter(|address| item.pool.is_none() || !chosen.contains(address));
-    let fresh = EgressItemRow { pool: item.pool.clone(), asked, chosen: None, waiting: None };
-    let Some(former) = former.filter(|_| item.pool.is_some()) else { return fresh };
+    let asked = item
+        .address
+        .filter(|address| item.pool.is_none() || !chosen.contains(address));
+    let fresh = EgressItemRow {
+        pool: item.pool.clone(),
+        asked,
+        chosen: None,
+        waiting: None,
+    };
+    let Some(former) = former.filter(|_| item.pool.is_some()) else {
+        return fresh;
+    };
     if item.address.is_none() && former.asked.is_some() && former.waiting.is_none() {
-        return EgressItemRow { asked: None, chosen: former.asked, ..former.clone() };
+        return EgressItemRow {
+            asked: None,
+            chosen: former.asked,
+            ..former.clone()
+        };
     }
     let keeps = match item.address {
         Some(address) if asked.is_none() => former.asked.is_none() || former.asked == Some(address),
         None => former.asked.is_none(),
         Some(address) => former.asked == Some(address) || former.chosen == Some(address),
     };
-    if keeps { former.clone() } else { EgressItemRow { waiting: former.waiting.clone(), ..fresh } }
+    if keeps {
+        former.clone()
+    } else {
+        EgressItemRow {
+            waiting: former.waiting.clone(),
+            ..fresh
+        }
+    }
 }
 
 pub fn external(name: &Name) -> PoolId {
-    PoolId { kind: PoolKind::ExternalIpPool, name: name.clone() }
+    PoolId {
+        kind: PoolKind::ExternalIpPool,
+        name: name.clone(),
+    }
 }
 
 fn declared(items: &[EgressItemRow]) -> Vec<(Option<Name>, Option<IpAddr>, Option<IpAddr>)> {
-    items.iter().map(|item| (item.pool.clone(), item.asked, item.chosen)).collect()
+    items
+        .iter()
+        .map(|item| (item.pool.clone(), item.asked, item.chosen))
+        .collect()
 }
 
 impl Model {
     pub(super) fn is_chosen(&self, address: IpAddr) -> bool {
-        self.egresses.values().any(|row| row.items.iter().any(|item| item.chosen == Some(address)))
+        self.egresses
+            .values()
+            .any(|row| row.items.iter().any(|item| item.chosen == Some(address)))
     }
 
     fn egress_holds(&self, name: &Name, item: &EgressItemRow) -> bool {
@@ -77,7 +108,12 @@ impl Model {
     }
 
     /// R10.12, R11.44
-    pub(super) fn put_egress(&mut self, source: &Source, put: &PutEgress, is_zonal: bool) -> Verdict {
+    pub(super) fn put_egress(
+        &mut self,
+        source: &Source,
+        put: &PutEgress,
+        is_zonal: bool,
+    ) -> Verdict {
         let (queued, revision) = (self.is_spent(), self.clock.revision);
         self.declare_egress(source, put, &[], queued)?;
         let was_zonal = self.spreads.remove(&put.name);
@@ -116,15 +152,22 @@ impl Model {
             }
         }
         let former: &[EgressItemRow] = old.as_ref().map_or(&[], |row| &row.items);
-        let items: Vec<EgressItemRow> =
-            put.items.iter().map(|item| matched(item, former.iter().find(|f| f.pool == item.pool), chosen)).collect();
+        let items: Vec<EgressItemRow> = put
+            .items
+            .iter()
+            .map(|item| matched(item, former.iter().find(|f| f.pool == item.pool), chosen))
+            .collect();
         let as_recorded = |row: &EgressRow| {
-            row.plural == put.plural && self.rest(name) == put.rest && declared(&row.items) == declared(&items)
+            row.plural == put.plural
+                && self.rest(name) == put.rest
+                && declared(&row.items) == declared(&items)
         };
         if old.as_ref().is_some_and(as_recorded) {
             return Ok(Vec::new());
         }
-        let created = old.as_ref().map_or_else(|| self.creation_key(put), |row| row.created.clone());
+        let created = old
+            .as_ref()
+            .map_or_else(|| self.creation_key(put), |row| row.created.clone());
         let row = EgressRow {
             source: source.clone(),
             uid: put.uid.clone(),
@@ -136,12 +179,21 @@ impl Model {
         self.egresses.insert(name.clone(), row);
         self.rests.remove(name);
         if !put.rest.is_empty() {
-            self.rests.insert(name.clone(), EgressRest { text: put.rest.clone() });
+            self.rests.insert(
+                name.clone(),
+                EgressRest {
+                    text: put.rest.clone(),
+                },
+            );
         }
         self.emit(Event::Put(ObjectId::Egress(name.clone())));
         for old in former {
-            let keeps = |item: &&EgressItemRow| item.pool == old.pool && item.granted() == old.granted();
-            if let Some(address) = old.granted().filter(|_| !items.iter().any(|item| keeps(&item))) {
+            let keeps =
+                |item: &&EgressItemRow| item.pool == old.pool && item.granted() == old.granted();
+            if let Some(address) = old
+                .granted()
+                .filter(|_| !items.iter().any(|item| keeps(&item)))
+            {
                 self.free(address);
             }
         }
@@ -153,7 +205,9 @@ impl Model {
                     continue;
                 }
                 let kept = former.iter().any(|former| former == item);
-                let was_chosen = put.items[i].address.filter(|a| !kept && item.asked.is_none() && chosen.contains(a));
+                let was_chosen = put.items[i]
+                    .address
+                    .filter(|a| !kept && item.asked.is_none() && chosen.contains(a));
                 let waiting = self.serve_named(name, i, was_chosen);
                 unmet.extend(item.asked.or(was_chosen).zip(waiting));
             }
@@ -162,17 +216,28 @@ impl Model {
     }
 
     fn rest(&self, name: &Name) -> Name {
-        self.rests.get(name).map(|rest| rest.text.clone()).unwrap_or_default()
+        self.rests
+            .get(name)
+            .map(|rest| rest.text.clone())
+            .unwrap_or_default()
     }
 
     /// R10.20
     fn creation_key(&self, put: &PutEgress) -> CreationKey {
         let name = put.name.clone();
         if let Some(seconds) = put.created {
-            return CreationKey { seconds, revision: 0, name };
+            return CreationKey {
+                seconds,
+                revision: 0,
+                name,
+            };
         }
         let seconds = i64::try_from(self.time() / 1000).expect("milliseconds by 1000 fit");
-        CreationKey { seconds, revision: self.clock.revision + 1, name }
+        CreationKey {
+            seconds,
+            revision: self.clock.revision + 1,
+            name,
+        }
     }
 
     pub(super) fn find_item(
@@ -183,7 +248,10 @@ impl Model {
     ) -> Result<(PoolId, IpAddr), Waiting> {
         let row = &self.egresses[name].items[item];
         let pool = row.pool.clone().expect("a static item is never served");
-        let pool = PoolId { kind: PoolKind::ExternalIpPool, name: pool };
+        let pool = PoolId {
+            kind: PoolKind::ExternalIpPool,
+            name: pool,
+        };
         let address = self.one_for_egress(name, &pool, row.asked.or(was_chosen))?;
         Ok((pool, address))
     }
@@ -195,14 +263,27 @@ impl Model {
 
     /// Does the same. `was_chosen` is an address that was chosen for the item before, and that it gets if it can be
     /// had: R16.27, R16.29. Returns why the item was not served.
-    fn serve_named(&mut self, name: &Name, item: usize, was_chosen: Option<IpAddr>) -> Option<Waiting> {
+    fn serve_named(
+        &mut self,
+        name: &Name,
+        item: usize,
+        was_chosen: Option<IpAddr>,
+    ) -> Option<Waiting> {
         let (pool, address) = match self.find_item(name, item, was_chosen) {
             Ok(found) => found,
             Err(waiting) => {
                 self.egresses.get_mut(name).expect("it is there").items[item].chosen = None;
                 let unknown = matches!(waiting, Waiting::UnknownPool { .. });
                 let anew = was_chosen.is_some() && !unknown;
-                self.item_waits(name, item, if anew { Waiting::NotAdopted } else { waiting.clone() });
+                self.item_waits(
+                    name,
+                    item,
+                    if anew {
+                        Waiting::NotAdopted
+                    } else {
+                        waiting.clone()
+                    },
+                );
                 return Some(waiting);
             }
         };
@@ -214,7 +295,10 @@ impl Model {
         self.take(address, &pool, &holder);
         if waited {
             let object = ObjectId::Egress(name.clone());
-            self.emit(Event::Met { object, item: Some(u32::try_from(item).expect("at most 16")) });
+            self.emit(Event::Met {
+                object,
+                item: Some(u32::try_from(item).expect("at most 16")),
+            });
         }
         None
     }
@@ -229,14 +313,23 @@ impl Model {
         let since = row.waiting.as_ref().map_or(next, |(since, _)| *since);
         row.waiting = Some((since, waiting.clone()));
         let item = Some(u32::try_from(item).expect("at most 16"));
-        self.emit(Event::Waits { object: ObjectId::Egress(name.clone()), item, waiting: vec![waiting] });
+        self.emit(Event::Waits {
+            object: ObjectId::Egress(name.clone()),
+            item,
+            waiting: vec![waiting],
+        });
     }
 
     /// R10.18
     pub(super) fn delete_egress(&mut self, source: &Source, delete: &DeleteEgress) -> Verdict {
-        let Some(row) = self.egresses.get(&delete.name) else { return Ok(not_held(None)) };
+        let Some(row) = self.egresses.get(&delete.name) else {
+            return Ok(not_held(None));
+        };
         if row.source != *source {
-            return Err(other_source(&ObjectId::Egress(delete.name.clone()), &row.source));
+            return Err(other_source(
+                &ObjectId::Egress(delete.name.clone()),
+                &row.source,
+            ));
         }
         if row.uid != delete.uid {
             return Ok(not_held(Some((row.uid.clone(), row.stamp.revision))));

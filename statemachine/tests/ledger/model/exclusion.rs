@@ -10,7 +10,9 @@ use super::{Model, Verdict};
 
 /// R23.7
 fn is_in_bounds((node, pools): &(Name, BTreeSet<Name>)) -> bool {
-    (1..=253).contains(&node.len()) && pools.len() <= 64 && pools.iter().all(|pool| pool.len() <= 253)
+    (1..=253).contains(&node.len())
+        && pools.len() <= 64
+        && pools.iter().all(|pool| pool.len() <= 253)
 }
 
 impl Model {
@@ -19,14 +21,37 @@ impl Model {
         if put.nodes.len() > 32 || !put.nodes.iter().all(is_in_bounds) {
             return Err(malformed("nodes"));
         }
-        for node in put.nodes.iter().map(|(node, _)| node.clone()).collect::<BTreeSet<Name>>() {
-            let pools = put.nodes.iter().rfind(|(of, _)| *of == node).expect("it is named").1.clone();
-            let old = self.exclusions.remove(&node).map(|row| row.pools).unwrap_or_default();
+        for node in put
+            .nodes
+            .iter()
+            .map(|(node, _)| node.clone())
+            .collect::<BTreeSet<Name>>()
+        {
+            let pools = put
+                .nodes
+                .iter()
+                .rfind(|(of, _)| *of == node)
+                .expect("it is named")
+                .1
+                .clone();
+            let old = self
+                .exclusions
+                .remove(&node)
+                .map(|row| row.pools)
+                .unwrap_or_default();
             if !pools.is_empty() {
-                self.exclusions.insert(node.clone(), ExclusionRow { pools: pools.clone() });
+                self.exclusions.insert(
+                    node.clone(),
+                    ExclusionRow {
+                        pools: pools.clone(),
+                    },
+                );
             }
             if old != pools {
-                self.node_causes.insert(node.clone(), self.cause.clone().expect("a command has a cause"));
+                self.node_causes.insert(
+                    node.clone(),
+                    self.cause.clone().expect("a command has a cause"),
+                );
                 self.emit(Event::Excluded { node, pools });
             }
         }
@@ -36,6 +61,9 @@ impl Model {
     /// R23.8
     pub(super) fn is_excluded(&self, node: &Name, pool: &PoolId) -> bool {
         self.liveness.unwrap_or_default() != Liveness::Kubelet
-            && self.exclusions.get(node).is_some_and(|row| row.pools.contains(&pool.name))
+            && self
+                .exclusions
+                .get(node)
+                .is_some_and(|row| row.pools.contains(&pool.name))
     }
 }

@@ -3,12 +3,14 @@
 use std::net::IpAddr;
 
 use holdfast_statemachine::command::{
-    DeleteEgress, DeleteNode, DeletePool, Gone, Grant, Labels, ObjectId, Owner, OwnerRef, PodOwner, ReleaseGrant,
-    ReleaseReservation, StatefulSetId, Sweep,
+    DeleteEgress, DeleteNode, DeletePool, Gone, Grant, Labels, ObjectId, Owner, OwnerRef, PodOwner,
+    ReleaseGrant, ReleaseReservation, StatefulSetId, Sweep,
 };
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{BoundPod, Holder};
-use holdfast_statemachine::{Family, Name, Outcome, PoolId, PoolKind, Rejection, Revision, Source, Waiting};
+use holdfast_statemachine::{
+    Family, Name, Outcome, PoolId, PoolKind, Rejection, Revision, Source, Waiting,
+};
 
 use super::outcome::{kind_of, malformed, not_held};
 use super::reservation::pod_ref;
@@ -17,13 +19,25 @@ use super::{Model, Verdict};
 
 fn holder_of(owner: &Owner, source: &Source) -> Holder {
     match owner {
-        Owner::Named { name, uid } => Holder::Named { name: name.clone(), uid: uid.clone(), source: source.clone() },
-        Owner::Pod(pod) => Holder::Pod { pod: pod_ref(pod), source: source.clone() },
+        Owner::Named { name, uid } => Holder::Named {
+            name: name.clone(),
+            uid: uid.clone(),
+            source: source.clone(),
+        },
+        Owner::Pod(pod) => Holder::Pod {
+            pod: pod_ref(pod),
+            source: source.clone(),
+        },
     }
 }
 
 /// R1.14
-pub(super) fn may_end(source: &Source, recorded: &Source, kind: &str, owner: &OwnerRef) -> Result<(), Rejection> {
+pub(super) fn may_end(
+    source: &Source,
+    recorded: &Source,
+    kind: &str,
+    owner: &OwnerRef,
+) -> Result<(), Rejection> {
     if source == recorded || *source == Source::Api {
         return Ok(());
     }
@@ -31,7 +45,11 @@ pub(super) fn may_end(source: &Source, recorded: &Source, kind: &str, owner: &Ow
         OwnerRef::Named(name) => name.clone(),
         OwnerRef::Pod(namespace, name) => format!("{namespace}/{name}").into(),
     };
-    Err(Rejection::OtherSource { kind: kind.into(), name, source_of: recorded.clone() })
+    Err(Rejection::OtherSource {
+        kind: kind.into(),
+        name,
+        source_of: recorded.clone(),
+    })
 }
 
 fn uid_and_source(holder: &Holder) -> (&Name, &Source) {
@@ -44,32 +62,56 @@ fn uid_and_source(holder: &Holder) -> (&Name, &Source) {
 
 impl Model {
     fn held_by(&self, owner: &Holder) -> Vec<IpAddr> {
-        self.grants.iter().filter(|(_, row)| same_owner(&row.holder, owner)).map(|(address, _)| *address).collect()
+        self.grants
+            .iter()
+            .filter(|(_, row)| same_owner(&row.holder, owner))
+            .map(|(address, _)| *address)
+            .collect()
     }
 
     /// What a Pod holds outside reservations: R9.7.
     pub(super) fn held_by_pod(&self, namespace: &Name, name: &Name) -> Vec<IpAddr> {
         let of = |holder: &Holder| matches!(holder, Holder::Pod { pod, .. } if pod.namespace == *namespace && pod.name == *name);
-        self.grants.iter().filter(|(_, row)| of(&row.holder)).map(|(address, _)| *address).collect()
+        self.grants
+            .iter()
+            .filter(|(_, row)| of(&row.holder))
+            .map(|(address, _)| *address)
+            .collect()
     }
 
     /// R9.5, R7.2, R7.5
     pub(super) fn grant(&mut self, source: &Source, grant: &Grant) -> Verdict {
-        let of_ordinal = matches!(&grant.owner, Owner::Pod(PodOwner { ordinal: Some(_), .. }));
+        let of_ordinal = matches!(
+            &grant.owner,
+            Owner::Pod(PodOwner {
+                ordinal: Some(_),
+                ..
+            })
+        );
         if (grant.pools.is_empty() || grant.pools.len() > 16) && !of_ordinal {
             return Err(malformed("pools"));
         }
         for family in Family::ALL {
-            if grant.addresses.iter().filter(|address| Family::of(**address) == family).count() > 1 && !of_ordinal {
+            if grant
+                .addresses
+                .iter()
+                .filter(|address| Family::of(**address) == family)
+                .count()
+                > 1
+                && !of_ordinal
+            {
                 return Err(malformed("addresses"));
             }
         }
         match &grant.owner {
             Owner::Named { name, .. } if name.is_empty() => return Err(malformed("owner.name")),
             Owner::Pod(pod) if pod.uid.is_empty() => return Err(malformed("owner.uid")),
-            Owner::Pod(pod @ PodOwner { ordinal: Some((id, ordinal)), .. })
-                if self.is_bindable(source, pod, id, *ordinal) =>
-            {
+            Owner::Pod(
+                pod @ PodOwner {
+                    ordinal: Some((id, ordinal)),
+                    ..
+                },
+            ) if self.is_bindable(source, pod, id, *ordinal) => {
                 self.may_bind(source, pod, id, *ordinal)?;
                 let has_taken = self.take_over(source, pod, (id, *ordinal), &grant.pools);
                 self.bind(source, pod, id, *ordinal, &grant.pools);
@@ -94,9 +136,19 @@ impl Model {
         id: &StatefulSetId,
         ordinal: u32,
     ) -> Result<(), Rejection> {
-        self.may_end_former(source, &Holder::Pod { pod: pod_ref(pod), source: source.clone() })?;
-        let there = self.ordinals.get(&(id.clone(), ordinal)).and_then(|row| row.pod.as_ref());
-        let elsewhere = self.bound_where(|b| b.pod.namespace == pod.namespace && b.pod.name == pod.name);
+        self.may_end_former(
+            source,
+            &Holder::Pod {
+                pod: pod_ref(pod),
+                source: source.clone(),
+            },
+        )?;
+        let there = self
+            .ordinals
+            .get(&(id.clone(), ordinal))
+            .and_then(|row| row.pod.as_ref());
+        let elsewhere =
+            self.bound_where(|b| b.pod.namespace == pod.namespace && b.pod.name == pod.name);
         let elsewhere = elsewhere.and_then(|at| self.ordinals[&at].pod.as_ref());
         for bound in there.into_iter().chain(elsewhere) {
             let owner = OwnerRef::Pod(bound.pod.namespace.clone(), bound.pod.name.clone());
@@ -123,10 +175,19 @@ impl Model {
 
     /// R9.6, R3.29, R9.8, R9.10, R9.12, R9.13
     fn grant_owner(&mut self, source: &Source, owner: &Holder, grant: &Grant) -> Verdict {
-        let pools: Vec<PoolId> =
-            grant.pools.iter().map(|name| PoolId { kind: grant.kind, name: name.clone() }).collect();
+        let pools: Vec<PoolId> = grant
+            .pools
+            .iter()
+            .map(|name| PoolId {
+                kind: grant.kind,
+                name: name.clone(),
+            })
+            .collect();
         if let Some(unknown) = pools.iter().find(|pool| !self.pools.contains_key(*pool)) {
-            return Err(Rejection::Unknown { kind: kind_of(unknown), name: unknown.name.clone() });
+            return Err(Rejection::Unknown {
+                kind: kind_of(unknown),
+                name: unknown.name.clone(),
+            });
         }
         self.may_end_former(source, owner)?;
         let held = self.held_by(owner);
@@ -136,7 +197,11 @@ impl Model {
             if same_uid || matches!(owner, Holder::Named { .. }) {
                 if let Some(address) = self.misfit(&held, &pools, &grant.addresses) {
                     let pool = self.grants[&address].pool.clone();
-                    return Err(Rejection::OwnerHolds { owner: recorded, address, pool });
+                    return Err(Rejection::OwnerHolds {
+                        owner: recorded,
+                        address,
+                        pool,
+                    });
                 }
                 for address in held.into_iter().filter(|_| !same_uid) {
                     self.transfer(address, owner);
@@ -153,11 +218,18 @@ impl Model {
     /// The first held address that does not fit the request, if there is one: R9.9, R9.11.
     fn misfit(&self, held: &[IpAddr], pools: &[PoolId], asked: &[IpAddr]) -> Option<IpAddr> {
         let fits = |address: &IpAddr| {
-            let mut of_family = asked.iter().filter(|a| Family::of(**a) == Family::of(*address));
+            let mut of_family = asked
+                .iter()
+                .filter(|a| Family::of(**a) == Family::of(*address));
             let pool = &self.grants[address].pool;
-            pools.contains(pool) && self.gives(pool, *address) && of_family.next().is_none_or(|a| a == address)
+            pools.contains(pool)
+                && self.gives(pool, *address)
+                && of_family.next().is_none_or(|a| a == address)
         };
-        let one_fits = |family| held.iter().any(|address| Family::of(*address) == family && fits(address));
+        let one_fits = |family| {
+            held.iter()
+                .any(|address| Family::of(*address) == family && fits(address))
+        };
         if let Some(misfit) = held.iter().find(|address| !one_fits(Family::of(**address))) {
             return Some(*misfit);
         }
@@ -184,14 +256,28 @@ impl Model {
         };
         let mut found = Vec::new();
         for family in Family::ALL {
-            let asked = asked.iter().copied().find(|address| Family::of(*address) == family);
-            let of_family: Vec<PoolId> = pools.iter().filter(|pool| self.family(pool) == family).cloned().collect();
+            let asked = asked
+                .iter()
+                .copied()
+                .find(|address| Family::of(*address) == family);
+            let of_family: Vec<PoolId> = pools
+                .iter()
+                .filter(|pool| self.family(pool) == family)
+                .cloned()
+                .collect();
             if let Some(returning) = self.returning((owner, identity), &labels, &of_family, asked) {
                 found.push(returning);
             } else if let Some(address) = asked {
                 let pool = of_family.iter().find(|pool| self.gives(pool, address));
-                let named = if of_family.is_empty() { pools.to_vec() } else { of_family.clone() };
-                let pool = pool.ok_or(Rejection::AddressOutside { address, pools: named })?;
+                let named = if of_family.is_empty() {
+                    pools.to_vec()
+                } else {
+                    of_family.clone()
+                };
+                let pool = pool.ok_or(Rejection::AddressOutside {
+                    address,
+                    pools: named,
+                })?;
                 if let Some(by) = self.taken_by(address, owner) {
                     return Err(Rejection::AddressHeld { address, by });
                 }
@@ -203,11 +289,22 @@ impl Model {
                 }
                 found.push((pool.clone(), address));
             } else if !of_family.is_empty() {
-                let open: Vec<PoolId> = of_family.iter().filter(|pool| barred(self, pool).is_none()).cloned().collect();
+                let open: Vec<PoolId> = of_family
+                    .iter()
+                    .filter(|pool| barred(self, pool).is_none())
+                    .cloned()
+                    .collect();
                 let Some(last) = open.last() else {
-                    return Err(Rejection::Barred(barred(self, &of_family[0]).expect("none is open")));
+                    return Err(Rejection::Barred(
+                        barred(self, &of_family[0]).expect("none is open"),
+                    ));
                 };
-                let wanted = Wanted { owner, count: 1, headroom: 0, block_required: false };
+                let wanted = Wanted {
+                    owner,
+                    count: 1,
+                    headroom: 0,
+                    block_required: false,
+                };
                 let one = self.search(&wanted, &open).ok_or_else(|| {
                     let room = self.room(last, 1);
                     Rejection::PoolExhausted {
@@ -232,11 +329,16 @@ impl Model {
     pub(super) fn release_grant(&mut self, source: &Source, release: &ReleaseGrant) -> Verdict {
         let (held, bound) = match &release.owner {
             OwnerRef::Named(name) => {
-                let owner = Holder::Named { name: name.clone(), uid: "".into(), source: source.clone() };
+                let owner = Holder::Named {
+                    name: name.clone(),
+                    uid: "".into(),
+                    source: source.clone(),
+                };
                 (self.held_by(&owner), None)
             }
             OwnerRef::Pod(namespace, name) => {
-                let bound = self.bound_where(|b| b.pod.namespace == *namespace && b.pod.name == *name);
+                let bound =
+                    self.bound_where(|b| b.pod.namespace == *namespace && b.pod.name == *name);
                 (self.held_by_pod(namespace, name), bound)
             }
         };
@@ -244,7 +346,9 @@ impl Model {
             let row = &self.ordinals[&(id.clone(), *ordinal)];
             let pod = row.pod.as_ref().expect("it is bound");
             let right = pod.pod.uid == release.uid;
-            let other = held.iter().any(|address| *uid_and_source(&self.grants[address].holder).0 == release.uid);
+            let other = held
+                .iter()
+                .any(|address| *uid_and_source(&self.grants[address].holder).0 == release.uid);
             if right || !other {
                 may_end(source, &pod.source, "Pod", &release.owner)?;
             }
@@ -252,10 +356,17 @@ impl Model {
                 return Ok(not_held(Some((pod.pod.uid.clone(), row.stamp.revision))));
             }
             if right {
-                let is_own = |address: &IpAddr| *uid_and_source(&self.grants[address].holder).0 == release.uid;
+                let is_own = |address: &IpAddr| {
+                    *uid_and_source(&self.grants[address].holder).0 == release.uid
+                };
                 let own: Vec<IpAddr> = held.iter().copied().filter(is_own).collect();
                 for address in &own {
-                    may_end(source, uid_and_source(&self.grants[address].holder).1, "owner", &release.owner)?;
+                    may_end(
+                        source,
+                        uid_and_source(&self.grants[address].holder).1,
+                        "owner",
+                        &release.owner,
+                    )?;
                 }
                 for (id, ordinal) in self.all_bound_where(|bound| bound.pod.uid == release.uid) {
                     self.unbind(&id, ordinal);
@@ -267,13 +378,22 @@ impl Model {
                 return Ok(Outcome::default());
             }
         }
-        let Some(first) = held.first() else { return Ok(not_held(None)) };
+        let Some(first) = held.first() else {
+            return Ok(not_held(None));
+        };
         let (uid, recorded) = uid_and_source(&self.grants[first].holder);
         may_end(source, recorded, "owner", &release.owner)?;
-        let named = |address: &IpAddr| release.revision.is_none_or(|r| self.grants[address].stamp.revision == r);
+        let named = |address: &IpAddr| {
+            release
+                .revision
+                .is_none_or(|r| self.grants[address].stamp.revision == r)
+        };
         let going: Vec<IpAddr> = held.iter().copied().filter(named).collect();
         if *uid != release.uid || going.is_empty() {
-            return Ok(not_held(Some((uid.clone(), self.grants[first].stamp.revision))));
+            return Ok(not_held(Some((
+                uid.clone(),
+                self.grants[first].stamp.revision,
+            ))));
         }
         for address in going {
             self.free(address);
@@ -289,7 +409,10 @@ impl Model {
         let unchanged: Vec<bool> = sweep
             .gone
             .iter()
-            .map(|gone| self.stamp_of(&gone.object, &gone.uid).is_some_and(|revision| revision <= gone.unchanged_since))
+            .map(|gone| {
+                self.stamp_of(&gone.object, &gone.uid)
+                    .is_some_and(|revision| revision <= gone.unchanged_since)
+            })
             .collect();
         let mut left_alone = 0;
         for (gone, unchanged) in sweep.gone.iter().zip(unchanged) {
@@ -297,8 +420,17 @@ impl Model {
                 left_alone += 1;
             }
         }
-        let notes = if left_alone > 0 { vec![Note::LeftAlone { objects: left_alone }] } else { Vec::new() };
-        Ok(Outcome { notes, ..Outcome::default() })
+        let notes = if left_alone > 0 {
+            vec![Note::LeftAlone {
+                objects: left_alone,
+            }]
+        } else {
+            Vec::new()
+        };
+        Ok(Outcome {
+            notes,
+            ..Outcome::default()
+        })
     }
 
     /// When an object changed last: R14.2, R14.6, R14.7.
@@ -309,12 +441,15 @@ impl Model {
             ObjectId::Egress(name) => self.egresses.get(name)?.stamp,
             ObjectId::Node(name) => self.nodes.get(name)?.stamp,
             ObjectId::Pod(namespace, name) => {
-                let is_pod = |b: &BoundPod| (&b.pod.namespace, &b.pod.name, &b.pod.uid) == (namespace, name, uid);
+                let is_pod = |b: &BoundPod| {
+                    (&b.pod.namespace, &b.pod.name, &b.pod.uid) == (namespace, name, uid)
+                };
                 if let Some(at) = self.bound_where(is_pod) {
                     self.ordinals[&at].stamp
                 } else {
                     let held = self.held_by_pod(namespace, name).into_iter();
-                    held.map(|address| self.grants[&address].stamp).max_by_key(|stamp| stamp.revision)?
+                    held.map(|address| self.grants[&address].stamp)
+                        .max_by_key(|stamp| stamp.revision)?
                 }
             }
         };
@@ -326,60 +461,126 @@ impl Model {
         let before = self.clock.revision;
         let uid = gone.uid.clone();
         let verdict = match &gone.object {
-            ObjectId::Pool(pool) => self.delete_pool(source, &DeletePool { pool: pool.clone(), uid }),
-            ObjectId::Reservation(id) => self.release_reservation(source, &ReleaseReservation { id: id.clone(), uid }),
-            ObjectId::Egress(name) => self.delete_egress(source, &DeleteEgress { name: name.clone(), uid }),
-            ObjectId::Node(name) => self.delete_node(source, &DeleteNode { name: name.clone(), uid }),
+            ObjectId::Pool(pool) => self.delete_pool(
+                source,
+                &DeletePool {
+                    pool: pool.clone(),
+                    uid,
+                },
+            ),
+            ObjectId::Reservation(id) => self.release_reservation(
+                source,
+                &ReleaseReservation {
+                    id: id.clone(),
+                    uid,
+                },
+            ),
+            ObjectId::Egress(name) => self.delete_egress(
+                source,
+                &DeleteEgress {
+                    name: name.clone(),
+                    uid,
+                },
+            ),
+            ObjectId::Node(name) => self.delete_node(
+                source,
+                &DeleteNode {
+                    name: name.clone(),
+                    uid,
+                },
+            ),
             ObjectId::Pod(namespace, name) => {
-                let is_pod = |b: &BoundPod| (&b.pod.namespace, &b.pod.name, &b.pod.uid) == (namespace, name, &uid);
+                let is_pod = |b: &BoundPod| {
+                    (&b.pod.namespace, &b.pod.name, &b.pod.uid) == (namespace, name, &uid)
+                };
                 let is_own = if let Some(at) = self.bound_where(is_pod) {
-                    self.ordinals[&at].pod.as_ref().is_some_and(|bound| bound.source == *source)
+                    self.ordinals[&at]
+                        .pod
+                        .as_ref()
+                        .is_some_and(|bound| bound.source == *source)
                 } else {
                     let held = self.held_by_pod(namespace, name);
-                    held.first().is_some_and(|at| uid_and_source(&self.grants[at].holder) == (&uid, source))
+                    held.first()
+                        .is_some_and(|at| uid_and_source(&self.grants[at].holder) == (&uid, source))
                 };
                 if !is_own {
                     return false;
                 }
                 let owner = OwnerRef::Pod(namespace.clone(), name.clone());
-                self.release_grant(source, &ReleaseGrant { owner, uid, revision: None })
+                self.release_grant(
+                    source,
+                    &ReleaseGrant {
+                        owner,
+                        uid,
+                        revision: None,
+                    },
+                )
             }
         };
         let left_to_do = match &gone.object {
-            ObjectId::Reservation(id) => self.reservations.get(id).is_some_and(|row| row.pending.is_some()),
+            ObjectId::Reservation(id) => self
+                .reservations
+                .get(id)
+                .is_some_and(|row| row.pending.is_some()),
             _ => false,
         };
-        verdict.is_ok_and(|outcome| outcome.notes.is_empty()) && (self.clock.revision > before || left_to_do)
+        verdict.is_ok_and(|outcome| outcome.notes.is_empty())
+            && (self.clock.revision > before || left_to_do)
     }
 
     /// An address of this pool for an item of an Egress, or what the item waits for: R10.13, R10.14, R16.7.
-    pub(super) fn one_for_egress(&self, name: &Name, pool: &PoolId, asked: Option<IpAddr>) -> Result<IpAddr, Waiting> {
+    pub(super) fn one_for_egress(
+        &self,
+        name: &Name,
+        pool: &PoolId,
+        asked: Option<IpAddr>,
+    ) -> Result<IpAddr, Waiting> {
         if !self.pools.contains_key(pool) {
-            return Err(Waiting::UnknownPool { pools: vec![pool.clone()] });
+            return Err(Waiting::UnknownPool {
+                pools: vec![pool.clone()],
+            });
         }
         debug_assert_eq!(pool.kind, PoolKind::ExternalIpPool);
         if let Some(address) = asked {
             if !self.gives(pool, address) {
-                return Err(Waiting::AddressOutside { address, pools: vec![pool.clone()] });
+                return Err(Waiting::AddressOutside {
+                    address,
+                    pools: vec![pool.clone()],
+                });
             }
             return match self.taken_by(address, &Holder::Egress { name: name.clone() }) {
                 Some(by) => Err(Waiting::AddressHeld { address, by }),
                 None => self
                     .withheld_by_name(address, &Holder::Egress { name: name.clone() })
-                    .map_or(Ok(address), |why| Err(Waiting::AddressWithheld { address, why })),
+                    .map_or(Ok(address), |why| {
+                        Err(Waiting::AddressWithheld { address, why })
+                    }),
             };
         }
         if self.adopting() {
             return Err(Waiting::NotAdopted);
         }
         let owner = Holder::Egress { name: name.clone() };
-        if let Some((_, address)) = self.returning((&owner, None), &Labels::new(), std::slice::from_ref(pool), None) {
+        if let Some((_, address)) = self.returning(
+            (&owner, None),
+            &Labels::new(),
+            std::slice::from_ref(pool),
+            None,
+        ) {
             return Ok(address);
         }
-        let wanted = Wanted { owner: &owner, count: 1, headroom: 0, block_required: false };
+        let wanted = Wanted {
+            owner: &owner,
+            count: 1,
+            headroom: 0,
+            block_required: false,
+        };
         match self.search(&wanted, std::slice::from_ref(pool)) {
             Some(found) => Ok(found[0].1),
-            None => Err(Waiting::Exhausted { family: self.family(pool), tried: vec![self.room(pool, 1)] }),
+            None => Err(Waiting::Exhausted {
+                family: self.family(pool),
+                tried: vec![self.room(pool, 1)],
+            }),
         }
     }
 }

@@ -35,14 +35,15 @@ use holdfast_statemachine::attachment::{AgentRow, AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{Extended, ObjectId, StatefulSetId};
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{
-    AdoptionRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread, GrantRow, Holder, IdentityRow, LostRow,
-    NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions, PoolRow, PoolUse, PoolWork, ReservationRow,
-    RetiredRow, RunningRow, Settings, Stamp,
+    AdoptionRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread, GrantRow, Holder,
+    IdentityRow, LostRow, NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions,
+    PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow, RunningRow, Settings, Stamp,
 };
 use holdfast_statemachine::session::{ExclusionRow, Liveness, Session};
 use holdfast_statemachine::witness::Witnesses;
 use holdfast_statemachine::{
-    Action, Cause, Change, Command, Entry, Event, Key, Millis, Name, Outcome, PoolId, Rejection, Row, Source,
+    Action, Cause, Change, Command, Entry, Event, Key, Millis, Name, Outcome, PoolId, Rejection,
+    Row, Source,
 };
 
 use crate::machine::{Answer, Machine};
@@ -112,7 +113,11 @@ impl Machine for Model {
         self.cause = Some(Cause::Deadline);
         self.deadlines();
         self.consequences();
-        let outcomes = entry.commands.iter().map(|command| self.command(entry.term, command)).collect();
+        let outcomes = entry
+            .commands
+            .iter()
+            .map(|command| self.command(entry.term, command))
+            .collect();
         self.place_for_the_entry();
         self.recompute_for_the_entry();
         (outcomes, std::mem::take(&mut self.changes))
@@ -124,39 +129,140 @@ impl Machine for Model {
         if self.clock != Clock::default() {
             rows.insert(Key::Clock(()), Row::Clock(self.clock));
         }
-        rows.extend(self.changed_settings.iter().map(|r| (Key::Settings(()), Row::Settings(r.clone()))));
-        rows.extend(self.pools.iter().map(|(k, r)| (Key::Pool(k.clone()), Row::Pool(r.clone()))));
-        rows.extend(self.uses.iter().map(|(k, r)| (Key::PoolUse(k.clone()), Row::PoolUse(*r))));
-        rows.extend(self.retired.iter().map(|(k, r)| (Key::Retired(k.clone()), Row::Retired(r.clone()))));
-        rows.extend(self.grants.iter().map(|(k, r)| (Key::Grant(*k), Row::Grant(r.clone()))));
-        rows.extend(self.cooling.iter().map(|(k, r)| (Key::Cooling(*k), Row::Cooling(r.clone()))));
-        rows.extend(self.reservations.iter().map(|(k, r)| (Key::Reservation(k.clone()), Row::Reservation(r.clone()))));
-        rows.extend(self.ordinals.iter().map(|(k, r)| (Key::Ordinal(k.clone()), Row::Ordinal(r.clone()))));
-        rows.extend(self.egresses.iter().map(|(k, r)| (Key::Egress(k.clone()), Row::Egress(r.clone()))));
-        rows.extend(self.rests.iter().map(|(k, r)| (Key::EgressRest(k.clone()), Row::EgressRest(r.clone()))));
-        rows.extend(self.placements.iter().map(|(k, r)| (Key::Placement(*k), Row::Placement(r.clone()))));
-        rows.extend(self.nodes.iter().map(|(k, r)| (Key::Node(k.clone()), Row::Node(r.clone()))));
-        rows.extend(self.adoption.iter().map(|r| (Key::Adoption(()), Row::Adoption(r.clone()))));
-        rows.extend(self.pool_works.iter().map(|(k, r)| (Key::PoolWork(k.clone()), Row::PoolWork(r.clone()))));
-        rows.extend(self.lost.iter().map(|(k, r)| (Key::Lost(*k), Row::Lost(r.clone()))));
-        rows.extend(self.agents.iter().map(|(k, r)| (Key::Agent(k.clone()), Row::Agent(r.clone()))));
-        rows.extend(self.attachments.iter().map(|(k, r)| (Key::Attachment(k.clone()), Row::Attachment(r.clone()))));
+        rows.extend(
+            self.changed_settings
+                .iter()
+                .map(|r| (Key::Settings(()), Row::Settings(r.clone()))),
+        );
+        rows.extend(
+            self.pools
+                .iter()
+                .map(|(k, r)| (Key::Pool(k.clone()), Row::Pool(r.clone()))),
+        );
+        rows.extend(
+            self.uses
+                .iter()
+                .map(|(k, r)| (Key::PoolUse(k.clone()), Row::PoolUse(*r))),
+        );
+        rows.extend(
+            self.retired
+                .iter()
+                .map(|(k, r)| (Key::Retired(k.clone()), Row::Retired(r.clone()))),
+        );
+        rows.extend(
+            self.grants
+                .iter()
+                .map(|(k, r)| (Key::Grant(*k), Row::Grant(r.clone()))),
+        );
+        rows.extend(
+            self.cooling
+                .iter()
+                .map(|(k, r)| (Key::Cooling(*k), Row::Cooling(r.clone()))),
+        );
+        rows.extend(
+            self.reservations
+                .iter()
+                .map(|(k, r)| (Key::Reservation(k.clone()), Row::Reservation(r.clone()))),
+        );
+        rows.extend(
+            self.ordinals
+                .iter()
+                .map(|(k, r)| (Key::Ordinal(k.clone()), Row::Ordinal(r.clone()))),
+        );
+        rows.extend(
+            self.egresses
+                .iter()
+                .map(|(k, r)| (Key::Egress(k.clone()), Row::Egress(r.clone()))),
+        );
+        rows.extend(
+            self.rests
+                .iter()
+                .map(|(k, r)| (Key::EgressRest(k.clone()), Row::EgressRest(r.clone()))),
+        );
+        rows.extend(
+            self.placements
+                .iter()
+                .map(|(k, r)| (Key::Placement(*k), Row::Placement(r.clone()))),
+        );
+        rows.extend(
+            self.nodes
+                .iter()
+                .map(|(k, r)| (Key::Node(k.clone()), Row::Node(r.clone()))),
+        );
+        rows.extend(
+            self.adoption
+                .iter()
+                .map(|r| (Key::Adoption(()), Row::Adoption(r.clone()))),
+        );
+        rows.extend(
+            self.pool_works
+                .iter()
+                .map(|(k, r)| (Key::PoolWork(k.clone()), Row::PoolWork(r.clone()))),
+        );
+        rows.extend(
+            self.lost
+                .iter()
+                .map(|(k, r)| (Key::Lost(*k), Row::Lost(r.clone()))),
+        );
+        rows.extend(
+            self.agents
+                .iter()
+                .map(|(k, r)| (Key::Agent(k.clone()), Row::Agent(r.clone()))),
+        );
+        rows.extend(
+            self.attachments
+                .iter()
+                .map(|(k, r)| (Key::Attachment(k.clone()), Row::Attachment(r.clone()))),
+        );
         rows.extend(self.liveness.map(|r| (Key::Liveness(()), Row::Liveness(r))));
-        rows.extend(self.sessions.iter().map(|(k, r)| (Key::Session(k.clone()), Row::Session(r.clone()))));
-        rows.extend(self.witnesses.iter().map(|r| (Key::Witnesses(()), Row::Witnesses(r.clone()))));
-        rows.extend(self.exclusions.iter().map(|(k, r)| (Key::Exclusion(k.clone()), Row::Exclusion(r.clone()))));
         rows.extend(
-            self.pool_exclusions.iter().map(|(k, r)| (Key::PoolExclusions(k.clone()), Row::PoolExclusions(r.clone()))),
+            self.sessions
+                .iter()
+                .map(|(k, r)| (Key::Session(k.clone()), Row::Session(r.clone()))),
         );
         rows.extend(
-            self.node_addresses.iter().map(|(k, r)| (Key::NodeAddresses(k.clone()), Row::NodeAddresses(r.clone()))),
+            self.witnesses
+                .iter()
+                .map(|r| (Key::Witnesses(()), Row::Witnesses(r.clone()))),
         );
-        rows.extend(self.running.iter().map(|(k, r)| (Key::Running(k.clone()), Row::Running(r.clone()))));
         rows.extend(
-            self.spreads.iter().map(|k| (Key::EgressSpread(k.clone()), Row::EgressSpread(EgressSpread::Zones))),
+            self.exclusions
+                .iter()
+                .map(|(k, r)| (Key::Exclusion(k.clone()), Row::Exclusion(r.clone()))),
         );
-        rows.extend(self.identities.iter().map(|(k, r)| (Key::Identity(*k), Row::Identity(r.clone()))));
-        rows.extend(self.named.iter().map(|(k, r)| (Key::NamedAddresses(k.clone()), Row::NamedAddresses(r.clone()))));
+        rows.extend(self.pool_exclusions.iter().map(|(k, r)| {
+            (
+                Key::PoolExclusions(k.clone()),
+                Row::PoolExclusions(r.clone()),
+            )
+        }));
+        rows.extend(
+            self.node_addresses
+                .iter()
+                .map(|(k, r)| (Key::NodeAddresses(k.clone()), Row::NodeAddresses(r.clone()))),
+        );
+        rows.extend(
+            self.running
+                .iter()
+                .map(|(k, r)| (Key::Running(k.clone()), Row::Running(r.clone()))),
+        );
+        rows.extend(self.spreads.iter().map(|k| {
+            (
+                Key::EgressSpread(k.clone()),
+                Row::EgressSpread(EgressSpread::Zones),
+            )
+        }));
+        rows.extend(
+            self.identities
+                .iter()
+                .map(|(k, r)| (Key::Identity(*k), Row::Identity(r.clone()))),
+        );
+        rows.extend(self.named.iter().map(|(k, r)| {
+            (
+                Key::NamedAddresses(k.clone()),
+                Row::NamedAddresses(r.clone()),
+            )
+        }));
         rows
     }
 
@@ -167,12 +273,18 @@ impl Machine for Model {
 
 /// Whether a placement pass comes right after a command that changed anything: R11.19. `put_settings` makes its own.
 fn is_placed_after(action: &Action) -> bool {
-    matches!(action, Action::Drain(_) | Action::Undrain(_) | Action::Pin(_) | Action::Rebalance(_))
+    matches!(
+        action,
+        Action::Drain(_) | Action::Undrain(_) | Action::Pin(_) | Action::Rebalance(_)
+    )
 }
 
 /// R11.18
 fn is_placed_before(action: &Action) -> bool {
-    let also = matches!(action, Action::Unpin(_) | Action::PutSettings(_) | Action::Adopt(Adopt::Held(_)));
+    let also = matches!(
+        action,
+        Action::Unpin(_) | Action::PutSettings(_) | Action::Adopt(Adopt::Held(_))
+    );
     also || is_placed_after(action)
 }
 
@@ -189,27 +301,43 @@ impl Model {
                 (Key::Retired(key), Row::Retired(row)) => drop(model.retired.insert(key, row)),
                 (Key::Grant(key), Row::Grant(row)) => drop(model.grants.insert(key, row)),
                 (Key::Cooling(key), Row::Cooling(row)) => drop(model.cooling.insert(key, row)),
-                (Key::Reservation(key), Row::Reservation(row)) => drop(model.reservations.insert(key, row)),
+                (Key::Reservation(key), Row::Reservation(row)) => {
+                    drop(model.reservations.insert(key, row))
+                }
                 (Key::Ordinal(key), Row::Ordinal(row)) => drop(model.ordinals.insert(key, row)),
                 (Key::Egress(key), Row::Egress(row)) => drop(model.egresses.insert(key, row)),
                 (Key::EgressRest(key), Row::EgressRest(row)) => drop(model.rests.insert(key, row)),
-                (Key::Placement(key), Row::Placement(row)) => drop(model.placements.insert(key, row)),
+                (Key::Placement(key), Row::Placement(row)) => {
+                    drop(model.placements.insert(key, row))
+                }
                 (Key::Node(key), Row::Node(row)) => drop(model.nodes.insert(key, row)),
                 (Key::Adoption(()), Row::Adoption(row)) => model.adoption = Some(row),
                 (Key::PoolWork(key), Row::PoolWork(row)) => drop(model.pool_works.insert(key, row)),
                 (Key::Lost(key), Row::Lost(row)) => drop(model.lost.insert(key, row)),
                 (Key::Agent(key), Row::Agent(row)) => drop(model.agents.insert(key, row)),
-                (Key::Attachment(key), Row::Attachment(row)) => drop(model.attachments.insert(key, row)),
+                (Key::Attachment(key), Row::Attachment(row)) => {
+                    drop(model.attachments.insert(key, row))
+                }
                 (Key::Liveness(()), Row::Liveness(row)) => model.liveness = Some(row),
                 (Key::Session(key), Row::Session(row)) => drop(model.sessions.insert(key, row)),
                 (Key::Witnesses(()), Row::Witnesses(row)) => model.witnesses = Some(row),
-                (Key::Exclusion(key), Row::Exclusion(row)) => drop(model.exclusions.insert(key, row)),
-                (Key::PoolExclusions(key), Row::PoolExclusions(row)) => drop(model.pool_exclusions.insert(key, row)),
-                (Key::NodeAddresses(key), Row::NodeAddresses(row)) => drop(model.node_addresses.insert(key, row)),
+                (Key::Exclusion(key), Row::Exclusion(row)) => {
+                    drop(model.exclusions.insert(key, row))
+                }
+                (Key::PoolExclusions(key), Row::PoolExclusions(row)) => {
+                    drop(model.pool_exclusions.insert(key, row))
+                }
+                (Key::NodeAddresses(key), Row::NodeAddresses(row)) => {
+                    drop(model.node_addresses.insert(key, row))
+                }
                 (Key::Running(key), Row::Running(row)) => drop(model.running.insert(key, row)),
-                (Key::EgressSpread(key), Row::EgressSpread(EgressSpread::Zones)) => _ = model.spreads.insert(key),
+                (Key::EgressSpread(key), Row::EgressSpread(EgressSpread::Zones)) => {
+                    _ = model.spreads.insert(key)
+                }
                 (Key::Identity(key), Row::Identity(row)) => drop(model.identities.insert(key, row)),
-                (Key::NamedAddresses(key), Row::NamedAddresses(row)) => drop(model.named.insert(key, row)),
+                (Key::NamedAddresses(key), Row::NamedAddresses(row)) => {
+                    drop(model.named.insert(key, row))
+                }
                 (key, row) => panic!("{key:?} does not name {row:?}"),
             }
         }
@@ -232,7 +360,8 @@ impl Model {
         if self.clock.rules >= 2 && entry.commands.is_empty() {
             return self.time().max(entry.proposed_at);
         }
-        self.time().max(entry.proposed_at.min(self.time().saturating_add(3_600_000)))
+        self.time()
+            .max(entry.proposed_at.min(self.time().saturating_add(3_600_000)))
     }
 
     /// R1.2, R1.5, R1.10, R15.12, R18.4
@@ -254,7 +383,10 @@ impl Model {
                     self.place();
                 }
                 if matches!(command.action, Action::Drain(_) | Action::Undrain(_)) {
-                    outcome.moves = self.changes[before.changes.len()..].iter().filter_map(outcome::moved).collect();
+                    outcome.moves = self.changes[before.changes.len()..]
+                        .iter()
+                        .filter_map(outcome::moved)
+                        .collect();
                 }
                 let changed = self.clock.revision > before.clock.revision;
                 if changed {
@@ -263,7 +395,9 @@ impl Model {
                 let action = command.action.plain();
                 match &*action {
                     Action::PutPool(put) => outcome.notes.extend(self.note_retired(&put.pool)),
-                    Action::DeletePool(delete) if changed => outcome.notes.extend(self.note_retired(&delete.pool)),
+                    Action::DeletePool(delete) if changed => {
+                        outcome.notes.extend(self.note_retired(&delete.pool))
+                    }
                     _ => {}
                 }
                 self.complete(&action, &before, &mut outcome);
@@ -306,18 +440,24 @@ impl Model {
             Action::LosePod(lose) => self.lose_pod(lose),
             Action::PutAgent(put) => self.put_agent(put),
             Action::DeleteAgent(delete) => self.delete_agent(delete),
-            Action::Attach(attach) => {
-                self.attach(attach, None, |model| model.addresses_to_attach(source, attach, None))
-            }
+            Action::Attach(attach) => self.attach(attach, None, |model| {
+                model.addresses_to_attach(source, attach, None)
+            }),
             Action::AttachClaim(it) => {
-                self.attach(&it.attach, it.migration_peer.as_ref(), |model| model.claimed_addresses(it))
+                self.attach(&it.attach, it.migration_peer.as_ref(), |model| {
+                    model.claimed_addresses(it)
+                })
             }
             Action::Detach(detach) => self.detach(detach),
             Action::PutSessions(put) => self.put_sessions(put),
             Action::PutWitnesses(put) => self.put_witnesses(put),
             Action::PutExclusions(put) => self.put_exclusions(put),
-            Action::Extended(Extended::Pool { put, exclude }) => self.put_pool_excluding(source, put, exclude),
-            Action::Extended(Extended::Node { put, addresses }) => self.put_node_at(source, put, addresses),
+            Action::Extended(Extended::Pool { put, exclude }) => {
+                self.put_pool_excluding(source, put, exclude)
+            }
+            Action::Extended(Extended::Node { put, addresses }) => {
+                self.put_node_at(source, put, addresses)
+            }
             Action::Extended(Extended::ZonalEgress(put)) => self.put_egress(source, put, true),
             Action::Decline(decline) => self.decline(decline),
             Action::SetAside(items) => self.set_aside(items),
@@ -346,7 +486,11 @@ impl Model {
             _ => return Ok(()),
         };
         if self.clock.rules < needs {
-            return Err(Rejection::NotYet { what: what.into(), needs, in_force: self.clock.rules });
+            return Err(Rejection::NotYet {
+                what: what.into(),
+                needs,
+                in_force: self.clock.rules,
+            });
         }
         Ok(())
     }
@@ -355,10 +499,17 @@ impl Model {
     fn emit(&mut self, event: Event) -> Stamp {
         self.clock.revision += 1;
         self.spent += 1;
-        let stamp = Stamp { revision: self.clock.revision, index: self.index, at: self.time() };
+        let stamp = Stamp {
+            revision: self.clock.revision,
+            index: self.index,
+            at: self.time(),
+        };
         self.stamp_rows(&event, stamp);
         if let Event::Put(ObjectId::Node(name)) | Event::Deleted(ObjectId::Node(name)) = &event {
-            self.node_causes.insert(name.clone(), self.cause.clone().expect("every change has a cause"));
+            self.node_causes.insert(
+                name.clone(),
+                self.cause.clone().expect("every change has a cause"),
+            );
         }
         self.changes.push(Change {
             revision: stamp.revision,
@@ -376,11 +527,18 @@ impl Model {
             Event::Put(object) | Event::Waits { object, .. } | Event::Met { object, .. } => {
                 self.stamp_object(object, stamp);
             }
-            Event::Granted { address, holder, .. } | Event::Released { address, holder, .. } => {
+            Event::Granted {
+                address, holder, ..
+            }
+            | Event::Released {
+                address, holder, ..
+            } => {
                 self.stamp_address(*address, stamp);
                 self.stamp_holder(holder, stamp);
             }
-            Event::Transferred { address, from, to, .. } => {
+            Event::Transferred {
+                address, from, to, ..
+            } => {
                 self.stamp_address(*address, stamp);
                 self.stamp_holder(from, stamp);
                 self.stamp_holder(to, stamp);
@@ -392,7 +550,9 @@ impl Model {
                 self.stamp_ordinal(id, *ordinal, stamp);
             }
             Event::Retained { id, ordinal, .. } => self.stamp_ordinal(id, *ordinal, stamp),
-            Event::Placed { address, egress, .. } => {
+            Event::Placed {
+                address, egress, ..
+            } => {
                 if let Some(row) = self.placements.get_mut(address) {
                     row.stamp = stamp;
                 }
@@ -406,7 +566,11 @@ impl Model {
             Event::Cooled { address }
             | Event::SetAside { address, .. }
             | Event::PodsEnded { address, .. }
-            | Event::Declined { address, cooling_until: Some(_), .. } => self.stamp_used(*address, stamp),
+            | Event::Declined {
+                address,
+                cooling_until: Some(_),
+                ..
+            } => self.stamp_used(*address, stamp),
             Event::Drained { node, .. } | Event::Fenced { node } => {
                 self.stamp_object(&ObjectId::Node(node.clone()), stamp);
             }
@@ -420,8 +584,12 @@ impl Model {
                     row.stamp = stamp;
                 }
             }
-            Event::AgentAccepted { node, .. } => self.agents.get_mut(node).expect("it is recorded").stamp = stamp,
-            Event::Attached { id, .. } => self.attachments.get_mut(id).expect("it is recorded").stamp = stamp,
+            Event::AgentAccepted { node, .. } => {
+                self.agents.get_mut(node).expect("it is recorded").stamp = stamp
+            }
+            Event::Attached { id, .. } => {
+                self.attachments.get_mut(id).expect("it is recorded").stamp = stamp
+            }
             Event::Deleted(_)
             | Event::Settings
             | Event::Rules { .. }

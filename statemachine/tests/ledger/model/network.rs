@@ -15,22 +15,43 @@ fn are_siblings(a: &StatefulSetId, b: &StatefulSetId) -> bool {
 
 impl Model {
     /// Every place where a Pod that fits is bound, in order: R24.3.
-    pub(super) fn all_bound_where(&self, fits: impl Fn(&BoundPod) -> bool) -> Vec<(StatefulSetId, u32)> {
+    pub(super) fn all_bound_where(
+        &self,
+        fits: impl Fn(&BoundPod) -> bool,
+    ) -> Vec<(StatefulSetId, u32)> {
         let rows = self.ordinals.iter();
-        rows.filter(|(_, row)| row.pod.as_ref().is_some_and(&fits)).map(|(key, _)| key.clone()).collect()
+        rows.filter(|(_, row)| row.pod.as_ref().is_some_and(&fits))
+            .map(|(key, _)| key.clone())
+            .collect()
     }
 
     pub(super) fn binding(&self, at: &(StatefulSetId, u32)) -> &BoundPod {
-        self.ordinals[at].pod.as_ref().expect("a Pod is bound to it")
+        self.ordinals[at]
+            .pod
+            .as_ref()
+            .expect("a Pod is bound to it")
     }
 
     /// Whether a Pod is bound nowhere, or may be bound to this ordinal as well: R24.2.
-    pub(super) fn is_bindable(&self, source: &Source, pod: &PodOwner, id: &StatefulSetId, ordinal: u32) -> bool {
-        self.all_bound_where(|bound| bound.pod.uid == pod.uid).iter().all(|at| {
-            let bound = self.binding(at);
-            let is_same = (&bound.pod.namespace, &bound.pod.name, &bound.source) == (&pod.namespace, &pod.name, source);
-            self.clock.rules >= 2 && is_same && at.1 == ordinal && at.0 != *id && are_siblings(&at.0, id)
-        })
+    pub(super) fn is_bindable(
+        &self,
+        source: &Source,
+        pod: &PodOwner,
+        id: &StatefulSetId,
+        ordinal: u32,
+    ) -> bool {
+        self.all_bound_where(|bound| bound.pod.uid == pod.uid)
+            .iter()
+            .all(|at| {
+                let bound = self.binding(at);
+                let is_same = (&bound.pod.namespace, &bound.pod.name, &bound.source)
+                    == (&pod.namespace, &pod.name, source);
+                self.clock.rules >= 2
+                    && is_same
+                    && at.1 == ordinal
+                    && at.0 != *id
+                    && are_siblings(&at.0, id)
+            })
     }
 
     /// R24.4, R24.5
@@ -47,8 +68,12 @@ impl Model {
             }
         }
         all.retain(|(id, ordinal)| {
-            let has_one = attach.addresses.iter().any(|address| self.addresses_of(id, *ordinal).contains(address));
-            let is_passed_over = attach.id.interface == "eth0" || (!attach.addresses.is_empty() && !has_one);
+            let has_one = attach
+                .addresses
+                .iter()
+                .any(|address| self.addresses_of(id, *ordinal).contains(address));
+            let is_passed_over =
+                attach.id.interface == "eth0" || (!attach.addresses.is_empty() && !has_one);
             !(id.name.contains('@') && is_passed_over)
         });
         all
@@ -56,8 +81,19 @@ impl Model {
 
     /// R24.6
     pub(super) fn is_held_at_any_time(&self, items: &[AdoptItem]) -> bool {
-        let of_pod = |item: &AdoptItem| matches!(item, AdoptItem::Address { by: AdoptedBy::Owner(Owner::Pod(_)), .. });
-        let is_standalone = self.adoption.as_ref().is_some_and(|row| row.mode == Mode::Standalone);
+        let of_pod = |item: &AdoptItem| {
+            matches!(
+                item,
+                AdoptItem::Address {
+                    by: AdoptedBy::Owner(Owner::Pod(_)),
+                    ..
+                }
+            )
+        };
+        let is_standalone = self
+            .adoption
+            .as_ref()
+            .is_some_and(|row| row.mode == Mode::Standalone);
         self.clock.rules >= 2 && is_standalone && items.iter().all(of_pod)
     }
 
@@ -82,20 +118,44 @@ impl Model {
             let mut candidates = Vec::new();
             for address in self.held_by_pod(&pod.namespace, &pod.name) {
                 let row = &self.grants[&address];
-                let Holder::Pod { pod: by, source: asked } = &row.holder else { unreachable!("a Pod holds it") };
+                let Holder::Pod {
+                    pod: by,
+                    source: asked,
+                } = &row.holder
+                else {
+                    unreachable!("a Pod holds it")
+                };
                 let is_own = by.uid == pod.uid && asked == source && Family::of(address) == family;
-                let is_given = pools.iter().any(|name| super::search::ip_pool(name) == row.pool);
+                let is_given = pools
+                    .iter()
+                    .any(|name| super::search::ip_pool(name) == row.pool);
                 let is_default = id.name.contains('@') && by.interface.as_deref() == Some("eth0");
                 if is_own && is_given && self.gives(&row.pool, address) && !is_default {
                     candidates.push((by.interface != pod.interface, by.interface.clone(), address));
                 }
             }
             candidates.retain(|(.., address)| fixed.is_none_or(|fixed| fixed == *address));
-            let Some((.., address)) = candidates.into_iter().min() else { continue };
+            let Some((.., address)) = candidates.into_iter().min() else {
+                continue;
+            };
             if let Some(current) = self.current(id, ordinal, family) {
-                self.transfer(current, &Holder::Ordinal { id: id.clone(), ordinal, former: true });
+                self.transfer(
+                    current,
+                    &Holder::Ordinal {
+                        id: id.clone(),
+                        ordinal,
+                        former: true,
+                    },
+                );
             }
-            self.transfer(address, &Holder::Ordinal { id: id.clone(), ordinal, former: false });
+            self.transfer(
+                address,
+                &Holder::Ordinal {
+                    id: id.clone(),
+                    ordinal,
+                    former: false,
+                },
+            );
             has_taken = true;
         }
         has_taken

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::{
-    DeleteNode, Drain, Kubelet, ObjectId, Pin, PutNode, PutSettings, RaiseRules, Rebalance, Undrain, Unpin,
+    DeleteNode, Drain, Kubelet, ObjectId, Pin, PutNode, PutSettings, RaiseRules, Rebalance,
+    Undrain, Unpin,
 };
 use holdfast_statemachine::outcome::{Move, Note};
 use holdfast_statemachine::row::{EgressItemRow, NodeRow, Policy, Settings, Stamp};
@@ -14,7 +15,10 @@ use super::outcome::{malformed, not_held, other_source};
 use super::{Model, Verdict};
 
 pub(super) fn unknown(kind: &str, name: &str) -> Rejection {
-    Rejection::Unknown { kind: kind.into(), name: name.into() }
+    Rejection::Unknown {
+        kind: kind.into(),
+        name: name.into(),
+    }
 }
 
 impl Model {
@@ -24,7 +28,9 @@ impl Model {
         if let Some(row) = old.as_ref().filter(|row| row.source != *source) {
             return Err(other_source(&ObjectId::Node(put.name.clone()), &row.source));
         }
-        let capacity = put.capacity.map(|asked| u32::try_from(asked.clamp(0, 255)).expect("clamped"));
+        let capacity = put
+            .capacity
+            .map(|asked| u32::try_from(asked.clamp(0, 255)).expect("clamped"));
         let mut outcome = Outcome::default();
         if let (Some(asked), Some(used)) = (put.capacity, capacity)
             && asked != i64::from(used)
@@ -59,9 +65,14 @@ impl Model {
 
     /// R11.40, R21.5, R21.24
     pub(super) fn delete_node(&mut self, source: &Source, delete: &DeleteNode) -> Verdict {
-        let Some(row) = self.nodes.get(&delete.name) else { return Ok(not_held(None)) };
+        let Some(row) = self.nodes.get(&delete.name) else {
+            return Ok(not_held(None));
+        };
         if row.source != *source {
-            return Err(other_source(&ObjectId::Node(delete.name.clone()), &row.source));
+            return Err(other_source(
+                &ObjectId::Node(delete.name.clone()),
+                &row.source,
+            ));
         }
         if row.uid != delete.uid {
             return Ok(not_held(Some((row.uid.clone(), row.stamp.revision))));
@@ -80,19 +91,28 @@ impl Model {
         if put.default_capacity.is_some_and(|n| n > 255) {
             return Err(malformed("default_capacity"));
         }
-        if put.history_rows.is_some_and(|n| !(1_000..=100_000_000).contains(&n)) {
+        if put
+            .history_rows
+            .is_some_and(|n| !(1_000..=100_000_000).contains(&n))
+        {
             return Err(malformed("history_rows"));
         }
         if put.history_age.is_some_and(|n| n < 60_000) {
             return Err(malformed("history_age"));
         }
-        if put.max_replicas.is_some_and(|n| !(1..=100_000).contains(&n)) {
+        if put
+            .max_replicas
+            .is_some_and(|n| !(1..=100_000).contains(&n))
+        {
             return Err(malformed("max_replicas"));
         }
         if put.unready_share.is_some_and(|n| !(1..=100).contains(&n)) {
             return Err(malformed("unready_share"));
         }
-        if put.entry_changes.is_some_and(|n| !(1..=65_536).contains(&n)) {
+        if put
+            .entry_changes
+            .is_some_and(|n| !(1..=65_536).contains(&n))
+        {
             return Err(malformed("entry_changes"));
         }
         if put.lost_pod_age.is_some_and(|n| n > 365 * 86_400_000) {
@@ -116,10 +136,17 @@ impl Model {
         let mut after = self.clone();
         after.change_settings(new.clone());
         after.place_all();
-        let left = self.placements.keys().filter(|address| !after.placements.contains_key(*address)).count();
+        let left = self
+            .placements
+            .keys()
+            .filter(|address| !after.placements.contains_key(*address))
+            .count();
         if left > 0 && !put.force {
             let count = |n: usize| u32::try_from(n).expect("fewer than 2^32 addresses");
-            return Err(Rejection::WouldUnplace { left: count(left), placed: count(self.placements.len()) });
+            return Err(Rejection::WouldUnplace {
+                left: count(left),
+                placed: count(self.placements.len()),
+            });
         }
         self.change_settings(new);
         self.place();
@@ -146,7 +173,11 @@ impl Model {
             return Ok(Outcome::default());
         }
         if hold > 0 && to > hold {
-            return Err(Rejection::NotYet { what: "RaiseRules".into(), needs: to, in_force: from });
+            return Err(Rejection::NotYet {
+                what: "RaiseRules".into(),
+                needs: to,
+                in_force: from,
+            });
         }
         self.clock.rules = to;
         self.emit(Event::Rules { from, to });
@@ -155,7 +186,9 @@ impl Model {
 
     /// R12.6 to R12.9
     pub(super) fn drain(&mut self, drain: &Drain) -> Verdict {
-        let Some(row) = self.nodes.get(&drain.node) else { return Err(unknown("Node", &drain.node)) };
+        let Some(row) = self.nodes.get(&drain.node) else {
+            return Err(unknown("Node", &drain.node));
+        };
         if row.drained {
             return Ok(Outcome::default());
         }
@@ -170,7 +203,10 @@ impl Model {
             after.place_all();
             carried.clone()
         };
-        let left = affected.iter().filter(|address| !after.placements.contains_key(*address)).count();
+        let left = affected
+            .iter()
+            .filter(|address| !after.placements.contains_key(*address))
+            .count();
         let count = |n: usize| u32::try_from(n).expect("fewer than 2^32 addresses");
         if left > 0 && !drain.force {
             return Err(Rejection::NoRoom {
@@ -184,7 +220,9 @@ impl Model {
     }
 
     pub(super) fn undrain(&mut self, undrain: &Undrain) -> Verdict {
-        let Some(row) = self.nodes.get(&undrain.node) else { return Err(unknown("Node", &undrain.node)) };
+        let Some(row) = self.nodes.get(&undrain.node) else {
+            return Err(unknown("Node", &undrain.node));
+        };
         if row.drained {
             self.set_drained(&undrain.node, false);
         }
@@ -193,18 +231,31 @@ impl Model {
 
     fn set_drained(&mut self, node: &Name, drained: bool) {
         self.nodes.get_mut(node).expect("it is there").drained = drained;
-        self.emit(Event::Drained { node: node.clone(), drained });
+        self.emit(Event::Drained {
+            node: node.clone(),
+            drained,
+        });
     }
 
     /// The address that Pin or Unpin names: R12.4.
     fn named_address(&self, egress: &Name, address: Option<IpAddr>) -> Result<IpAddr, Rejection> {
-        let row = self.egresses.get(egress).ok_or_else(|| unknown("Egress", egress))?;
-        let granted: Vec<IpAddr> = row.items.iter().filter_map(EgressItemRow::granted).collect();
+        let row = self
+            .egresses
+            .get(egress)
+            .ok_or_else(|| unknown("Egress", egress))?;
+        let granted: Vec<IpAddr> = row
+            .items
+            .iter()
+            .filter_map(EgressItemRow::granted)
+            .collect();
         match address {
             Some(address) if granted.contains(&address) => Ok(address),
             None if granted.len() > 1 => Err(malformed("address")),
             None if granted.len() == 1 => Ok(granted[0]),
-            _ => Err(unknown("address", &address.map_or(egress.to_string(), |a| a.to_string()))),
+            _ => Err(unknown(
+                "address",
+                &address.map_or(egress.to_string(), |a| a.to_string()),
+            )),
         }
     }
 
@@ -217,7 +268,11 @@ impl Model {
         }
         let pool = self.grants[&address].pool.clone();
         if let Some(why) = self.failing(&pin.node, &pool, address) {
-            return Err(Rejection::Ineligible { node: pin.node.clone(), address, why });
+            return Err(Rejection::Ineligible {
+                node: pin.node.clone(),
+                address,
+                why,
+            });
         }
         let from = self.placements.get(&address).map(|row| row.node.clone());
         if from.as_ref() == Some(&pin.node) {
@@ -225,8 +280,16 @@ impl Model {
             return Ok(Outcome::default());
         }
         self.move_to(address, &pin.egress, &pin.node, true, MoveReason::Pin);
-        let moves = vec![Move { egress: pin.egress.clone(), address, from, to: Some(pin.node.clone()) }];
-        Ok(Outcome { moves, ..Outcome::default() })
+        let moves = vec![Move {
+            egress: pin.egress.clone(),
+            address,
+            from,
+            to: Some(pin.node.clone()),
+        }];
+        Ok(Outcome {
+            moves,
+            ..Outcome::default()
+        })
     }
 
     /// R12.5
@@ -239,16 +302,29 @@ impl Model {
     }
 
     fn set_pinned(&mut self, address: IpAddr, pinned: bool) {
-        let Some(row) = self.placements.get_mut(&address).filter(|row| row.pinned != pinned) else { return };
+        let Some(row) = self
+            .placements
+            .get_mut(&address)
+            .filter(|row| row.pinned != pinned)
+        else {
+            return;
+        };
         row.pinned = pinned;
         let egress = row.egress.clone();
-        self.emit(Event::Pinned { address, egress, pinned });
+        self.emit(Event::Pinned {
+            address,
+            egress,
+            pinned,
+        });
     }
 
     /// R11.34
     fn refuse_under_hash(&self, what: &str) -> Result<(), Rejection> {
         match self.settings().policy {
-            Policy::ConsistentHash => Err(Rejection::Policy { policy: Policy::ConsistentHash, what: what.into() }),
+            Policy::ConsistentHash => Err(Rejection::Policy {
+                policy: Policy::ConsistentHash,
+                what: what.into(),
+            }),
             _ => Ok(()),
         }
     }
@@ -260,17 +336,28 @@ impl Model {
         }
         self.refuse_under_hash("Rebalance")?;
         if let Some(at) = rebalance.at.filter(|at| self.clock.placements > *at) {
-            return Err(Rejection::PlacementsChanged { at, changed: self.clock.placements });
+            return Err(Rejection::PlacementsChanged {
+                at,
+                changed: self.clock.placements,
+            });
         }
         let mut outcome = Outcome::default();
         let mut unseen: Vec<IpAddr> = self.placements.keys().copied().collect();
         unseen.sort_by_key(|address| self.placements[address].stamp.revision);
         for _ in 0..rebalance.max_moves {
-            let apart = std::iter::from_fn(|| unseen.pop()).find_map(|address| self.move_apart(address));
-            let Some((address, to)) = apart.or_else(|| self.best_move()) else { break };
+            let apart =
+                std::iter::from_fn(|| unseen.pop()).find_map(|address| self.move_apart(address));
+            let Some((address, to)) = apart.or_else(|| self.best_move()) else {
+                break;
+            };
             let row = self.placements[&address].clone();
             self.move_to(address, &row.egress, &to, false, MoveReason::Rebalance);
-            outcome.moves.push(Move { egress: row.egress, address, from: Some(row.node), to: Some(to) });
+            outcome.moves.push(Move {
+                egress: row.egress,
+                address,
+                from: Some(row.node),
+                to: Some(to),
+            });
         }
         Ok(outcome)
     }
@@ -278,28 +365,49 @@ impl Model {
     /// The address and where it goes, if it leaves a zone that it shares: R12.19.
     fn move_apart(&self, address: IpAddr) -> Option<(IpAddr, Name)> {
         let (row, at) = (&self.placements[&address], self.where_all_are());
-        let lists =
-            self.list_skipped(&at, address, &row.egress).into_iter().filter(|it| !row.pinned && it.contains(&row.node));
-        let mut choices = lists.map(|it| self.open_nodes(&at, address, &row.egress, &self.grants[&address].pool, &it));
+        let lists = self
+            .list_skipped(&at, address, &row.egress)
+            .into_iter()
+            .filter(|it| !row.pinned && it.contains(&row.node));
+        let mut choices = lists
+            .map(|it| self.open_nodes(&at, address, &row.egress, &self.grants[&address].pool, &it));
         let open = choices.find(|it| !it.is_empty())?;
-        Some((address, open.into_iter().min_by_key(|node| at.values().filter(|on| *on == node).count())?))
+        Some((
+            address,
+            open.into_iter()
+                .min_by_key(|node| at.values().filter(|on| *on == node).count())?,
+        ))
     }
 
     /// The next address to move, and where to: R12.2, R12.11, R12.12, R12.18.
     fn best_move(&self) -> Option<(IpAddr, Name)> {
-        let mut nodes: Vec<(usize, Name)> =
-            self.nodes.keys().map(|node| (self.carried_by(node).len(), node.clone())).collect();
+        let mut nodes: Vec<(usize, Name)> = self
+            .nodes
+            .keys()
+            .map(|node| (self.carried_by(node).len(), node.clone()))
+            .collect();
         nodes.sort_by(|a, b| b.0.cmp(&a.0).then_with(|| a.1.cmp(&b.1)));
         for (carried, node) in nodes {
             for (address, egress, pool) in self.in_order() {
-                if self.placements.get(&address).is_none_or(|row| row.node != node || row.pinned) {
+                if self
+                    .placements
+                    .get(&address)
+                    .is_none_or(|row| row.node != node || row.pinned)
+                {
                     continue;
                 }
                 let at = self.where_all_are();
-                let skipped = self.list_skipped(&at, address, &egress).into_iter().find(|it| !it.contains(&node));
-                let mut open = self.open_nodes(&at, address, &egress, &pool, &skipped.unwrap_or_default());
+                let skipped = self
+                    .list_skipped(&at, address, &egress)
+                    .into_iter()
+                    .find(|it| !it.contains(&node));
+                let mut open =
+                    self.open_nodes(&at, address, &egress, &pool, &skipped.unwrap_or_default());
                 // Its own Node counts as another even if it is not eligible.
-                let siblings = self.placements.iter().filter(|(other, row)| **other != address && row.egress == egress);
+                let siblings = self
+                    .placements
+                    .iter()
+                    .filter(|(other, row)| **other != address && row.egress == egress);
                 let theirs: Vec<&Name> = siblings.map(|(_, row)| &row.node).collect();
                 open.retain(|to| theirs.contains(&&node) || !theirs.contains(&to));
                 let load = |node: &Name| at.values().filter(|other| *other == node).count();

@@ -22,12 +22,20 @@ pub(super) struct Served {
 }
 
 fn holder(id: &StatefulSetId, ordinal: u32, former: bool) -> Holder {
-    Holder::Ordinal { id: id.clone(), ordinal, former }
+    Holder::Ordinal {
+        id: id.clone(),
+        ordinal,
+        former,
+    }
 }
 
 /// The fixed addresses of a family: R5.16.
 fn fixed(spec: &ReserveSpec, family: Family) -> Vec<IpAddr> {
-    spec.fixed.iter().copied().filter(|address| Family::of(*address) == family).collect()
+    spec.fixed
+        .iter()
+        .copied()
+        .filter(|address| Family::of(*address) == family)
+        .collect()
 }
 
 impl Model {
@@ -35,7 +43,9 @@ impl Model {
     pub(super) fn work_on_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
         self.free_former(id);
         let pending = self.reservations.get(id).and_then(|row| row.pending);
-        let left = pending.filter(|pending| pending.next <= ordinal).and_then(|pending| pending.left);
+        let left = pending
+            .filter(|pending| pending.next <= ordinal)
+            .and_then(|pending| pending.left);
         self.look_at(id, ordinal, left);
         self.end_if_empty(id);
     }
@@ -48,7 +58,10 @@ impl Model {
         }
         let served = trial.serve(id);
         let is_missing = |waiting: &Waiting| matches!(waiting, Waiting::FixedAddressMissing { .. });
-        let waits_for_else = self.reservations[id].waiting.iter().any(|(_, waiting)| !waiting.iter().all(is_missing));
+        let waits_for_else = self.reservations[id]
+            .waiting
+            .iter()
+            .any(|(_, waiting)| !waiting.iter().all(is_missing));
         served.waiting.iter().all(is_missing) && (waits_for_else || served.count > 0)
     }
 
@@ -62,13 +75,17 @@ impl Model {
         let named = spec.pools.iter().any(|name| ip_pool(name) == *pool);
         let fixed = fixed(spec, Family::of(address));
         let place = ordinal.wrapping_sub(spec.start) as usize;
-        let as_fixed = fixed.is_empty() || !Model::is_wanted(Some(spec), ordinal) || fixed.get(place) == Some(&address);
+        let as_fixed = fixed.is_empty()
+            || !Model::is_wanted(Some(spec), ordinal)
+            || fixed.get(place) == Some(&address);
         named && self.gives(pool, address) && as_fixed
     }
 
     /// R5.11 to R5.13. `false` if the budget was spent before the last exchange: R18.17.
     pub(super) fn restore_former(&mut self, id: &StatefulSetId) -> bool {
-        let Some(spec) = self.spec(id) else { return true };
+        let Some(spec) = self.spec(id) else {
+            return true;
+        };
         let mut is_first = true;
         for ordinal in self.known_ordinals(id) {
             for family in Family::ALL {
@@ -77,7 +94,10 @@ impl Model {
                     continue;
                 }
                 let former = self.former(id, ordinal, family);
-                if let Some(right) = former.into_iter().find(|address| self.is_right(&spec, ordinal, *address)) {
+                if let Some(right) = former
+                    .into_iter()
+                    .find(|address| self.is_right(&spec, ordinal, *address))
+                {
                     if !is_first && self.is_spent() {
                         return false;
                     }
@@ -94,15 +114,31 @@ impl Model {
 
     /// Plans and grants: R5.15 to R5.19, R5.27, R18.17.
     pub(super) fn serve(&mut self, id: &StatefulSetId) -> Served {
-        let nothing = Served { count: 0, waiting: Vec::new(), stopped: false };
-        let Some(spec) = self.spec(id).filter(|spec| !spec.pools.is_empty()) else { return nothing };
+        let nothing = Served {
+            count: 0,
+            waiting: Vec::new(),
+            stopped: false,
+        };
+        let Some(spec) = self.spec(id).filter(|spec| !spec.pools.is_empty()) else {
+            return nothing;
+        };
         let named: Vec<PoolId> = spec.pools.iter().map(ip_pool).collect();
-        let unknown: Vec<PoolId> = named.iter().filter(|pool| !self.pools.contains_key(*pool)).cloned().collect();
+        let unknown: Vec<PoolId> = named
+            .iter()
+            .filter(|pool| !self.pools.contains_key(*pool))
+            .cloned()
+            .collect();
         if !unknown.is_empty() {
-            return Served { count: 0, waiting: vec![Waiting::UnknownPool { pools: unknown }], stopped: false };
+            return Served {
+                count: 0,
+                waiting: vec![Waiting::UnknownPool { pools: unknown }],
+                stopped: false,
+            };
         }
-        let families: Vec<Family> =
-            Family::ALL.into_iter().filter(|family| named.iter().any(|pool| self.family(pool) == *family)).collect();
+        let families: Vec<Family> = Family::ALL
+            .into_iter()
+            .filter(|family| named.iter().any(|pool| self.family(pool) == *family))
+            .collect();
         let wanted: Vec<u32> = (spec.start..spec.start + spec.replicas).collect();
         let mut served = wanted.len();
         let mut missing = Vec::new();
@@ -111,31 +147,56 @@ impl Model {
             if listed > 0 && listed < wanted.len() {
                 served = served.min(listed);
                 let count = u32::try_from(wanted.len() - listed).expect("no more than replicas");
-                missing.push(Waiting::FixedAddressMissing { family: *family, first_ordinal: wanted[listed], count });
+                missing.push(Waiting::FixedAddressMissing {
+                    family: *family,
+                    first_ordinal: wanted[listed],
+                    count,
+                });
             }
         }
         let mut plan = Vec::new();
         let mut waiting = Vec::new();
-        let needed = |family: &Family| wanted[..served].iter().any(|ordinal| self.needs(id, &spec, *ordinal, *family));
+        let needed = |family: &Family| {
+            wanted[..served]
+                .iter()
+                .any(|ordinal| self.needs(id, &spec, *ordinal, *family))
+        };
         if self.adopting() && families.iter().any(needed) {
             waiting.push(Waiting::NotAdopted);
         }
         for family in families.iter().copied().filter(|_| !self.adopting()) {
-            let mut needs: Vec<u32> =
-                wanted[..served].iter().copied().filter(|o| self.needs(id, &spec, *o, family)).collect();
+            let mut needs: Vec<u32> = wanted[..served]
+                .iter()
+                .copied()
+                .filter(|o| self.needs(id, &spec, *o, family))
+                .collect();
             let back = self.given_back(id, &spec, family, &needs);
             needs.retain(|ordinal| !back.iter().any(|(given, _)| given == ordinal));
-            plan.extend(back.iter().map(|(ordinal, address)| (*ordinal, (self.pool_of(*address), *address))));
-            let pools: Vec<PoolId> = named.iter().filter(|pool| self.family(pool) == family).cloned().collect();
+            plan.extend(
+                back.iter()
+                    .map(|(ordinal, address)| (*ordinal, (self.pool_of(*address), *address))),
+            );
+            let pools: Vec<PoolId> = named
+                .iter()
+                .filter(|pool| self.family(pool) == family)
+                .cloned()
+                .collect();
             match self.find(id, &spec, family, &pools, (&needs, &back)) {
                 Ok(found) => plan.extend(needs.into_iter().zip(found)),
                 Err(why) => waiting.extend(why),
             }
         }
-        if let Some(address) = spec.fixed.iter().copied().find(|address| !families.contains(&Family::of(*address)))
+        if let Some(address) = spec
+            .fixed
+            .iter()
+            .copied()
+            .find(|address| !families.contains(&Family::of(*address)))
             && !wanted.is_empty()
         {
-            waiting.push(Waiting::AddressOutside { address, pools: Vec::new() });
+            waiting.push(Waiting::AddressOutside {
+                address,
+                pools: Vec::new(),
+            });
         }
         let (mut count, mut stopped) = (0, false);
         if waiting.is_empty() {
@@ -147,7 +208,11 @@ impl Model {
             self.grant_plan(id, plan);
         }
         waiting.extend(missing);
-        Served { count, waiting, stopped }
+        Served {
+            count,
+            waiting,
+            stopped,
+        }
     }
 
     /// How many grants the entry still makes: up to the one that spends the last of the budget (R18.17).
@@ -158,7 +223,11 @@ impl Model {
             if left == 0 {
                 break;
             }
-            let changes = if self.current(id, *ordinal, Family::of(*address)).is_some() { 2 } else { 1 };
+            let changes = if self.current(id, *ordinal, Family::of(*address)).is_some() {
+                2
+            } else {
+                1
+            };
             left = left.saturating_sub(changes);
             grants += 1;
         }
@@ -179,17 +248,32 @@ impl Model {
 
     /// R5.14
     fn needs(&self, id: &StatefulSetId, spec: &ReserveSpec, ordinal: u32, family: Family) -> bool {
-        !self.current(id, ordinal, family).is_some_and(|address| self.is_right(spec, ordinal, address))
+        !self
+            .current(id, ordinal, family)
+            .is_some_and(|address| self.is_right(spec, ordinal, address))
     }
 
     /// The closed addresses that ordinals in need get back: R5.30.
-    fn given_back(&self, id: &StatefulSetId, spec: &ReserveSpec, family: Family, needs: &[u32]) -> Vec<(u32, IpAddr)> {
+    fn given_back(
+        &self,
+        id: &StatefulSetId,
+        spec: &ReserveSpec,
+        family: Family,
+        needs: &[u32],
+    ) -> Vec<(u32, IpAddr)> {
         let mut back: Vec<(u32, IpAddr)> = Vec::new();
         for (address, former) in self.closed_for(&holder(id, 0, false)) {
-            let Holder::Ordinal { ordinal, .. } = former else { continue };
-            let given = self.pools.keys().any(|pool| self.gives(pool, address)) && Family::of(address) == family;
+            let Holder::Ordinal { ordinal, .. } = former else {
+                continue;
+            };
+            let given = self.pools.keys().any(|pool| self.gives(pool, address))
+                && Family::of(address) == family;
             let is_first = !back.iter().any(|(other, _)| *other == ordinal);
-            if given && is_first && needs.contains(&ordinal) && self.is_right(spec, ordinal, address) {
+            if given
+                && is_first
+                && needs.contains(&ordinal)
+                && self.is_right(spec, ordinal, address)
+            {
                 back.push((ordinal, address));
             }
         }
@@ -208,18 +292,30 @@ impl Model {
         if needs.is_empty() {
             return Ok(Vec::new());
         }
-        let why_barred = |pool: &PoolId, count| self.barred(pool, &id.namespace, &spec.namespace_labels, count);
+        let why_barred =
+            |pool: &PoolId, count| self.barred(pool, &id.namespace, &spec.namespace_labels, count);
         let fixed = fixed(spec, family);
         if !fixed.is_empty() {
-            let found = self.find_fixed(id, &fixed, pools, (spec.start, needs)).map_err(|why| vec![why])?;
+            let found = self
+                .find_fixed(id, &fixed, pools, (spec.start, needs))
+                .map_err(|why| vec![why])?;
             let given = |pool: &PoolId| found.iter().filter(|(of, _)| of == pool).count();
             let used = pools.iter().filter(|pool| given(pool) > 0);
-            let barred: Vec<Waiting> =
-                used.filter_map(|pool| why_barred(pool, given(pool))).map(Waiting::Barred).collect();
-            return if barred.is_empty() { Ok(found) } else { Err(barred) };
+            let barred: Vec<Waiting> = used
+                .filter_map(|pool| why_barred(pool, given(pool)))
+                .map(Waiting::Barred)
+                .collect();
+            return if barred.is_empty() {
+                Ok(found)
+            } else {
+                Err(barred)
+            };
         }
-        let barred: Vec<Waiting> =
-            pools.iter().filter_map(|pool| why_barred(pool, needs.len())).map(Waiting::Barred).collect();
+        let barred: Vec<Waiting> = pools
+            .iter()
+            .filter_map(|pool| why_barred(pool, needs.len()))
+            .map(Waiting::Barred)
+            .collect();
         let is_open = |pool: &&PoolId| why_barred(pool, needs.len()).is_none();
         let pools: Vec<PoolId> = pools.iter().filter(is_open).cloned().collect();
         let owner = holder(id, 0, false);
@@ -247,7 +343,10 @@ impl Model {
             block_required: spec.contiguity == Contiguity::Required,
         };
         self.search(&wanted, &order).ok_or_else(|| {
-            let tried: Vec<_> = pools.iter().map(|pool| self.room(pool, needs.len())).collect();
+            let tried: Vec<_> = pools
+                .iter()
+                .map(|pool| self.room(pool, needs.len()))
+                .collect();
             let mut waiting = Vec::new();
             if tried.iter().any(|room| room.free >= room.needed) {
                 waiting.push(Waiting::NoBlock { family, tried });
@@ -271,7 +370,10 @@ impl Model {
         for ordinal in needs {
             let address = fixed[(ordinal - start) as usize];
             let Some(pool) = pools.iter().find(|pool| self.gives(pool, address)) else {
-                return Err(Waiting::AddressOutside { address, pools: pools.to_vec() });
+                return Err(Waiting::AddressOutside {
+                    address,
+                    pools: pools.to_vec(),
+                });
             };
             if let Some(by) = self.taken_by(address, &holder(id, *ordinal, false)) {
                 return Err(Waiting::AddressHeld { address, by });
@@ -285,13 +387,20 @@ impl Model {
     }
 
     /// R5.21
-    fn find_behind(&self, right: &[(u32, IpAddr)], needs: &[u32], owner: &Holder) -> Option<Vec<(PoolId, IpAddr)>> {
+    fn find_behind(
+        &self,
+        right: &[(u32, IpAddr)],
+        needs: &[u32],
+        owner: &Holder,
+    ) -> Option<Vec<(PoolId, IpAddr)>> {
         let (pool, range) = self.one_block(right)?;
         let (highest, last) = *right.last()?;
         let mut found = Vec::new();
         for (i, ordinal) in (1_u32..).zip(needs) {
             let address = offset(last, u128::from(i)).filter(|address| range.contains(*address))?;
-            if u64::from(*ordinal) != u64::from(highest) + u64::from(i) || !self.open_to(address, owner) {
+            if u64::from(*ordinal) != u64::from(highest) + u64::from(i)
+                || !self.open_to(address, owner)
+            {
                 return None;
             }
             found.push((pool.clone(), address));
@@ -309,7 +418,9 @@ impl Model {
         let mut in_use = Vec::new();
         for ordinal in &ordinals {
             for family in Family::ALL {
-                let used = self.pod_uses(id, *ordinal, family).filter(|address| self.is_former(*address));
+                let used = self
+                    .pod_uses(id, *ordinal, family)
+                    .filter(|address| self.is_former(*address));
                 in_use.extend(used.map(|address| (family, self.grants[&address].pool.clone())));
             }
         }
@@ -319,7 +430,9 @@ impl Model {
                 gone.extend(self.former(id, ordinal, family));
             }
         }
-        gone.retain(|address| !in_use.contains(&(Family::of(*address), self.grants[address].pool.clone())));
+        gone.retain(|address| {
+            !in_use.contains(&(Family::of(*address), self.grants[address].pool.clone()))
+        });
         gone.sort_unstable();
         for address in gone {
             self.free(address);
@@ -343,14 +456,19 @@ impl Model {
         let left = found.and_then(|found| found.left);
         if wanted || self.is_bound(id, ordinal) {
             self.retain(id, ordinal, None);
-        } else if found.is_none() || left.is_none() && (wants_nothing || self.would_change(id, ordinal)) {
+        } else if found.is_none()
+            || left.is_none() && (wants_nothing || self.would_change(id, ordinal))
+        {
             self.free_ordinal(id, ordinal);
         } else {
             match left.unwrap_or(rule(self.mode(), &row)) {
                 Retention::Release | Retention::After(0) => self.free_ordinal(id, ordinal),
                 Retention::Retain => self.retain(id, ordinal, None),
                 Retention::After(for_ms) => {
-                    if self.ordinals[&key].retained.is_none_or(|runs| runs.for_ms != for_ms) {
+                    if self.ordinals[&key]
+                        .retained
+                        .is_none_or(|runs| runs.for_ms != for_ms)
+                    {
                         let until = self.time().saturating_add(for_ms);
                         self.retain(id, ordinal, Some(Retained { until, for_ms }));
                     }
@@ -361,9 +479,16 @@ impl Model {
 
     /// R6.27
     fn would_change(&self, id: &StatefulSetId, ordinal: u32) -> bool {
-        let Some(spec) = self.spec(id).filter(|spec| spec.rolled_out && ordinal >= spec.start) else { return false };
+        let Some(spec) = self
+            .spec(id)
+            .filter(|spec| spec.rolled_out && ordinal >= spec.start)
+        else {
+            return false;
+        };
         let place = (ordinal - spec.start) as usize;
-        let current = Family::ALL.into_iter().filter_map(|family| self.current(id, ordinal, family));
+        let current = Family::ALL
+            .into_iter()
+            .filter_map(|family| self.current(id, ordinal, family));
         current.into_iter().any(|current| {
             let own = fixed(&spec, Family::of(current)).get(place).copied();
             own.is_some_and(|own| own != current)
@@ -371,10 +496,16 @@ impl Model {
     }
 
     pub(super) fn retain(&mut self, id: &StatefulSetId, ordinal: u32, retained: Option<Retained>) {
-        let Some(row) = self.ordinals.get_mut(&(id.clone(), ordinal)) else { return };
+        let Some(row) = self.ordinals.get_mut(&(id.clone(), ordinal)) else {
+            return;
+        };
         if row.retained != retained {
             row.retained = retained;
-            self.emit(Event::Retained { id: id.clone(), ordinal, until: retained.map(|retained| retained.until) });
+            self.emit(Event::Retained {
+                id: id.clone(),
+                ordinal,
+                until: retained.map(|retained| retained.until),
+            });
         }
     }
 
@@ -401,13 +532,20 @@ impl Model {
             }
         } else if recorded.as_ref().map(|(_, recorded)| recorded) != Some(&waiting) {
             row.waiting = Some((recorded.map_or(next, |(since, _)| since), waiting.clone()));
-            self.emit(Event::Waits { object, item: None, waiting });
+            self.emit(Event::Waits {
+                object,
+                item: None,
+                waiting,
+            });
         }
     }
 
     /// R6.14, R18.25
     pub(super) fn end_if_empty(&mut self, id: &StatefulSetId) {
-        let empty = self.reservations.get(id).is_some_and(|row| row.spec.is_none());
+        let empty = self
+            .reservations
+            .get(id)
+            .is_some_and(|row| row.spec.is_none());
         if empty && self.known_ordinals(id).is_empty() {
             self.reservations.remove(id);
         }

@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use holdfast_statemachine::command::{DeletePool, ObjectId, Observe, Observed, PutPool, RangeSpec, StatefulSetId};
+use holdfast_statemachine::command::{
+    DeletePool, ObjectId, Observe, Observed, PutPool, RangeSpec, StatefulSetId,
+};
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{
     EgressRow, Holder, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow, Stamp,
 };
 use holdfast_statemachine::{
-    Event, Family, Millis, Name, Outcome, PoolId, PoolKind, Range, Rejection, Revision, Source, Waiting,
+    Event, Family, Millis, Name, Outcome, PoolId, PoolKind, Range, Rejection, Revision, Source,
+    Waiting,
 };
 
 use super::outcome::{not_held, other_source};
@@ -28,21 +31,36 @@ pub fn wanted_range(put: &PutPool) -> Range {
 }
 
 fn gateway(put: &PutPool) -> Option<IpAddr> {
-    put.subnet.as_ref().and_then(|subnet| subnet.gateway.parse().ok())
+    put.subnet
+        .as_ref()
+        .and_then(|subnet| subnet.gateway.parse().ok())
 }
 
 /// R2.17
 fn immutable(old: &PutPool, new: &PutPool) -> Option<Rejection> {
     let (held, asked) = (old.subnet.as_ref()?, new.subnet.as_ref()?);
     let refuse = |field: &str, held: Name, asked: Name| {
-        Some(Rejection::Immutable { pool: new.pool.clone(), field: field.into(), held, asked })
+        Some(Rejection::Immutable {
+            pool: new.pool.clone(),
+            field: field.into(),
+            held,
+            asked,
+        })
     };
     if gateway(old) != gateway(new) {
-        return refuse("spec.subnetInfo.gateway", held.gateway.clone(), asked.gateway.clone());
+        return refuse(
+            "spec.subnetInfo.gateway",
+            held.gateway.clone(),
+            asked.gateway.clone(),
+        );
     }
     if held.prefix_length != asked.prefix_length {
         let text = |n: u32| n.to_string().into();
-        return refuse("spec.subnetInfo.prefixLength", text(held.prefix_length), text(asked.prefix_length));
+        return refuse(
+            "spec.subnetInfo.prefixLength",
+            text(held.prefix_length),
+            text(asked.prefix_length),
+        );
     }
     None
 }
@@ -51,7 +69,10 @@ fn immutable(old: &PutPool, new: &PutPool) -> Option<Rejection> {
 fn without(ranges: &[Range], others: &[Range]) -> Vec<Range> {
     let mut left = ranges.to_vec();
     for other in others {
-        left = left.into_iter().flat_map(|range| range.without(*other)).collect();
+        left = left
+            .into_iter()
+            .flat_map(|range| range.without(*other))
+            .collect();
     }
     left
 }
@@ -93,14 +114,26 @@ impl Model {
 
     /// R15.18
     pub(super) fn note_retired(&self, id: &PoolId) -> Option<Note> {
-        self.retired.contains_key(id).then(|| Note::Retired { held: self.retired_grants(id) as u64 })
+        self.retired.contains_key(id).then(|| Note::Retired {
+            held: self.retired_grants(id) as u64,
+        })
     }
 
     /// R15.9
     fn declare_pool(&mut self, source: &Source, put: &PutPool, ranges: Vec<Range>) {
-        let row =
-            PoolRow { source: source.clone(), wanted: put.clone(), ranges, waiting: None, stamp: Stamp::default() };
-        self.uses.insert(put.pool.clone(), PoolUse { stamp: Stamp::default() });
+        let row = PoolRow {
+            source: source.clone(),
+            wanted: put.clone(),
+            ranges,
+            waiting: None,
+            stamp: Stamp::default(),
+        };
+        self.uses.insert(
+            put.pool.clone(),
+            PoolUse {
+                stamp: Stamp::default(),
+            },
+        );
         self.pools.insert(put.pool.clone(), row);
         self.emit(Event::Put(ObjectId::Pool(put.pool.clone())));
     }
@@ -112,8 +145,13 @@ impl Model {
             None => self.come_into_force(std::slice::from_ref(id)),
             Some(waiting) if recorded.as_ref().map(|(_, w)| w) != Some(&waiting) => {
                 let since = recorded.map_or(self.clock.revision + 1, |(since, _)| since);
-                self.pools.get_mut(id).expect("it is there").waiting = Some((since, waiting.clone()));
-                self.emit(Event::Waits { object: ObjectId::Pool(id.clone()), item: None, waiting: vec![waiting] });
+                self.pools.get_mut(id).expect("it is there").waiting =
+                    Some((since, waiting.clone()));
+                self.emit(Event::Waits {
+                    object: ObjectId::Pool(id.clone()),
+                    item: None,
+                    waiting: vec![waiting],
+                });
             }
             Some(_) => {}
         }
@@ -125,8 +163,11 @@ impl Model {
 
     /// The waiting pools that can come into force together, by first wait: R3.11, R3.12.
     pub(super) fn pools_that_can_be_met(&self) -> Vec<PoolId> {
-        let mut waiting: Vec<(Revision, PoolId)> =
-            self.pools.iter().filter_map(|(id, row)| Some((row.waiting.as_ref()?.0, id.clone()))).collect();
+        let mut waiting: Vec<(Revision, PoolId)> = self
+            .pools
+            .iter()
+            .filter_map(|(id, row)| Some((row.waiting.as_ref()?.0, id.clone())))
+            .collect();
         waiting.sort();
         let in_order: Vec<PoolId> = waiting.into_iter().map(|(_, id)| id).collect();
         let mut together = in_order.clone();
@@ -151,9 +192,17 @@ impl Model {
     /// Whether a waiting pool cannot come into force together with these: R3.11.
     fn is_kept_from(&self, id: &PoolId, together: &[PoolId]) -> bool {
         let wanted = self.wanted_ranges(id);
-        let meets =
-            |ranges: &[Range]| wanted.iter().any(|own| ranges.iter().any(|range| own.intersection(*range).is_some()));
-        let mut others = self.pools.iter().filter(|(other, _)| *other != id && !together.contains(other));
+        let meets = |ranges: &[Range]| {
+            wanted.iter().any(|own| {
+                ranges
+                    .iter()
+                    .any(|range| own.intersection(*range).is_some())
+            })
+        };
+        let mut others = self
+            .pools
+            .iter()
+            .filter(|(other, _)| *other != id && !together.contains(other));
         let mut retired = self.retired.iter().filter(|(other, _)| *other != id);
         let mut before = together.iter().take_while(|other| *other != id);
         self.still_held(id, &wanted).is_some()
@@ -169,15 +218,29 @@ impl Model {
             for id in together {
                 let former = self.pools[id].ranges.clone();
                 let gone = without(&former, &self.wanted_ranges(id));
-                left |= self.set_ranges(id, &without(&former, &gone), self.pools[id].wanted.cool_down);
+                left |= self.set_ranges(
+                    id,
+                    &without(&former, &gone),
+                    self.pools[id].wanted.cool_down,
+                );
             }
             if left {
                 return;
             }
         }
         for id in together {
-            if self.pools.get_mut(id).expect("it is there").waiting.take().is_some() {
-                self.emit(Event::Met { object: ObjectId::Pool(id.clone()), item: None });
+            if self
+                .pools
+                .get_mut(id)
+                .expect("it is there")
+                .waiting
+                .take()
+                .is_some()
+            {
+                self.emit(Event::Met {
+                    object: ObjectId::Pool(id.clone()),
+                    item: None,
+                });
             }
             self.set_ranges(id, &self.wanted_ranges(id), self.pools[id].wanted.cool_down);
         }
@@ -185,9 +248,15 @@ impl Model {
 
     /// Activates these ranges, and retires what is held outside: R3.15, R3.16, R3.18. Returns whether anything is.
     fn set_ranges(&mut self, id: &PoolId, ranges: &[Range], cool_down: Millis) -> bool {
-        let former = std::mem::replace(&mut self.pools.get_mut(id).expect("it is there").ranges, ranges.to_vec());
+        let former = std::mem::replace(
+            &mut self.pools.get_mut(id).expect("it is there").ranges,
+            ranges.to_vec(),
+        );
         let gone = without(&former, ranges);
-        let left = self.grants.iter().any(|(address, row)| row.pool == *id && contains(&gone, *address));
+        let left = self
+            .grants
+            .iter()
+            .any(|(address, row)| row.pool == *id && contains(&gone, *address));
         let old = self.retired_ranges(id);
         let mut new = without(&old, ranges);
         if left {
@@ -202,7 +271,8 @@ impl Model {
 
     /// Why these ranges cannot come into force for a pool that keeps its UID.
     fn obstacle(&self, id: &PoolId, ranges: &[Range]) -> Option<Waiting> {
-        self.overlap(id, ranges).or_else(|| self.still_held(id, ranges))
+        self.overlap(id, ranges)
+            .or_else(|| self.still_held(id, ranges))
     }
 
     /// R3.4, R3.5, R3.28
@@ -212,7 +282,10 @@ impl Model {
             let retired = self.retired.iter().map(|(other, row)| (other, &row.ranges));
             for (other, theirs) in pools.chain(retired).filter(|(other, _)| *other != id) {
                 if let Some(range) = theirs.iter().find_map(|range| own.intersection(*range)) {
-                    return Some(Waiting::PoolOverlap { range, with: other.clone() });
+                    return Some(Waiting::PoolOverlap {
+                        range,
+                        with: other.clone(),
+                    });
                 }
             }
         }
@@ -224,22 +297,37 @@ impl Model {
         let held: Vec<IpAddr> = self
             .grants
             .iter()
-            .filter(|(address, row)| row.pool == *id && self.gives(id, **address) && !contains(ranges, **address))
+            .filter(|(address, row)| {
+                row.pool == *id && self.gives(id, **address) && !contains(ranges, **address)
+            })
             .map(|(address, _)| *address)
             .filter(|address| !self.is_chosen(*address))
             .collect();
         let address = *held.first()?;
         let by = self.grants[&address].holder.clone();
-        Some(Waiting::RangeStillHeld { address, by, held: held.len() as u64 })
+        Some(Waiting::RangeStillHeld {
+            address,
+            by,
+            held: held.len() as u64,
+        })
     }
 
     fn retired_ranges(&self, id: &PoolId) -> Vec<Range> {
-        self.retired.get(id).map(|row| row.ranges.clone()).unwrap_or_default()
+        self.retired
+            .get(id)
+            .map(|row| row.ranges.clone())
+            .unwrap_or_default()
     }
 
     /// Changes the ranges of a retired row, makes it or removes it: R3.17, R3.27, R15.2. `cool_down` is that of a pool
     /// whose addresses are added.
-    fn set_retired(&mut self, id: &PoolId, old: &[Range], new: Vec<Range>, cool_down: Option<Millis>) {
+    fn set_retired(
+        &mut self,
+        id: &PoolId,
+        old: &[Range],
+        new: Vec<Range>,
+        cool_down: Option<Millis>,
+    ) {
         let held = self.retired_grants(id);
         let new = if held == 0 { Vec::new() } else { new };
         if new == old {
@@ -249,16 +337,30 @@ impl Model {
         let recorded = self.retired.remove(id).map(|row| row.cool_down);
         if held > 0 {
             let cool_down = cool_down.or(recorded).unwrap_or_default();
-            self.retired.insert(id.clone(), RetiredRow { ranges: new, cool_down, stamp: Stamp::default() });
+            self.retired.insert(
+                id.clone(),
+                RetiredRow {
+                    ranges: new,
+                    cool_down,
+                    stamp: Stamp::default(),
+                },
+            );
         }
         self.drop_stray_cooling();
-        self.emit(Event::Retired { pool: id.clone(), held: held as u64 });
+        self.emit(Event::Retired {
+            pool: id.clone(),
+            held: held as u64,
+        });
     }
 
     /// R3.32 to R3.36
     fn replace_pool(&mut self, source: &Source, put: &PutPool, ranges: &[Range]) {
         let id = &put.pool;
-        let PoolRow { ranges: former, wanted, .. } = self.pools[id].clone();
+        let PoolRow {
+            ranges: former,
+            wanted,
+            ..
+        } = self.pools[id].clone();
         self.emit(Event::Deleted(ObjectId::Pool(id.clone())));
         self.declare_pool(source, put, former);
         if self.overlap(id, ranges).is_some() {
@@ -272,9 +374,14 @@ impl Model {
 
     /// R3.25, R3.26, R3.31
     pub(super) fn delete_pool(&mut self, source: &Source, delete: &DeletePool) -> Verdict {
-        let Some(row) = self.pools.get(&delete.pool) else { return Ok(not_held(None)) };
+        let Some(row) = self.pools.get(&delete.pool) else {
+            return Ok(not_held(None));
+        };
         if row.source != *source {
-            return Err(other_source(&ObjectId::Pool(delete.pool.clone()), &row.source));
+            return Err(other_source(
+                &ObjectId::Pool(delete.pool.clone()),
+                &row.source,
+            ));
         }
         if row.wanted.uid != delete.uid {
             return Ok(not_held(Some((row.wanted.uid.clone(), row.stamp.revision))));
@@ -285,7 +392,10 @@ impl Model {
         self.uses.remove(id);
         self.pool_exclusions.remove(id);
         let old = self.retired_ranges(id);
-        let left = self.grants.iter().any(|(address, grant)| grant.pool == *id && contains(&row.ranges, *address));
+        let left = self
+            .grants
+            .iter()
+            .any(|(address, grant)| grant.pool == *id && contains(&row.ranges, *address));
         let mut new = old.clone();
         if left {
             new.extend(&row.ranges);
@@ -299,21 +409,36 @@ impl Model {
     fn users_of(&self, id: &PoolId) -> BTreeSet<PoolUser> {
         match id.kind {
             PoolKind::IpPool => {
-                let names = |row: &ReservationRow| row.spec.as_ref().is_some_and(|spec| spec.pools.contains(&id.name));
+                let names = |row: &ReservationRow| {
+                    row.spec
+                        .as_ref()
+                        .is_some_and(|spec| spec.pools.contains(&id.name))
+                };
                 let naming = self.reservations.iter().filter(|(_, row)| names(row));
-                naming.map(|(id, _)| PoolUser::Reservation(id.clone())).collect()
+                naming
+                    .map(|(id, _)| PoolUser::Reservation(id.clone()))
+                    .collect()
             }
             PoolKind::ExternalIpPool => {
-                let names = |row: &EgressRow| row.items.iter().any(|item| item.pool.as_ref() == Some(&id.name));
+                let names = |row: &EgressRow| {
+                    row.items
+                        .iter()
+                        .any(|item| item.pool.as_ref() == Some(&id.name))
+                };
                 let naming = self.egresses.values().filter(|row| names(row));
-                naming.map(|row| PoolUser::Egress(row.created.clone())).collect()
+                naming
+                    .map(|row| PoolUser::Egress(row.created.clone()))
+                    .collect()
             }
         }
     }
 
     /// R18.27, R18.28
     fn begin_pool_work(&mut self, id: &PoolId) {
-        let since = self.pool_works.get(id).map_or(self.clock.revision, |work| work.since);
+        let since = self
+            .pool_works
+            .get(id)
+            .map_or(self.clock.revision, |work| work.since);
         if let Some(next) = self.users_of(id).first().cloned() {
             self.pool_works.insert(id.clone(), PoolWork { since, next });
         }
@@ -322,7 +447,9 @@ impl Model {
     /// Lets the next one look who names a pool: R18.26, R18.29.
     pub(super) fn continue_pool_work(&mut self, id: &PoolId) {
         let PoolWork { since, next } = self.pool_works.remove(id).expect("there is work to do");
-        let Some(user) = self.users_of(id).range(next..).next().cloned() else { return };
+        let Some(user) = self.users_of(id).range(next..).next().cloned() else {
+            return;
+        };
         match &user {
             PoolUser::Reservation(reservation) => self.begin_work(reservation, true, None),
             PoolUser::Egress(created) => self.look_at_items(&created.name, id),
@@ -337,7 +464,11 @@ impl Model {
     /// R10.15 to R10.17
     fn look_at_items(&mut self, name: &Name, id: &PoolId) {
         let items = self.egresses[name].items.clone();
-        for (i, item) in items.iter().enumerate().filter(|(_, item)| item.pool.as_ref() == Some(&id.name)) {
+        for (i, item) in items
+            .iter()
+            .enumerate()
+            .filter(|(_, item)| item.pool.as_ref() == Some(&id.name))
+        {
             if let Some(address) = item.granted() {
                 if self.gives(id, address) {
                     continue;
@@ -355,27 +486,41 @@ impl Model {
     pub(super) fn observe(&mut self, observe: &Observe) -> Verdict {
         let id = ip_pool(&observe.pool);
         if !self.pools.contains_key(&id) && !self.retired.contains_key(&id) {
-            return Err(Rejection::Unknown { kind: "IPPool".into(), name: observe.pool.clone() });
+            return Err(Rejection::Unknown {
+                kind: "IPPool".into(),
+                name: observe.pool.clone(),
+            });
         }
         let mut entries: BTreeMap<IpAddr, Observed> = BTreeMap::new();
         for entry in &observe.entries {
-            entries.entry(entry.address).or_insert_with(|| entry.clone());
+            entries
+                .entry(entry.address)
+                .or_insert_with(|| entry.clone());
         }
         let mut concerned = BTreeSet::new();
         let begun = self.clock.revision;
         let mut left = false;
-        for entry in entries.values().filter(|entry| self.gives(&id, entry.address)).cloned().collect::<Vec<_>>() {
+        for entry in entries
+            .values()
+            .filter(|entry| self.gives(&id, entry.address))
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             let before = self.clone();
             let was_concerned = concerned.clone();
             self.observe_one(&id, &entry, &entries, &mut concerned);
-            if self.clock.revision > before.clock.revision && before.is_spent() && before.clock.revision > begun {
+            if self.clock.revision > before.clock.revision
+                && before.is_spent()
+                && before.clock.revision > begun
+            {
                 (*self, concerned, left) = (before, was_concerned, true);
                 break;
             }
         }
         let is_observed = |address: &IpAddr| {
             let row = self.grants.get(address).filter(|row| row.pool == id);
-            row.is_some_and(|row| matches!(row.holder, Holder::Observed { .. })) && !entries.contains_key(address)
+            row.is_some_and(|row| matches!(row.holder, Holder::Observed { .. }))
+                && !entries.contains_key(address)
         };
         let gone: BTreeSet<IpAddr> = observe.gone.iter().copied().filter(is_observed).collect();
         for address in gone {
@@ -384,12 +529,23 @@ impl Model {
                 self.free(address);
             }
         }
-        concerned.retain(|id| self.reservations.get(id).is_some_and(|row| row.spec.is_some()));
+        concerned.retain(|id| {
+            self.reservations
+                .get(id)
+                .is_some_and(|row| row.spec.is_some())
+        });
         for reservation in concerned {
             self.begin_work(&reservation, true, None);
         }
-        let waiting = if left { vec![Waiting::Queued] } else { Vec::new() };
-        Ok(Outcome { waiting, ..Outcome::default() })
+        let waiting = if left {
+            vec![Waiting::Queued]
+        } else {
+            Vec::new()
+        };
+        Ok(Outcome {
+            waiting,
+            ..Outcome::default()
+        })
     }
 
     /// R14.10 to R14.12, R14.20, R14.22
@@ -413,14 +569,27 @@ impl Model {
             None | Some(Holder::Observed { .. }) => {}
             Some(_) => return,
         }
-        let mut to = Holder::Observed { owner: entry.owner.clone() };
+        let mut to = Holder::Observed {
+            owner: entry.owner.clone(),
+        };
         if let Some((id, ordinal)) = entry.ordinal.clone()
             && self.is_reserved_for(pool, address, &id, ordinal, entries)
         {
             if let Some(current) = self.current(&id, ordinal, Family::of(address)) {
-                self.transfer(current, &Holder::Ordinal { id: id.clone(), ordinal, former: true });
+                self.transfer(
+                    current,
+                    &Holder::Ordinal {
+                        id: id.clone(),
+                        ordinal,
+                        former: true,
+                    },
+                );
             }
-            to = Holder::Ordinal { id: id.clone(), ordinal, former: false };
+            to = Holder::Ordinal {
+                id: id.clone(),
+                ordinal,
+                former: false,
+            };
             concerned.insert(id);
         }
         match before {
@@ -442,19 +611,27 @@ impl Model {
         ordinal: u32,
         entries: &BTreeMap<IpAddr, Observed>,
     ) -> bool {
-        let Some(spec) = self.reservations.get(id).and_then(|row| row.spec.as_ref()) else { return false };
+        let Some(spec) = self.reservations.get(id).and_then(|row| row.spec.as_ref()) else {
+            return false;
+        };
         if !Model::is_wanted(Some(spec), ordinal) || !spec.pools.contains(&pool.name) {
             return false;
         }
         let family = Family::of(address);
-        let fixed: Vec<&IpAddr> = spec.fixed.iter().filter(|a| Family::of(**a) == family).collect();
+        let fixed: Vec<&IpAddr> = spec
+            .fixed
+            .iter()
+            .filter(|a| Family::of(**a) == family)
+            .collect();
         if !fixed.is_empty() && fixed.get((ordinal - spec.start) as usize) != Some(&&address) {
             return false;
         }
         match self.current(id, ordinal, family) {
             None => true,
             Some(current) => {
-                let named = entries.get(&current).and_then(|entry| entry.ordinal.clone());
+                let named = entries
+                    .get(&current)
+                    .and_then(|entry| entry.ordinal.clone());
                 self.grants[&current].pool == *pool && named != Some((id.clone(), ordinal))
             }
         }

@@ -28,7 +28,9 @@ pub fn same_owner(former: &Holder, owner: &Holder) -> bool {
         (Holder::Named { name: a, .. }, Holder::Named { name: b, .. })
         | (Holder::Egress { name: a }, Holder::Egress { name: b })
         | (Holder::Observed { owner: a }, Holder::Observed { owner: b }) => a == b,
-        (Holder::Pod { pod: a, .. }, Holder::Pod { pod: b, .. }) => (&a.namespace, &a.name) == (&b.namespace, &b.name),
+        (Holder::Pod { pod: a, .. }, Holder::Pod { pod: b, .. }) => {
+            (&a.namespace, &a.name) == (&b.namespace, &b.name)
+        }
         _ => false,
     }
 }
@@ -36,36 +38,60 @@ pub fn same_owner(former: &Holder, owner: &Holder) -> bool {
 impl Model {
     /// Whether the pool is known and gives this address now: R3.19.
     pub(super) fn gives(&self, pool: &PoolId, address: IpAddr) -> bool {
-        self.pools.get(pool).is_some_and(|row| row.ranges.iter().any(|range| range.contains(address)))
+        self.pools
+            .get(pool)
+            .is_some_and(|row| row.ranges.iter().any(|range| range.contains(address)))
     }
 
     /// How many addresses are held outside the ranges in effect of their pool: R3.26, R3.19.
     pub(super) fn retired_grants(&self, pool: &PoolId) -> usize {
-        self.grants.iter().filter(|(address, row)| row.pool == *pool && !self.gives(pool, **address)).count()
+        self.grants
+            .iter()
+            .filter(|(address, row)| row.pool == *pool && !self.gives(pool, **address))
+            .count()
     }
 
     /// R4.1, R4.7
     pub(super) fn take(&mut self, address: IpAddr, pool: &PoolId, holder: &Holder) {
         assert!(!self.grants.contains_key(&address), "{address} is held");
         self.cooling.remove(&address);
-        let row = GrantRow { pool: pool.clone(), holder: holder.clone(), stamp: Stamp::default() };
+        let row = GrantRow {
+            pool: pool.clone(),
+            holder: holder.clone(),
+            stamp: Stamp::default(),
+        };
         self.grants.insert(address, row);
-        self.emit(Event::Granted { address, pool: pool.clone(), holder: holder.clone() });
+        self.emit(Event::Granted {
+            address,
+            pool: pool.clone(),
+            holder: holder.clone(),
+        });
     }
 
     pub(super) fn transfer(&mut self, address: IpAddr, to: &Holder) {
         self.identities.remove(&address);
-        let row = self.grants.get_mut(&address).expect("only what is held is transferred");
+        let row = self
+            .grants
+            .get_mut(&address)
+            .expect("only what is held is transferred");
         let from = std::mem::replace(&mut row.holder, to.clone());
         let pool = row.pool.clone();
-        self.emit(Event::Transferred { address, pool, from, to: to.clone() });
+        self.emit(Event::Transferred {
+            address,
+            pool,
+            from,
+            to: to.clone(),
+        });
     }
 
     /// R4.2, R4.3, R4.5, R3.30, R4.21, R10.19, R19.9, R27.14
     pub(super) fn free(&mut self, address: IpAddr) {
         let retention = self.take_retention(address);
         self.unplace(address, MoveReason::AddressGone);
-        let GrantRow { pool, holder, .. } = self.grants.remove(&address).expect("only what is held is freed");
+        let GrantRow { pool, holder, .. } = self
+            .grants
+            .remove(&address)
+            .expect("only what is held is freed");
         let retired = !self.gives(&pool, address);
         let cool_down = if retired {
             self.retired.get(&pool).map(|row| row.cool_down)
@@ -74,24 +100,44 @@ impl Model {
         };
         let is_kept = self.lost.contains_key(&address) || self.is_attached(address);
         let is_egress_outside = retired && matches!(holder, Holder::Egress { .. });
-        let cool_down =
-            if is_egress_outside { self.returns_addresses().then_some(7 * 24 * 3_600_000) } else { cool_down };
+        let cool_down = if is_egress_outside {
+            self.returns_addresses().then_some(7 * 24 * 3_600_000)
+        } else {
+            cool_down
+        };
         let cooling_until = cool_down
             .filter(|d| !is_kept && *d > 0 && !matches!(holder, Holder::Observed { .. }))
             .map(|d| self.time().saturating_add(d));
         if is_kept || cooling_until.is_some() {
             let strict = !is_kept && !retired && self.pools[&pool].wanted.strict;
             let (since, former, pool) = (self.time(), holder.clone(), pool.clone());
-            self.cooling.insert(address, CoolingRow { since, until: cooling_until, strict, former, pool });
+            self.cooling.insert(
+                address,
+                CoolingRow {
+                    since,
+                    until: cooling_until,
+                    strict,
+                    former,
+                    pool,
+                },
+            );
         }
-        self.emit(Event::Released { address, pool: pool.clone(), holder, cooling_until });
+        self.emit(Event::Released {
+            address,
+            pool: pool.clone(),
+            holder,
+            cooling_until,
+        });
         if retired && self.retired.contains_key(&pool) {
             let held = self.retired_grants(&pool);
             if held == 0 {
                 self.retired.remove(&pool);
                 self.drop_stray_cooling();
             }
-            self.emit(Event::Retired { pool, held: held as u64 });
+            self.emit(Event::Retired {
+                pool,
+                held: held as u64,
+            });
         }
         if let Some(retention) = retention {
             self.cool_for(&retention);
@@ -105,8 +151,13 @@ impl Model {
         }
 
         let pools = self.pools.values().flat_map(|row| &row.ranges);
-        let ranges: Vec<Range> = pools.chain(self.retired.values().flat_map(|row| &row.ranges)).copied().collect();
-        self.cooling.retain(|address, row| row.until.is_none() || ranges.iter().any(|range| range.contains(*address)));
+        let ranges: Vec<Range> = pools
+            .chain(self.retired.values().flat_map(|row| &row.ranges))
+            .copied()
+            .collect();
+        self.cooling.retain(|address, row| {
+            row.until.is_none() || ranges.iter().any(|range| range.contains(*address))
+        });
     }
 
     /// Whether an address is held, closed or withheld, and so open to nobody: R4.22, R25.2.
@@ -121,19 +172,29 @@ impl Model {
         if let Some(row) = self.grants.get(&address) {
             return Some(row.holder.clone());
         }
-        let former = self.cooling.get(&address).filter(|row| row.is_closed()).map(|row| row.former.clone())?;
+        let former = self
+            .cooling
+            .get(&address)
+            .filter(|row| row.is_closed())
+            .map(|row| row.former.clone())?;
         let is_own = !matches!(owner, Holder::Ordinal { .. }) && same_owner(&former, owner);
         (!is_own).then_some(former)
     }
 
     /// The closed addresses that an owner had, ascending.
     pub(super) fn closed_for(&self, owner: &Holder) -> Vec<(IpAddr, Holder)> {
-        let own = self.cooling.iter().filter(|(_, row)| row.is_closed() && same_owner(&row.former, owner));
-        own.map(|(address, row)| (*address, row.former.clone())).collect()
+        let own = self
+            .cooling
+            .iter()
+            .filter(|(_, row)| row.is_closed() && same_owner(&row.former, owner));
+        own.map(|(address, row)| (*address, row.former.clone()))
+            .collect()
     }
 
     fn cools_for_others(&self, address: IpAddr, owner: &Holder) -> bool {
-        self.cooling.get(&address).is_some_and(|row| !same_owner(&row.former, owner))
+        self.cooling
+            .get(&address)
+            .is_some_and(|row| !same_owner(&row.former, owner))
     }
 
     /// The addresses in the headroom of reservations other than the owner's, and whose headroom it is: R4.11.
@@ -142,7 +203,11 @@ impl Model {
         for id in self.reservations.keys() {
             if !matches!(owner, Holder::Ordinal { id: own, .. } if own == id) {
                 for family in Family::ALL {
-                    all.extend(self.headroom(id, family).into_iter().map(|address| (address, id.clone())));
+                    all.extend(
+                        self.headroom(id, family)
+                            .into_iter()
+                            .map(|address| (address, id.clone())),
+                    );
                 }
             }
         }
@@ -151,14 +216,20 @@ impl Model {
 
     /// R4.10, R18.19
     fn headroom(&self, id: &StatefulSetId, family: Family) -> Vec<IpAddr> {
-        let Some(row) = self.reservations.get(id) else { return Vec::new() };
-        let Some(spec) = &row.spec else { return Vec::new() };
+        let Some(row) = self.reservations.get(id) else {
+            return Vec::new();
+        };
+        let Some(spec) = &row.spec else {
+            return Vec::new();
+        };
         let current = self.current_addresses(id, family);
         let still_to_come = match row.pending {
             Some(pending) if pending.plan => (spec.replicas as usize).saturating_sub(current.len()),
             _ => 0,
         };
-        let Some((pool, range)) = self.one_block(&current) else { return Vec::new() };
+        let Some((pool, range)) = self.one_block(&current) else {
+            return Vec::new();
+        };
         if !spec.pools.contains(&pool.name) {
             return Vec::new();
         }
@@ -174,24 +245,40 @@ impl Model {
     pub(super) fn one_block(&self, held: &[(u32, IpAddr)]) -> Option<(PoolId, Range)> {
         let (_, first) = held.first()?;
         let pool = self.pool_of(*first);
-        let range = *self.pools.get(&pool)?.ranges.iter().find(|range| range.contains(*first))?;
-        let follow =
-            held.windows(2).all(|w| u64::from(w[1].0) == u64::from(w[0].0) + 1 && offset(w[0].1, 1) == Some(w[1].1));
-        let inside = held.iter().all(|(_, address)| range.contains(*address) && self.pool_of(*address) == pool);
+        let range = *self
+            .pools
+            .get(&pool)?
+            .ranges
+            .iter()
+            .find(|range| range.contains(*first))?;
+        let follow = held.windows(2).all(|w| {
+            u64::from(w[1].0) == u64::from(w[0].0) + 1 && offset(w[0].1, 1) == Some(w[1].1)
+        });
+        let inside = held
+            .iter()
+            .all(|(_, address)| range.contains(*address) && self.pool_of(*address) == pool);
         (follow && inside).then_some((pool, range))
     }
 
     /// The pool of an address that is held, or that is given back to its ordinal.
     pub(super) fn pool_of(&self, address: IpAddr) -> PoolId {
         let held = self.grants.get(&address).map(|row| row.pool.clone());
-        held.unwrap_or_else(|| self.pools.keys().find(|id| self.gives(id, address)).expect("it is given back").clone())
+        held.unwrap_or_else(|| {
+            self.pools
+                .keys()
+                .find(|id| self.gives(id, address))
+                .expect("it is given back")
+                .clone()
+        })
     }
 
     /// For each waiting pool, its ranges in effect and the wanted ones: R3.23.
     pub(super) fn leaving(&self) -> Vec<(Vec<Range>, Vec<Range>)> {
         let waiting = self.pools.values().filter(|row| row.waiting.is_some());
         let wanted = |put| usable(self.mode(), put).expect("checked when it was put");
-        waiting.map(|row| (row.ranges.clone(), wanted(&row.wanted))).collect()
+        waiting
+            .map(|row| (row.ranges.clone(), wanted(&row.wanted)))
+            .collect()
     }
 
     /// Whether a block may grow to an address: R5.21.
@@ -203,14 +290,20 @@ impl Model {
     }
 
     /// R4.12 to R4.15, R4.23, R4.25, R3.24, R18.20, R21.22
-    pub(super) fn search(&self, wanted: &Wanted<'_>, pools: &[PoolId]) -> Option<Vec<(PoolId, IpAddr)>> {
+    pub(super) fn search(
+        &self,
+        wanted: &Wanted<'_>,
+        pools: &[PoolId],
+    ) -> Option<Vec<(PoolId, IpAddr)>> {
         if wanted.count == 1 && !matches!(wanted.owner, Holder::Ordinal { .. }) {
             let mut own = self.closed_for(wanted.owner);
             if matches!(wanted.owner, Holder::Pod { .. }) {
                 own.retain(|(address, _)| !self.is_attached(*address));
             }
             for pool in pools {
-                if let Some((address, _)) = own.iter().find(|(address, _)| self.gives(pool, *address)) {
+                if let Some((address, _)) =
+                    own.iter().find(|(address, _)| self.gives(pool, *address))
+                {
                     return Some(vec![(pool.clone(), *address)]);
                 }
             }
@@ -235,14 +328,21 @@ impl Model {
                     found = found.or_else(|| lowest_block(ranges, wanted.count, open));
                 }
                 if found.is_none() && (one_that_cools || !wanted.block_required) {
-                    let lowest: Vec<IpAddr> = ranges.iter().flat_map(|r| list(*r)).filter(open).collect();
+                    let lowest: Vec<IpAddr> =
+                        ranges.iter().flat_map(|r| list(*r)).filter(open).collect();
                     found = (lowest.len() >= wanted.count).then(|| match pass {
                         1 | 2 => lowest,
                         _ => self.longest_cooled(&lowest, wanted.count),
                     });
                 }
                 if let Some(addresses) = found {
-                    return Some(addresses.into_iter().take(wanted.count).map(|a| (pool.clone(), a)).collect());
+                    return Some(
+                        addresses
+                            .into_iter()
+                            .take(wanted.count)
+                            .map(|a| (pool.clone(), a))
+                            .collect(),
+                    );
                 }
             }
         }
@@ -254,7 +354,10 @@ impl Model {
         let mut first = open.to_vec();
         first.sort_by_key(|address| self.cooling.get(address).map(|row| (row.since, *address)));
         first.truncate(count);
-        open.iter().copied().filter(|address| first.contains(address)).collect()
+        open.iter()
+            .copied()
+            .filter(|address| first.contains(address))
+            .collect()
     }
 
     /// How much room a pool has for `needed` addresses.
@@ -269,7 +372,12 @@ impl Model {
                 largest_free_run = largest_free_run.max(run);
             }
         }
-        PoolRoom { pool: pool.clone(), needed: needed as u128, free, largest_free_run }
+        PoolRoom {
+            pool: pool.clone(),
+            needed: needed as u128,
+            free,
+            largest_free_run,
+        }
     }
 
     /// Notes what the addresses are that are about to be granted: R4.17, R4.20.
@@ -278,10 +386,15 @@ impl Model {
         for address in addresses {
             if self.cools_for_others(*address, owner) && !self.is_closed(*address) {
                 let former = self.cooling[address].former.clone();
-                self.noted.push((owner.clone(), *address, Note::WasCooling { former }));
+                self.noted
+                    .push((owner.clone(), *address, Note::WasCooling { former }));
             }
             if let Some(of) = headroom.get(address) {
-                self.noted.push((owner.clone(), *address, Note::WasHeadroom { of: of.clone() }));
+                self.noted.push((
+                    owner.clone(),
+                    *address,
+                    Note::WasHeadroom { of: of.clone() },
+                ));
             }
         }
     }
@@ -290,22 +403,33 @@ impl Model {
     pub(super) fn family(&self, pool: &PoolId) -> Family {
         let row = &self.pools[pool];
         let first = row.ranges.first().copied();
-        first.unwrap_or_else(|| super::pool::wanted_range(&row.wanted)).family()
+        first
+            .unwrap_or_else(|| super::pool::wanted_range(&row.wanted))
+            .family()
     }
 }
 
 pub fn is_leaving(leaving: &[(Vec<Range>, Vec<Range>)], address: IpAddr) -> bool {
     let lies = |ranges: &[Range]| ranges.iter().any(|range| range.contains(address));
-    leaving.iter().any(|(in_force, wanted)| lies(in_force) && !lies(wanted))
+    leaving
+        .iter()
+        .any(|(in_force, wanted)| lies(in_force) && !lies(wanted))
 }
 
 /// The IPPool of this name: R5.4.
 pub fn ip_pool(name: &holdfast_statemachine::Name) -> PoolId {
-    PoolId { kind: PoolKind::IpPool, name: name.clone() }
+    PoolId {
+        kind: PoolKind::IpPool,
+        name: name.clone(),
+    }
 }
 
 /// The lowest run of `count` open addresses in one range, ranges in order: R4.14.
-fn lowest_block(ranges: &[Range], count: usize, open: impl Fn(&IpAddr) -> bool) -> Option<Vec<IpAddr>> {
+fn lowest_block(
+    ranges: &[Range],
+    count: usize,
+    open: impl Fn(&IpAddr) -> bool,
+) -> Option<Vec<IpAddr>> {
     for range in ranges {
         let mut run = Vec::new();
         for address in list(*range) {

@@ -19,34 +19,75 @@ fn is_of(holder: &Holder, namespace: &Name) -> bool {
 
 impl Model {
     /// Why a pool is not open to a Namespace for so many addresses: R20.2 to R20.4, R20.8.
-    pub(super) fn barred(&self, id: &PoolId, namespace: &Name, labels: &Labels, needed: usize) -> Option<Barred> {
+    pub(super) fn barred(
+        &self,
+        id: &PoolId,
+        namespace: &Name,
+        labels: &Labels,
+        needed: usize,
+    ) -> Option<Barred> {
         let tenants = &self.pools[id].wanted.tenants;
         let (pool, namespace) = (id.clone(), namespace.clone());
         if !tenants.namespaces.matches(labels) {
-            return Some(Barred::NotForNamespace { pool, namespace, selector: tenants.namespaces.to_string().into() });
+            return Some(Barred::NotForNamespace {
+                pool,
+                namespace,
+                selector: tenants.namespaces.to_string().into(),
+            });
         }
-        let held = self.grants.values().filter(|row| row.pool == *id && is_of(&row.holder, &namespace)).count();
-        let closed = self.cooling.values().filter(|row| row.is_closed() && row.pool == *id);
+        let held = self
+            .grants
+            .values()
+            .filter(|row| row.pool == *id && is_of(&row.holder, &namespace))
+            .count();
+        let closed = self
+            .cooling
+            .values()
+            .filter(|row| row.is_closed() && row.pool == *id);
         let held = (held + closed.filter(|row| is_of(&row.former, &namespace)).count()) as u64;
-        let quota = tenants.quota.filter(|quota| held + needed as u64 > u64::from(*quota))?;
+        let quota = tenants
+            .quota
+            .filter(|quota| held + needed as u64 > u64::from(*quota))?;
         let needed = u32::try_from(needed).expect("pools are small");
-        Some(Barred::OverQuota { pool, namespace, quota, held, needed })
+        Some(Barred::OverQuota {
+            pool,
+            namespace,
+            quota,
+            held,
+            needed,
+        })
     }
 
     /// R6.22 to R6.26
     pub(super) fn release_retained(&mut self, release: &ReleaseRetained) -> Verdict {
         let id = &release.id;
         let is_meant = |ordinal: &u32| release.ordinal.is_none_or(|meant| meant == *ordinal);
-        let there: Vec<u32> = self.known_ordinals(id).into_iter().filter(is_meant).collect();
-        let Some(first) = there.first().copied() else { return Ok(not_held(None)) };
-        let spare: Vec<u32> = there.into_iter().filter(|ordinal| self.need(id, *ordinal).is_none()).collect();
+        let there: Vec<u32> = self
+            .known_ordinals(id)
+            .into_iter()
+            .filter(is_meant)
+            .collect();
+        let Some(first) = there.first().copied() else {
+            return Ok(not_held(None));
+        };
+        let spare: Vec<u32> = there
+            .into_iter()
+            .filter(|ordinal| self.need(id, *ordinal).is_none())
+            .collect();
         if spare.is_empty() {
             let why = self.need(id, first).expect("it is not spare");
-            return Err(Rejection::StillNeeded { id: id.clone(), ordinal: first, why });
+            return Err(Rejection::StillNeeded {
+                id: id.clone(),
+                ordinal: first,
+                why,
+            });
         }
         for (nth, ordinal) in spare.into_iter().enumerate() {
             if nth > 0 && self.is_spent() {
-                return Ok(Outcome { waiting: vec![Waiting::Queued], ..Outcome::default() });
+                return Ok(Outcome {
+                    waiting: vec![Waiting::Queued],
+                    ..Outcome::default()
+                });
             }
             self.free_ordinal(id, ordinal);
         }

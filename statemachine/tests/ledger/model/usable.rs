@@ -11,7 +11,9 @@ use super::outcome::malformed;
 
 /// Every address of a range, ascending.
 pub fn list(range: Range) -> impl Iterator<Item = IpAddr> {
-    std::iter::successors(Some(range.first()), move |a| offset(*a, 1).filter(|next| range.contains(*next)))
+    std::iter::successors(Some(range.first()), move |a| {
+        offset(*a, 1).filter(|next| range.contains(*next))
+    })
 }
 
 /// A range of a spec: all its addresses, and its prefix length if it is a CIDR.
@@ -25,9 +27,17 @@ struct Written {
 fn network(address: IpAddr, prefix: u8) -> Range {
     let family = Family::of(address);
     let host_bits = u32::from(family.bits() - prefix);
-    let hosts = if host_bits == 128 { u128::MAX } else { (1_u128 << host_bits) - 1 };
-    let first = family.address(number(address) & !hosts).expect("fewer bits fit");
-    let last = family.address(number(first) | hosts).expect("host bits fit");
+    let hosts = if host_bits == 128 {
+        u128::MAX
+    } else {
+        (1_u128 << host_bits) - 1
+    };
+    let first = family
+        .address(number(address) & !hosts)
+        .expect("fewer bits fit");
+    let last = family
+        .address(number(first) | hosts)
+        .expect("host bits fit");
     Range::new(first, last).expect("first is not after last")
 }
 
@@ -35,13 +45,22 @@ fn parse_cidr(text: &str) -> Option<Written> {
     let (address, prefix) = text.split_once('/')?;
     let address: IpAddr = address.parse().ok()?;
     let digits = !prefix.is_empty() && prefix.bytes().all(|b| b.is_ascii_digit());
-    let prefix: u8 = prefix.parse().ok().filter(|p| digits && *p <= Family::of(address).bits())?;
-    Some(Written { range: network(address, prefix), prefix: Some(prefix) })
+    let prefix: u8 = prefix
+        .parse()
+        .ok()
+        .filter(|p| digits && *p <= Family::of(address).bits())?;
+    Some(Written {
+        range: network(address, prefix),
+        prefix: Some(prefix),
+    })
 }
 
 /// R2.13
 pub fn parsed_subnet(subnet: &Subnet) -> Result<Range, Rejection> {
-    let gateway: IpAddr = subnet.gateway.parse().map_err(|_| malformed("spec.subnetInfo.gateway"))?;
+    let gateway: IpAddr = subnet
+        .gateway
+        .parse()
+        .map_err(|_| malformed("spec.subnetInfo.gateway"))?;
     let longest = u32::from(Family::of(gateway).bits()) - 1;
     let prefix = u8::try_from(subnet.prefix_length)
         .ok()
@@ -64,16 +83,25 @@ pub fn usable(mode: Mode, put: &PutPool) -> Result<Vec<Range>, Rejection> {
     let mut ranges = Vec::new();
     for item in items {
         // In mode antrea, up to 65,536 addresses, and before them the first one of a CIDR.
-        let most = if mode == Mode::Antrea { 65_537 } else { usize::MAX };
+        let most = if mode == Mode::Antrea {
+            65_537
+        } else {
+            usize::MAX
+        };
         let whole = list(item.range).take(most).last() == Some(item.range.last());
         let mut addresses: Vec<IpAddr> = list(item.range).take(most).collect();
         let is_cidr = item.prefix.is_some();
-        let short = item.prefix.is_some_and(|prefix| item.range.family().bits() - prefix <= 1);
+        let short = item
+            .prefix
+            .is_some_and(|prefix| item.range.family().bits() - prefix <= 1);
         if is_cidr && (mode == Mode::Antrea || !short) {
             addresses.remove(0);
             let v4 = item.range.family() == Family::V4;
             let prefix = item.prefix.map(u32::from);
-            let whole_subnet = put.subnet.as_ref().is_some_and(|s| Some(s.prefix_length) == prefix);
+            let whole_subnet = put
+                .subnet
+                .as_ref()
+                .is_some_and(|s| Some(s.prefix_length) == prefix);
             if whole && v4 && (put.pool.kind == PoolKind::ExternalIpPool || whole_subnet) {
                 addresses.pop();
             }
@@ -107,7 +135,10 @@ fn written(put: &PutPool, subnet: Option<Range>) -> Result<Vec<Written>, Rejecti
         });
     }
     let whole = |i: usize| malformed(&format!("spec.ipRanges[{i}]"));
-    if let Some(i) = ends.iter().position(|(a, b, _)| Family::of(*a) != Family::of(*b)) {
+    if let Some(i) = ends
+        .iter()
+        .position(|(a, b, _)| Family::of(*a) != Family::of(*b))
+    {
         return Err(malformed(&format!("spec.ipRanges[{i}].end")));
     }
     if let Some(i) = ends.iter().position(|(a, b, _)| a > b) {
@@ -115,16 +146,26 @@ fn written(put: &PutPool, subnet: Option<Range>) -> Result<Vec<Written>, Rejecti
     }
     let items: Vec<Written> = ends
         .into_iter()
-        .map(|(a, b, prefix)| Written { range: Range::new(a, b).expect("checked above"), prefix })
+        .map(|(a, b, prefix)| Written {
+            range: Range::new(a, b).expect("checked above"),
+            prefix,
+        })
         .collect();
     let inside = |r: Range| subnet.is_none_or(|s| s.contains(r.first()) && s.contains(r.last()));
     if let Some(i) = items.iter().position(|item| !inside(item.range)) {
         return Err(whole(i));
     }
-    if let Some(i) = items.iter().position(|item| item.range.family() != items[0].range.family()) {
+    if let Some(i) = items
+        .iter()
+        .position(|item| item.range.family() != items[0].range.family())
+    {
         return Err(whole(i));
     }
-    let overlaps = |i: usize| items[..i].iter().any(|other| other.range.intersection(items[i].range).is_some());
+    let overlaps = |i: usize| {
+        items[..i]
+            .iter()
+            .any(|other| other.range.intersection(items[i].range).is_some())
+    };
     if let Some(i) = (0..items.len()).find(|i| overlaps(*i)) {
         return Err(whole(i));
     }

@@ -9,20 +9,31 @@ use super::{Model, Verdict};
 /// R23.3
 fn is_in_bounds(member: &Witness) -> bool {
     (1..=253).contains(&member.node.len())
-        && [&member.node_uid, &member.machine, &member.boot].iter().all(|text| text.len() <= 512)
+        && [&member.node_uid, &member.machine, &member.boot]
+            .iter()
+            .all(|text| text.len() <= 512)
 }
 
 impl Model {
     /// R23.1 to R23.3
     pub(super) fn put_witnesses(&mut self, put: &Witnesses) -> Verdict {
         if put.sets.len() > 16
-            || put.sets.iter().any(|set| set.members.len() > 5 || !set.members.iter().all(is_in_bounds))
+            || put
+                .sets
+                .iter()
+                .any(|set| set.members.len() > 5 || !set.members.iter().all(is_in_bounds))
         {
             return Err(malformed("sets"));
         }
         if self.witnesses.replace(put.clone()).as_ref() != Some(put) {
-            let current = put.sets.last().map(|set| set.members.clone()).unwrap_or_default();
-            self.emit(Event::Witnesses { nodes: current.into_iter().map(|member| member.node).collect() });
+            let current = put
+                .sets
+                .last()
+                .map(|set| set.members.clone())
+                .unwrap_or_default();
+            self.emit(Event::Witnesses {
+                nodes: current.into_iter().map(|member| member.node).collect(),
+            });
         }
         Ok(Outcome::default())
     }

@@ -2,12 +2,14 @@
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Mode};
 use holdfast_statemachine::attachment::{Attach, AttachmentId, DeleteAgent};
-use holdfast_statemachine::command::{DeleteNode, Fence, Gone, Kubelet, ObjectId, Owner, PutNode, PutPool, Sweep};
+use holdfast_statemachine::command::{
+    DeleteNode, Fence, Gone, Kubelet, ObjectId, Owner, PutNode, PutPool, Sweep,
+};
 use holdfast_statemachine::{Action, Event, Key, Ledger, Rejection, Row, Source};
 
 use crate::fixture::{
-    Fixture, attach, detach, ip, ip_pool, on_both, on_interface, pod_of, pool, put_agent, put_node, raise_rules, set,
-    spec,
+    Fixture, attach, detach, ip, ip_pool, on_both, on_interface, pod_of, pool, put_agent, put_node,
+    raise_rules, set, spec,
 };
 use crate::machine::Machine;
 
@@ -34,7 +36,10 @@ on_both!(
 );
 
 fn node(name: &str, kubelet: Kubelet) -> PutNode {
-    PutNode { kubelet, ..put_node(name) }
+    PutNode {
+        kubelet,
+        ..put_node(name)
+    }
 }
 
 fn four() -> PutPool {
@@ -65,7 +70,10 @@ fn single() -> Attach {
 }
 
 fn asking(sandbox: Attach, address: &str) -> Attach {
-    Attach { addresses: vec![ip(address)], ..sandbox }
+    Attach {
+        addresses: vec![ip(address)],
+        ..sandbox
+    }
 }
 
 fn fence() -> Action {
@@ -73,7 +81,10 @@ fn fence() -> Action {
 }
 
 fn delete_agent(boot: &str) -> Action {
-    Action::DeleteAgent(DeleteAgent { node: "a".into(), boot: boot.into() })
+    Action::DeleteAgent(DeleteAgent {
+        node: "a".into(),
+        boot: boot.into(),
+    })
 }
 
 impl<M: Machine> Fixture<M> {
@@ -82,9 +93,14 @@ impl<M: Machine> Fixture<M> {
         if let Err(rejection) = self.attempt(Action::Attach(sandbox.clone())) {
             return rejection.code().to_owned();
         }
-        let Some(Row::Attachment(row)) = self.row(&Key::Attachment(sandbox.id.clone())) else { panic!("not recorded") };
-        let all: Vec<String> =
-            row.addresses.iter().map(|one| format!("{}/{}", one.address, one.prefix_length)).collect();
+        let Some(Row::Attachment(row)) = self.row(&Key::Attachment(sandbox.id.clone())) else {
+            panic!("not recorded")
+        };
+        let all: Vec<String> = row
+            .addresses
+            .iter()
+            .map(|one| format!("{}/{}", one.address, one.prefix_length))
+            .collect();
         all.join(" ")
     }
 
@@ -110,9 +126,17 @@ fn the_next_pod_waits_for_the_former_one<M: Machine>() {
     fixture.unbind("s", 0, "u1");
     fixture.bind("s", 0, "u2", &["p"]);
     let next = attach("b", "c2", "s-0", "u2");
-    let in_use = Rejection::InUse { address: ip("10.0.0.10"), by: bound().id, pod: bound().pod };
+    let in_use = Rejection::InUse {
+        address: ip("10.0.0.10"),
+        by: bound().id,
+        pod: bound().pod,
+    };
     assert_eq!(fixture.attempt(Action::Attach(next.clone())), Err(in_use));
-    assert_eq!(fixture.attach(&attach("a", "c2", "s-0", "u2")), "InUse", "on the same Node, too");
+    assert_eq!(
+        fixture.attach(&attach("a", "c2", "s-0", "u2")),
+        "InUse",
+        "on the same Node, too"
+    );
     fixture.node(node("a", Kubelet::Ready));
     fixture.after(3_600_000);
     assert_eq!(fixture.attach(&next), "InUse");
@@ -128,17 +152,33 @@ fn a_node_has_one_agent<M: Machine>() {
     assert_eq!(fixture.refusal(put_agent("c", "m1", "b1")), "Unknown");
     fixture.node(node("c", Kubelet::OutOfService));
     assert_eq!(fixture.refusal(put_agent("c", "m1", "b1")), "OutOfService");
-    assert!(fixture.act(put_agent("b", "m2", "b2")).changed, "Node b has no attachments");
+    assert!(
+        fixture.act(put_agent("b", "m2", "b2")).changed,
+        "Node b has no attachments"
+    );
     fixture.attach(&bound());
     assert_eq!(fixture.refusal(put_agent("a", "m2", "b2")), "OtherAgent");
     assert!(fixture.act(put_agent("a", "m2", "b1")).changed);
     fixture.act(put_agent("a", "m2", "b2"));
-    assert_eq!(fixture.events(), [Event::AgentAccepted { node: "a".into(), boot: "b2".into() }]);
-    for stale in [Action::Attach(bound()), detach(&bound()), delete_agent("b1")] {
+    assert_eq!(
+        fixture.events(),
+        [Event::AgentAccepted {
+            node: "a".into(),
+            boot: "b2".into()
+        }]
+    );
+    for stale in [
+        Action::Attach(bound()),
+        detach(&bound()),
+        delete_agent("b1"),
+    ] {
         assert_eq!(fixture.refusal(stale), "NoAgent");
     }
     assert!(!fixture.act(delete_agent("b2")).changed && fixture.is_attached(&bound()));
-    fixture.act(detach(&Attach { boot: "b2".into(), ..bound() }));
+    fixture.act(detach(&Attach {
+        boot: "b2".into(),
+        ..bound()
+    }));
     fixture.act(delete_agent("b2"));
     assert_eq!(fixture.events(), [Event::AgentRemoved { node: "a".into() }]);
 }
@@ -147,9 +187,15 @@ fn a_node_has_one_agent<M: Machine>() {
 fn attachments_end_with_their_agent<M: Machine>() {
     let ends = [
         fence(),
-        Action::DeleteNode(DeleteNode { name: "a".into(), uid: "u".into() }),
+        Action::DeleteNode(DeleteNode {
+            name: "a".into(),
+            uid: "u".into(),
+        }),
         Action::PutNode(node("a", Kubelet::OutOfService)),
-        Action::PutNode(PutNode { uid: "another".into(), ..put_node("a") }),
+        Action::PutNode(PutNode {
+            uid: "another".into(),
+            ..put_node("a")
+        }),
     ];
     for end in ends {
         let mut fixture = fixture::<M>();
@@ -157,11 +203,21 @@ fn attachments_end_with_their_agent<M: Machine>() {
         fixture.entry(all.iter().cloned().map(Action::Attach).collect());
         fixture.budget(1);
         fixture.act(end);
-        assert_eq!(fixture.events()[1..], [Event::AgentRemoved { node: "a".into() }]);
-        for left in [[false, true, true], [false, false, true], [false, false, true]] {
+        assert_eq!(
+            fixture.events()[1..],
+            [Event::AgentRemoved { node: "a".into() }]
+        );
+        for left in [
+            [false, true, true],
+            [false, false, true],
+            [false, false, true],
+        ] {
             fixture = fixture.rebuilt();
             fixture.after(0);
-            assert_eq!(all.each_ref().map(|sandbox| fixture.is_attached(sandbox)), left);
+            assert_eq!(
+                all.each_ref().map(|sandbox| fixture.is_attached(sandbox)),
+                left
+            );
         }
     }
 }
@@ -173,7 +229,10 @@ fn the_agent_of_a_deleted_node_stays_until_it_is_deleted<M: Machine>() {
         fixture.act(raise_rules(3));
         fixture.attach(&bound());
         for name in ["a", "b"] {
-            fixture.act(Action::DeleteNode(DeleteNode { name: name.into(), uid: "u".into() }));
+            fixture.act(Action::DeleteNode(DeleteNode {
+                name: name.into(),
+                uid: "u".into(),
+            }));
         }
         fixture = fixture.rebuilt();
         fixture.after(3_600_000);
@@ -197,7 +256,11 @@ fn only_its_own_attachment_keeps_a_pod_from_being_lost<M: Machine>() {
         let mut fixture = fixture::<M>();
         fixture.act(raise_rules(version));
         fixture.entry(attached.iter().cloned().map(Action::Attach).collect());
-        assert_eq!(fixture.lose("s", 0, "u1", node).changed, is_recorded, "{version}, {attached:?}, {node:?}");
+        assert_eq!(
+            fixture.lose("s", 0, "u1", node).changed,
+            is_recorded,
+            "{version}, {attached:?}, {node:?}"
+        );
     }
 }
 
@@ -223,34 +286,79 @@ fn malformed_commands_of_agents<M: Machine>() {
             put_agent("a", "m1", text),
             delete_agent(text),
             detach(&on_interface(&single(), text)),
-            Action::Attach(Attach { sandbox: "".into(), ..attach("a", text, "w-0", "w1") }),
+            Action::Attach(Attach {
+                sandbox: "".into(),
+                ..attach("a", text, "w-0", "w1")
+            }),
             Action::Attach(attach("a", "c2", text, "w1")),
             Action::Attach(attach("a", "c2", "w-0", text)),
-            Action::Attach(Attach { network: text.into(), ..single() }),
+            Action::Attach(Attach {
+                network: text.into(),
+                ..single()
+            }),
         ];
-        assert_eq!(actions.map(|action| fixture.refusal(action)), ["Malformed"; 8]);
+        assert_eq!(
+            actions.map(|action| fixture.refusal(action)),
+            ["Malformed"; 8]
+        );
     }
     let sandboxes = [
-        Attach { sandbox: long.into(), ..single() },
-        Attach { pools: Vec::new(), ..single() },
-        Attach { pools: (0..17).map(|n| format!("p{n}").into()).collect(), ..single() },
-        Attach { addresses: vec![ip("10.0.0.11"), ip("10.0.0.12")], ..single() },
+        Attach {
+            sandbox: long.into(),
+            ..single()
+        },
+        Attach {
+            pools: Vec::new(),
+            ..single()
+        },
+        Attach {
+            pools: (0..17).map(|n| format!("p{n}").into()).collect(),
+            ..single()
+        },
+        Attach {
+            addresses: vec![ip("10.0.0.11"), ip("10.0.0.12")],
+            ..single()
+        },
     ];
-    assert_eq!(sandboxes.map(|sandbox| fixture.attach(&sandbox)), ["Malformed"; 4]);
-    assert_eq!(fixture.attach(&Attach { pools: vec!["none".into()], ..single() }), "Unknown");
-    let longest = Attach { network: "x".repeat(512).into(), ..single() };
-    fixture.attempt_from(Source::Api, Action::Attach(longest)).expect("every source may attach");
+    assert_eq!(
+        sandboxes.map(|sandbox| fixture.attach(&sandbox)),
+        ["Malformed"; 4]
+    );
+    assert_eq!(
+        fixture.attach(&Attach {
+            pools: vec!["none".into()],
+            ..single()
+        }),
+        "Unknown"
+    );
+    let longest = Attach {
+        network: "x".repeat(512).into(),
+        ..single()
+    };
+    fixture
+        .attempt_from(Source::Api, Action::Attach(longest))
+        .expect("every source may attach");
 }
 
 /// R21.6, R16.6, R17.9
 fn adoption_and_mode_antrea_refuse_attach<M: Machine>() {
     let mut fixture = fixture::<M>();
-    fixture.act(Action::Adopt(Adopt::Begin { mode: Mode::Standalone }));
+    fixture.act(Action::Adopt(Adopt::Begin {
+        mode: Mode::Standalone,
+    }));
     assert_eq!(fixture.attach(&bound()), "NotAdopted");
     assert!(fixture.act(detach(&bound())).changed);
     let mut fixture = Fixture::<M>::new();
-    fixture.entry(vec![Action::Adopt(Adopt::Begin { mode: Mode::Antrea }), Action::Adopt(Adopt::End)]);
-    for action in [put_agent("a", "m1", "b1"), delete_agent("b1"), Action::Attach(bound()), detach(&bound())] {
+    fixture.entry(vec![
+        Action::Adopt(Adopt::Begin { mode: Mode::Antrea }),
+        Action::Adopt(Adopt::End),
+    ]);
+    for action in [
+        put_agent("a", "m1", "b1"),
+        delete_agent("b1"),
+        Action::Attach(bound()),
+        detach(&bound()),
+    ] {
         assert_eq!(fixture.refusal(action), "Mode");
     }
 }
@@ -260,27 +368,57 @@ fn an_attach_again_changes_nothing<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.attach(&single());
     assert!(!fixture.act(Action::Attach(single())).changed);
-    assert_eq!(fixture.attach(&Attach { network: "other".into(), ..single() }), "InUse");
-    assert_eq!(fixture.attach(&Attach { pod: bound().pod, ..single() }), "InUse");
+    assert_eq!(
+        fixture.attach(&Attach {
+            network: "other".into(),
+            ..single()
+        }),
+        "InUse"
+    );
+    assert_eq!(
+        fixture.attach(&Attach {
+            pod: bound().pod,
+            ..single()
+        }),
+        "InUse"
+    );
 }
 
 /// R21.8, R21.17
 fn a_late_attach_leaves_nothing_behind<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.act(detach(&single()));
-    assert_eq!(fixture.events(), [Event::Detached { id: single().id, had: None }]);
+    assert_eq!(
+        fixture.events(),
+        [Event::Detached {
+            id: single().id,
+            had: None
+        }]
+    );
     assert!(!fixture.act(detach(&single())).changed);
-    fixture.entry((0..255).map(|n| detach(&on_interface(&single(), &format!("net{n}")))).collect());
+    fixture.entry(
+        (0..255)
+            .map(|n| detach(&on_interface(&single(), &format!("net{n}"))))
+            .collect(),
+    );
     assert_eq!(fixture.attach(&single()), "Detached");
     fixture.act(detach(&bound()));
-    assert_eq!(fixture.attach(&single()), "10.0.0.11/24", "only the last 256 are remembered");
+    assert_eq!(
+        fixture.attach(&single()),
+        "10.0.0.11/24",
+        "only the last 256 are remembered"
+    );
 }
 
 /// R21.10, R21.20
 fn a_sandbox_made_anew_keeps_its_address<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.attach(&single());
-    assert_eq!(fixture.attach(&attach("b", "c3", "w-0", "w1")), "InUse", "that is another Node");
+    assert_eq!(
+        fixture.attach(&attach("b", "c3", "w-0", "w1")),
+        "InUse",
+        "that is another Node"
+    );
     fixture.unbind("w", 0, "w1");
     fixture.delete_pool(ip_pool("p"));
     let anew = attach("a", "c3", "w-0", "w1");
@@ -302,7 +440,11 @@ fn each_interface_has_its_own_address<M: Machine>() {
     let anew = attach("a", "c3", "s-0", "u1");
     assert_eq!(fixture.attach(&on_interface(&anew, "net1")), "10.0.0.11/24");
     assert_eq!(fixture.attach(&anew), "10.0.0.10/24");
-    let gone = Gone { object: ObjectId::Pod("n".into(), "s-0".into()), uid: "u1".into(), unchanged_since: u64::MAX };
+    let gone = Gone {
+        object: ObjectId::Pod("n".into(), "s-0".into()),
+        uid: "u1".into(),
+        unchanged_since: u64::MAX,
+    };
     fixture.act(Action::Sweep(Sweep { gone: vec![gone] }));
     assert_eq!(fixture.held(&ip_pool("p")), ["10.0.0.10"]);
     assert!(fixture.is_kept("10.0.0.11"));
@@ -312,17 +454,33 @@ fn each_interface_has_its_own_address<M: Machine>() {
 fn an_interface_gets_both_families_or_none<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.pool(pool(ip_pool("six"), "fd00::1/64", &["fd00::10-fd00::10"]));
-    let outside = Rejection::AddressOutside { address: ip("fd00::10"), pools: vec![ip_pool("p")] };
-    assert_eq!(fixture.attempt(Action::Attach(asking(bound(), "fd00::10"))), Err(outside));
-    let dual = |sandbox: Attach| Attach { pools: vec!["six".into(), "p".into()], ..sandbox };
+    let outside = Rejection::AddressOutside {
+        address: ip("fd00::10"),
+        pools: vec![ip_pool("p")],
+    };
+    assert_eq!(
+        fixture.attempt(Action::Attach(asking(bound(), "fd00::10"))),
+        Err(outside)
+    );
+    let dual = |sandbox: Attach| Attach {
+        pools: vec!["six".into(), "p".into()],
+        ..sandbox
+    };
     assert_eq!(fixture.attach(&dual(bound())), "10.0.0.10/24 fd00::10/64");
     let both = ["10.0.0.10", "fd00::10"].map(ip);
-    let begun = both.map(|address| Event::Attached { address, id: bound().id, pod: bound().pod });
+    let begun = both.map(|address| Event::Attached {
+        address,
+        id: bound().id,
+        pod: bound().pod,
+    });
     assert_eq!(fixture.events()[1..], begun);
     assert_eq!(fixture.attach(&dual(single())), "PoolExhausted");
     assert_eq!(fixture.holder("10.0.0.11"), None);
     fixture.act(detach(&bound()));
-    let ended = both.map(|address| Event::Detached { id: bound().id, had: Some((address, bound().pod)) });
+    let ended = both.map(|address| Event::Detached {
+        id: bound().id,
+        had: Some((address, bound().pod)),
+    });
     assert_eq!(fixture.events(), ended);
 }
 
@@ -330,10 +488,27 @@ fn an_interface_gets_both_families_or_none<M: Machine>() {
 fn an_adopted_address_is_attached_by_name<M: Machine>() {
     let mut fixture = fixture::<M>();
     let by = AdoptedBy::Owner(Owner::Pod(pod_of("s", 0, "u1")));
-    let held = Adopt::Held(vec![AdoptItem::Address { pool: ip_pool("p"), address: ip("10.0.0.13"), by }]);
-    fixture.entry([Adopt::Begin { mode: Mode::Standalone }, held, Adopt::End].map(Action::Adopt).to_vec());
+    let held = Adopt::Held(vec![AdoptItem::Address {
+        pool: ip_pool("p"),
+        address: ip("10.0.0.13"),
+        by,
+    }]);
+    fixture.entry(
+        [
+            Adopt::Begin {
+                mode: Mode::Standalone,
+            },
+            held,
+            Adopt::End,
+        ]
+        .map(Action::Adopt)
+        .to_vec(),
+    );
     assert_eq!(fixture.attach(&asking(bound(), "10.0.0.12")), "OwnerHolds");
-    assert_eq!(fixture.attach(&asking(on_interface(&bound(), "net1"), "10.0.0.13")), "10.0.0.13/24");
+    assert_eq!(
+        fixture.attach(&asking(on_interface(&bound(), "net1"), "10.0.0.13")),
+        "10.0.0.13/24"
+    );
     assert_eq!(fixture.attach(&bound()), "10.0.0.10/24");
 }
 
@@ -343,8 +518,15 @@ fn a_bound_pod_waits_for_its_reservation<M: Machine>() {
     let waiting = fixture.reserve("t", spec(5, &["p"])).waiting;
     fixture.bind("t", 1, "t1", &["p"]);
     let sandbox = attach("a", "c3", "t-1", "t1");
-    let unreserved = Rejection::Unreserved { id: set("t"), ordinal: 1, waiting };
-    assert_eq!(fixture.attempt(Action::Attach(sandbox.clone())), Err(unreserved));
+    let unreserved = Rejection::Unreserved {
+        id: set("t"),
+        ordinal: 1,
+        waiting,
+    };
+    assert_eq!(
+        fixture.attempt(Action::Attach(sandbox.clone())),
+        Err(unreserved)
+    );
     fixture.reserve("t", spec(2, &["p"]));
     assert_eq!(fixture.attach(&sandbox), "10.0.0.12/24");
 }
@@ -354,9 +536,15 @@ fn a_retired_address_is_not_attached<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.attach(&single());
     fixture.act(detach(&single()));
-    fixture.pool(PutPool { uid: "another".into(), ..pool(ip_pool("p"), "10.9.0.1/16", &["10.9.0.10-10.9.0.14"]) });
+    fixture.pool(PutPool {
+        uid: "another".into(),
+        ..pool(ip_pool("p"), "10.9.0.1/16", &["10.9.0.10-10.9.0.14"])
+    });
     assert_eq!(fixture.attach(&bound()), "10.9.0.10/16");
-    assert_eq!(fixture.attach(&attach("a", "c3", "w-0", "w1")), "10.9.0.11/16");
+    assert_eq!(
+        fixture.attach(&attach("a", "c3", "w-0", "w1")),
+        "10.9.0.11/16"
+    );
 }
 
 /// R21.11, R21.15, R21.22
@@ -368,7 +556,10 @@ fn the_next_single_pod_gets_another_address<M: Machine>() {
     assert_eq!(fixture.attach(&next), "OtherPod");
     fixture.unbind("w", 0, "w1");
     assert_eq!(fixture.attach(&asking(next.clone(), "10.0.0.11")), "InUse");
-    assert!(fixture.is_kept("10.0.0.11"), "the refusal takes the grant back");
+    assert!(
+        fixture.is_kept("10.0.0.11"),
+        "the refusal takes the grant back"
+    );
     assert_eq!(fixture.attach(&next), "10.0.0.12/24");
 }
 
@@ -377,7 +568,10 @@ fn an_address_is_kept_for_attachments_and_lost_pods<M: Machine>() {
     let second = on_interface(&bound(), "net1");
     for detach_first in [true, false] {
         let mut fixture = fixture::<M>();
-        fixture.pool(PutPool { cool_down: 5_000, ..four() });
+        fixture.pool(PutPool {
+            cool_down: 5_000,
+            ..four()
+        });
         for name in ["a", "b", "without-agent"] {
             fixture.node(put_node(name));
         }
@@ -393,7 +587,10 @@ fn an_address_is_kept_for_attachments_and_lost_pods<M: Machine>() {
                 fixture.after(1_000);
             }
         }
-        let ended = Event::PodsEnded { address: ip("10.0.0.11"), cooling_until: Some(fixture.time + 5_000) };
+        let ended = Event::PodsEnded {
+            address: ip("10.0.0.11"),
+            cooling_until: Some(fixture.time + 5_000),
+        };
         assert_eq!(fixture.events().pop(), Some(ended));
     }
 }
@@ -406,12 +603,21 @@ fn a_node_has_a_limited_number_of_attachments() {
     let mut rows = fixture.machine.rows();
     let row = rows[&Key::Attachment(bound().id)].clone();
     for n in 0..4_094 {
-        rows.insert(Key::Attachment(AttachmentId { container: format!("old{n}").into(), ..bound().id }), row.clone());
+        rows.insert(
+            Key::Attachment(AttachmentId {
+                container: format!("old{n}").into(),
+                ..bound().id
+            }),
+            row.clone(),
+        );
     }
     fixture.machine = Ledger::from_rows(rows).expect("sound rows");
     assert_eq!(fixture.attach(&single()), "10.0.0.11/24");
     assert_eq!(fixture.attach(&attach("a", "c3", "x-0", "x1")), "Malformed");
-    assert_eq!(fixture.attach(&attach("b", "c3", "x-0", "x1")), "10.0.0.12/24");
+    assert_eq!(
+        fixture.attach(&attach("b", "c3", "x-0", "x1")),
+        "10.0.0.12/24"
+    );
 }
 
 /// R21.23
@@ -419,7 +625,10 @@ fn a_pod_has_a_limited_number_of_addresses<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.pool(pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.10-10.0.0.99"]));
     for n in 0..32 {
-        assert_eq!(fixture.attach(&on_interface(&single(), &format!("net{n}"))), format!("10.0.0.{}/24", 11 + n));
+        assert_eq!(
+            fixture.attach(&on_interface(&single(), &format!("net{n}"))),
+            format!("10.0.0.{}/24", 11 + n)
+        );
     }
     assert_eq!(fixture.attach(&single()), "Malformed");
 }
@@ -430,12 +639,20 @@ fn the_check_finds_damaged_agents_and_attachments() {
     let mut fixture = fixture::<Ledger>();
     fixture.attach(&single());
     let mut rows = fixture.machine.rows();
-    let Some(Row::Attachment(mut row)) = fixture.row(&Key::Attachment(single().id)) else { panic!("not recorded") };
+    let Some(Row::Attachment(mut row)) = fixture.row(&Key::Attachment(single().id)) else {
+        panic!("not recorded")
+    };
     rows.remove(&Key::Node("b".into()));
     rows.remove(&Key::Grant(ip("10.0.0.11")));
-    rows.insert(Key::Attachment(on_interface(&single(), "net1").id), Row::Attachment(row.clone()));
+    rows.insert(
+        Key::Attachment(on_interface(&single(), "net1").id),
+        Row::Attachment(row.clone()),
+    );
     row.addresses.clear();
-    rows.insert(Key::Attachment(on_interface(&single(), "net2").id), Row::Attachment(row));
+    rows.insert(
+        Key::Attachment(on_interface(&single(), "net2").id),
+        Row::Attachment(row),
+    );
     let ledger = Ledger::from_rows(rows).expect("the rows are of their kinds");
     let (mut found, mut after) = (Vec::<&str>::new(), None::<Key>);
     while let (violations, Some(last)) = ledger.check_part(after.as_ref(), 1) {

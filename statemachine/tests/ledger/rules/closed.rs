@@ -3,7 +3,9 @@
 use holdfast_statemachine::command::{Observe, Observed, ReserveSpec, Retention};
 use holdfast_statemachine::{Action, Waiting};
 
-use crate::fixture::{Fixture, asked_of, chosen_from, external, ip, ip_pool, on_both, pool, put_egress, spec};
+use crate::fixture::{
+    Fixture, asked_of, chosen_from, external, ip, ip_pool, on_both, pool, put_egress, spec,
+};
 use crate::machine::Machine;
 
 on_both!(
@@ -30,7 +32,9 @@ fn a_strict_cool_down_is_waited_for<M: Machine>() {
     fixture.hold("p", &["10.0.0.10", "10.0.0.11"]);
     fixture.release("10.0.0.11");
     fixture.reserve("s", spec(1, &["p"]));
-    assert!(matches!(&fixture.waiting("s")[..], [Waiting::Exhausted { tried, .. }] if tried[0].free == 0));
+    assert!(
+        matches!(&fixture.waiting("s")[..], [Waiting::Exhausted { tried, .. }] if tried[0].free == 0)
+    );
     fixture.after(999);
     assert!(fixture.addresses("s").is_empty());
     fixture.after(1);
@@ -44,15 +48,33 @@ fn a_closed_address_goes_back_to_its_former_holder<M: Machine>() {
     fixture.attempt_grant("vm", &["p"], &[]).expect("free");
     fixture.release("other");
     fixture.release("vm");
-    assert_eq!(fixture.attempt_grant("new", &["p"], &["10.0.0.11"]).expect_err("closed").code(), "AddressHeld");
-    assert_eq!(fixture.attempt_grant("new", &["p"], &[]).expect_err("closed").code(), "PoolExhausted");
+    assert_eq!(
+        fixture
+            .attempt_grant("new", &["p"], &["10.0.0.11"])
+            .expect_err("closed")
+            .code(),
+        "AddressHeld"
+    );
+    assert_eq!(
+        fixture
+            .attempt_grant("new", &["p"], &[])
+            .expect_err("closed")
+            .code(),
+        "PoolExhausted"
+    );
     let again = fixture.attempt_grant("vm", &["p"], &[]).expect("its own");
-    assert_eq!((again.granted[0].first, again.notes.len()), (ip("10.0.0.11"), 0));
+    assert_eq!(
+        (again.granted[0].first, again.notes.len()),
+        (ip("10.0.0.11"), 0)
+    );
 }
 
 /// R5.30
 fn a_closed_address_goes_back_to_its_ordinal<M: Machine>() {
-    let releasing = |replicas| ReserveSpec { when_scaled: Retention::Release, ..spec(replicas, &["p"]) };
+    let releasing = |replicas| ReserveSpec {
+        when_scaled: Retention::Release,
+        ..spec(replicas, &["p"])
+    };
     let mut fixture = Fixture::<M>::new();
     let mut put = pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.10-10.0.0.15"]);
     (put.cool_down, put.strict) = (1_000, true);
@@ -60,10 +82,22 @@ fn a_closed_address_goes_back_to_its_ordinal<M: Machine>() {
     fixture.reserve("s", releasing(4));
     fixture.reserve("s", releasing(1));
     // Another ordinal does not get what ordinal 1 had, though it is of the same StatefulSet.
-    fixture.reserve("s", ReserveSpec { start: 3, ..releasing(2) });
+    fixture.reserve(
+        "s",
+        ReserveSpec {
+            start: 3,
+            ..releasing(2)
+        },
+    );
     assert_eq!(fixture.addresses("s"), ["3 10.0.0.13", "4 10.0.0.14"]);
     fixture.reserve("s", releasing(5));
-    let all = ["0 10.0.0.10", "1 10.0.0.11", "2 10.0.0.12", "3 10.0.0.13", "4 10.0.0.14"];
+    let all = [
+        "0 10.0.0.10",
+        "1 10.0.0.11",
+        "2 10.0.0.12",
+        "3 10.0.0.13",
+        "4 10.0.0.14",
+    ];
     assert_eq!(fixture.addresses("s"), all);
 }
 
@@ -93,8 +127,16 @@ fn an_observer_is_believed<M: Machine>() {
     let mut fixture = fixture::<M>(true);
     fixture.hold("p", &["10.0.0.10"]);
     fixture.release("10.0.0.10");
-    let seen = Observed { address: ip("10.0.0.10"), owner: "o".into(), ordinal: None };
-    fixture.act(Action::Observe(Observe { pool: "p".into(), entries: vec![seen], gone: Vec::new() }));
+    let seen = Observed {
+        address: ip("10.0.0.10"),
+        owner: "o".into(),
+        ordinal: None,
+    };
+    fixture.act(Action::Observe(Observe {
+        pool: "p".into(),
+        entries: vec![seen],
+        gone: Vec::new(),
+    }));
     assert_eq!(fixture.held(&ip_pool("p")), ["10.0.0.10"]);
 }
 
@@ -105,5 +147,12 @@ fn the_longest_cooled_is_given_first<M: Machine>() {
     fixture.release("10.0.0.11");
     fixture.after(10);
     fixture.release("10.0.0.10");
-    assert_eq!(fixture.attempt_grant("vm", &["p"], &[]).expect("one that cools").granted[0].first, ip("10.0.0.11"));
+    assert_eq!(
+        fixture
+            .attempt_grant("vm", &["p"], &[])
+            .expect("one that cools")
+            .granted[0]
+            .first,
+        ip("10.0.0.11")
+    );
 }

@@ -7,8 +7,8 @@ use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::{Action, Event, Key, PoolKind, Range, Rejection, Waiting, Withheld};
 
 use crate::fixture::{
-    Fixture, asked_of, attach, chosen_from, detach, external, ip, ip_pool, on_both, pod_of, pool, put_agent,
-    put_egress, put_node, raise_rules, set, spec,
+    Fixture, asked_of, attach, chosen_from, detach, external, ip, ip_pool, on_both, pod_of, pool,
+    put_agent, put_egress, put_node, raise_rules, set, spec,
 };
 use crate::machine::Machine;
 
@@ -36,7 +36,10 @@ fn eight() -> PutPool {
 }
 
 fn excluding(put: PutPool, address: &str) -> Action {
-    Action::pool_excluding(put, Range::new(ip(address), ip(address)).into_iter().collect())
+    Action::pool_excluding(
+        put,
+        Range::new(ip(address), ip(address)).into_iter().collect(),
+    )
 }
 
 fn node_at(address: &str) -> Action {
@@ -44,17 +47,33 @@ fn node_at(address: &str) -> Action {
 }
 
 fn runs(ordinal: u32, uid: &str, addresses: &[&str]) -> Action {
-    let (owner, addresses) = (Owner::Pod(pod_of("s", ordinal, uid)), addresses.iter().map(|it| ip(it)).collect());
-    Action::Grant(Grant { owner, kind: PoolKind::IpPool, pools: vec!["p".into()], addresses })
+    let (owner, addresses) = (
+        Owner::Pod(pod_of("s", ordinal, uid)),
+        addresses.iter().map(|it| ip(it)).collect(),
+    );
+    Action::Grant(Grant {
+        owner,
+        kind: PoolKind::IpPool,
+        pools: vec!["p".into()],
+        addresses,
+    })
 }
 
 fn decline(attach: &Attach, address: &str) -> Action {
     let mac = "02:00:00:00:00:01".into();
-    Action::Decline(Decline { node: "a".into(), pod: attach.pod.clone(), address: ip(address), mac })
+    Action::Decline(Decline {
+        node: "a".into(),
+        pod: attach.pod.clone(),
+        address: ip(address),
+        mac,
+    })
 }
 
 fn fixed(address: &str) -> ReserveSpec {
-    ReserveSpec { fixed: vec![ip(address)], ..spec(1, &["p"]) }
+    ReserveSpec {
+        fixed: vec![ip(address)],
+        ..spec(1, &["p"])
+    }
 }
 
 /// R25.1, R25.2, R25.3, R25.12, R25.14
@@ -68,11 +87,20 @@ fn a_pool_gives_only_what_nothing_else_has<M: Machine>() {
         ("10.0.0.3", Withheld::Excluded),
         ("10.0.0.7", Withheld::Broadcast),
     ] {
-        let refused = Rejection::AddressWithheld { address: ip(address), why };
-        assert_eq!(fixture.attempt_grant("vm", &["p"], &[address]), Err(refused));
+        let refused = Rejection::AddressWithheld {
+            address: ip(address),
+            why,
+        };
+        assert_eq!(
+            fixture.attempt_grant("vm", &["p"], &[address]),
+            Err(refused)
+        );
     }
     let waiting = fixture.reserve("s", spec(4, &["p"])).waiting;
-    assert!(matches!(&waiting[..], [Waiting::Exhausted { tried, .. }] if tried[0].free == 3), "{waiting:?}");
+    assert!(
+        matches!(&waiting[..], [Waiting::Exhausted { tried, .. }] if tried[0].free == 3),
+        "{waiting:?}"
+    );
     fixture.reserve("s", spec(2, &["p"]));
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.4", "1 10.0.0.5"]);
     fixture.bind("s", 1, "u1", &["p"]);
@@ -85,8 +113,16 @@ fn only_subnets_with_hosts_have_ends<M: Machine>() {
     for (subnet, range, given) in [
         ("10.0.0.1/31", "10.0.0.0-10.0.0.1", &["10.0.0.0"][..]),
         ("fd00::1/126", "fd00::-fd00::3", &["fd00::2", "fd00::3"]),
-        ("10.0.0.1/23", "10.0.0.255-10.0.1.0", &["10.0.0.255", "10.0.1.0"]),
-        ("10.0.0.1/24", "10.0.0.252/30", &["10.0.0.253", "10.0.0.254"]),
+        (
+            "10.0.0.1/23",
+            "10.0.0.255-10.0.1.0",
+            &["10.0.0.255", "10.0.1.0"],
+        ),
+        (
+            "10.0.0.1/24",
+            "10.0.0.252/30",
+            &["10.0.0.253", "10.0.0.254"],
+        ),
     ] {
         let mut fixture = upgraded::<M>();
         fixture.pool(pool(ip_pool("p"), subnet, &[range]));
@@ -102,32 +138,68 @@ fn holders_keep_what_is_withheld_later<M: Machine>() {
     let mut fixture = Fixture::<M>::new();
     fixture.pool(eight());
     fixture.hold("p", &["10.0.0.2", "10.0.0.7"]);
-    assert!(matches!(fixture.attempt(excluding(eight(), "10.0.0.3")), Err(Rejection::NotYet { needs: 2, .. })));
+    assert!(matches!(
+        fixture.attempt(excluding(eight(), "10.0.0.3")),
+        Err(Rejection::NotYet { needs: 2, .. })
+    ));
     fixture.act(raise_rules(2));
     let notes = fixture.pool(eight()).notes;
-    assert!(matches!(&notes[..], [Note::Withheld { why: Withheld::Broadcast, .. }]), "{notes:?}");
+    assert!(
+        matches!(
+            &notes[..],
+            [Note::Withheld {
+                why: Withheld::Broadcast,
+                ..
+            }]
+        ),
+        "{notes:?}"
+    );
     let notes = fixture.act(node_at("10.0.0.2")).notes;
-    assert!(matches!(&notes[..], [Note::Withheld { why: Withheld::Node(_), .. }]), "{notes:?}");
+    assert!(
+        matches!(
+            &notes[..],
+            [Note::Withheld {
+                why: Withheld::Node(_),
+                ..
+            }]
+        ),
+        "{notes:?}"
+    );
     assert_eq!(fixture.held(&ip_pool("p")), ["10.0.0.2", "10.0.0.7"]);
     fixture.release("10.0.0.7");
-    assert!(matches!(fixture.attempt_grant("vm", &["p"], &["10.0.0.7"]), Err(Rejection::AddressWithheld { .. })));
+    assert!(matches!(
+        fixture.attempt_grant("vm", &["p"], &["10.0.0.7"]),
+        Err(Rejection::AddressWithheld { .. })
+    ));
     let many = Action::node_at(put_node("a"), vec![ip("10.0.0.2"); 257]);
-    assert!(matches!(fixture.attempt(many), Err(Rejection::Malformed { .. })));
+    assert!(matches!(
+        fixture.attempt(many),
+        Err(Rejection::Malformed { .. })
+    ));
 }
 
 /// R25.3, R25.6
 fn an_egress_waits_until_the_node_has_another_address<M: Machine>() {
     let mut fixture = upgraded::<M>();
     fixture.act(node_at("1.1.1.1"));
-    fixture.act(excluding(pool(external("x"), "", &["1.1.1.1-1.1.1.3"]), "1.1.1.2"));
+    fixture.act(excluding(
+        pool(external("x"), "", &["1.1.1.1-1.1.1.3"]),
+        "1.1.1.2",
+    ));
     fixture.egress(put_egress("chosen", 1, vec![chosen_from("x")]));
     fixture.egress(put_egress("asked", 2, vec![asked_of("x", "1.1.1.1")]));
     fixture.egress(put_egress("late", 3, vec![chosen_from("x")]));
-    let all = |fixture: &Fixture<M>| ["chosen", "asked", "late"].map(|name| fixture.egress_addresses(name).concat());
+    let all = |fixture: &Fixture<M>| {
+        ["chosen", "asked", "late"].map(|name| fixture.egress_addresses(name).concat())
+    };
     assert_eq!(all(&fixture), ["1.1.1.3", "AddressWithheld", "Exhausted"]);
     fixture = fixture.rebuilt();
     assert!(fixture.act(node_at("1.1.1.9")).changed);
-    assert!(fixture.pool(pool(external("x"), "", &["1.1.1.1-1.1.1.3"])).changed);
+    assert!(
+        fixture
+            .pool(pool(external("x"), "", &["1.1.1.1-1.1.1.3"]))
+            .changed
+    );
     assert_eq!(all(&fixture), ["1.1.1.3", "1.1.1.1", "1.1.1.2"]);
     fixture.delete_node("a");
     assert_eq!(fixture.row(&Key::NodeAddresses("a".into())), None);
@@ -136,10 +208,19 @@ fn an_egress_waits_until_the_node_has_another_address<M: Machine>() {
 /// R25.4
 fn an_adopted_egress_keeps_a_withheld_address<M: Machine>() {
     let mut fixture = upgraded::<M>();
-    fixture.act(Action::Adopt(Adopt::Begin { mode: Mode::Standalone }));
-    fixture.act(excluding(pool(external("x"), "", &["1.1.1.1-1.1.1.3"]), "1.1.1.2"));
+    fixture.act(Action::Adopt(Adopt::Begin {
+        mode: Mode::Standalone,
+    }));
+    fixture.act(excluding(
+        pool(external("x"), "", &["1.1.1.1-1.1.1.3"]),
+        "1.1.1.2",
+    ));
     let put = put_egress("e", 1, vec![asked_of("x", "1.1.1.2")]);
-    fixture.act(Action::Adopt(Adopt::Held(vec![AdoptItem::Egress { put, chosen: Vec::new(), placed: Vec::new() }])));
+    fixture.act(Action::Adopt(Adopt::Held(vec![AdoptItem::Egress {
+        put,
+        chosen: Vec::new(),
+        placed: Vec::new(),
+    }])));
     fixture.act(Action::Adopt(Adopt::End));
     assert_eq!(fixture.egress_addresses("e"), ["1.1.1.2"]);
 }
@@ -177,10 +258,16 @@ fn what_a_pod_runs_with_wins<M: Machine>() {
     assert_eq!(fixture.row(&Key::Running((set("s"), 0))), None);
     fixture.reserve("s", fixed("10.0.0.6"));
     fixture.act(runs(0, "u3", &["10.0.0.6"]));
-    assert!(matches!(fixture.events()[..], [Event::Running { .. }, Event::Released { .. }]));
+    assert!(matches!(
+        fixture.events()[..],
+        [Event::Running { .. }, Event::Released { .. }]
+    ));
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.6"]);
     assert!(!fixture.act(runs(0, "u3", &["10.0.0.6"])).changed);
-    assert!(matches!(fixture.attempt(runs(0, "u3", &["10.0.0.5", "10.0.0.6"])), Err(Rejection::Malformed { .. })));
+    assert!(matches!(
+        fixture.attempt(runs(0, "u3", &["10.0.0.5", "10.0.0.6"])),
+        Err(Rejection::Malformed { .. })
+    ));
 }
 
 /// R25.10, R25.11
@@ -191,11 +278,18 @@ fn a_pod_keeps_an_address_that_was_not_reserved<M: Machine>() {
     fixture.reserve("s", spec(2, &["p"]));
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.4", "1 10.0.0.5"]);
     fixture.act(runs(1, "u1", &["10.0.0.2"]));
-    assert_eq!(fixture.addresses("s"), ["0 10.0.0.4", "1 10.0.0.5", "1 10.0.0.2!"]);
+    assert_eq!(
+        fixture.addresses("s"),
+        ["0 10.0.0.4", "1 10.0.0.5", "1 10.0.0.2!"]
+    );
     fixture.unbind("s", 1, "u1");
     fixture.hold("p", &["10.0.0.3"]);
     fixture.act(runs(1, "u2", &["10.0.0.3"]));
-    assert_eq!(fixture.addresses("s"), ["0 10.0.0.4", "1 10.0.0.5"], "nobody loses an address for it");
+    assert_eq!(
+        fixture.addresses("s"),
+        ["0 10.0.0.4", "1 10.0.0.5"],
+        "nobody loses an address for it"
+    );
 }
 
 /// R25.12, R25.13
@@ -214,8 +308,13 @@ fn a_declined_address_is_the_last_resort<M: Machine>() {
     fixture.after(3_000_000);
     fixture.act(Action::Attach(attach("a", "c2", "web", "u1")));
     assert_eq!(fixture.held(&ip_pool("p")), ["10.0.0.3"]);
-    let notes = fixture.attempt_grant("vm", &["p"], &[]).expect("nothing else is left").notes;
-    assert!(matches!(&notes[..], [Note::WasCooling { former }] if former.to_string().contains("02:00:00:00:00:01")));
+    let notes = fixture
+        .attempt_grant("vm", &["p"], &[])
+        .expect("nothing else is left")
+        .notes;
+    assert!(
+        matches!(&notes[..], [Note::WasCooling { former }] if former.to_string().contains("02:00:00:00:00:01"))
+    );
 }
 
 /// R25.10, R25.12, R25.14
@@ -228,11 +327,25 @@ fn a_fixed_or_attached_address_is_not_given_up<M: Machine>() {
     fixture.bind("s", 0, "u1", &["p"]);
     let sandbox = attach("a", "c1", "s-0", "u1");
     fixture.act(decline(&sandbox, "10.0.0.2"));
-    assert!(matches!(fixture.events()[..], [Event::Declined { cooling_until: None, .. }]));
+    assert!(matches!(
+        fixture.events()[..],
+        [Event::Declined {
+            cooling_until: None,
+            ..
+        }]
+    ));
     fixture.reserve("s", spec(1, &["p"]));
     fixture.act(Action::Attach(sandbox.clone()));
     fixture.act(decline(&sandbox, "10.0.0.2"));
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.2"]);
-    fixture.entry(vec![detach(&sandbox), decline(&sandbox, "10.0.0.2"), runs(0, "u1", &["10.0.0.2"])]);
-    assert_eq!(fixture.addresses("s"), ["0 10.0.0.3"], "a stale status does not bring it back");
+    fixture.entry(vec![
+        detach(&sandbox),
+        decline(&sandbox, "10.0.0.2"),
+        runs(0, "u1", &["10.0.0.2"]),
+    ]);
+    assert_eq!(
+        fixture.addresses("s"),
+        ["0 10.0.0.3"],
+        "a stale status does not bring it back"
+    );
 }

@@ -3,7 +3,9 @@
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Event, Key, PoolId, Row};
 
-use crate::fixture::{Fixture, asked_of, chosen_from, external, ip_pool, on_both, pool, put_egress, spec};
+use crate::fixture::{
+    Fixture, asked_of, chosen_from, external, ip_pool, on_both, pool, put_egress, spec,
+};
 use crate::machine::Machine;
 
 on_both!(
@@ -43,7 +45,10 @@ fn in_force<M: Machine>(fixture: &Fixture<M>, id: PoolId) -> (String, Option<&'s
     match fixture.row(&Key::Pool(id)) {
         Some(Row::Pool(row)) => {
             let ranges: Vec<String> = row.ranges.iter().map(ToString::to_string).collect();
-            (ranges.join(" "), row.waiting.map(|(_, waiting)| waiting.code()))
+            (
+                ranges.join(" "),
+                row.waiting.map(|(_, waiting)| waiting.code()),
+            )
         }
         other => panic!("{other:?} is no pool"),
     }
@@ -57,19 +62,39 @@ fn all<M: Machine>(fixture: &Fixture<M>) -> [(String, Option<&'static str>); 3] 
 fn two_pools_exchange_their_ranges<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.entry(vec![put("a", B), put("b", A)]);
-    assert_eq!(all(&fixture), [(B.into(), None), (A.into(), None), (C.into(), None)]);
+    assert_eq!(
+        all(&fixture),
+        [(B.into(), None), (A.into(), None), (C.into(), None)]
+    );
     let met = |event: &Event| matches!(event, Event::Met { .. });
-    assert_eq!(fixture.changes.iter().filter(|change| met(&change.event)).count(), 2);
+    assert_eq!(
+        fixture
+            .changes
+            .iter()
+            .filter(|change| met(&change.event))
+            .count(),
+        2
+    );
 }
 
 /// R3.8, R3.11, R3.13
 fn three_pools_exchange_theirs_over_two_entries<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.entry(vec![put("a", B), put("b", C)]);
-    assert_eq!(all(&fixture), [(A.into(), Some("PoolOverlap")), (B.into(), Some("PoolOverlap")), (C.into(), None)]);
+    assert_eq!(
+        all(&fixture),
+        [
+            (A.into(), Some("PoolOverlap")),
+            (B.into(), Some("PoolOverlap")),
+            (C.into(), None)
+        ]
+    );
     fixture = fixture.rebuilt();
     fixture.act(put("c", A));
-    assert_eq!(all(&fixture), [(B.into(), None), (C.into(), None), (A.into(), None)]);
+    assert_eq!(
+        all(&fixture),
+        [(B.into(), None), (C.into(), None), (A.into(), None)]
+    );
     let vm = fixture.attempt_grant("vm", &["c"], &[]).expect("in force");
     assert_eq!(vm.granted[0].first.to_string(), "10.0.0.10");
 }
@@ -82,21 +107,37 @@ fn an_exchange_waits_for_what_is_held<M: Machine>() {
     assert_eq!(all(&fixture).map(|(ranges, _)| ranges), [A, B, C]);
     fixture = fixture.rebuilt();
     fixture.release("10.0.0.22");
-    assert_eq!(all(&fixture), [(B.into(), None), (C.into(), None), (A.into(), None)]);
+    assert_eq!(
+        all(&fixture),
+        [(B.into(), None), (C.into(), None), (A.into(), None)]
+    );
 }
 
 /// R3.7, R3.21, R10.16
 fn addresses_chosen_by_the_ledger_move_with_the_exchange<M: Machine>() {
     let mut fixture = Fixture::<M>::new();
     let put = |name: &str, text: &str| Action::PutPool(pool(external(name), "", &[text]));
-    fixture.entry(vec![put("x", "10.1.0.1-10.1.0.3"), put("y", "10.1.0.3-10.1.0.6")]);
+    fixture.entry(vec![
+        put("x", "10.1.0.1-10.1.0.3"),
+        put("y", "10.1.0.3-10.1.0.6"),
+    ]);
     fixture.act(put("y", "10.1.0.4-10.1.0.6"));
     for (name, created, pool) in [("e", 2, "x"), ("f", 1, "x"), ("g", 3, "y")] {
         fixture.egress(put_egress(name, created, vec![chosen_from(pool)]));
     }
-    fixture.entry(vec![put("x", "10.1.0.3-10.1.0.5"), put("y", "10.1.0.1-10.1.0.2")]);
-    assert_eq!(in_force(&fixture, external("x")), ("10.1.0.3-10.1.0.5".into(), None));
-    assert_eq!(fixture.egress_addresses("f"), ["10.1.0.3"], "the older one first");
+    fixture.entry(vec![
+        put("x", "10.1.0.3-10.1.0.5"),
+        put("y", "10.1.0.1-10.1.0.2"),
+    ]);
+    assert_eq!(
+        in_force(&fixture, external("x")),
+        ("10.1.0.3-10.1.0.5".into(), None)
+    );
+    assert_eq!(
+        fixture.egress_addresses("f"),
+        ["10.1.0.3"],
+        "the older one first"
+    );
     assert_eq!(fixture.egress_addresses("e"), ["10.1.0.4"]);
     assert_eq!(fixture.egress_addresses("g"), ["10.1.0.1"]);
     fixture.egress(put_egress("asked", 4, vec![asked_of("y", "10.1.0.2")]));
@@ -108,7 +149,14 @@ fn addresses_chosen_by_the_ledger_move_with_the_exchange<M: Machine>() {
 fn the_first_of_two_that_want_one_range_gets_it<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.entry(vec![put("b", C), put("a", C), put("c", B)]);
-    assert_eq!(all(&fixture), [(A.into(), Some("PoolOverlap")), (C.into(), None), (B.into(), None)]);
+    assert_eq!(
+        all(&fixture),
+        [
+            (A.into(), Some("PoolOverlap")),
+            (C.into(), None),
+            (B.into(), None)
+        ]
+    );
 }
 
 /// R3.12. Pool `a` waits for `c`, `c` waits for what is held, and `b` wants what `a` does.
@@ -141,17 +189,28 @@ fn shrinking<M: Machine>() -> Fixture<M> {
 fn addresses_that_leave_are_given_last<M: Machine>() {
     let mut fixture = shrinking::<M>();
     let one = |fixture: &mut Fixture<M>, name| {
-        fixture.attempt_grant(name, &["p"], &[]).expect("free").granted[0].first.to_string()
+        fixture
+            .attempt_grant(name, &["p"], &[])
+            .expect("free")
+            .granted[0]
+            .first
+            .to_string()
     };
     assert_eq!(one(&mut fixture, "one"), "10.0.0.15");
     fixture.reserve("s", spec(3, &["p"]));
-    assert_eq!(fixture.addresses("s"), ["0 10.0.0.16", "1 10.0.0.17", "2 10.0.0.18"]);
+    assert_eq!(
+        fixture.addresses("s"),
+        ["0 10.0.0.16", "1 10.0.0.17", "2 10.0.0.18"]
+    );
     fixture = fixture.rebuilt();
     assert_eq!(one(&mut fixture, "two"), "10.0.0.19");
     assert_eq!(one(&mut fixture, "three"), "10.0.0.11", "there is no other");
     fixture.release("three");
     fixture.release("10.0.0.10");
-    assert_eq!(in_force(&fixture, ip_pool("p")), ("10.0.0.15-10.0.0.19".into(), None));
+    assert_eq!(
+        in_force(&fixture, ip_pool("p")),
+        ("10.0.0.15-10.0.0.19".into(), None)
+    );
 }
 
 /// R5.21
@@ -161,12 +220,17 @@ fn growth_takes_none_that_leaves<M: Machine>() {
     fixture.reserve("s", spec(2, &["p"]));
     fixture.pool(of("p", &["10.0.0.10-10.0.0.10", "10.0.0.15-10.0.0.19"]));
     fixture.reserve("s", spec(3, &["p"]));
-    assert_eq!(fixture.addresses("s"), ["0 10.0.0.10", "1 10.0.0.11", "2 10.0.0.15"]);
+    assert_eq!(
+        fixture.addresses("s"),
+        ["0 10.0.0.10", "1 10.0.0.11", "2 10.0.0.15"]
+    );
 }
 
 /// R3.24, R4.16
 fn addresses_that_leave_are_given_by_name<M: Machine>() {
     let mut fixture = shrinking::<M>();
-    let named = fixture.attempt_grant("vm", &["p"], &["10.0.0.12"]).expect("in force still");
+    let named = fixture
+        .attempt_grant("vm", &["p"], &["10.0.0.12"])
+        .expect("in force still");
     assert!(named.changed && named.notes.is_empty());
 }

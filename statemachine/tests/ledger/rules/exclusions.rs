@@ -9,8 +9,8 @@ use holdfast_statemachine::session::{Liveness, PutExclusions};
 use holdfast_statemachine::{Action, Cause, Event, Key, Ledger, Name, Rejection};
 
 use crate::fixture::{
-    Fixture, chosen_from, exclusions, external, ip, on_both, pool, put_egress, put_node, raise_rules, restarting,
-    sessions,
+    Fixture, chosen_from, exclusions, external, ip, on_both, pool, put_egress, put_node,
+    raise_rules, restarting, sessions,
 };
 use crate::machine::Machine;
 
@@ -28,7 +28,10 @@ on_both!(
 fn fixture<M: Machine>(liveness: Liveness) -> Fixture<M> {
     let mut fixture = Fixture::new();
     fixture.act(raise_rules(2));
-    fixture.act(sessions(liveness, &[("a", Some(Active)), ("b", Some(Active))]));
+    fixture.act(sessions(
+        liveness,
+        &[("a", Some(Active)), ("b", Some(Active))],
+    ));
     fixture.pool(pool(external("x"), "", &["1.1.1.1-1.1.1.9"]));
     fixture.pool(pool(external("y"), "", &["2.2.2.1-2.2.2.9"]));
     fixture.node(put_node("a"));
@@ -39,19 +42,47 @@ fn fixture<M: Machine>(liveness: Liveness) -> Fixture<M> {
 }
 
 fn pin_to_a() -> Action {
-    Action::Pin(Pin { egress: "e".into(), address: None, node: "a".into() })
+    Action::Pin(Pin {
+        egress: "e".into(),
+        address: None,
+        node: "a".into(),
+    })
 }
 
 /// R23.9, R11.23
 fn an_excluded_node_loses_the_addresses_of_that_pool<M: Machine>() {
     let mut fixture = fixture::<M>(Liveness::Session);
-    fixture.entry(vec![exclusions(&[("a", &["x"])]), Action::PutNode(put_node("c"))]);
-    assert_eq!([fixture.node_of("1.1.1.1"), fixture.node_of("2.2.2.1")], ["b", "a"]);
+    fixture.entry(vec![
+        exclusions(&[("a", &["x"])]),
+        Action::PutNode(put_node("c")),
+    ]);
+    assert_eq!(
+        [fixture.node_of("1.1.1.1"), fixture.node_of("2.2.2.1")],
+        ["b", "a"]
+    );
     let moved = fixture.changes.last().expect("a change");
-    assert!(matches!(moved.event, Event::Placed { why: MoveReason::NodeExcluded, .. }), "{moved:?}");
-    assert!(matches!(&moved.cause, Cause::Command { name, .. } if &**name == "PutExclusions"), "{moved:?}");
+    assert!(
+        matches!(
+            moved.event,
+            Event::Placed {
+                why: MoveReason::NodeExcluded,
+                ..
+            }
+        ),
+        "{moved:?}"
+    );
+    assert!(
+        matches!(&moved.cause, Cause::Command { name, .. } if &**name == "PutExclusions"),
+        "{moved:?}"
+    );
     fixture = fixture.rebuilt();
-    assert!(matches!(fixture.attempt(pin_to_a()), Err(Rejection::Ineligible { why: Ineligible::Excluded, .. })));
+    assert!(matches!(
+        fixture.attempt(pin_to_a()),
+        Err(Rejection::Ineligible {
+            why: Ineligible::Excluded,
+            ..
+        })
+    ));
     fixture.act(exclusions(&[("b", &["x"])]));
     assert_eq!(fixture.node_of("1.1.1.1"), "none");
     fixture.act(exclusions(&[("a", &[])]));
@@ -68,23 +99,39 @@ fn exclusions_are_set_per_node<M: Machine>() {
     fixture.act(raise_rules(2));
     let put = exclusions(&[("b", &["x"]), ("b", &["y"]), ("a", &["x", "y"]), ("c", &[])]);
     fixture.act(put.clone());
-    assert_eq!(fixture.events(), [excluded("a", &["x", "y"]), excluded("b", &["y"])]);
+    assert_eq!(
+        fixture.events(),
+        [excluded("a", &["x", "y"]), excluded("b", &["y"])]
+    );
     fixture.node(put_node("a"));
     fixture.delete_node("a");
     assert!(!fixture.act(put).changed);
     fixture.act(exclusions(&[("a", &[])]));
     assert_eq!(fixture.events(), [excluded("a", &[])]);
-    assert_eq!(["a", "b"].map(|node| fixture.row(&Key::Exclusion(node.into())).is_some()), [false, true]);
+    assert_eq!(
+        ["a", "b"].map(|node| fixture.row(&Key::Exclusion(node.into())).is_some()),
+        [false, true]
+    );
 }
 
 /// R23.7
 fn exclusions_are_bounded<M: Machine>() {
     let put = |nodes: usize, name: usize, pools: usize, bytes: usize| {
-        let pools = (0..pools).map(|pool| format!("{pool:0bytes$}").into()).collect();
-        Action::PutExclusions(PutExclusions { nodes: vec![("n".repeat(name).into(), pools); nodes] })
+        let pools = (0..pools)
+            .map(|pool| format!("{pool:0bytes$}").into())
+            .collect();
+        Action::PutExclusions(PutExclusions {
+            nodes: vec![("n".repeat(name).into(), pools); nodes],
+        })
     };
     let mut fixture = fixture::<M>(Liveness::Session);
-    for action in [put(33, 1, 1, 1), put(1, 0, 1, 1), put(1, 254, 1, 1), put(1, 1, 65, 1), put(1, 1, 1, 254)] {
+    for action in [
+        put(33, 1, 1, 1),
+        put(1, 0, 1, 1),
+        put(1, 254, 1, 1),
+        put(1, 1, 65, 1),
+        put(1, 1, 1, 254),
+    ] {
         assert_eq!(fixture.refusal(action), "Malformed");
     }
     assert!(fixture.act(put(32, 253, 64, 253)).changed);
@@ -105,11 +152,23 @@ fn exclusions_do_not_count_under_kubelet<M: Machine>() {
 
 /// R23.9
 fn an_exclusion_ends_a_pin_and_a_placement_on_a_node_that_is_away<M: Machine>() {
-    for before in [pin_to_a(), sessions(Liveness::Session, &[("a", Some(restarting()))])] {
+    for before in [
+        pin_to_a(),
+        sessions(Liveness::Session, &[("a", Some(restarting()))]),
+    ] {
         let mut fixture = fixture::<M>(Liveness::Session);
         fixture.act(before);
         fixture.act(exclusions(&[("a", &["x"])]));
-        assert!(matches!(fixture.events()[..], [_, Event::Placed { why: MoveReason::NodeExcluded, .. }]));
+        assert!(matches!(
+            fixture.events()[..],
+            [
+                _,
+                Event::Placed {
+                    why: MoveReason::NodeExcluded,
+                    ..
+                }
+            ]
+        ));
     }
 }
 
@@ -117,17 +176,35 @@ fn an_exclusion_ends_a_pin_and_a_placement_on_a_node_that_is_away<M: Machine>() 
 fn an_excluded_node_is_not_among_the_nodes_of_the_pool<M: Machine>() {
     let mut fixture = fixture::<M>(Liveness::Both);
     fixture.act(exclusions(&[("b", &["x"])]));
-    fixture.node(PutNode { ready: false, ..put_node("a") });
-    assert_eq!([fixture.node_of("1.1.1.1"), fixture.node_of("2.2.2.1")], ["a", "b"]);
+    fixture.node(PutNode {
+        ready: false,
+        ..put_node("a")
+    });
+    assert_eq!(
+        [fixture.node_of("1.1.1.1"), fixture.node_of("2.2.2.1")],
+        ["a", "b"]
+    );
 }
 
 /// R23.9, R11.29
 fn consistent_hash_returns_an_address_when_the_exclusion_ends<M: Machine>() {
     let mut fixture = fixture::<M>(Liveness::Session);
-    fixture.settings(PutSettings { policy: Some(Policy::ConsistentHash), ..PutSettings::default() });
+    fixture.settings(PutSettings {
+        policy: Some(Policy::ConsistentHash),
+        ..PutSettings::default()
+    });
     let first = fixture.node_of("1.1.1.1");
     fixture.act(exclusions(&[(&first, &["x"])]));
-    assert!(matches!(fixture.events()[..], [_, Event::Placed { why: MoveReason::NodeExcluded, .. }]));
+    assert!(matches!(
+        fixture.events()[..],
+        [
+            _,
+            Event::Placed {
+                why: MoveReason::NodeExcluded,
+                ..
+            }
+        ]
+    ));
     fixture.act(exclusions(&[(&first, &[])]));
     assert_eq!(fixture.node_of("1.1.1.1"), first);
 }
@@ -137,8 +214,15 @@ fn consistent_hash_returns_an_address_when_the_exclusion_ends<M: Machine>() {
 fn excluded_nodes_are_counted_and_listed() {
     let mut fixture = fixture::<Ledger>(Liveness::Session);
     fixture.act(exclusions(&[("a", &["x"]), ("b", &["x", "y"])]));
-    let why = fixture.machine.explain_address(ip("1.1.1.1")).expect("it is held");
+    let why = fixture
+        .machine
+        .explain_address(ip("1.1.1.1"))
+        .expect("it is held");
     assert_eq!((why.excluded, why.eligible), (2, 0));
-    let listed: Vec<_> = fixture.machine.exclusions().map(|(node, pools)| (node.as_str(), pools.len())).collect();
+    let listed: Vec<_> = fixture
+        .machine
+        .exclusions()
+        .map(|(node, pools)| (node.as_str(), pools.len()))
+        .collect();
     assert_eq!(listed, [("a", 1), ("b", 2)]);
 }

@@ -5,7 +5,8 @@ use holdfast_statemachine::command::{Fence, Kubelet, PutNode, ReleaseReservation
 use holdfast_statemachine::{Action, Key, Row};
 
 use crate::fixture::{
-    Fixture, attach, detach, ip, ip_pool, on_both, on_interface, pool, put_agent, put_node, raise_rules, set, spec,
+    Fixture, attach, detach, ip, ip_pool, on_both, on_interface, pool, put_agent, put_node,
+    raise_rules, set, spec,
 };
 use crate::machine::Machine;
 
@@ -24,10 +25,17 @@ fn fixture<M: Machine>(version: u32) -> Fixture<M> {
     fixture.pool(pool(ip_pool("q"), "10.0.1.1/24", &["10.0.1.10-10.0.1.14"]));
     fixture.pool(pool(ip_pool("six"), "fd00::1/64", &["fd00::10-fd00::14"]));
     for name in ["a", "b", "c"] {
-        fixture.node(PutNode { kubelet: Kubelet::Silent, ..put_node(name) });
+        fixture.node(PutNode {
+            kubelet: Kubelet::Silent,
+            ..put_node(name)
+        });
         fixture.act(put_agent(name, "m1", "b1"));
     }
-    fixture.act(Action::Reserve(Reserve { id: set("ipamclaim:vm"), uid: "claim".into(), spec: spec(1, &["p"]) }));
+    fixture.act(Action::Reserve(Reserve {
+        id: set("ipamclaim:vm"),
+        uid: "claim".into(),
+        spec: spec(1, &["p"]),
+    }));
     fixture
 }
 
@@ -57,13 +65,27 @@ fn a_claim_outlives_its_pods<M: Machine>() {
     fixture.act(claim(first.clone(), None));
     fixture.act(detach(&first));
     let mac = "02:00:00:00:00:01".into();
-    fixture.act(Action::Decline(Decline { node: "a".into(), pod: first.pod, address: ip("10.0.0.10"), mac }));
+    fixture.act(Action::Decline(Decline {
+        node: "a".into(),
+        pod: first.pod,
+        address: ip("10.0.0.10"),
+        mac,
+    }));
     fixture.act(claim(second.clone(), None));
     assert!(has_address(&fixture, &second));
 
-    fixture.act(Action::ReleaseReservation(ReleaseReservation { id: set("ipamclaim:vm"), uid: "claim".into() }));
-    let other = Attach { addresses: vec![ip("10.0.0.10")], ..attach("a", "c9", "web", "web") };
-    assert_eq!(fixture.refusal(Action::Attach(other.clone())), "AddressHeld");
+    fixture.act(Action::ReleaseReservation(ReleaseReservation {
+        id: set("ipamclaim:vm"),
+        uid: "claim".into(),
+    }));
+    let other = Attach {
+        addresses: vec![ip("10.0.0.10")],
+        ..attach("a", "c9", "web", "web")
+    };
+    assert_eq!(
+        fixture.refusal(Action::Attach(other.clone())),
+        "AddressHeld"
+    );
     fixture.act(detach(&second));
     fixture.act(Action::Attach(other));
 }
@@ -73,7 +95,10 @@ fn a_pod_gets_only_what_its_own_claim_holds<M: Machine>() {
     let pod = launcher("pod", "a");
     assert_eq!(fixture::<M>(2).refusal(claim(pod.clone(), None)), "NotYet");
     let mut fixture = fixture::<M>(3);
-    let with_pools = |pools: &[&str]| Attach { pools: pools.iter().map(|it| (*it).into()).collect(), ..pod.clone() };
+    let with_pools = |pools: &[&str]| Attach {
+        pools: pools.iter().map(|it| (*it).into()).collect(),
+        ..pod.clone()
+    };
     let mut elsewhere = pod.clone();
     elsewhere.pod.namespace = "other".into();
     for (attach, code) in [
@@ -82,19 +107,39 @@ fn a_pod_gets_only_what_its_own_claim_holds<M: Machine>() {
         (elsewhere, "Unknown"),
         (with_pools(&["p", "six"]), "Unreserved"),
         (with_pools(&["q"]), "AddressOutside"),
-        (Attach { addresses: vec![ip("10.0.0.11")], ..pod.clone() }, "OwnerHolds"),
+        (
+            Attach {
+                addresses: vec![ip("10.0.0.11")],
+                ..pod.clone()
+            },
+            "OwnerHolds",
+        ),
     ] {
-        assert_eq!(fixture.refusal(claim(attach.clone(), None)), code, "{attach:?}");
+        assert_eq!(
+            fixture.refusal(claim(attach.clone(), None)),
+            code,
+            "{attach:?}"
+        );
     }
-    let stale = AttachClaim { attach: pod, claim: "vm".into(), uid: "previous".into(), migration_peer: None };
+    let stale = AttachClaim {
+        attach: pod,
+        claim: "vm".into(),
+        uid: "previous".into(),
+        migration_peer: None,
+    };
     assert_eq!(fixture.refusal(Action::AttachClaim(stale)), "Unknown");
 }
 
 /// R26.6, R26.7
 fn a_migration_has_two_pods_and_ends_with_one<M: Machine>() {
     let mut fixture = fixture::<M>(3);
-    let [source, aborted, target, third] =
-        [("source", "a"), ("aborted", "b"), ("target", "b"), ("third", "c")].map(|(pod, node)| launcher(pod, node));
+    let [source, aborted, target, third] = [
+        ("source", "a"),
+        ("aborted", "b"),
+        ("target", "b"),
+        ("third", "c"),
+    ]
+    .map(|(pod, node)| launcher(pod, node));
     fixture.act(claim(source.clone(), None));
     fixture.act(claim(aborted.clone(), Some("source")));
     fixture.act(detach(&aborted));
@@ -125,8 +170,18 @@ fn only_a_peer_on_another_node_shares_the_address<M: Machine>() {
         (launcher("target", "a"), Some("source")),
         (launcher("source", "b"), Some("source")),
         (on_interface(&source, "net2"), Some("source")),
-        (Attach { network: "other".into(), ..launcher("target", "b") }, Some("source")),
+        (
+            Attach {
+                network: "other".into(),
+                ..launcher("target", "b")
+            },
+            Some("source"),
+        ),
     ] {
-        assert_eq!(fixture.refusal(claim(attach.clone(), peer)), "InUse", "{attach:?}");
+        assert_eq!(
+            fixture.refusal(claim(attach.clone(), peer)),
+            "InUse",
+            "{attach:?}"
+        );
     }
 }

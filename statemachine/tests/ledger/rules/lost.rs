@@ -1,6 +1,8 @@
 //! Lost Pods, whose containers may still run: how long their IPs stay allocated.
 
-use holdfast_statemachine::command::{Fence, Kubelet, PutNode, PutSettings, ReserveSpec, Retention};
+use holdfast_statemachine::command::{
+    Fence, Kubelet, PutNode, PutSettings, ReserveSpec, Retention,
+};
 use holdfast_statemachine::row::LostRow;
 use holdfast_statemachine::{Action, Event, Key, Row};
 
@@ -26,11 +28,17 @@ on_both!(
 const LAST: &str = "10.0.0.12";
 
 fn releasing(replicas: u32) -> ReserveSpec {
-    ReserveSpec { when_scaled: Retention::Release, ..spec(replicas, &["p"]) }
+    ReserveSpec {
+        when_scaled: Retention::Release,
+        ..spec(replicas, &["p"])
+    }
 }
 
 fn node(name: &str, kubelet: Kubelet) -> PutNode {
-    PutNode { kubelet, ..put_node(name) }
+    PutNode {
+        kubelet,
+        ..put_node(name)
+    }
 }
 
 /// `s` has all three addresses, with Pods on Node `a`, which is silent. Node `b` is ready.
@@ -53,7 +61,10 @@ fn lost_on<M: Machine>(node: Option<&str>) -> Fixture<M> {
     fixture.unbind("s", 2, "u2");
     fixture.reserve("s", releasing(2));
     fixture.reserve("t", spec(1, &["p"]));
-    assert_eq!((fixture.addresses("s").len(), fixture.waiting("t").len()), (2, 1));
+    assert_eq!(
+        (fixture.addresses("s").len(), fixture.waiting("t").len()),
+        (2, 1)
+    );
     fixture
 }
 
@@ -84,8 +95,14 @@ fn the_address_of_a_lost_pod_is_kept<M: Machine>() {
 fn its_ordinal_gets_it_back_at_once<M: Machine>() {
     let mut fixture = lost_on::<M>(Some("a"));
     fixture.reserve("s", releasing(3));
-    assert_eq!(fixture.addresses("s"), ["0 10.0.0.10", "1 10.0.0.11", "2 10.0.0.12"]);
-    assert!(fixture.row(&Key::Lost(ip(LAST))).is_some(), "the former Pod may still run with it");
+    assert_eq!(
+        fixture.addresses("s"),
+        ["0 10.0.0.10", "1 10.0.0.11", "2 10.0.0.12"]
+    );
+    assert!(
+        fixture.row(&Key::Lost(ip(LAST))).is_some(),
+        "the former Pod may still run with it"
+    );
 }
 
 /// R19.4
@@ -129,7 +146,10 @@ fn a_ready_node_ends_it_after_the_grace<M: Machine>() {
     fixture.after(999);
     assert!(is_kept(&fixture));
     // A label changes nothing.
-    fixture.node(PutNode { capacity: Some(1), ..node("b", Kubelet::Ready) });
+    fixture.node(PutNode {
+        capacity: Some(1),
+        ..node("b", Kubelet::Ready)
+    });
     fixture.after(1);
     assert_eq!(fixture.addresses("t").len(), 1);
 }
@@ -137,10 +157,16 @@ fn a_ready_node_ends_it_after_the_grace<M: Machine>() {
 /// R19.6, R13.1
 fn time_ends_it<M: Machine>() {
     let mut fixture = fixture::<M>();
-    fixture.settings(PutSettings { lost_pod_age: Some(2_000), ..PutSettings::default() });
+    fixture.settings(PutSettings {
+        lost_pod_age: Some(2_000),
+        ..PutSettings::default()
+    });
     fixture.lose("s", 2, "u2", Some("a"));
     // Another setting is for those that are lost from then on.
-    fixture.settings(PutSettings { lost_pod_age: Some(0), ..PutSettings::default() });
+    fixture.settings(PutSettings {
+        lost_pod_age: Some(0),
+        ..PutSettings::default()
+    });
     assert!(!fixture.lose("s", 1, "u1", Some("a")).changed);
     fixture.unbind("s", 2, "u2");
     fixture.reserve("s", releasing(2));
@@ -148,8 +174,17 @@ fn time_ends_it<M: Machine>() {
     assert!(is_kept(&fixture));
     fixture.after(1);
     assert!(!is_kept(&fixture));
-    let longer = PutSettings { lost_pod_age: Some(365 * 86_400_000 + 1), ..PutSettings::default() };
-    assert_eq!(fixture.attempt(Action::PutSettings(longer)).expect_err("above a year").code(), "Malformed");
+    let longer = PutSettings {
+        lost_pod_age: Some(365 * 86_400_000 + 1),
+        ..PutSettings::default()
+    };
+    assert_eq!(
+        fixture
+            .attempt(Action::PutSettings(longer))
+            .expect_err("above a year")
+            .code(),
+        "Malformed"
+    );
 }
 
 /// R19.7
@@ -182,7 +217,9 @@ fn many_pods_count_as_one<M: Machine>() {
         let uid = format!("next{n}");
         fixture.bind("s", 2, &uid, &["p"]);
         fixture.lose("s", 2, &uid, Some("a"));
-        let Some(Row::Lost(LostRow { pods })) = fixture.row(&Key::Lost(ip(LAST))) else { panic!("it is recorded") };
+        let Some(Row::Lost(LostRow { pods })) = fixture.row(&Key::Lost(ip(LAST))) else {
+            panic!("it is recorded")
+        };
         assert_eq!(pods.len(), if n < 8 { n + 1 } else { 1 });
         assert_eq!(pods[0].node.is_some(), n < 8);
     }
@@ -197,13 +234,27 @@ fn a_pod_without_a_stateful_set_is_lost_likewise<M: Machine>() {
     fixture.pool(pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.12-10.0.0.12"]));
     fixture.node(node("a", Kubelet::Silent));
     let grant = |uid: &str| {
-        let owner = Owner::Pod(PodOwner { ordinal: None, ..crate::fixture::pod_of("w", 0, uid) });
-        Action::Grant(Grant { owner, kind: PoolKind::IpPool, pools: vec!["p".into()], addresses: Vec::new() })
+        let owner = Owner::Pod(PodOwner {
+            ordinal: None,
+            ..crate::fixture::pod_of("w", 0, uid)
+        });
+        Action::Grant(Grant {
+            owner,
+            kind: PoolKind::IpPool,
+            pools: vec!["p".into()],
+            addresses: Vec::new(),
+        })
     };
     fixture.act(grant("u1"));
     fixture.lose("w", 0, "u1", Some("a"));
     fixture.unbind("w", 0, "u1");
-    assert_eq!(fixture.attempt_grant("vm", &["p"], &[]).expect_err("it is kept").code(), "PoolExhausted");
+    assert_eq!(
+        fixture
+            .attempt_grant("vm", &["p"], &[])
+            .expect_err("it is kept")
+            .code(),
+        "PoolExhausted"
+    );
     // The next Pod of the name gets it.
     assert_eq!(fixture.act(grant("u2")).granted[0].first, ip(LAST));
 }
@@ -241,22 +292,46 @@ fn another_pool_keeps_it_too<M: Machine>() {
     fixture.release_set("s");
     fixture.delete_pool(ip_pool("p"));
     fixture.pool(pool(ip_pool("q"), "10.0.0.1/24", &["10.0.0.12-10.0.0.13"]));
-    let granted = fixture.attempt_grant("vm", &["q"], &[]).expect("one is free").granted;
+    let granted = fixture
+        .attempt_grant("vm", &["q"], &[])
+        .expect("one is free")
+        .granted;
     assert_eq!(granted[0].first, ip("10.0.0.13"));
-    assert_eq!(fixture.attempt_grant("other", &["q"], &[]).expect_err("the other is kept").code(), "PoolExhausted");
+    assert_eq!(
+        fixture
+            .attempt_grant("other", &["q"], &[])
+            .expect_err("the other is kept")
+            .code(),
+        "PoolExhausted"
+    );
 }
 
 /// R12.16, R12.17
 fn a_fence_is_for_a_node_that_does_not_answer<M: Machine>() {
     let mut fixture = fixture::<M>();
     let fence = |node: &str| Action::Fence(Fence { node: node.into() });
-    assert_eq!(fixture.attempt(fence("b")).expect_err("it is ready").code(), "NodeReady");
-    assert_eq!(fixture.attempt(fence("none")).expect_err("it is not there").code(), "Unknown");
+    assert_eq!(
+        fixture.attempt(fence("b")).expect_err("it is ready").code(),
+        "NodeReady"
+    );
+    assert_eq!(
+        fixture
+            .attempt(fence("none"))
+            .expect_err("it is not there")
+            .code(),
+        "Unknown"
+    );
     assert!(fixture.act(fence("a")).changed && !fixture.act(fence("a")).changed);
-    assert!(!fixture.lose("s", 2, "u2", Some("a")).changed, "nothing runs there");
+    assert!(
+        !fixture.lose("s", 2, "u2", Some("a")).changed,
+        "nothing runs there"
+    );
     fixture.node(node("a", Kubelet::OutOfService));
     fixture.node(node("a", Kubelet::Silent));
-    assert!(!fixture.lose("s", 2, "u2", Some("a")).changed, "it is still fenced");
+    assert!(
+        !fixture.lose("s", 2, "u2", Some("a")).changed,
+        "it is still fenced"
+    );
     fixture.node(node("a", Kubelet::Ready));
     fixture.node(node("a", Kubelet::Silent));
     assert!(fixture.lose("s", 2, "u2", Some("a")).changed);

@@ -5,7 +5,9 @@ use holdfast_statemachine::command::{Extended, PutNode, PutSettings, Rebalance};
 use holdfast_statemachine::row::Policy;
 use holdfast_statemachine::{Action, Event, rules};
 
-use crate::fixture::{Fixture, asked_of, chosen_from, external, ip, on_both, pool, put_egress, put_node, raise_rules};
+use crate::fixture::{
+    Fixture, asked_of, chosen_from, external, ip, on_both, pool, put_egress, put_node, raise_rules,
+};
 use crate::machine::Machine;
 
 on_both!(
@@ -36,11 +38,17 @@ fn fixture<M: Machine>(nodes: &[&str]) -> Fixture<M> {
 }
 
 fn holding(name: &str, capacity: i64) -> PutNode {
-    PutNode { capacity: Some(capacity), ..put_node(name) }
+    PutNode {
+        capacity: Some(capacity),
+        ..put_node(name)
+    }
 }
 
 fn down(name: &str) -> PutNode {
-    PutNode { ready: false, ..put_node(name) }
+    PutNode {
+        ready: false,
+        ..put_node(name)
+    }
 }
 
 /// R10.6 to R10.8
@@ -48,18 +56,36 @@ fn asked_and_chosen<M: Machine>() {
     let mut fixture = fixture::<M>(&[]);
     fixture.egress(put_egress("e", 1, vec![chosen_from("x")]));
     let item = |fixture: &Fixture<M>| fixture.egress_row("e").items[0].clone();
-    assert_eq!((item(&fixture).asked, item(&fixture).chosen), (None, Some(ip("1.1.1.1"))));
+    assert_eq!(
+        (item(&fixture).asked, item(&fixture).chosen),
+        (None, Some(ip("1.1.1.1")))
+    );
     // Written back into the spec, it is still what the ledger chose.
-    assert!(!fixture.egress(put_egress("e", 1, vec![asked_of("x", "1.1.1.1")])).changed);
+    assert!(
+        !fixture
+            .egress(put_egress("e", 1, vec![asked_of("x", "1.1.1.1")]))
+            .changed
+    );
     assert_eq!(item(&fixture).chosen, Some(ip("1.1.1.1")));
     fixture.egress(put_egress("e", 1, vec![asked_of("x", "1.1.1.7")]));
-    assert_eq!((item(&fixture).asked, item(&fixture).chosen), (Some(ip("1.1.1.7")), None));
+    assert_eq!(
+        (item(&fixture).asked, item(&fixture).chosen),
+        (Some(ip("1.1.1.7")), None)
+    );
     assert_eq!(fixture.held(&external("x")), ["1.1.1.7"]);
     fixture.egress(put_egress("e", 1, vec![chosen_from("x")]));
-    assert_eq!((item(&fixture).asked, item(&fixture).chosen), (None, Some(ip("1.1.1.7"))), "it need not move");
+    assert_eq!(
+        (item(&fixture).asked, item(&fixture).chosen),
+        (None, Some(ip("1.1.1.7"))),
+        "it need not move"
+    );
     fixture.egress(put_egress("e", 1, vec![asked_of("x", "9.9.9.9")]));
     fixture.egress(put_egress("e", 1, vec![chosen_from("x")]));
-    assert_eq!(item(&fixture).chosen, Some(ip("1.1.1.1")), "it never had the other");
+    assert_eq!(
+        item(&fixture).chosen,
+        Some(ip("1.1.1.1")),
+        "it never had the other"
+    );
 }
 
 /// R10.5, R10.9
@@ -68,9 +94,17 @@ fn items_are_matched_by_pool<M: Machine>() {
     fixture.pool(pool(external("y"), "", &["2.2.2.0/24"]));
     fixture.egress(put_egress("e", 1, vec![chosen_from("x"), chosen_from("y")]));
     assert_eq!(fixture.egress_addresses("e"), ["1.1.1.1", "2.2.2.1"]);
-    fixture.egress(put_egress("e", 1, vec![chosen_from("y"), asked_of("x", "1.1.1.9")]));
+    fixture.egress(put_egress(
+        "e",
+        1,
+        vec![chosen_from("y"), asked_of("x", "1.1.1.9")],
+    ));
     assert_eq!(fixture.egress_addresses("e"), ["2.2.2.1", "1.1.1.9"]);
-    fixture.egress(put_egress("e", 1, vec![asked_of("x", "1.1.1.9"), chosen_from("z")]));
+    fixture.egress(put_egress(
+        "e",
+        1,
+        vec![asked_of("x", "1.1.1.9"), chosen_from("z")],
+    ));
     assert_eq!(fixture.egress_addresses("e"), ["1.1.1.9", "UnknownPool"]);
     assert!(fixture.held(&external("y")).is_empty());
 }
@@ -78,7 +112,10 @@ fn items_are_matched_by_pool<M: Machine>() {
 /// R10.1
 fn malformed_egresses<M: Machine>() {
     let mut fixture = fixture::<M>(&[]);
-    let fixed = |address: &str| holdfast_statemachine::command::EgressItem { pool: None, address: Some(ip(address)) };
+    let fixed = |address: &str| holdfast_statemachine::command::EgressItem {
+        pool: None,
+        address: Some(ip(address)),
+    };
     let mut nothing = fixed("1.1.1.1");
     nothing.address = None;
     let table = [
@@ -90,12 +127,20 @@ fn malformed_egresses<M: Machine>() {
         (0..17).map(|i| chosen_from(&i.to_string())).collect(),
     ];
     for items in table {
-        let refused = fixture.attempt(Action::PutEgress(put_egress("e", 1, items))).expect_err("malformed");
+        let refused = fixture
+            .attempt(Action::PutEgress(put_egress("e", 1, items)))
+            .expect_err("malformed");
         assert_eq!(refused.code(), "Malformed");
     }
     let mut long = put_egress("e", 1, vec![chosen_from("x")]);
     long.rest = "x".repeat(16 * 1024 + 1).into();
-    assert_eq!(fixture.attempt(Action::PutEgress(long)).expect_err("too long").code(), "Malformed");
+    assert_eq!(
+        fixture
+            .attempt(Action::PutEgress(long))
+            .expect_err("too long")
+            .code(),
+        "Malformed"
+    );
 }
 
 /// R10.20, R10.21
@@ -105,9 +150,16 @@ fn creation_keys<M: Machine>() {
     put.created = None;
     let revision = fixture.egress(put.clone()).revision;
     let key = fixture.egress_row("e").created;
-    assert_eq!((key.seconds, key.revision), (1_000, revision - 1), "the second of the entry, the revision of its Put");
+    assert_eq!(
+        (key.seconds, key.revision),
+        (1_000, revision - 1),
+        "the second of the entry, the revision of its Put"
+    );
     put.created = Some(5);
-    assert!(!fixture.egress(put.clone()).changed, "a timestamp seen later changes nothing");
+    assert!(
+        !fixture.egress(put.clone()).changed,
+        "a timestamp seen later changes nothing"
+    );
     put.uid = "another".into();
     fixture.egress(put);
     let key = fixture.egress_row("e").created;
@@ -115,7 +167,11 @@ fn creation_keys<M: Machine>() {
 }
 
 fn where_all_are<M: Machine>(fixture: &Fixture<M>) -> Vec<(String, String)> {
-    fixture.held(&external("x")).into_iter().map(|address| (address.clone(), fixture.node_of(&address))).collect()
+    fixture
+        .held(&external("x"))
+        .into_iter()
+        .map(|address| (address.clone(), fixture.node_of(&address)))
+        .collect()
 }
 
 /// R11.10, R11.12
@@ -127,11 +183,17 @@ fn a_failed_node_moves_its_own_alone<M: Machine>() {
     let before = where_all_are(&fixture);
     fixture.node(down("b"));
     for ((address, was), (_, is)) in before.iter().zip(where_all_are(&fixture)) {
-        assert_eq!(was == "b", *was != is, "{address} was on {was} and is on {is}");
+        assert_eq!(
+            was == "b",
+            *was != is,
+            "{address} was on {was} and is on {is}"
+        );
     }
     for change in fixture.changes.iter().skip(1) {
-        assert!(matches!(&change.event, Event::Placed { from: Some(from), why: MoveReason::NodeNotReady, .. }
-            if &**from == "b"));
+        assert!(
+            matches!(&change.event, Event::Placed { from: Some(from), why: MoveReason::NodeNotReady, .. }
+            if &**from == "b")
+        );
     }
     // A Node that returns gets nothing back by itself.
     fixture.node(put_node("b"));
@@ -145,9 +207,17 @@ fn homeless_addresses_in_order<M: Machine>() {
     for (name, created) in [("late", 9), ("early", 1), ("middle", 5)] {
         fixture.egress(put_egress(name, created, vec![chosen_from("x")]));
     }
-    assert_eq!(fixture.node_of("1.1.1.1"), "a", "the first to come; a placement stays");
+    assert_eq!(
+        fixture.node_of("1.1.1.1"),
+        "a",
+        "the first to come; a placement stays"
+    );
     fixture.delete_egress("late");
-    assert_eq!(fixture.node_of("1.1.1.2"), "a", "the oldest of those without a Node");
+    assert_eq!(
+        fixture.node_of("1.1.1.2"),
+        "a",
+        "the oldest of those without a Node"
+    );
     assert_eq!(fixture.node_of("1.1.1.3"), "none");
     fixture.node(holding("a", 2));
     assert_eq!(fixture.node_of("1.1.1.3"), "a");
@@ -159,10 +229,17 @@ fn a_capacity_cut_takes_the_last<M: Machine>() {
     for i in 0..3 {
         fixture.egress(put_egress(&format!("e{i}"), i, vec![chosen_from("x")]));
     }
-    let pin = holdfast_statemachine::command::Pin { egress: "e2".into(), address: None, node: "a".into() };
+    let pin = holdfast_statemachine::command::Pin {
+        egress: "e2".into(),
+        address: None,
+        node: "a".into(),
+    };
     fixture.act(Action::Pin(pin));
     fixture.node(holding("a", 1));
-    let carried: Vec<_> = where_all_are(&fixture).into_iter().filter(|(_, node)| node == "a").collect();
+    let carried: Vec<_> = where_all_are(&fixture)
+        .into_iter()
+        .filter(|(_, node)| node == "a")
+        .collect();
     assert_eq!(carried.len(), 1);
     assert_eq!(carried[0].0, "1.1.1.3", "unpinned ones go first");
 }
@@ -171,7 +248,10 @@ fn a_capacity_cut_takes_the_last<M: Machine>() {
 fn selectors_and_labels<M: Machine>() {
     let mut fixture = fixture::<M>(&["plain"]);
     let mut zoned = pool(external("zoned"), "", &["3.3.3.0/24"]);
-    zoned.node_selector.match_labels.insert("zone".into(), "z".into());
+    zoned
+        .node_selector
+        .match_labels
+        .insert("zone".into(), "z".into());
     fixture.pool(zoned);
     fixture.egress(put_egress("e", 1, vec![chosen_from("zoned")]));
     assert_eq!(fixture.node_of("3.3.3.1"), "none");
@@ -198,7 +278,11 @@ fn siblings_on_different_nodes<M: Machine>() {
     for (name, range) in [("y", "2.2.2.0/24"), ("z", "3.3.3.0/24")] {
         fixture.pool(pool(external(name), "", &[range]));
     }
-    fixture.egress(put_egress("e", 1, vec![chosen_from("x"), chosen_from("y"), chosen_from("z")]));
+    fixture.egress(put_egress(
+        "e",
+        1,
+        vec![chosen_from("x"), chosen_from("y"), chosen_from("z")],
+    ));
     let nodes = ["1.1.1.1", "2.2.2.1", "3.3.3.1"].map(|address| fixture.node_of(address));
     assert_ne!(nodes[0], nodes[1], "another eligible Node is there");
     assert_ne!(nodes[2], "none", "siblings' Nodes are better than none");
@@ -209,24 +293,42 @@ fn a_free_zone_before_a_node_without_a_zone<M: Machine>() {
     let mut fixture = fixture::<M>(&[]);
     fixture.pool(pool(external("y"), "", &["2.2.2.0/24"]));
     fixture.act(raise_rules(3));
-    let in_zone =
-        |name: &str| PutNode { labels: [("topology.kubernetes.io/zone".into(), name.into())].into(), ..put_node(name) };
+    let in_zone = |name: &str| PutNode {
+        labels: [("topology.kubernetes.io/zone".into(), name.into())].into(),
+        ..put_node(name)
+    };
     for node in [in_zone("a"), in_zone("b"), put_node("plain")] {
         fixture.node(node);
     }
     for i in 0..4 {
-        let put = put_egress(&format!("e{i}"), i, vec![chosen_from("x"), chosen_from("y")]);
+        let put = put_egress(
+            &format!("e{i}"),
+            i,
+            vec![chosen_from("x"), chosen_from("y")],
+        );
         fixture.act(Action::Extended(Extended::ZonalEgress(put)));
     }
     let count_on_plain = |fixture: &Fixture<M>| {
         let addresses = (0..4).flat_map(|i| fixture.egress_addresses(&format!("e{i}")));
-        addresses.filter(|it| fixture.node_of(it) == "plain").count()
+        addresses
+            .filter(|it| fixture.node_of(it) == "plain")
+            .count()
     };
     assert_eq!(count_on_plain(&fixture), 0);
-    fixture.node(PutNode { ready: false, ..in_zone("b") });
-    assert_eq!(count_on_plain(&fixture), 4, "it is better than a taken zone");
+    fixture.node(PutNode {
+        ready: false,
+        ..in_zone("b")
+    });
+    assert_eq!(
+        count_on_plain(&fixture),
+        4,
+        "it is better than a taken zone"
+    );
     fixture.node(in_zone("b"));
-    fixture.act(Action::Rebalance(Rebalance { max_moves: 100, at: None }));
+    fixture.act(Action::Rebalance(Rebalance {
+        max_moves: 100,
+        at: None,
+    }));
     assert_eq!(count_on_plain(&fixture), 0);
 }
 
@@ -235,24 +337,52 @@ fn siblings_in_different_zones<M: Machine>() {
     for policy in [Policy::Sticky, Policy::Spread] {
         let mut fixture = fixture::<M>(&[]);
         fixture.pool(pool(external("y"), "", &["2.2.2.0/24"]));
-        fixture.settings(PutSettings { policy: Some(policy), ..PutSettings::default() });
+        fixture.settings(PutSettings {
+            policy: Some(policy),
+            ..PutSettings::default()
+        });
         let node = |name: &str| {
             let labels = [("topology.kubernetes.io/zone".into(), name[..1].into())].into();
-            PutNode { labels, ..put_node(name) }
+            PutNode {
+                labels,
+                ..put_node(name)
+            }
         };
         for name in ["a1", "a2", "a3", "a4", "b1"] {
             fixture.node(node(name));
         }
-        let plain = |i: i64| put_egress(&format!("e{i}"), i, vec![chosen_from("x"), chosen_from("y")]);
+        let plain = |i: i64| {
+            put_egress(
+                &format!("e{i}"),
+                i,
+                vec![chosen_from("x"), chosen_from("y")],
+            )
+        };
         let zonal = |i: i64| Action::Extended(Extended::ZonalEgress(plain(i)));
-        let rebalance = |max_moves| Action::Rebalance(Rebalance { max_moves, at: None });
+        let rebalance = |max_moves| {
+            Action::Rebalance(Rebalance {
+                max_moves,
+                at: None,
+            })
+        };
         // The addresses in zone b. An Egress has at most one on its only Node.
         let in_b = |fixture: &Fixture<M>| {
             let addresses = (0..8).flat_map(|i| fixture.egress_addresses(&format!("e{i}")));
-            addresses.filter(|it| fixture.node_of(it) == "b1").collect::<Vec<_>>()
+            addresses
+                .filter(|it| fixture.node_of(it) == "b1")
+                .collect::<Vec<_>>()
         };
-        assert_eq!(fixture.attempt(zonal(0)).expect_err("version 1 knows no zones").code(), "NotYet");
-        assert_eq!([1, 2].map(|version| rules::fitted(zonal(0), version)), [Action::PutEgress(plain(0)), zonal(0)]);
+        assert_eq!(
+            fixture
+                .attempt(zonal(0))
+                .expect_err("version 1 knows no zones")
+                .code(),
+            "NotYet"
+        );
+        assert_eq!(
+            [1, 2].map(|version| rules::fitted(zonal(0), version)),
+            [Action::PutEgress(plain(0)), zonal(0)]
+        );
         fixture.act(raise_rules(2));
         for i in 0..8 {
             fixture.egress(plain(i));
@@ -273,12 +403,22 @@ fn siblings_in_different_zones<M: Machine>() {
         }
         let at_home = in_b(&fixture);
         assert_eq!(at_home.len(), 8);
-        fixture.node(PutNode { ready: false, ..node("b1") });
-        assert!(in_b(&fixture).is_empty(), "a taken zone is better than none");
+        fixture.node(PutNode {
+            ready: false,
+            ..node("b1")
+        });
+        assert!(
+            in_b(&fixture).is_empty(),
+            "a taken zone is better than none"
+        );
         fixture.node(node("b1"));
         assert!(in_b(&fixture).is_empty());
         fixture.act(rebalance(100));
-        assert_eq!(in_b(&fixture), at_home, "the displaced addresses return, and stay whatever the load is");
+        assert_eq!(
+            in_b(&fixture),
+            at_home,
+            "the displaced addresses return, and stay whatever the load is"
+        );
 
         for i in 0..8 {
             assert!(fixture.egress(plain(i)).changed);
@@ -291,12 +431,18 @@ fn siblings_in_different_zones<M: Machine>() {
 /// R11.16
 fn spread_takes_the_emptiest<M: Machine>() {
     let mut fixture = fixture::<M>(&["a", "b", "c"]);
-    fixture.act(Action::PutSettings(PutSettings { policy: Some(Policy::Spread), ..PutSettings::default() }));
+    fixture.act(Action::PutSettings(PutSettings {
+        policy: Some(Policy::Spread),
+        ..PutSettings::default()
+    }));
     for i in 0..9 {
         fixture.egress(put_egress(&format!("e{i}"), i, vec![chosen_from("x")]));
     }
     for node in ["a", "b", "c"] {
-        let carried = where_all_are(&fixture).iter().filter(|(_, on)| on == node).count();
+        let carried = where_all_are(&fixture)
+            .iter()
+            .filter(|(_, on)| on == node)
+            .count();
         assert_eq!(carried, 3, "Node {node}");
     }
 }
@@ -304,7 +450,12 @@ fn spread_takes_the_emptiest<M: Machine>() {
 /// R11.29, R11.36, R13.2
 fn changing_the_policy<M: Machine>() {
     let mut fixture = fixture::<M>(&["node1", "node2"]);
-    let policy = |policy| Action::PutSettings(PutSettings { policy: Some(policy), ..PutSettings::default() });
+    let policy = |policy| {
+        Action::PutSettings(PutSettings {
+            policy: Some(policy),
+            ..PutSettings::default()
+        })
+    };
     fixture.egress(put_egress("A", 1, vec![asked_of("x", "1.1.1.1")]));
     assert_eq!(fixture.node_of("1.1.1.1"), "node1");
     fixture.node(down("node1"));
@@ -316,8 +467,17 @@ fn changing_the_policy<M: Machine>() {
         fixture.act(policy(moving));
         assert!(fixture.moved().is_empty());
     }
-    let out_of_bounds = PutSettings { default_capacity: Some(256), ..PutSettings::default() };
-    assert_eq!(fixture.attempt(Action::PutSettings(out_of_bounds)).expect_err("255 at most").code(), "Malformed");
+    let out_of_bounds = PutSettings {
+        default_capacity: Some(256),
+        ..PutSettings::default()
+    };
+    assert_eq!(
+        fixture
+            .attempt(Action::PutSettings(out_of_bounds))
+            .expect_err("255 at most")
+            .code(),
+        "Malformed"
+    );
 }
 
 /// R10.18, R10.19
@@ -328,7 +488,14 @@ fn an_address_freed_loses_its_node<M: Machine>() {
     let events: Vec<_> = fixture.changes.iter().map(|change| &change.event).collect();
     assert!(matches!(
         &events[..],
-        [Event::Deleted(_), Event::Unplaced { why: MoveReason::AddressGone, .. }, Event::Released { .. }]
+        [
+            Event::Deleted(_),
+            Event::Unplaced {
+                why: MoveReason::AddressGone,
+                ..
+            },
+            Event::Released { .. }
+        ]
     ));
 }
 
@@ -337,7 +504,10 @@ fn capacities_are_clamped<M: Machine>() {
     let mut fixture = fixture::<M>(&[]);
     for (asked, used) in [(-1, 0), (256, 255)] {
         let outcome = fixture.node(holding("a", asked));
-        assert_eq!(outcome.notes, [holdfast_statemachine::outcome::Note::CapacityClamped { asked, used }]);
+        assert_eq!(
+            outcome.notes,
+            [holdfast_statemachine::outcome::Note::CapacityClamped { asked, used }]
+        );
     }
     assert!(fixture.node(holding("a", 255)).notes.is_empty());
 }

@@ -28,7 +28,11 @@ fn fixture<M: Machine>(cool_down: u64) -> Fixture<M> {
 }
 
 fn rule(replicas: u32, when_scaled: Retention, when_deleted: Retention) -> ReserveSpec {
-    ReserveSpec { when_scaled, when_deleted, ..spec(replicas, &["p"]) }
+    ReserveSpec {
+        when_scaled,
+        when_deleted,
+        ..spec(replicas, &["p"])
+    }
 }
 
 /// Two ordinals, the second of which had a Pod.
@@ -59,7 +63,16 @@ fn scaled_ordinals_by_rule<M: Machine>() {
 fn a_retention_ends_when_wanted_again<M: Machine>() {
     let mut fixture = scaled::<M>(Retention::After(1_000));
     fixture.reserve("s", rule(2, Retention::After(1_000), Retention::Release));
-    let ended = |event: &Event| matches!(event, Event::Retained { ordinal: 1, until: None, .. });
+    let ended = |event: &Event| {
+        matches!(
+            event,
+            Event::Retained {
+                ordinal: 1,
+                until: None,
+                ..
+            }
+        )
+    };
     assert!(fixture.changes.iter().any(|change| ended(&change.event)));
     fixture.after(5_000);
     assert_eq!(fixture.addresses("s").len(), 2);
@@ -103,7 +116,9 @@ fn freed_addresses_cool<M: Machine>() {
     let other = fixture.attempt_grant("vm", &["p"], &[]).expect("free");
     assert_eq!(other.granted[0].first, ip("10.0.0.11"));
     fixture.after(1_000);
-    assert!(matches!(&fixture.changes[..], [change] if change.event == Event::Cooled { address: ip("10.0.0.10") }));
+    assert!(
+        matches!(&fixture.changes[..], [change] if change.event == Event::Cooled { address: ip("10.0.0.10") })
+    );
     let later = fixture.attempt_grant("later", &["p"], &[]).expect("free");
     assert_eq!(later.granted[0].first, ip("10.0.0.10"));
 }
@@ -121,7 +136,10 @@ fn a_cooling_address_is_open_to_its_former_holder<M: Machine>() {
     fixture.reserve("s", spec(3, &["p"]));
     fixture.reserve("s", spec(1, &["p"]));
     fixture.reserve("s", spec(3, &["p"]));
-    assert_eq!(fixture.addresses("s"), ["0 10.0.0.10", "1 10.0.0.11", "2 10.0.0.12"]);
+    assert_eq!(
+        fixture.addresses("s"),
+        ["0 10.0.0.10", "1 10.0.0.11", "2 10.0.0.12"]
+    );
 }
 
 /// R4.12, R4.17, R4.7
@@ -129,13 +147,17 @@ fn a_cooling_address_is_the_last_choice<M: Machine>() {
     let mut fixture = fixture::<M>(1_000);
     fixture.hold("p", &["10.0.0.10", "10.0.0.11", "10.0.0.12", "10.0.0.13"]);
     fixture.release("10.0.0.12");
-    let outcome = fixture.attempt_grant("vm", &["p"], &[]).expect("the only one");
+    let outcome = fixture
+        .attempt_grant("vm", &["p"], &[])
+        .expect("the only one");
     assert_eq!(outcome.granted[0].first, ip("10.0.0.12"));
     assert!(
         matches!(&outcome.notes[..], [Note::WasCooling { former: Holder::Named { name, .. } }] if &**name == "10.0.0.12")
     );
     fixture.release("10.0.0.13");
-    let named = fixture.attempt_grant("by-name", &["p"], &["10.0.0.13"]).expect("asked for by name");
+    let named = fixture
+        .attempt_grant("by-name", &["p"], &["10.0.0.13"])
+        .expect("asked for by name");
     assert_eq!(named.notes.len(), 1);
 }
 
@@ -144,10 +166,21 @@ fn deadlines_come_before_commands<M: Machine>() {
     let mut fixture = scaled::<M>(Retention::After(1_000));
     fixture.hold("p", &["10.0.0.12", "10.0.0.13"]);
     fixture.time += 1_000;
-    let outcome = fixture.attempt_grant("vm", &["p"], &["10.0.0.11"]).expect("freed in the same entry");
+    let outcome = fixture
+        .attempt_grant("vm", &["p"], &["10.0.0.11"])
+        .expect("freed in the same entry");
     assert!(outcome.changed);
     // Time never runs backwards.
     fixture.time -= 5_000;
-    fixture.act(Action::PutPool(pool(ip_pool("q"), "10.0.0.1/24", &["10.0.0.20-10.0.0.21"])));
-    assert!(fixture.changes.iter().all(|change| change.at == fixture.time + 5_000));
+    fixture.act(Action::PutPool(pool(
+        ip_pool("q"),
+        "10.0.0.1/24",
+        &["10.0.0.20-10.0.0.21"],
+    )));
+    assert!(
+        fixture
+            .changes
+            .iter()
+            .all(|change| change.at == fixture.time + 5_000)
+    );
 }

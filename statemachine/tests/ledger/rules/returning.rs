@@ -8,8 +8,8 @@ use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, RetainPod, S
 use holdfast_statemachine::{Action, Key, Waiting, Withheld};
 
 use crate::fixture::{
-    Fixture, asked_of, attach, chosen_from, detach, external, ip, ip_pool, on_both, pool, put_agent, put_egress,
-    put_node, raise_rules, set, spec,
+    Fixture, asked_of, attach, chosen_from, detach, external, ip, ip_pool, on_both, pool,
+    put_agent, put_egress, put_node, raise_rules, set, spec,
 };
 use crate::machine::Machine;
 
@@ -41,20 +41,37 @@ fn fixture<M: Machine>() -> Fixture<M> {
 }
 
 fn for_ordinal(address: &str, name: &str, ordinal: u32) -> SetAside {
-    SetAside::new(ip(address), ip_pool("p"), Holder::Ordinal { id: set(name), ordinal, former: false })
+    SetAside::new(
+        ip(address),
+        ip_pool("p"),
+        Holder::Ordinal {
+            id: set(name),
+            ordinal,
+            former: false,
+        },
+    )
 }
 
 fn retained(sandbox: &Attach) -> Action {
-    Action::AttachRetained(AttachRetained::new(sandbox.clone(), PodIdentity::new("db".into(), 5_000)))
+    Action::AttachRetained(AttachRetained::new(
+        sandbox.clone(),
+        PodIdentity::new("db".into(), 5_000),
+    ))
 }
 
 fn delete_pod(sandbox: &Attach) -> Action {
     let owner = OwnerRef::Pod("n".into(), sandbox.pod.name.clone());
-    Action::ReleaseGrant(ReleaseGrant { owner, uid: sandbox.pod.uid.clone(), revision: None })
+    Action::ReleaseGrant(ReleaseGrant {
+        owner,
+        uid: sandbox.pod.uid.clone(),
+        revision: None,
+    })
 }
 
 fn holder_of<M: Machine>(fixture: &Fixture<M>, address: &str) -> String {
-    fixture.holder(address).map_or_else(String::new, |holder| holder.to_string())
+    fixture
+        .holder(address)
+        .map_or_else(String::new, |holder| holder.to_string())
 }
 
 /// R27.1, R27.5, R27.7
@@ -79,16 +96,30 @@ fn blocks_return_in_any_order<M: Machine>() {
 /// R27.1, R27.2, R27.6
 fn a_preference_takes_nothing_and_respects_the_quota<M: Machine>() {
     let mut fixture = fixture::<M>();
-    fixture.pool(PutPool { tenants: Tenants { quota: Some(1), ..Tenants::default() }, ..pool_p() });
+    fixture.pool(PutPool {
+        tenants: Tenants {
+            quota: Some(1),
+            ..Tenants::default()
+        },
+        ..pool_p()
+    });
     fixture.hold("p", &["10.0.0.10"]);
     fixture.act(Action::SetAside(vec![for_ordinal("10.0.0.11", "s", 0)]));
     fixture.after(1);
 
     let items = [("10.0.0.10", 0), ("10.0.0.12", 0), ("10.0.0.13", 1)];
-    fixture.act(Action::SetAside(items.map(|(address, ordinal)| for_ordinal(address, "s", ordinal)).to_vec()));
+    fixture.act(Action::SetAside(
+        items
+            .map(|(address, ordinal)| for_ordinal(address, "s", ordinal))
+            .to_vec(),
+    ));
     fixture.reserve("s", spec(2, &["p"]));
 
-    assert_eq!(fixture.addresses("s"), ["0 10.0.0.12"], "the most recent one that is free");
+    assert_eq!(
+        fixture.addresses("s"),
+        ["0 10.0.0.12"],
+        "the most recent one that is free"
+    );
     assert_eq!(fixture.waiting("s")[0].code(), "OverQuota");
     fixture.hold("p", &["10.0.0.13"]);
 }
@@ -101,21 +132,29 @@ fn a_strict_address_waits_until_it_is_released<M: Machine>() {
     let item = for_ordinal("10.0.0.10", "gone", 0).strictly_for(60_000);
     assert!(!fixture.act(Action::SetAside(vec![item.clone()])).changed);
 
-    fixture.act(Action::SetAside(vec![item.taken_from(fixture.holder("10.0.0.10").unwrap())]));
+    fixture.act(Action::SetAside(vec![
+        item.taken_from(fixture.holder("10.0.0.10").unwrap()),
+    ]));
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.11"]);
     fixture.reserve("large", spec(5, &["p"]));
     assert_eq!(fixture.waiting("large")[0].code(), "Exhausted");
 
     fixture.act(Action::ReleaseSetAside(vec![ip("10.0.0.10")]));
     assert_eq!(fixture.addresses("large").len(), 5);
-    assert!(!fixture.act(Action::ReleaseSetAside(vec![ip("10.0.0.10")])).changed);
+    assert!(
+        !fixture
+            .act(Action::ReleaseSetAside(vec![ip("10.0.0.10")]))
+            .changed
+    );
 }
 
 /// R27.3, R24.7
 fn a_pod_that_returns_before_its_set_gets_its_ordinals_address<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.pool(pool_p());
-    fixture.act(Action::SetAside(vec![for_ordinal("10.0.0.14", "s", 1).strictly_for(60_000)]));
+    fixture.act(Action::SetAside(vec![
+        for_ordinal("10.0.0.14", "s", 1).strictly_for(60_000),
+    ]));
 
     fixture.act(Action::Attach(attach("a", "c0", "s-0", "u0")));
     fixture.act(Action::Attach(attach("a", "c1", "s-1", "u1")));
@@ -154,7 +193,13 @@ fn a_successor_waits_and_inherits_the_address<M: Machine>() {
     fixture.act(delete_pod(&first));
     assert_eq!(fixture.refusal(retained(&second)), "InUse");
     fixture.act(detach(&first));
-    assert_eq!(fixture.attempt_grant("other", &["p"], &["10.0.0.11"]).unwrap_err().code(), "AddressHeld");
+    assert_eq!(
+        fixture
+            .attempt_grant("other", &["p"], &["10.0.0.11"])
+            .unwrap_err()
+            .code(),
+        "AddressHeld"
+    );
 
     fixture.act(retained(&second));
     assert_eq!(holder_of(&fixture, "10.0.0.11"), "Pod n/db-y");
@@ -166,12 +211,21 @@ fn an_address_stays_closed_while_it_is_attached<M: Machine>() {
     fixture.pool(pool_p());
     let sandbox = attach("a", "c1", "db", "u1");
     fixture.act(Action::Attach(sandbox.clone()));
-    fixture.act(Action::RetainPod(RetainPod::new(sandbox.pod.clone(), Some(PodIdentity::new("db".into(), 5_000)))));
+    fixture.act(Action::RetainPod(RetainPod::new(
+        sandbox.pod.clone(),
+        Some(PodIdentity::new("db".into(), 5_000)),
+    )));
     assert!(fixture.row(&Key::Identity(ip("10.0.0.10"))).is_some());
 
     fixture.act(delete_pod(&sandbox));
     fixture.after(5_000);
-    assert_eq!(fixture.attempt_grant("other", &["p"], &["10.0.0.10"]).unwrap_err().code(), "AddressHeld");
+    assert_eq!(
+        fixture
+            .attempt_grant("other", &["p"], &["10.0.0.10"])
+            .unwrap_err()
+            .code(),
+        "AddressHeld"
+    );
 
     fixture.act(detach(&sandbox));
     fixture.hold("p", &["10.0.0.10"]);
@@ -180,7 +234,8 @@ fn an_address_stays_closed_while_it_is_attached<M: Machine>() {
 /// R25.16, R25.17
 fn a_named_address_goes_only_to_its_own_owner<M: Machine>() {
     let mut fixture = fixture::<M>();
-    let user = |kind, namespace: &str, name: &str| AddressUser::new(kind, namespace.into(), name.into());
+    let user =
+        |kind, namespace: &str, name: &str| AddressUser::new(kind, namespace.into(), name.into());
     let service = user(UserKind::Service, "n", "web");
     for (user, address) in [
         (service.clone(), "1.1.1.1"),
@@ -196,7 +251,13 @@ fn a_named_address_goes_only_to_its_own_owner<M: Machine>() {
     fixture.egress(put_egress("cilium:web", 2, vec![asked_of("x", "1.1.1.1")]));
     fixture.egress(put_egress("cilium:out", 3, vec![asked_of("x", "1.1.1.2")]));
     for name in ["ipamclaim:other", "ipamclaim:vm"] {
-        fixture.reserve(name, ReserveSpec { fixed: vec![ip("10.0.0.10")], ..spec(1, &["p"]) });
+        fixture.reserve(
+            name,
+            ReserveSpec {
+                fixed: vec![ip("10.0.0.10")],
+                ..spec(1, &["p"])
+            },
+        );
     }
 
     assert_eq!(fixture.egress_addresses("any"), ["1.1.1.3"]);
@@ -205,7 +266,10 @@ fn a_named_address_goes_only_to_its_own_owner<M: Machine>() {
     assert_eq!(fixture.addresses("ipamclaim:vm"), ["0 10.0.0.10"]);
     assert!(matches!(
         fixture.waiting("ipamclaim:other")[..],
-        [Waiting::AddressWithheld { why: Withheld::NamedBy(_), .. }]
+        [Waiting::AddressWithheld {
+            why: Withheld::NamedBy(_),
+            ..
+        }]
     ));
 
     fixture.act(Action::Withhold(Withhold::new(service, Vec::new())));
@@ -217,6 +281,12 @@ fn the_commands_need_cluster_version_4<M: Machine>() {
     let mut fixture = Fixture::<M>::new();
     fixture.act(raise_rules(3));
 
-    assert_eq!(fixture.refusal(Action::SetAside(vec![for_ordinal("10.0.0.10", "s", 0)])), "NotYet");
-    assert_eq!(fixture.refusal(retained(&attach("a", "c1", "db", "u1"))), "NotYet");
+    assert_eq!(
+        fixture.refusal(Action::SetAside(vec![for_ordinal("10.0.0.10", "s", 0)])),
+        "NotYet"
+    );
+    assert_eq!(
+        fixture.refusal(retained(&attach("a", "c1", "db", "u1"))),
+        "NotYet"
+    );
 }

@@ -30,7 +30,11 @@ on_both!(
 const AFTER: Retention = Retention::After(1_000);
 
 fn rule(replicas: u32, when_scaled: Retention, when_deleted: Retention) -> ReserveSpec {
-    ReserveSpec { when_scaled, when_deleted, ..spec(replicas, &["p"]) }
+    ReserveSpec {
+        when_scaled,
+        when_deleted,
+        ..spec(replicas, &["p"])
+    }
 }
 
 fn begun<M: Machine>(mut fixture: Fixture<M>) -> Fixture<M> {
@@ -58,7 +62,13 @@ fn taken_over<M: Machine>(when_deleted: Retention) -> Fixture<M> {
 
 fn ordinals<M: Machine>(fixture: &Fixture<M>) -> Vec<u32> {
     let text = fixture.addresses("s").into_iter();
-    text.map(|line| line.split(' ').next().and_then(|first| first.parse().ok()).expect("an ordinal")).collect()
+    text.map(|line| {
+        line.split(' ')
+            .next()
+            .and_then(|first| first.parse().ok())
+            .expect("an ordinal")
+    })
+    .collect()
 }
 
 fn row<M: Machine>(fixture: &Fixture<M>, ordinal: u32) -> Option<OrdinalRow> {
@@ -73,7 +83,9 @@ fn left<M: Machine>(fixture: &Fixture<M>, ordinal: u32) -> Option<Retention> {
 }
 
 fn retained<M: Machine>(fixture: &Fixture<M>, ordinal: u32) -> Option<u64> {
-    row(fixture, ordinal).and_then(|row| row.retained).map(|retained| retained.until)
+    row(fixture, ordinal)
+        .and_then(|row| row.retained)
+        .map(|retained| retained.until)
 }
 
 /// R6.16, R6.17. It does not matter whether the Pods end before the new StatefulSet is seen or after it, nor what its
@@ -90,7 +102,10 @@ fn what_is_not_wanted_is_freed<M: Machine>() {
             let mut after = former::<M>(release);
             after.reserve_as("s", "new", rule(1, when_scaled, AFTER));
             assert_eq!(ordinals(&after), [0, 1, 2], "their Pods run");
-            assert_eq!((left(&after, 0), left(&after, 1), left(&after, 2)), (None, Some(release), Some(release)));
+            assert_eq!(
+                (left(&after, 0), left(&after, 1), left(&after, 2)),
+                (None, Some(release), Some(release))
+            );
             after.unbind("s", 2, "p2");
             after.unbind("s", 1, "p1");
             assert_eq!(ordinals(&after), [0]);
@@ -107,12 +122,22 @@ fn what_is_not_wanted_is_kept_for_its_time<M: Machine>() {
         fixture.after(400);
         fixture.reserve_as("s", "new", rule(1, when_scaled, Retention::Release));
         let end = fixture.time + 1_000;
-        assert_eq!((retained(&fixture, 1), retained(&fixture, 2)), (None, Some(end)));
+        assert_eq!(
+            (retained(&fixture, 1), retained(&fixture, 2)),
+            (None, Some(end))
+        );
         fixture.after(400);
         fixture.unbind("s", 1, "p1");
-        assert_eq!((retained(&fixture, 1), retained(&fixture, 2)), (Some(end + 400), Some(end)));
+        assert_eq!(
+            (retained(&fixture, 1), retained(&fixture, 2)),
+            (Some(end + 400), Some(end))
+        );
         // What the new one says of its own later is not said of these.
-        fixture.reserve_as("s", "new", rule(1, Retention::After(7), Retention::After(8)));
+        fixture.reserve_as(
+            "s",
+            "new",
+            rule(1, Retention::After(7), Retention::After(8)),
+        );
         fixture.after(599);
         assert_eq!(ordinals(&fixture), [0, 1, 2]);
         fixture.after(1);
@@ -147,8 +172,14 @@ fn wanted_again_it_is_the_new_ones<M: Machine>() {
         let mut fixture = taken_over::<M>(rule);
         assert_eq!(left(&fixture, 1), Some(rule));
         fixture.reserve_as("s", "new", spec(3, &["p"]));
-        assert_eq!(fixture.addresses("s"), ["0 10.0.0.10", "1 10.0.0.11", "2 10.0.0.12"]);
-        assert_eq!((left(&fixture, 1), left(&fixture, 2), retained(&fixture, 2)), (None, None, None));
+        assert_eq!(
+            fixture.addresses("s"),
+            ["0 10.0.0.10", "1 10.0.0.11", "2 10.0.0.12"]
+        );
+        assert_eq!(
+            (left(&fixture, 1), left(&fixture, 2), retained(&fixture, 2)),
+            (None, None, None)
+        );
         // Scaled away now, it is kept as the new one says.
         fixture.unbind("s", 1, "p1");
         fixture.reserve_as("s", "new", spec(1, &["p"]));
@@ -162,7 +193,10 @@ fn wanted_again_it_is_the_new_ones<M: Machine>() {
 fn a_pod_of_one_that_is_left_changes_nothing<M: Machine>() {
     let mut fixture = taken_over::<M>(AFTER);
     fixture.bind("s", 2, "again", &["p"]);
-    assert_eq!((left(&fixture, 2), retained(&fixture, 2)), (Some(AFTER), None));
+    assert_eq!(
+        (left(&fixture, 2), retained(&fixture, 2)),
+        (Some(AFTER), None)
+    );
     fixture.after(5_000);
     assert_eq!(ordinals(&fixture), [0, 1, 2]);
     fixture.unbind("s", 2, "again");
@@ -179,8 +213,17 @@ fn a_deletion_that_was_seen_counts_as_well<M: Machine>() {
     let end = fixture.time + 1_000;
     fixture.after(300);
     fixture.reserve_as("s", "new", spec(1, &["p"]));
-    assert_eq!((retained(&fixture, 1), retained(&fixture, 2)), (None, Some(end)), "one rule, whoever is declared");
-    assert!(!fixture.changes.iter().any(|change| matches!(change.event, Event::Retained { .. })));
+    assert_eq!(
+        (retained(&fixture, 1), retained(&fixture, 2)),
+        (None, Some(end)),
+        "one rule, whoever is declared"
+    );
+    assert!(
+        !fixture
+            .changes
+            .iter()
+            .any(|change| matches!(change.event, Event::Retained { .. }))
+    );
     fixture.unbind("s", 1, "p1");
     fixture.after(700);
     assert_eq!(ordinals(&fixture), [0, 1]);
@@ -204,15 +247,26 @@ fn a_deletion_that_was_seen_counts_as_well<M: Machine>() {
 
 /// R6.9, R6.16
 fn a_running_retention_under_another_rule_counts_anew<M: Machine>() {
-    for (when_scaled, from_the_command) in [(Retention::After(600), true), (Retention::Retain, true), (AFTER, false)] {
+    for (when_scaled, from_the_command) in [
+        (Retention::After(600), true),
+        (Retention::Retain, true),
+        (AFTER, false),
+    ] {
         let mut fixture = former::<M>(AFTER);
         fixture.unbind("s", 2, "p2");
         fixture.reserve("s", rule(2, when_scaled, AFTER));
         let scaled = fixture.time;
         fixture.after(500);
         fixture.reserve_as("s", "new", rule(2, when_scaled, Retention::Release));
-        let counted = if from_the_command { fixture.time } else { scaled };
-        assert_eq!((left(&fixture, 2), retained(&fixture, 2)), (Some(AFTER), Some(counted + 1_000)));
+        let counted = if from_the_command {
+            fixture.time
+        } else {
+            scaled
+        };
+        assert_eq!(
+            (left(&fixture, 2), retained(&fixture, 2)),
+            (Some(AFTER), Some(counted + 1_000))
+        );
     }
     let mut fixture = former::<M>(Retention::Release);
     fixture.unbind("s", 2, "p2");
@@ -225,11 +279,25 @@ fn a_running_retention_under_another_rule_counts_anew<M: Machine>() {
 /// R6.20. The second StatefulSet leaves what it had itself. What it never wanted was left already.
 fn the_first_mark_stays<M: Machine>() {
     let mut fixture = former::<M>(AFTER);
-    fixture.reserve_as("s", "second", rule(2, Retention::Retain, Retention::After(50)));
+    fixture.reserve_as(
+        "s",
+        "second",
+        rule(2, Retention::Retain, Retention::After(50)),
+    );
     fixture.reserve_as("s", "third", rule(1, Retention::Retain, Retention::Release));
-    assert_eq!((left(&fixture, 1), left(&fixture, 2)), (Some(Retention::After(50)), Some(AFTER)));
-    fixture.reserve_as("s", "fourth", rule(1, Retention::Retain, Retention::Release));
-    assert_eq!((left(&fixture, 1), left(&fixture, 2)), (Some(Retention::After(50)), Some(AFTER)));
+    assert_eq!(
+        (left(&fixture, 1), left(&fixture, 2)),
+        (Some(Retention::After(50)), Some(AFTER))
+    );
+    fixture.reserve_as(
+        "s",
+        "fourth",
+        rule(1, Retention::Retain, Retention::Release),
+    );
+    assert_eq!(
+        (left(&fixture, 1), left(&fixture, 2)),
+        (Some(Retention::After(50)), Some(AFTER))
+    );
 }
 
 /// R6.20
@@ -239,7 +307,10 @@ fn the_end_of_the_new_one_changes_nothing<M: Machine>() {
     let end = fixture.time + 1_000;
     fixture.after(200);
     fixture.release_set_as("s", "new");
-    assert_eq!((retained(&fixture, 2), left(&fixture, 1)), (Some(end), Some(AFTER)));
+    assert_eq!(
+        (retained(&fixture, 2), left(&fixture, 1)),
+        (Some(end), Some(AFTER))
+    );
     fixture.unbind("s", 1, "p1");
     assert_eq!(ordinals(&fixture), [1, 2], "the new one's own is released");
     fixture.after(1_000);
@@ -277,7 +348,10 @@ fn beside_antrea_it_is_freed<M: Machine>() {
     fixture.bind("s", 2, "p2", &["p"]);
     fixture.unbind("s", 2, "p2");
     fixture.reserve_as("s", "new", rule(1, Retention::Retain, AFTER));
-    assert_eq!((ordinals(&fixture), left(&fixture, 1)), (vec![0, 1], Some(Retention::Release)));
+    assert_eq!(
+        (ordinals(&fixture), left(&fixture, 1)),
+        (vec![0, 1], Some(Retention::Release))
+    );
     fixture.unbind("s", 1, "p1");
     assert_eq!(ordinals(&fixture), [0]);
 }
@@ -287,7 +361,10 @@ fn without_a_uid_nothing_is_left<M: Machine>() {
     let mut fixture = begun(Fixture::<M>::new());
     fixture.bind("s", 2, "p2", &["p"]);
     fixture.reserve("s", spec(1, &["p"]));
-    assert_eq!((row(&fixture, 2).is_some(), left(&fixture, 2)), (true, None));
+    assert_eq!(
+        (row(&fixture, 2).is_some(), left(&fixture, 2)),
+        (true, None)
+    );
     let mut fixture = adopted::<M>("");
     fixture.reserve("s", spec(1, &["p"]));
     assert_eq!((ordinals(&fixture), left(&fixture, 2)), (vec![0, 2], None));
@@ -298,15 +375,30 @@ fn what_was_adopted_with_a_uid_is_left<M: Machine>() {
     let mut fixture = adopted::<M>("former");
     fixture.bind("s", 3, "p3", &["p"]);
     fixture.reserve("s", spec(1, &["p"]));
-    assert_eq!((ordinals(&fixture), left(&fixture, 3)), (vec![0], Some(Retention::Release)));
+    assert_eq!(
+        (ordinals(&fixture), left(&fixture, 3)),
+        (vec![0], Some(Retention::Release))
+    );
 }
 
 /// An adopted address of ordinal 2, without a Pod.
 fn adopted<M: Machine>(uid: &str) -> Fixture<M> {
     let mut fixture = begun(Fixture::<M>::new());
-    fixture.act(Action::Adopt(Adopt::Begin { mode: Mode::Standalone }));
-    let by = AdoptedBy::Ordinal { id: set("s"), uid: uid.into(), ordinal: 2, pod: None, pools: vec!["p".into()] };
-    let item = AdoptItem::Address { pool: ip_pool("p"), address: ip("10.0.0.12"), by };
+    fixture.act(Action::Adopt(Adopt::Begin {
+        mode: Mode::Standalone,
+    }));
+    let by = AdoptedBy::Ordinal {
+        id: set("s"),
+        uid: uid.into(),
+        ordinal: 2,
+        pod: None,
+        pools: vec!["p".into()],
+    };
+    let item = AdoptItem::Address {
+        pool: ip_pool("p"),
+        address: ip("10.0.0.12"),
+        by,
+    };
     fixture.act(Action::Adopt(Adopt::Held(vec![item])));
     fixture.act(Action::Adopt(Adopt::End));
     fixture
@@ -325,9 +417,16 @@ fn a_pod_goes_on_with_what_it_has<M: Machine>() {
     assert_eq!(of_its(&fixture), ["1 10.0.0.21", "1 10.0.0.11!"]);
     fixture.reserve_as("s", "new", spec(1, &["q"]));
     assert_eq!(of_its(&fixture), ["1 10.0.0.21", "1 10.0.0.11!"]);
-    assert_eq!(row(&fixture, 1).map(|row| (row.stamp, row.left)), Some((bound, Some(Retention::Release))));
+    assert_eq!(
+        row(&fixture, 1).map(|row| (row.stamp, row.left)),
+        Some((bound, Some(Retention::Release)))
+    );
     let object = ObjectId::Pod("n".into(), pod_of("s", 1, "").name);
-    let gone = Gone { object, uid: "p1".into(), unchanged_since: bound.revision };
+    let gone = Gone {
+        object,
+        uid: "p1".into(),
+        unchanged_since: bound.revision,
+    };
     fixture.act(Action::Sweep(Sweep { gone: vec![gone] }));
     assert_eq!(ordinals(&fixture), [0]);
 }

@@ -20,13 +20,24 @@ on_both!(
 
 fn fixture<M: Machine>() -> Fixture<M> {
     let mut fixture = Fixture::new();
-    fixture.pool(pool(ip_pool("old"), "10.0.0.1/24", &["10.0.0.10-10.0.0.19"]));
-    fixture.pool(pool(ip_pool("new"), "10.0.0.1/24", &["10.0.0.20-10.0.0.29"]));
+    fixture.pool(pool(
+        ip_pool("old"),
+        "10.0.0.1/24",
+        &["10.0.0.10-10.0.0.19"],
+    ));
+    fixture.pool(pool(
+        ip_pool("new"),
+        "10.0.0.1/24",
+        &["10.0.0.20-10.0.0.29"],
+    ));
     fixture
 }
 
 fn moving(replicas: u32, pool: &str) -> ReserveSpec {
-    ReserveSpec { rolled_out: false, ..spec(replicas, &[pool]) }
+    ReserveSpec {
+        rolled_out: false,
+        ..spec(replicas, &[pool])
+    }
 }
 
 /// R7.2
@@ -48,9 +59,14 @@ fn another_uid_means_the_former_is_gone<M: Machine>() {
     fixture.bind("s", 1, "first", &["old"]);
     fixture.bind("s", 1, "second", &["old"]);
     let events: Vec<_> = fixture.changes.iter().map(|change| &change.event).collect();
-    assert!(matches!(&events[..], [Event::Unbound { pod: a, .. }, Event::Bound { pod: b, .. }]
-        if &*a.uid == "first" && &*b.uid == "second"));
-    assert!(!fixture.unbind("s", 1, "first").changed, "a late delete of the former one");
+    assert!(
+        matches!(&events[..], [Event::Unbound { pod: a, .. }, Event::Bound { pod: b, .. }]
+        if &*a.uid == "first" && &*b.uid == "second")
+    );
+    assert!(
+        !fixture.unbind("s", 1, "first").changed,
+        "a late delete of the former one"
+    );
 }
 
 /// R7.1, R5.2, R15.8
@@ -61,7 +77,10 @@ fn pods_seen_before_their_set<M: Machine>() {
     fixture.reserve("s", spec(2, &["old"]));
     assert_eq!(fixture.addresses("s").len(), 2);
     fixture.unbind("s", 3, "p3");
-    assert!(fixture.row(&Key::Ordinal((set("s"), 3))).is_some(), "retained, as the spec says");
+    assert!(
+        fixture.row(&Key::Ordinal((set("s"), 3))).is_some(),
+        "retained, as the spec says"
+    );
     fixture.release_set("s");
     assert!(fixture.row(&Key::Reservation(set("s"))).is_none());
 }
@@ -72,7 +91,11 @@ fn an_orphan_is_adopted<M: Machine>() {
     fixture.reserve("s", spec(2, &["old"]));
     fixture.bind("s", 0, "p0", &["old"]);
     fixture.release_set("s");
-    fixture.act(Action::Reserve(Reserve { id: set("s"), uid: "adopter".into(), spec: spec(2, &["old"]) }));
+    fixture.act(Action::Reserve(Reserve {
+        id: set("s"),
+        uid: "adopter".into(),
+        spec: spec(2, &["old"]),
+    }));
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.10", "1 10.0.0.11"]);
     // The previous one's delete comes again: another's UID.
     assert!(!fixture.release_set("s").changed);
@@ -94,13 +117,24 @@ fn the_old_block_stays_until_rolled_out<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.reserve("s", spec(2, &["old"]));
     fixture.reserve("s", moving(2, "new"));
-    assert_eq!(fixture.addresses("s"), ["0 10.0.0.20", "0 10.0.0.10!", "1 10.0.0.21", "1 10.0.0.11!"]);
+    assert_eq!(
+        fixture.addresses("s"),
+        ["0 10.0.0.20", "0 10.0.0.10!", "1 10.0.0.21", "1 10.0.0.11!"]
+    );
     let old = fixture.bind("s", 0, "p0", &["old"]);
-    assert_eq!(old.granted[0].first.to_string(), "10.0.0.10", "its own annotation says the block");
+    assert_eq!(
+        old.granted[0].first.to_string(),
+        "10.0.0.10",
+        "its own annotation says the block"
+    );
     let new = fixture.bind("s", 1, "p1", &["new"]);
     assert_eq!(new.granted[0].first.to_string(), "10.0.0.21");
     fixture.bind("s", 0, "p0-new", &["new"]);
-    assert_eq!(fixture.addresses("s").len(), 4, "the rollout is not complete yet");
+    assert_eq!(
+        fixture.addresses("s").len(),
+        4,
+        "the rollout is not complete yet"
+    );
     fixture.reserve("s", spec(2, &["new"]));
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.20", "1 10.0.0.21"]);
 }
@@ -111,7 +145,11 @@ fn the_old_block_stays_while_a_pod_uses_it<M: Machine>() {
     fixture.reserve("s", spec(2, &["old"]));
     fixture.bind("s", 0, "p0", &["old"]);
     fixture.reserve("s", spec(2, &["new"]));
-    assert_eq!(fixture.addresses("s").len(), 4, "one Pod of the old template runs");
+    assert_eq!(
+        fixture.addresses("s").len(),
+        4,
+        "one Pod of the old template runs"
+    );
     fixture.unbind("s", 0, "p0");
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.20", "1 10.0.0.21"]);
 }
@@ -123,9 +161,15 @@ fn rolling_back<M: Machine>() {
     fixture.bind("s", 0, "p0", &["old"]);
     fixture.reserve("s", moving(2, "new"));
     fixture.reserve("s", moving(2, "old"));
-    assert_eq!(fixture.addresses("s"), ["0 10.0.0.10", "0 10.0.0.20!", "1 10.0.0.11", "1 10.0.0.21!"]);
+    assert_eq!(
+        fixture.addresses("s"),
+        ["0 10.0.0.10", "0 10.0.0.20!", "1 10.0.0.11", "1 10.0.0.21!"]
+    );
     assert!(
-        fixture.changes.iter().all(|change| !matches!(change.event, Event::Granted { .. } | Event::Released { .. }))
+        fixture
+            .changes
+            .iter()
+            .all(|change| !matches!(change.event, Event::Granted { .. } | Event::Released { .. }))
     );
     fixture.reserve("s", spec(2, &["old"]));
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.10", "1 10.0.0.11"]);
@@ -135,8 +179,26 @@ fn rolling_back<M: Machine>() {
 fn growth_while_pools_change<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.reserve("s", spec(2, &["old"]));
-    fixture.hold("new", &["10.0.0.20", "10.0.0.22", "10.0.0.24", "10.0.0.26", "10.0.0.28"]);
+    fixture.hold(
+        "new",
+        &[
+            "10.0.0.20",
+            "10.0.0.22",
+            "10.0.0.24",
+            "10.0.0.26",
+            "10.0.0.28",
+        ],
+    );
     fixture.reserve("s", moving(3, "new"));
     // Three that have none of the new pool, all of them together.
-    assert_eq!(fixture.addresses("s"), ["0 10.0.0.21", "0 10.0.0.10!", "1 10.0.0.23", "1 10.0.0.11!", "2 10.0.0.25"]);
+    assert_eq!(
+        fixture.addresses("s"),
+        [
+            "0 10.0.0.21",
+            "0 10.0.0.10!",
+            "1 10.0.0.23",
+            "1 10.0.0.11!",
+            "2 10.0.0.25"
+        ]
+    );
 }

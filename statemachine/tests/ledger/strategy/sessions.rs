@@ -11,29 +11,56 @@ use proptest::sample::{select, subsequence};
 
 use super::stories::batched;
 use super::{EX, POOLS, Step, node_drain, put_egress, put_node, put_settings};
-use crate::fixture::{self, chosen_from, external, pool, raise_rules, restarting, sessions, witness_set};
+use crate::fixture::{
+    self, chosen_from, external, pool, raise_rules, restarting, sessions, witness_set,
+};
 
 const NODES: &[&str] = &["node1", "node2", "node3", "node4"];
 
 pub fn put_sessions() -> BoxedStrategy<Action> {
-    let liveness = select(&[Liveness::Kubelet, Liveness::Session, Liveness::Session, Liveness::Both][..]);
-    let state = select(vec![SessionState::Active, SessionState::Withdrawn, restarting(), SessionState::Vanished]);
-    (liveness, vec((select(NODES), option::weighted(0.8, state)), 0..4))
+    let liveness = select(
+        &[
+            Liveness::Kubelet,
+            Liveness::Session,
+            Liveness::Session,
+            Liveness::Both,
+        ][..],
+    );
+    let state = select(vec![
+        SessionState::Active,
+        SessionState::Withdrawn,
+        restarting(),
+        SessionState::Vanished,
+    ]);
+    (
+        liveness,
+        vec((select(NODES), option::weighted(0.8, state)), 0..4),
+    )
         .prop_map(|(liveness, states)| sessions(liveness, &states))
         .boxed()
 }
 
 pub fn put_exclusions() -> BoxedStrategy<Action> {
-    let external = POOLS.iter().filter(|(kind, ..)| *kind == EX).map(|(_, name, ..)| *name);
-    let pool = prop_oneof![3 => Just("gateway"), 1 => select(external.collect::<Vec<_>>())].prop_map(Name::from);
-    vec((select(NODES).prop_map(Name::from), btree_set(pool, 0..3)), 0..4)
-        .prop_map(|nodes| Action::PutExclusions(PutExclusions { nodes }))
-        .boxed()
+    let external = POOLS
+        .iter()
+        .filter(|(kind, ..)| *kind == EX)
+        .map(|(_, name, ..)| *name);
+    let pool = prop_oneof![3 => Just("gateway"), 1 => select(external.collect::<Vec<_>>())]
+        .prop_map(Name::from);
+    vec(
+        (select(NODES).prop_map(Name::from), btree_set(pool, 0..3)),
+        0..4,
+    )
+    .prop_map(|nodes| Action::PutExclusions(PutExclusions { nodes }))
+    .boxed()
 }
 
 pub fn put_witnesses() -> BoxedStrategy<Action> {
-    let set = (1..3_u64, subsequence(NODES, 0..4)).prop_map(|(generation, nodes)| witness_set(generation, &nodes));
-    (1..3_u64, vec(set, 0..3)).prop_map(|(cluster, sets)| Action::PutWitnesses(Witnesses { cluster, sets })).boxed()
+    let set = (1..3_u64, subsequence(NODES, 0..4))
+        .prop_map(|(generation, nodes)| witness_set(generation, &nodes));
+    (1..3_u64, vec(set, 0..3))
+        .prop_map(|(cluster, sets)| Action::PutWitnesses(Witnesses { cluster, sets }))
+        .boxed()
 }
 
 /// All Nodes have agents and there are addresses to host, mostly at cluster version 2. Then sessions, exclusions,
@@ -51,13 +78,28 @@ pub fn gateway(batch: usize) -> BoxedStrategy<Vec<Step>> {
     ];
     (select(&[1, 2, 2, 2][..]), vec(change, 1..14))
         .prop_map(move |(version, changes)| {
-            let active: Vec<_> = NODES.iter().map(|node| (*node, Some(SessionState::Active))).collect();
+            let active: Vec<_> = NODES
+                .iter()
+                .map(|node| (*node, Some(SessionState::Active)))
+                .collect();
             let mut actions = vec![raise_rules(version), sessions(Liveness::Session, &active)];
-            actions.extend(NODES.iter().map(|node| Action::PutNode(fixture::put_node(node))));
-            actions.push(Action::PutPool(pool(external("gateway"), "", &["198.51.100.1-198.51.100.3"])));
-            let egress = |i| fixture::put_egress(&format!("gateway{i}"), i, vec![chosen_from("gateway")]);
+            actions.extend(
+                NODES
+                    .iter()
+                    .map(|node| Action::PutNode(fixture::put_node(node))),
+            );
+            actions.push(Action::PutPool(pool(
+                external("gateway"),
+                "",
+                &["198.51.100.1-198.51.100.3"],
+            )));
+            let egress =
+                |i| fixture::put_egress(&format!("gateway{i}"), i, vec![chosen_from("gateway")]);
             actions.extend((0..3).map(egress).map(Action::PutEgress));
-            batched(batch, actions.into_iter().chain(changes).map(|action| (0, action)))
+            batched(
+                batch,
+                actions.into_iter().chain(changes).map(|action| (0, action)),
+            )
         })
         .boxed()
 }

@@ -12,12 +12,24 @@ use crate::fixture::{self, chosen_from, external, pool, raise_rules};
 
 fn in_zone(node: &str, zone: &str, ready: bool) -> Action {
     let labels = [(name("topology.kubernetes.io/zone"), name(zone))].into();
-    Action::PutNode(PutNode { uid: name("u1"), labels, ready, ..fixture::put_node(node) })
+    Action::PutNode(PutNode {
+        uid: name("u1"),
+        labels,
+        ready,
+        ..fixture::put_node(node)
+    })
 }
 
 fn with_two_addresses(egress: &str, is_zonal: bool) -> Action {
-    let put = PutEgress { uid: name("u1"), ..fixture::put_egress(egress, 1, vec![chosen_from("x"), chosen_from("y")]) };
-    if is_zonal { Action::Extended(Extended::ZonalEgress(put)) } else { Action::PutEgress(put) }
+    let put = PutEgress {
+        uid: name("u1"),
+        ..fixture::put_egress(egress, 1, vec![chosen_from("x"), chosen_from("y")])
+    };
+    if is_zonal {
+        Action::Extended(Extended::ZonalEgress(put))
+    } else {
+        Action::PutEgress(put)
+    }
 }
 
 /// Egresses with two addresses of one family on four Nodes, at cluster version 2 or 3.
@@ -35,12 +47,24 @@ pub fn zones(batch: usize) -> BoxedStrategy<Vec<Step>> {
     ];
     (vec((after(), change), 4..16), 2..=3_u32)
         .prop_map(move |(changes, version)| {
-            let pools = [("x", "10.1.0.0/29"), ("y", "10.1.0.16-10.1.0.19")]
-                .map(|(id, range)| Action::PutPool(PutPool { uid: name("u1"), ..pool(external(id), "", &[range]) }));
-            let nodes = [("node1", "a"), ("node2", "a"), ("node3", "a"), ("node4", "b")]
-                .map(|(node, zone)| in_zone(node, zone, true));
-            let begin =
-                [raise_rules(version)].into_iter().chain(pools).chain(nodes).chain([with_two_addresses("e1", true)]);
+            let pools = [("x", "10.1.0.0/29"), ("y", "10.1.0.16-10.1.0.19")].map(|(id, range)| {
+                Action::PutPool(PutPool {
+                    uid: name("u1"),
+                    ..pool(external(id), "", &[range])
+                })
+            });
+            let nodes = [
+                ("node1", "a"),
+                ("node2", "a"),
+                ("node3", "a"),
+                ("node4", "b"),
+            ]
+            .map(|(node, zone)| in_zone(node, zone, true));
+            let begin = [raise_rules(version)]
+                .into_iter()
+                .chain(pools)
+                .chain(nodes)
+                .chain([with_two_addresses("e1", true)]);
             batched(batch, begin.map(|action| (0, action)).chain(changes))
         })
         .boxed()

@@ -26,28 +26,51 @@ const QUESTIONS: [&str; 13] = [
 ];
 
 fn holdfast(words: &str) -> Ran {
-    run(command().args(words.split(' ')).env("HOLDFAST_ENDPOINTS", GROUP))
+    run(command()
+        .args(words.split(' '))
+        .env("HOLDFAST_ENDPOINTS", GROUP))
 }
 
 fn main() -> ExitCode {
     let out = PathBuf::from(std::env::args_os().nth(1).expect("the directory to write"));
     lan::run(async |directory| {
         let stored = directory.join("stored");
-        std::fs::create_dir_all(&stored).and_then(|()| std::fs::create_dir_all(&out)).expect("directories");
+        std::fs::create_dir_all(&stored)
+            .and_then(|()| std::fs::create_dir_all(&out))
+            .expect("directories");
         let mut runtime = Runtime::of_build(&binary(), directory.clone()).await;
         fill(&mut runtime, &stored).await;
-        let answers = QUESTIONS.map(|words| (words.to_owned(), holdfast(&format!("{words} -o json")).expect(0).json()));
+        let answers = QUESTIONS.map(|words| {
+            (
+                words.to_owned(),
+                holdfast(&format!("{words} -o json")).expect(0).json(),
+            )
+        });
         let answers = Map::from_iter(answers);
-        run(command().args(["snapshot", "save", "--endpoints", GROUP]).arg(stored.join("backup.snapshot"))).expect(0);
+        run(command()
+            .args(["snapshot", "save", "--endpoints", GROUP])
+            .arg(stored.join("backup.snapshot")))
+        .expect(0);
         runtime.replica.kill();
         runtime.replica.end();
-        for (from, to) in [(directory.join("standalone"), "data"), (runtime.files.path().join("disk"), "agent")] {
+        for (from, to) in [
+            (directory.join("standalone"), "data"),
+            (runtime.files.path().join("disk"), "agent"),
+        ] {
             run(Command::new("cp").arg("-a").arg(from).arg(stored.join(to))).expect(0);
         }
         let mut tar = Command::new("tar");
-        tar.args(["--create", "--gzip", "--exclude=*.sock", "--file"]).arg(out.join("stored.tar.gz"));
-        run(tar.args(["data", "backup.snapshot", "archive", "agent"]).current_dir(&stored)).expect(0);
-        std::fs::write(out.join("answers.json"), format!("{:#}\n", Value::Object(answers))).expect("writes");
+        tar.args(["--create", "--gzip", "--exclude=*.sock", "--file"])
+            .arg(out.join("stored.tar.gz"));
+        run(tar
+            .args(["data", "backup.snapshot", "archive", "agent"])
+            .current_dir(&stored))
+        .expect(0);
+        std::fs::write(
+            out.join("answers.json"),
+            format!("{:#}\n", Value::Object(answers)),
+        )
+        .expect("writes");
     })
 }
 
@@ -55,11 +78,22 @@ async fn fill(runtime: &mut Runtime, stored: &Path) {
     // The answers must stay the same, however many years later they are compared.
     holdfast("settings set --history-age 36500d").expect(0);
     for pod in 0..4 {
-        runtime.add(pod, &format!("sandbox{pod}")).expect("the pool has room");
+        runtime
+            .add(pod, &format!("sandbox{pod}"))
+            .expect("the pool has room");
     }
     runtime.del(3, "sandbox3");
-    runtime.restart_replica(&binary(), &["--kubernetes=standalone", "--egress-gateway=on", "--egress-lease=8s"]);
-    runtime.restart_agent(&binary(), &["--egress-gateway"]).await;
+    runtime.restart_replica(
+        &binary(),
+        &[
+            "--kubernetes=standalone",
+            "--egress-gateway=on",
+            "--egress-lease=8s",
+        ],
+    );
+    runtime
+        .restart_agent(&binary(), &["--egress-gateway"])
+        .await;
     let has_session = async || {
         let state = holdfast("node list -o json").json()["items"][0]["session"]["state"].take();
         (state == "active" || state == "withdrawn").then_some(())
@@ -69,22 +103,60 @@ async fn fill(runtime: &mut Runtime, stored: &Path) {
     // Without the Kubernetes bridge, nothing changes by itself from here on.
     runtime.kill_agent();
     runtime.restart_replica(&binary(), &[]);
-    run(command().args(["apply", "--endpoints", GROUP, "-f"]).arg(examples())).expect(0);
-    for words in ["grant vm-1 --pool lan", "release vm-1", "drain gateway-1", "undrain gateway-1", "snapshot take"] {
+    run(command()
+        .args(["apply", "--endpoints", GROUP, "-f"])
+        .arg(examples()))
+    .expect(0);
+    for words in [
+        "grant vm-1 --pool lan",
+        "release vm-1",
+        "drain gateway-1",
+        "undrain gateway-1",
+        "snapshot take",
+    ] {
         holdfast(words).expect(0);
     }
     let archive = stored.join("archive");
     std::fs::create_dir(&archive).expect("a directory");
-    runtime.restart_replica(&binary(), &["--archive", archive.to_str().expect("text"), "--archive-log"]);
+    runtime.restart_replica(
+        &binary(),
+        &[
+            "--archive",
+            archive.to_str().expect("text"),
+            "--archive-log",
+        ],
+    );
     let is_archived = |suffix: &str, index: u64| {
         let files = run(Command::new("find").arg(&archive).args(["-type", "f"])).out;
-        let last = |file: &str| file.strip_suffix(suffix)?.rsplit(['-', '/']).next()?.parse::<u64>().ok();
-        files.lines().filter_map(last).any(|last| last >= index).then_some(())
+        let last = |file: &str| {
+            file.strip_suffix(suffix)?
+                .rsplit(['-', '/'])
+                .next()?
+                .parse::<u64>()
+                .ok()
+        };
+        files
+            .lines()
+            .filter_map(last)
+            .any(|last| last >= index)
+            .then_some(())
     };
-    eventually("the archive has a snapshot", async || is_archived(".snapshot", 0)).await;
-    for words in ["grant vm-1 --pool pods-v4", "grant vm-2 --pool pods-v6", "pin web gateway-1"] {
+    eventually("the archive has a snapshot", async || {
+        is_archived(".snapshot", 0)
+    })
+    .await;
+    for words in [
+        "grant vm-1 --pool pods-v4",
+        "grant vm-2 --pool pods-v6",
+        "pin web gateway-1",
+    ] {
         holdfast(words).expect(0);
     }
-    let index = holdfast("settings get -o json").json()["header"]["index"].as_u64().expect("an index");
-    eventually("the archive has the whole log", async || is_archived(".log", index)).await;
+    let index = holdfast("settings get -o json").json()["header"]["index"]
+        .as_u64()
+        .expect("an index");
+    eventually("the archive has the whole log", async || {
+        is_archived(".log", index)
+    })
+    .await;
 }

@@ -55,8 +55,14 @@ impl Cluster {
     }
 
     fn start_control_plane(directory: PathBuf, api_server: &str) -> Cluster {
-        let names: Vec<String> = (1..=NODE_MAX).map(|number| format!("system:node:node{number}")).collect();
-        let mut users = vec![(SCHEDULER, ""), ("system:kube-proxy", ""), (DNS, "system:masters")];
+        let names: Vec<String> = (1..=NODE_MAX)
+            .map(|number| format!("system:node:node{number}"))
+            .collect();
+        let mut users = vec![
+            (SCHEDULER, ""),
+            ("system:kube-proxy", ""),
+            (DNS, "system:masters"),
+        ];
         users.extend(names.iter().map(|name| (name.as_str(), "system:nodes")));
         // Pods recognise the API server by this certificate.
         let authority = format!("--root-ca-file={}", directory.join(CERTIFICATE).display());
@@ -69,12 +75,18 @@ impl Cluster {
         let control_plane = ControlPlane::start(setup).expect("a control plane");
         let server = |name: &str, args: &[&str]| {
             let mut command = Command::new(tool(name));
-            Server::start(command.args(args).current_dir(&directory), &directory.join(format!("{name}.log")))
+            Server::start(
+                command.args(args).current_dir(&directory),
+                &directory.join(format!("{name}.log")),
+            )
         };
         let scheduler = kubeconfig_of(&directory, SCHEDULER);
         let scheduler = format!("--kubeconfig={}", scheduler.display());
         Cluster {
-            _scheduler: server("kube-scheduler", &[&scheduler, "--leader-elect=false", "--secure-port=0"]),
+            _scheduler: server(
+                "kube-scheduler",
+                &[&scheduler, "--leader-elect=false", "--secure-port=0"],
+            ),
             _dns: server("coredns", &["-conf", &format!("{SCRIPTS}/Corefile")]),
             control_plane,
             nodes: Default::default(),
@@ -92,7 +104,13 @@ impl Cluster {
 
     /// Adds a default `StorageClass` with a volume on each Node.
     pub fn add_storage_class(&self) {
-        self.kubectl(&["apply", "--server-side", "-f", &format!("{SCRIPTS}/storage.yaml")]).expect(0);
+        self.kubectl(&[
+            "apply",
+            "--server-side",
+            "-f",
+            &format!("{SCRIPTS}/storage.yaml"),
+        ])
+        .expect(0);
         for number in NODES {
             self.add_volume(number);
         }
@@ -106,7 +124,10 @@ impl Cluster {
         self.start_nodes();
         self.kube("wait --for=condition=Ready --timeout=120s nodes --all");
         // The taint of a Node that is not ready is removed a moment later.
-        while self.kube("get nodes --output=jsonpath={..taints[*].key}").contains("not-ready") {
+        while self
+            .kube("get nodes --output=jsonpath={..taints[*].key}")
+            .contains("not-ready")
+        {
             std::thread::sleep(std::time::Duration::from_millis(200));
         }
         self
@@ -114,20 +135,37 @@ impl Cluster {
 
     /// The Nodes that have power.
     pub fn powered(&self) -> Vec<usize> {
-        (1..=NODE_MAX).filter(|number| self.nodes[number - 1].is_some()).collect()
+        (1..=NODE_MAX)
+            .filter(|number| self.nodes[number - 1].is_some())
+            .collect()
     }
 
     fn start_nodes(&mut self) {
-        self.image("localhost/pause:1", "pause.tar", "/bin/sleep", &["infinity"]);
+        self.image(
+            "localhost/pause:1",
+            "pause.tar",
+            "/bin/sleep",
+            &["infinity"],
+        );
         // The manual's example runs `sleep` of this image.
         self.image("busybox:1.37", "busybox.tar", "/bin/sleep", &[]);
         self.image("localhost/bash:1", "bash.tar", "/bin/bash", &[]);
-        std::fs::copy(built("holdfast.tar"), self.directory.join("images/holdfast.tar")).expect("copies");
+        std::fs::copy(
+            built("holdfast.tar"),
+            self.directory.join("images/holdfast.tar"),
+        )
+        .expect("copies");
         for number in NODES {
             self.power_on(number);
         }
         for number in NODES {
-            self.kubectl(&["wait", "--for=create", "--timeout=120s", &format!("node/node{number}")]).expect(0);
+            self.kubectl(&[
+                "wait",
+                "--for=create",
+                "--timeout=120s",
+                &format!("node/node{number}"),
+            ])
+            .expect(0);
         }
     }
 
@@ -136,12 +174,21 @@ impl Cluster {
     pub fn power_on(&mut self, number: usize) {
         let node = self.directory.join(format!("node{number}"));
         std::fs::create_dir_all(&node).expect("a directory for the Node");
-        let log = std::fs::File::options().create(true).append(true).open(node.join("boot.log")).expect("a log");
+        let log = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(node.join("boot.log"))
+            .expect("a log");
         let mut boot = Command::new(Path::new(SCRIPTS).join("node"));
-        boot.arg(number.to_string()).args([&self.directory, &tools()]).stdin(Stdio::null());
+        boot.arg(number.to_string())
+            .args([&self.directory, &tools()])
+            .stdin(Stdio::null());
         let both = log.try_clone().expect("a log");
         let running = boot.stdout(log).stderr(both).spawn().expect("bash");
-        assert!(self.nodes[number - 1].replace(running).is_none(), "node{number} has power");
+        assert!(
+            self.nodes[number - 1].replace(running).is_none(),
+            "node{number} has power"
+        );
     }
 
     /// Ends everything that runs on a Node at once. Its disk keeps what was written.
@@ -159,7 +206,10 @@ impl Cluster {
         let disk = self.directory.join(format!("node{number}/disk"));
         // Its processes may still be exiting.
         run(Command::new("bash")
-            .args(["-c", r#"for _ in $(seq 100); do rm -rf "$0" && exit; sleep 0.1; done; exit 1"#])
+            .args([
+                "-c",
+                r#"for _ in $(seq 100); do rm -rf "$0" && exit; sleep 0.1; done; exit 1"#,
+            ])
             .arg(disk))
         .expect(0);
     }
@@ -169,14 +219,30 @@ impl Cluster {
     pub fn on(&self, number: usize, script: &str) -> Ran {
         let process = self.nodes[number - 1].as_ref().expect("it has power").id();
         let mut enter = Command::new("nsenter");
-        enter.args([format!("--target={process}"), format!("--pid=/proc/{process}/ns/pid_for_children")]);
-        run(enter.args(["--mount", "--net", "bash", "-ec", &format!("PATH=/run/programs:$PATH; {script}")]))
+        enter.args([
+            format!("--target={process}"),
+            format!("--pid=/proc/{process}/ns/pid_for_children"),
+        ]);
+        run(enter.args([
+            "--mount",
+            "--net",
+            "bash",
+            "-ec",
+            &format!("PATH=/run/programs:$PATH; {script}"),
+        ]))
     }
 
     /// The network namespaces of the Pods on all Nodes.
     pub fn pod_namespaces(&self) -> Vec<PathBuf> {
         let list = |node: &Child| std::fs::read_dir(format!("/proc/{}/root/run/netns", node.id()));
-        self.nodes.iter().flatten().flat_map(list).flatten().flatten().map(|entry| entry.path()).collect()
+        self.nodes
+            .iter()
+            .flatten()
+            .flat_map(list)
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+            .collect()
     }
 
     /// Restarts a Node's kube-proxy in iptables mode. The Node boots in nftables mode.
@@ -213,29 +279,45 @@ impl Cluster {
         });
         let file = self.directory.join("volume.json");
         std::fs::write(&file, volume.to_string()).expect("writes");
-        self.kubectl(&["apply", "--server-side", "-f", file.to_str().expect("text")]).expect(0);
+        self.kubectl(&["apply", "--server-side", "-f", file.to_str().expect("text")])
+            .expect(0);
     }
 
     /// The command that starts a shell on the LAN from outside, with these variables.
     pub fn shell_from_outside(&self, variables: &[(&str, String)]) -> String {
         let process = std::env::var("HOLDFAST_LAN_PID").expect("`namespaces` sets it");
-        let kubeconfig = kubeconfig_of(&self.directory, "admin").display().to_string();
+        let kubeconfig = kubeconfig_of(&self.directory, "admin")
+            .display()
+            .to_string();
         let ours = [("PATH", self.search_path()), ("KUBECONFIG", kubeconfig)];
-        let variables = ours.iter().chain(variables).map(|(name, value)| format!("{name}='{value}'"));
+        let variables = ours
+            .iter()
+            .chain(variables)
+            .map(|(name, value)| format!("{name}='{value}'"));
         let variables: Vec<String> = variables.collect();
-        format!("sudo nsenter --target {process} --net --mount env {} bash", variables.join(" "))
+        format!(
+            "sudo nsenter --target {process} --net --mount env {} bash",
+            variables.join(" ")
+        )
     }
 
     /// Runs Helm as the administrator.
     #[track_caller]
     pub fn helm(&self, args: &[&str]) -> Ran {
-        run(Command::new(tool("helm")).args(args).env("KUBECONFIG", kubeconfig_of(&self.directory, "admin")))
+        run(Command::new(tool("helm"))
+            .args(args)
+            .env("KUBECONFIG", kubeconfig_of(&self.directory, "admin")))
     }
 
     fn image(&self, name: &str, file: &str, program: &str, args: &[&str]) {
         let images = self.directory.join("images");
         std::fs::create_dir_all(&images).expect("a directory for images");
         let mut image = Command::new(Path::new(SCRIPTS).join("image"));
-        run(image.arg(name).arg(images.join(file)).arg(program).args(args)).expect(0);
+        run(image
+            .arg(name)
+            .arg(images.join(file))
+            .arg(program)
+            .args(args))
+        .expect(0);
     }
 }

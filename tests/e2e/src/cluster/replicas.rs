@@ -30,66 +30,123 @@ impl Replicas {
 
     /// Installs with Helm as the manual says, on ordinary Nodes.
     pub async fn deploy_with_helm(cluster: Cluster) -> Replicas {
-        Replicas::install(cluster, "docs/install.md", "Example with both features", &chart()).await
+        Replicas::install(
+            cluster,
+            "docs/install.md",
+            "Example with both features",
+            &chart(),
+        )
+        .await
     }
 
     /// Runs the commands of a section, checks their exit codes and the output that it shows, and waits until replicas
     /// and agents are ready.
     async fn install(cluster: Cluster, page: &str, heading: &str, checkout: &TempDir) -> Replicas {
         let section = Page::read(page).section(heading);
-        assert!(section.steps.iter().any(|step| !step.shown.is_empty()), "{heading} shows no output");
-        let existing = cluster.kube("get crds,namespaces,clusterroles,priorityclasses --output=name");
-        assert!(!existing.contains("holdfast") && !existing.contains("antrea"), "a new user has none: {existing}");
+        assert!(
+            section.steps.iter().any(|step| !step.shown.is_empty()),
+            "{heading} shows no output"
+        );
+        let existing =
+            cluster.kube("get crds,namespaces,clusterroles,priorityclasses --output=name");
+        assert!(
+            !existing.contains("holdfast") && !existing.contains("antrea"),
+            "a new user has none: {existing}"
+        );
 
         let mut terminal = Terminal::new(&cluster, checkout.path());
         terminal.follow(&section);
         terminal.finish();
 
         for pods in ["statefulset/holdfast", "daemonset/holdfast-agent"] {
-            cluster.kubectl(&["--namespace=holdfast", "rollout", "status", pods, "--timeout=300s"]).expect(0);
+            cluster
+                .kubectl(&[
+                    "--namespace=holdfast",
+                    "rollout",
+                    "status",
+                    pods,
+                    "--timeout=300s",
+                ])
+                .expect(0);
         }
 
         let certificates = tempfile::tempdir().expect("a temporary directory");
         let secrets = Api::<Secret>::namespaced(cluster.client().await, "holdfast");
-        for (name, content) in secrets.get("holdfast-admin").await.expect("it is made").data.into_iter().flatten() {
+        for (name, content) in secrets
+            .get("holdfast-admin")
+            .await
+            .expect("it is made")
+            .data
+            .into_iter()
+            .flatten()
+        {
             std::fs::write(certificates.path().join(name), content.0).expect("writes");
         }
-        let access = Access { credentials: Some(credentials(certificates.path(), true)), ..Access::default() };
-        Replicas { cluster, certificates, access }
+        let access = Access {
+            credentials: Some(credentials(certificates.path(), true)),
+            ..Access::default()
+        };
+        Replicas {
+            cluster,
+            certificates,
+            access,
+        }
     }
 
     /// Runs kubectl in the replicas' Namespace.
     #[track_caller]
     pub fn kubectl(&self, args: &[&str]) -> Ran {
-        self.cluster.kubectl(&[&["--namespace=holdfast"], args].concat())
+        self.cluster
+            .kubectl(&[&["--namespace=holdfast"], args].concat())
     }
 
     /// Waits until the Pods of the newest template are ready.
     #[track_caller]
     pub fn rolled_out(&self) {
-        self.kubectl(&["rollout", "status", "statefulset/holdfast", "--timeout=300s"]).expect(0);
+        self.kubectl(&[
+            "rollout",
+            "status",
+            "statefulset/holdfast",
+            "--timeout=300s",
+        ])
+        .expect(0);
     }
 
     /// Waits until Nodes, replicas and agents are ready.
     #[track_caller]
     pub fn all_ready(&self) {
-        self.cluster.kube("wait --for=condition=Ready --timeout=180s nodes --all");
+        self.cluster
+            .kube("wait --for=condition=Ready --timeout=180s nodes --all");
         self.rolled_out();
-        self.kubectl(&["rollout", "status", "daemonset/holdfast-agent", "--timeout=180s"]).expect(0);
+        self.kubectl(&[
+            "rollout",
+            "status",
+            "daemonset/holdfast-agent",
+            "--timeout=180s",
+        ])
+        .expect(0);
     }
 
     /// The Node that a replica's Pod runs on.
     #[track_caller]
     pub fn node_of(&self, replica: &str) -> usize {
-        let name = self.kubectl(&["get", "pod", replica, "--output=jsonpath={.spec.nodeName}"]).expect(0).out;
-        name.trim_start_matches("node").parse().expect("a Node's number")
+        let name = self
+            .kubectl(&["get", "pod", replica, "--output=jsonpath={.spec.nodeName}"])
+            .expect(0)
+            .out;
+        name.trim_start_matches("node")
+            .parse()
+            .expect("a Node's number")
     }
 
     /// The variables by which client subcommands find the replicas and are the administrator's.
     pub fn client_variables(&self) -> [(&'static str, String); 4] {
         let file = |name: &str| self.certificates.path().join(name).display().to_string();
         [
-            ("HOLDFAST_ENDPOINTS", (0..3).map(endpoint).collect::<Vec<_>>().join(",")),
+            (
+                "HOLDFAST_ENDPOINTS",
+                (0..3).map(endpoint).collect::<Vec<_>>().join(","),
+            ),
             ("HOLDFAST_CERTIFICATE_AUTHORITY", file("ca.crt")),
             ("HOLDFAST_CLIENT_CERTIFICATE", file("tls.crt")),
             ("HOLDFAST_CLIENT_KEY", file("tls.key")),
@@ -98,7 +155,9 @@ impl Replicas {
 
     /// Runs a client subcommand as the administrator.
     pub fn holdfast(&self, words: &str) -> Ran {
-        run(command().args(words.split(' ')).envs(self.client_variables()))
+        run(command()
+            .args(words.split(' '))
+            .envs(self.client_variables()))
     }
 
     /// A client of these replicas.
@@ -111,15 +170,24 @@ impl Replicas {
 
 impl Fixture for Replicas {
     fn start(directory: PathBuf) -> Replicas {
-        RUNTIME.block_on(Replicas::deploy(Cluster::without_nodes(directory).with_nodes()))
+        RUNTIME.block_on(Replicas::deploy(
+            Cluster::without_nodes(directory).with_nodes(),
+        ))
     }
 }
 
 /// A directory with a copy of `deploy`, in which the replicas have the election timeouts of the tests.
 pub fn checkout() -> TempDir {
     let root = tempfile::tempdir().expect("a temporary directory");
-    run(Command::new("cp").arg("-a").arg(Path::new(ROOT).join("deploy")).arg(root.path())).expect(0);
-    for file in ["group/statefulset.yaml", "chart/files/group/statefulset.yaml"] {
+    run(Command::new("cp")
+        .arg("-a")
+        .arg(Path::new(ROOT).join("deploy"))
+        .arg(root.path()))
+    .expect(0);
+    for file in [
+        "group/statefulset.yaml",
+        "chart/files/group/statefulset.yaml",
+    ] {
         add_variables(&root, file, &SLOW_ELECTIONS);
     }
     root
@@ -128,7 +196,11 @@ pub fn checkout() -> TempDir {
 /// That copy for kustomize, and for Nodes whose bridge does not call iptables.
 pub fn manifests() -> TempDir {
     let root = checkout();
-    add_variables(&root, "agent/daemonset.yaml", &[("HOLDFAST_IGNORE_CHECKS", "sysctls")]);
+    add_variables(
+        &root,
+        "agent/daemonset.yaml",
+        &[("HOLDFAST_IGNORE_CHECKS", "sysctls")],
+    );
     root
 }
 
@@ -138,7 +210,10 @@ pub fn chart() -> TempDir {
     let root = checkout();
     for (default, value) in [
         ("\noptions: {}", "\noptions: {HOLDFAST_EGRESS_LEASE: 8s}"),
-        ("\nenvFrom: []", "\nenvFrom: [{secretRef: {name: archive, optional: true}}]"),
+        (
+            "\nenvFrom: []",
+            "\nenvFrom: [{secretRef: {name: archive, optional: true}}]",
+        ),
     ] {
         replace(&root, "chart/values.yaml", default, value);
     }
@@ -147,8 +222,18 @@ pub fn chart() -> TempDir {
 
 fn add_variables(root: &TempDir, file: &str, variables: &[(&str, &str)]) {
     const NEXT: &str = "            - name: HOLDFAST_LOG_FORMAT";
-    let added = variables.iter().map(|(name, value)| format!("            - {{name: {name}, value: {value}}}"));
-    replace(root, file, NEXT, &added.chain([NEXT.to_owned()]).collect::<Vec<_>>().join("\n"));
+    let added = variables
+        .iter()
+        .map(|(name, value)| format!("            - {{name: {name}, value: {value}}}"));
+    replace(
+        root,
+        file,
+        NEXT,
+        &added
+            .chain([NEXT.to_owned()])
+            .collect::<Vec<_>>()
+            .join("\n"),
+    );
 }
 
 fn replace(root: &TempDir, file: &str, from: &str, to: &str) {

@@ -45,8 +45,16 @@ pub struct Runtime {
 
 pub fn start_agent(binary: &Path, machine: &Path, endpoints: &str, more: &[&str]) -> Process {
     let mut agent = command_of(binary);
-    agent.args(["agent", "--node-name=driven", "--endpoints", endpoints]).args(more);
-    Process::start(agent.arg("--agent-dir").arg(machine.join("disk")).arg("--run-dir").arg(machine.join("run")))
+    agent
+        .args(["agent", "--node-name=driven", "--endpoints", endpoints])
+        .args(more);
+    Process::start(
+        agent
+            .arg("--agent-dir")
+            .arg(machine.join("disk"))
+            .arg("--run-dir")
+            .arg(machine.join("run")),
+    )
 }
 
 pub fn ready_agent(binary: &Path, machine: &Path) -> Process {
@@ -55,13 +63,27 @@ pub fn ready_agent(binary: &Path, machine: &Path) -> Process {
     agent
 }
 
-pub fn start_replica(binary: &Path, cluster: &Cluster, mode: &str, listen: &str, others: &str) -> Process {
-    Process::start(replica(binary, cluster, mode, listen, others).arg(format!("--kubernetes={mode}")))
+pub fn start_replica(
+    binary: &Path,
+    cluster: &Cluster,
+    mode: &str,
+    listen: &str,
+    others: &str,
+) -> Process {
+    Process::start(
+        replica(binary, cluster, mode, listen, others).arg(format!("--kubernetes={mode}")),
+    )
 }
 
 fn replica(binary: &Path, cluster: &Cluster, data: &str, listen: &str, others: &str) -> Command {
     let mut serve = command_of(binary);
-    serve.args(["serve", "--name=a", "--listen", listen, &format!("--initial-members=a={listen}{others}")]);
+    serve.args([
+        "serve",
+        "--name=a",
+        "--listen",
+        listen,
+        &format!("--initial-members=a={listen}{others}"),
+    ]);
     serve.arg("--data-dir").arg(cluster.directory.join(data));
     serve.env("KUBECONFIG", kubeconfig_of(&cluster.directory, "admin"));
     serve
@@ -74,16 +96,32 @@ async fn create(pods: &Api<Pod>, number: usize, annotations: Option<Value>) -> S
         pod["metadata"]["annotations"] = annotations;
     }
     pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
-    let created = pods.create(&PostParams::default(), &serde_json::from_value(pod).expect("a Pod")).await;
-    created.expect("it is allowed").metadata.uid.expect("it has one")
+    let created = pods
+        .create(
+            &PostParams::default(),
+            &serde_json::from_value(pod).expect("a Pod"),
+        )
+        .await;
+    created
+        .expect("it is allowed")
+        .metadata
+        .uid
+        .expect("it has one")
 }
 
 /// The address of a call's result, or its error.
 pub fn answer(call: Child) -> Result<String, String> {
     let output = call.wait_with_output().expect("it ends");
     let printed: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    let address = printed["ips"][0]["address"].as_str().unwrap_or_default().trim_end_matches("/16");
-    if output.status.success() { Ok(address.to_owned()) } else { Err(printed.to_string()) }
+    let address = printed["ips"][0]["address"]
+        .as_str()
+        .unwrap_or_default()
+        .trim_end_matches("/16");
+    if output.status.success() {
+        Ok(address.to_owned())
+    } else {
+        Err(printed.to_string())
+    }
 }
 
 /// Kills the main plugin and ours. They may have ended already.
@@ -96,7 +134,10 @@ impl Runtime {
     pub async fn of_build(binary: &Path, directory: PathBuf) -> Runtime {
         let cluster = Cluster::without_nodes(directory);
         cluster.install_crds();
-        cluster.apply(&[node("driven"), pool("lan", "10.88.100.1", "10.88.100.8", "10.88.0.1/16")]);
+        cluster.apply(&[
+            node("driven"),
+            pool("lan", "10.88.100.1", "10.88.100.8", "10.88.0.1/16"),
+        ]);
         let (pods, mut uids) = (Api::default_namespaced(cluster.client().await), Vec::new());
         for number in 0..PODS {
             uids.push(create(&pods, number, None).await);
@@ -123,22 +164,41 @@ impl Runtime {
         let netns = self.files.path().join(container);
         if verb == "ADD" && !netns.exists() {
             std::fs::write(&netns, "").expect("writes");
-            run(Command::new("unshare").args([&format!("--net={}", netns.display()), "true"])).expect(0);
+            run(Command::new("unshare").args([&format!("--net={}", netns.display()), "true"]))
+                .expect(0);
         }
-        let uid = if self.passes_uid { format!(";K8S_POD_UID={}", self.uids[pod]) } else { String::new() };
+        let uid = if self.passes_uid {
+            format!(";K8S_POD_UID={}", self.uids[pod])
+        } else {
+            String::new()
+        };
         let named = format!("K8S_POD_NAMESPACE=default;K8S_POD_NAME=pod-{pod}{uid}");
         let mut bridge = Command::new(tool("bridge"));
-        bridge.envs([("CNI_COMMAND", verb), ("CNI_CONTAINERID", container), ("CNI_IFNAME", "eth0")]);
+        bridge.envs([
+            ("CNI_COMMAND", verb),
+            ("CNI_CONTAINERID", container),
+            ("CNI_IFNAME", "eth0"),
+        ]);
         bridge.env("CNI_ARGS", format!("IgnoreUnknown=1;{more}{named}"));
-        bridge.env("CNI_NETNS", netns).env("CNI_PATH", &self.plugins);
-        let mut call = bridge.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0).spawn().expect("it starts");
+        bridge
+            .env("CNI_NETNS", netns)
+            .env("CNI_PATH", &self.plugins);
+        let mut call = bridge
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .process_group(0)
+            .spawn()
+            .expect("it starts");
         let mut ipam = json!({"type": "holdfast-ipam", "agentDir": self.files.path().join("disk")});
         if let Some(pools) = self.pools {
             ipam["pools"] = json!(pools);
         }
-        let config =
-            json!({"cniVersion": self.version, "name": "pods", "type": "bridge", "bridge": "lan", "ipam": ipam});
-        call.stdin.take().expect("is piped").write_all(config.to_string().as_bytes()).expect("it reads");
+        let config = json!({"cniVersion": self.version, "name": "pods", "type": "bridge", "bridge": "lan", "ipam": ipam});
+        call.stdin
+            .take()
+            .expect("is piped")
+            .write_all(config.to_string().as_bytes())
+            .expect("it reads");
         call
     }
 
@@ -153,7 +213,13 @@ impl Runtime {
 
     /// Deletes a Pod by force, and creates another of its name.
     pub async fn replace(&mut self, pod: usize, annotations: Option<Value>) {
-        self.pods.delete(&format!("pod-{pod}"), &DeleteParams::default().grace_period(0)).await.expect("it is there");
+        self.pods
+            .delete(
+                &format!("pod-{pod}"),
+                &DeleteParams::default().grace_period(0),
+            )
+            .await
+            .expect("it is there");
         self.uids[pod] = create(&self.pods, pod, annotations).await;
     }
 
@@ -170,8 +236,10 @@ impl Runtime {
     pub async fn restart_agent(&mut self, binary: &Path, options: &[&str]) {
         self.kill_agent();
         self.agent = start_agent(binary, self.files.path(), GROUP, options);
-        eventually("the agent listens", async || UnixStream::connect(self.files.path().join("disk/add.sock")).ok())
-            .await;
+        eventually("the agent listens", async || {
+            UnixStream::connect(self.files.path().join("disk/add.sock")).ok()
+        })
+        .await;
     }
 
     pub fn kill_agent(&mut self) {
@@ -181,12 +249,28 @@ impl Runtime {
 
     /// Waits until the spool is empty and the ledger has exactly these containers, each with its address.
     pub async fn settles_at(&self, expected: &[(&str, &str)]) {
-        let (client, expected) =
-            (Client::new([GROUP]).expect("an endpoint"), expected.iter().copied().collect::<BTreeMap<_, _>>());
+        let (client, expected) = (
+            Client::new([GROUP]).expect("an endpoint"),
+            expected.iter().copied().collect::<BTreeMap<_, _>>(),
+        );
         eventually(&format!("the ledger has {expected:?}"), async || {
-            let is_drained = self.files.path().join("disk/spool").read_dir().ok()?.count() == 0;
-            let all = client.list_attachments(ListAttachmentsRequest::default()).await.ok()?.attachments;
-            let all: BTreeMap<&str, &str> = all.iter().map(|it| (&*it.container, &*it.addresses[0])).collect();
+            let is_drained = self
+                .files
+                .path()
+                .join("disk/spool")
+                .read_dir()
+                .ok()?
+                .count()
+                == 0;
+            let all = client
+                .list_attachments(ListAttachmentsRequest::default())
+                .await
+                .ok()?
+                .attachments;
+            let all: BTreeMap<&str, &str> = all
+                .iter()
+                .map(|it| (&*it.container, &*it.addresses[0]))
+                .collect();
             (is_drained && all == expected).then_some(())
         })
         .await;

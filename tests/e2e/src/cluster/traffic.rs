@@ -38,16 +38,29 @@ impl Traffic {
                 flow
             })
         };
-        Traffic { flows: pods.iter().map(start_flow).collect(), stop }
+        Traffic {
+            flows: pods.iter().map(start_flow).collect(),
+            stop,
+        }
     }
 
     /// Stops, and asserts that every datagram has come back. Returns their number.
     #[track_caller]
     pub fn expect_no_loss(self) -> u32 {
         self.stop.store(true, Ordering::Relaxed);
-        let flows: Vec<Flow> = self.flows.into_iter().map(|it| it.join().expect("it does not panic")).collect();
-        let lost: Vec<_> = flows.iter().map(|it| (it.client.local_addr(), it.sent, &it.unanswered)).collect();
-        assert!(flows.iter().all(|it| it.unanswered.is_empty()), "Pods, sent and lost datagrams: {lost:?}");
+        let flows: Vec<Flow> = self
+            .flows
+            .into_iter()
+            .map(|it| it.join().expect("it does not panic"))
+            .collect();
+        let lost: Vec<_> = flows
+            .iter()
+            .map(|it| (it.client.local_addr(), it.sent, &it.unanswered))
+            .collect();
+        assert!(
+            flows.iter().all(|it| it.unanswered.is_empty()),
+            "Pods, sent and lost datagrams: {lost:?}"
+        );
         flows.iter().map(|it| it.sent).sum()
     }
 }
@@ -66,17 +79,38 @@ impl Flow {
         let deadline = Instant::now() + FIRST_ECHO;
         loop {
             // `cluster/lan` gives the router these addresses.
-            let outside = if pod.is_ipv4() { "198.51.100.1:0" } else { "[2001:db8:51::1]:0" };
-            let (client, server) = (bind_in_pod(cluster, pod), UdpSocket::bind(outside).expect("a free port"));
-            client.connect(server.local_addr().expect("it is bound")).expect("the Pod has a route");
-            client.set_nonblocking(true).and(server.set_nonblocking(true)).expect("they are sockets");
-            let mut flow = Flow { client, server, egress_ip, sent: 0, unanswered: BTreeSet::new() };
+            let outside = if pod.is_ipv4() {
+                "198.51.100.1:0"
+            } else {
+                "[2001:db8:51::1]:0"
+            };
+            let (client, server) = (
+                bind_in_pod(cluster, pod),
+                UdpSocket::bind(outside).expect("a free port"),
+            );
+            client
+                .connect(server.local_addr().expect("it is bound"))
+                .expect("the Pod has a route");
+            client
+                .set_nonblocking(true)
+                .and(server.set_nonblocking(true))
+                .expect("they are sockets");
+            let mut flow = Flow {
+                client,
+                server,
+                egress_ip,
+                sent: 0,
+                unanswered: BTreeSet::new(),
+            };
             flow.send();
             flow.await_echoes(Duration::from_secs(1));
             if flow.unanswered.is_empty() {
                 return flow;
             }
-            assert!(Instant::now() < deadline, "{pod} does not leave from {egress_ip}");
+            assert!(
+                Instant::now() < deadline,
+                "{pod} does not leave from {egress_ip}"
+            );
         }
     }
 
@@ -117,5 +151,9 @@ pub fn bind_in_pod(cluster: &Cluster, pod: IpAddr) -> UdpSocket {
             UdpSocket::bind((pod, 0)).ok()
         })
     });
-    search.join().ok().flatten().unwrap_or_else(|| panic!("no Pod has {pod}"))
+    search
+        .join()
+        .ok()
+        .flatten()
+        .unwrap_or_else(|| panic!("no Pod has {pod}"))
 }

@@ -14,13 +14,15 @@ use super::nodes::Cluster;
 /// Whether a host of the LAN has this address. Nothing listens in the Pods, so they refuse connections.
 pub fn is_reachable(address: &str) -> bool {
     let to = SocketAddr::new(address.parse().expect("an address"), 9);
-    TcpStream::connect_timeout(&to, Duration::from_secs(1)).is_err_and(|it| it.kind() == ErrorKind::ConnectionRefused)
+    TcpStream::connect_timeout(&to, Duration::from_secs(1))
+        .is_err_and(|it| it.kind() == ErrorKind::ConnectionRefused)
 }
 
 /// An IPPool. `gateway` has the length of the prefix behind it.
 pub fn pool(name: &str, start: &str, end: &str, gateway: &str) -> Value {
     let (gateway, length) = gateway.split_once('/').expect("a prefix");
-    let subnet = json!({"gateway": gateway, "prefixLength": length.parse::<u8>().expect("a number")});
+    let subnet =
+        json!({"gateway": gateway, "prefixLength": length.parse::<u8>().expect("a number")});
     let spec = json!({"ipRanges": [{"start": start, "end": end}], "subnetInfo": subnet});
     json!({"apiVersion": "crd.antrea.io/v1beta1", "kind": "IPPool", "metadata": {"name": name}, "spec": spec})
 }
@@ -66,16 +68,27 @@ impl Cluster {
     /// Runs kubectl, which must succeed, and returns what it printed.
     #[track_caller]
     pub fn kube(&self, words: &str) -> String {
-        self.kubectl(&words.split(' ').collect::<Vec<_>>()).expect(0).out
+        self.kubectl(&words.split(' ').collect::<Vec<_>>())
+            .expect(0)
+            .out
     }
 
     /// Applies objects.
     #[track_caller]
     pub fn apply(&self, objects: &[Value]) {
         let file = self.directory.join("objects.json");
-        std::fs::write(&file, json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string())
-            .expect("writes");
-        self.kubectl(&["apply", "--validate=false", "-f", file.to_str().expect("text")]).expect(0);
+        std::fs::write(
+            &file,
+            json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string(),
+        )
+        .expect("writes");
+        self.kubectl(&[
+            "apply",
+            "--validate=false",
+            "-f",
+            file.to_str().expect("text"),
+        ])
+        .expect(0);
     }
 
     /// Gives a Pod the networks of a folder of `tests/e2e/cluster/networks`.
@@ -91,7 +104,11 @@ impl Cluster {
     /// Installs the stand-ins for Multus and whereabouts, and the CRDs. The controller has started without them.
     pub fn install_multus(&self) {
         for node in self.powered() {
-            self.on(node, "cp --update /run/settings/multus/{multus,whereabouts} /opt/cni/bin").expect(0);
+            self.on(
+                node,
+                "cp --update /run/settings/multus/{multus,whereabouts} /opt/cni/bin",
+            )
+            .expect(0);
         }
         self.install_foreign_crd("cluster/multus/definition.yaml");
         self.install_foreign_crd("cluster/multus/ipam-claim.yaml");
@@ -101,7 +118,11 @@ impl Cluster {
     pub async fn example_ips(&self) -> Vec<IpAddr> {
         let mut all = Vec::new();
         for ordinal in 0..3 {
-            all.push(self.running(&format!("db-{ordinal}")).await[0].parse().expect("an IP"));
+            all.push(
+                self.running(&format!("db-{ordinal}")).await[0]
+                    .parse()
+                    .expect("an IP"),
+            );
         }
         all
     }
@@ -109,14 +130,28 @@ impl Cluster {
     /// Waits until a Pod runs, and returns its addresses.
     pub async fn running(&self, name: &str) -> Vec<String> {
         let addresses = |pod: &Pod| {
-            let status = pod.status.clone().filter(|_| pod.metadata.deletion_timestamp.is_none())?;
-            status.pod_ips.filter(|_| status.phase.as_deref() == Some("Running"))
+            let status = pod
+                .status
+                .clone()
+                .filter(|_| pod.metadata.deletion_timestamp.is_none())?;
+            status
+                .pod_ips
+                .filter(|_| status.phase.as_deref() == Some("Running"))
         };
         let pods = Api::default_namespaced(self.client().await);
-        let runs = await_condition(pods, name, |pod: Option<&Pod>| pod.and_then(addresses).is_some());
+        let runs = await_condition(pods, name, |pod: Option<&Pod>| {
+            pod.and_then(addresses).is_some()
+        });
         let Ok(Ok(Some(pod))) = tokio::time::timeout(Duration::from_mins(3), runs).await else {
-            panic!("{name} does not run: {}", self.kube(&format!("describe pod {name}")));
+            panic!(
+                "{name} does not run: {}",
+                self.kube(&format!("describe pod {name}"))
+            );
         };
-        addresses(&pod).into_iter().flatten().map(|it| it.ip).collect()
+        addresses(&pod)
+            .into_iter()
+            .flatten()
+            .map(|it| it.ip)
+            .collect()
     }
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use kube::Client;
-use kube::api::{DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, PropagationPolicy};
+use kube::api::{
+    DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, PropagationPolicy,
+};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::runtime::wait::await_condition;
 use serde_json::Value;
@@ -73,17 +75,42 @@ impl Kind {
             Kind::StatefulSet => ("apps", "v1", "StatefulSet", "statefulsets"),
             Kind::Event => ("events.k8s.io", "v1", "Event", "events"),
             Kind::IpPool => ("crd.antrea.io", "v1beta1", "IPPool", "ippools"),
-            Kind::ExternalIpPool => ("crd.antrea.io", "v1beta1", "ExternalIPPool", "externalippools"),
+            Kind::ExternalIpPool => (
+                "crd.antrea.io",
+                "v1beta1",
+                "ExternalIPPool",
+                "externalippools",
+            ),
             Kind::Egress => ("crd.antrea.io", "v1beta1", "Egress", "egresses"),
             Kind::BgpPolicy => ("crd.antrea.io", "v1alpha1", "BGPPolicy", "bgppolicies"),
             Kind::Reservation => ("holdfast.dev", "v1beta1", "Reservation", "reservations"),
-            Kind::AntreaControllerInfo => ("crd.antrea.io", "v1beta1", "AntreaControllerInfo", "antreacontrollerinfos"),
+            Kind::AntreaControllerInfo => (
+                "crd.antrea.io",
+                "v1beta1",
+                "AntreaControllerInfo",
+                "antreacontrollerinfos",
+            ),
             Kind::Lease => ("coordination.k8s.io", "v1", "Lease", "leases"),
             Kind::ConfigMap => ("", "v1", "ConfigMap", "configmaps"),
-            Kind::Network => ("k8s.cni.cncf.io", "v1", "NetworkAttachmentDefinition", "network-attachment-definitions"),
+            Kind::Network => (
+                "k8s.cni.cncf.io",
+                "v1",
+                "NetworkAttachmentDefinition",
+                "network-attachment-definitions",
+            ),
             Kind::IpamClaim => ("k8s.cni.cncf.io", "v1alpha1", "IPAMClaim", "ipamclaims"),
-            Kind::CiliumPolicy => ("cilium.io", "v2", "CiliumEgressGatewayPolicy", "ciliumegressgatewaypolicies"),
-            Kind::Definition => ("apiextensions.k8s.io", "v1", "CustomResourceDefinition", "customresourcedefinitions"),
+            Kind::CiliumPolicy => (
+                "cilium.io",
+                "v2",
+                "CiliumEgressGatewayPolicy",
+                "ciliumegressgatewaypolicies",
+            ),
+            Kind::Definition => (
+                "apiextensions.k8s.io",
+                "v1",
+                "CustomResourceDefinition",
+                "customresourcedefinitions",
+            ),
         }
     }
 
@@ -118,57 +145,99 @@ impl Api {
 
     /// Creates an object.
     pub async fn create(&self, kind: Kind, object: &Value) -> Value {
-        self.try_create(kind, object).await.unwrap_or_else(|error| panic!("{kind:?} {object}: {error}"))
+        self.try_create(kind, object)
+            .await
+            .unwrap_or_else(|error| panic!("{kind:?} {object}: {error}"))
     }
 
     /// Creates an object that may be refused.
     pub async fn try_create(&self, kind: Kind, object: &Value) -> Result<Value, kube::Error> {
         let (group, version, name, _) = kind.described();
         let mut object = object.clone();
-        object["apiVersion"] = if group.is_empty() { version.into() } else { format!("{group}/{version}").into() };
+        object["apiVersion"] = if group.is_empty() {
+            version.into()
+        } else {
+            format!("{group}/{version}").into()
+        };
         object["kind"] = name.into();
-        let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default().to_owned();
+        let namespace = object["metadata"]["namespace"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned();
         let object: DynamicObject = serde_json::from_value(object).expect("an object");
-        let made = self.of(kind, &namespace).create(&PostParams::default(), &object).await?;
+        let made = self
+            .of(kind, &namespace)
+            .create(&PostParams::default(), &object)
+            .await?;
         Ok(value(&made))
     }
 
     /// Changes an object by a merge patch.
     pub async fn patch(&self, kind: Kind, namespace: &str, name: &str, patch: &Value) -> Value {
-        let done = self.of(kind, namespace).patch(name, &PatchParams::default(), &Patch::Merge(patch)).await;
+        let done = self
+            .of(kind, namespace)
+            .patch(name, &PatchParams::default(), &Patch::Merge(patch))
+            .await;
         value(&done.unwrap_or_else(|error| panic!("{kind:?} {namespace} {name} {patch}: {error}")))
     }
 
     /// The same, if the object exists.
     pub async fn patch_if_there(&self, kind: Kind, namespace: &str, name: &str, patch: &Value) {
-        let done = self.of(kind, namespace).patch(name, &PatchParams::default(), &Patch::Merge(patch)).await;
+        let done = self
+            .of(kind, namespace)
+            .patch(name, &PatchParams::default(), &Patch::Merge(patch))
+            .await;
         gone_or(done.map(drop));
     }
 
     /// Changes the status of an object by a merge patch, as this writer.
-    pub async fn patch_status(&self, kind: Kind, namespace: &str, name: &str, writer: &str, patch: &Value) -> Value {
-        let writer = PatchParams { field_manager: Some(writer.to_owned()), ..PatchParams::default() };
-        let done = self.of(kind, namespace).patch_status(name, &writer, &Patch::Merge(patch)).await;
+    pub async fn patch_status(
+        &self,
+        kind: Kind,
+        namespace: &str,
+        name: &str,
+        writer: &str,
+        patch: &Value,
+    ) -> Value {
+        let writer = PatchParams {
+            field_manager: Some(writer.to_owned()),
+            ..PatchParams::default()
+        };
+        let done = self
+            .of(kind, namespace)
+            .patch_status(name, &writer, &Patch::Merge(patch))
+            .await;
         value(&done.unwrap_or_else(|error| panic!("{kind:?} {namespace} {name} {patch}: {error}")))
     }
 
     /// Changes an object by a merge patch, as this writer.
     pub async fn patch_as(&self, kind: Kind, name: &str, writer: &str, patch: &Value) -> Value {
-        let writer = PatchParams { field_manager: Some(writer.to_owned()), ..PatchParams::default() };
-        let done = self.of(kind, "").patch(name, &writer, &Patch::Merge(patch)).await;
+        let writer = PatchParams {
+            field_manager: Some(writer.to_owned()),
+            ..PatchParams::default()
+        };
+        let done = self
+            .of(kind, "")
+            .patch(name, &writer, &Patch::Merge(patch))
+            .await;
         value(&done.unwrap_or_else(|error| panic!("{kind:?} {name} {patch}: {error}")))
     }
 
     /// Deletes an object if it exists. What it owns is deleted, too.
     pub async fn delete(&self, kind: Kind, namespace: &str, name: &str) {
-        let background =
-            DeleteParams { propagation_policy: Some(PropagationPolicy::Background), ..DeleteParams::default() };
+        let background = DeleteParams {
+            propagation_policy: Some(PropagationPolicy::Background),
+            ..DeleteParams::default()
+        };
         self.delete_with(kind, namespace, name, &background).await;
     }
 
     /// Deletes an object, and leaves what it owns.
     pub async fn orphan(&self, kind: Kind, namespace: &str, name: &str) {
-        let orphan = DeleteParams { propagation_policy: Some(PropagationPolicy::Orphan), ..DeleteParams::default() };
+        let orphan = DeleteParams {
+            propagation_policy: Some(PropagationPolicy::Orphan),
+            ..DeleteParams::default()
+        };
         self.delete_with(kind, namespace, name, &orphan).await;
     }
 
@@ -176,7 +245,10 @@ impl Api {
     pub async fn delete_now(&self, kind: Kind, namespace: &str, name: &str) {
         let free = serde_json::json!({"metadata": {"finalizers": null}});
         if kind == Kind::Pod {
-            let free = self.of(kind, namespace).patch(name, &PatchParams::default(), &Patch::Merge(free)).await;
+            let free = self
+                .of(kind, namespace)
+                .patch(name, &PatchParams::default(), &Patch::Merge(free))
+                .await;
             gone_or(free.map(drop));
         }
         let now = DeleteParams {
@@ -193,7 +265,12 @@ impl Api {
 
     /// An object as it is now.
     pub async fn get(&self, kind: Kind, namespace: &str, name: &str) -> Option<Value> {
-        self.of(kind, namespace).get_opt(name).await.expect("the API server answers").as_ref().map(value)
+        self.of(kind, namespace)
+            .get_opt(name)
+            .await
+            .expect("the API server answers")
+            .as_ref()
+            .map(value)
     }
 
     /// All objects of a kind.
@@ -203,7 +280,11 @@ impl Api {
 
     /// All objects of a kind in a namespace.
     pub async fn list_in(&self, kind: Kind, namespace: &str) -> Vec<Value> {
-        let listed = self.of(kind, namespace).list(&ListParams::default()).await.expect("the API server answers");
+        let listed = self
+            .of(kind, namespace)
+            .list(&ListParams::default())
+            .await
+            .expect("the API server answers");
         let (_, _, name, _) = kind.described();
         let with_kind = |object: &DynamicObject| {
             let mut object = value(object);
@@ -222,7 +303,8 @@ impl Api {
         what: &str,
         wanted: impl Fn(Option<&Value>) -> bool,
     ) -> Option<Value> {
-        self.until_within(PATIENCE, (kind, namespace, name), what, wanted).await
+        self.until_within(PATIENCE, (kind, namespace, name), what, wanted)
+            .await
     }
 
     /// The same, within another time than usual.
@@ -235,7 +317,8 @@ impl Api {
     ) -> Option<Value> {
         let object = self.of(kind, namespace);
         let fits = |object: Option<&DynamicObject>| wanted(object.map(value).as_ref());
-        if let Ok(found) = tokio::time::timeout(patience, await_condition(object, name, fits)).await {
+        if let Ok(found) = tokio::time::timeout(patience, await_condition(object, name, fits)).await
+        {
             found.expect("the API server answers").as_ref().map(value)
         } else {
             let now = self.get(kind, namespace, name).await;

@@ -42,8 +42,14 @@ impl Fixture {
         forget_groups(&api).await;
         let directory = tempfile::tempdir().expect("a temporary directory");
         let asked_before = control_plane.audit_length();
-        let fixture =
-            Fixture { api, control_plane, directory, asked_before, beside_antrea: false, at_end: Mutex::default() };
+        let fixture = Fixture {
+            api,
+            control_plane,
+            directory,
+            asked_before,
+            beside_antrea: false,
+            at_end: Mutex::default(),
+        };
         fixture.rotate_token().await;
         let kubeconfig = fixture.control_plane.kubeconfig_for(&fixture.token_file());
         std::fs::write(fixture.kubeconfig(), kubeconfig).expect("writes");
@@ -56,7 +62,16 @@ impl Fixture {
         fixture.beside_antrea = true;
         let label = format!("{}-", crds::LABEL);
         let plane = fixture.control_plane();
-        plane.kubectl(&[&["label", "customresourcedefinition"], &crds::NAMES[..], &[&label]].concat()).expect(0);
+        plane
+            .kubectl(
+                &[
+                    &["label", "customresourcedefinition"],
+                    &crds::NAMES[..],
+                    &[&label],
+                ]
+                .concat(),
+            )
+            .expect(0);
         let rights = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/antrea/rbac.yaml");
         let apply = ["apply", "--server-side", "--validate=strict", "-f", rights];
         plane.kubectl(&apply).expect(0);
@@ -65,7 +80,11 @@ impl Fixture {
 
     /// The option that selects the fitting mode.
     pub fn mode(&self) -> &'static str {
-        if self.beside_antrea { "--kubernetes=antrea" } else { "--kubernetes" }
+        if self.beside_antrea {
+            "--kubernetes=antrea"
+        } else {
+            "--kubernetes"
+        }
     }
 
     /// Whether Antrea's controller and agents write the same objects.
@@ -105,30 +124,53 @@ impl Fixture {
             name: Some(name),
             uid: secret["metadata"]["uid"].as_str().map(Into::into),
         };
-        let token = self.control_plane.token_of("holdfast", "holdfast", Some(bound)).await;
+        let token = self
+            .control_plane
+            .token_of("holdfast", "holdfast", Some(bound))
+            .await;
         write_at_once(&self.token_file(), &token);
         for secret in former {
-            self.api.delete(Kind::Secret, "holdfast", name_of(&secret)).await;
+            self.api
+                .delete(Kind::Secret, "holdfast", name_of(&secret))
+                .await;
         }
     }
 
     /// Creates a Namespace for this test. Its name begins with `start`.
     pub async fn namespace(&self, start: &str) -> String {
         static NAMESPACES: AtomicUsize = AtomicUsize::new(0);
-        let name = format!("harness-{start}-{}", NAMESPACES.fetch_add(1, Ordering::Relaxed));
-        self.api.create(Kind::Namespace, &json!({"metadata": {"name": name}})).await;
+        let name = format!(
+            "harness-{start}-{}",
+            NAMESPACES.fetch_add(1, Ordering::Relaxed)
+        );
+        self.api
+            .create(Kind::Namespace, &json!({"metadata": {"name": name}}))
+            .await;
         // A Pod cannot be created before its namespace has a ServiceAccount.
-        self.api.until(Kind::ServiceAccount, &name, "default", "a ServiceAccount", |it| it.is_some()).await;
+        self.api
+            .until(
+                Kind::ServiceAccount,
+                &name,
+                "default",
+                "a ServiceAccount",
+                |it| it.is_some(),
+            )
+            .await;
         name
     }
 
     /// The requests of the bridge's user since the test began, each once.
     pub fn asked(&self) -> Vec<Value> {
-        let all = self.control_plane.audit_since(self.asked_before).into_iter();
+        let all = self
+            .control_plane
+            .audit_since(self.asked_before)
+            .into_iter();
         let bridge = all.filter(|event| event["user"]["username"] == USER);
         let mut seen = BTreeSet::new();
         // The log has a watch twice, at its begin and at its end.
-        bridge.filter(|event| seen.insert(event["auditID"].to_string())).collect()
+        bridge
+            .filter(|event| seen.insert(event["auditID"].to_string()))
+            .collect()
     }
 
     /// Lets another Raft cluster watch this API server at once, as if the previous one had been gone for long.
@@ -144,13 +186,20 @@ impl Fixture {
 
     /// Installs another project's CRD until the test is over. Its objects go with it.
     pub fn install_foreign_crd(&self, file: &str) {
-        self.at_end(&["delete", "--ignore-not-found", "-f", &self.control_plane.install_foreign_crd(file)]);
+        self.at_end(&[
+            "delete",
+            "--ignore-not-found",
+            "-f",
+            &self.control_plane.install_foreign_crd(file),
+        ]);
     }
 
     /// The writes of the bridge's user so far, without those of the Lease that it renews.
     pub fn writes(&self) -> Vec<Value> {
         let write = |event: &Value| {
-            !["get", "list", "watch"].iter().any(|verb| event["verb"] == *verb)
+            !["get", "list", "watch"]
+                .iter()
+                .any(|verb| event["verb"] == *verb)
                 && event["objectRef"]["resource"] != "leases"
         };
         self.asked().into_iter().filter(write).collect()
@@ -165,20 +214,40 @@ impl Fixture {
         let namespace = self.namespace("sync").await;
         // These addresses are reserved for documentation, and no test uses them otherwise.
         let only = [range("198.51.100.10", "198.51.100.10")];
-        self.api.create(Kind::IpPool, &pool(&name, &only, "198.51.100.1", 24)).await;
+        self.api
+            .create(Kind::IpPool, &pool(&name, &only, "198.51.100.1", 24))
+            .await;
         if !self.beside_antrea {
             self.sync_egress_watches(&name).await;
         }
-        self.api.create(Kind::StatefulSet, &set(&namespace, &name, 1, &name)).await;
-        let phase = if self.beside_antrea { "Reserved" } else { "Allocated" };
-        let has_phase = |it: Option<&Value>| {
-            it.is_some_and(|it| it.pointer("/status/ipAddresses/0/phase").is_some_and(|it| it == phase))
+        self.api
+            .create(Kind::StatefulSet, &set(&namespace, &name, 1, &name))
+            .await;
+        let phase = if self.beside_antrea {
+            "Reserved"
+        } else {
+            "Allocated"
         };
-        self.api.until(Kind::IpPool, "", &name, "the Pod's address", has_phase).await;
+        let has_phase = |it: Option<&Value>| {
+            it.is_some_and(|it| {
+                it.pointer("/status/ipAddresses/0/phase")
+                    .is_some_and(|it| it == phase)
+            })
+        };
+        self.api
+            .until(Kind::IpPool, "", &name, "the Pod's address", has_phase)
+            .await;
         self.api.delete(Kind::StatefulSet, &namespace, &name).await;
         // The garbage collector may pause for up to a minute after the API server was unreachable.
         let pod = format!("{name}-0");
-        self.api.until_within(PATIENCE * 3, (Kind::Pod, &namespace, &pod), "no Pod", |it| it.is_none()).await;
+        self.api
+            .until_within(
+                PATIENCE * 3,
+                (Kind::Pod, &namespace, &pod),
+                "no Pod",
+                |it| it.is_none(),
+            )
+            .await;
         self.api.delete(Kind::IpPool, "", &name).await;
         self.api.delete(Kind::Namespace, "", &namespace).await;
     }
@@ -188,9 +257,15 @@ impl Fixture {
         let external = external_pool(name, &[range("203.0.113.10", "203.0.113.10")]);
         self.api.create(Kind::ExternalIpPool, &external).await;
         // A static Egress uses no capacity of a Node.
-        self.api.create(Kind::Egress, &egress(name, &json!({"egressIP": "203.0.113.11"}))).await;
+        self.api
+            .create(
+                Kind::Egress,
+                &egress(name, &json!({"egressIP": "203.0.113.11"})),
+            )
+            .await;
         for kind in [Kind::ExternalIpPool, Kind::Egress] {
-            let written = |it: Option<&Value>| it.is_some_and(|it| it["status"]["holdfast"].is_object());
+            let written =
+                |it: Option<&Value>| it.is_some_and(|it| it["status"]["holdfast"].is_object());
             self.api.until(kind, "", name, "a status", written).await;
             self.api.delete(kind, "", name).await;
         }
@@ -200,16 +275,26 @@ impl Fixture {
 impl Drop for Fixture {
     fn drop(&mut self) {
         for args in self.at_end.get_mut().drain(..).rev() {
-            let ran = self.control_plane.kubectl(&args.iter().map(String::as_str).collect::<Vec<_>>());
+            let ran = self
+                .control_plane
+                .kubectl(&args.iter().map(String::as_str).collect::<Vec<_>>());
             // A second panic would abort the tests.
-            assert!(ran.code == 0 || std::thread::panicking(), "{args:?}: {ran:#?}");
+            assert!(
+                ran.code == 0 || std::thread::panicking(),
+                "{args:?}: {ran:#?}"
+            );
         }
         if self.beside_antrea {
             let base = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
-            let rights = self.control_plane.kubectl(&["apply", "--server-side", "-k", base]);
+            let rights = self
+                .control_plane
+                .kubectl(&["apply", "--server-side", "-k", base]);
             for restored in [self.control_plane.apply_crds(), rights] {
                 // A second panic would abort the tests.
-                assert!(restored.code == 0 || std::thread::panicking(), "{restored:#?}");
+                assert!(
+                    restored.code == 0 || std::thread::panicking(),
+                    "{restored:#?}"
+                );
             }
         }
     }
@@ -224,7 +309,9 @@ fn write_at_once(path: &Path, text: &str) {
 
 /// An object's name.
 pub fn name_of(object: &Value) -> &str {
-    object["metadata"]["name"].as_str().expect("an object has a name")
+    object["metadata"]["name"]
+        .as_str()
+        .expect("an object has a name")
 }
 
 /// An object's namespace. It is empty for a cluster-scoped object.
@@ -268,9 +355,13 @@ async fn clear(api: &Api) {
             if left.is_empty() {
                 break;
             }
-            assert!(Instant::now() < deadline, "{kind:?} of former tests do not go");
+            assert!(
+                Instant::now() < deadline,
+                "{kind:?} of former tests do not go"
+            );
             for object in &left {
-                api.delete_now(kind, namespace_of(object), name_of(object)).await;
+                api.delete_now(kind, namespace_of(object), name_of(object))
+                    .await;
             }
             tokio::time::sleep(PAUSE).await;
         }

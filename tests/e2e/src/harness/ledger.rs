@@ -94,7 +94,12 @@ impl Rows {
 
     /// Reads the rows of a cluster that may have no leader.
     pub async fn try_read(client: &Client) -> Result<Rows, ClientError> {
-        let parts = client.export(ExportRequest { read: None, rows: true }).await?;
+        let parts = client
+            .export(ExportRequest {
+                read: None,
+                rows: true,
+            })
+            .await?;
         let header = parts[0].header.clone().expect("each part has one");
         let mut rows = Rows {
             cluster: header.cluster_id,
@@ -118,17 +123,35 @@ impl Rows {
             (Key::Grant(address), Row::Grant(row)) => {
                 let (kind, pool) = (row.pool.kind, row.pool.name.to_string());
                 let revision = row.stamp.revision;
-                self.grants.insert(address, GrantRow { kind, pool, held: held(row.holder), revision });
+                self.grants.insert(
+                    address,
+                    GrantRow {
+                        kind,
+                        pool,
+                        held: held(row.holder),
+                        revision,
+                    },
+                );
             }
-            (Key::Cooling(address), Row::Cooling(row)) if row.is_closed() => drop(self.kept.insert(address)),
+            (Key::Cooling(address), Row::Cooling(row)) if row.is_closed() => {
+                drop(self.kept.insert(address))
+            }
             (Key::Reservation(id), Row::Reservation(row)) => {
-                self.reservations.insert((id.namespace.to_string(), id.name.to_string()), row);
+                self.reservations
+                    .insert((id.namespace.to_string(), id.name.to_string()), row);
             }
             (Key::Ordinal((id, ordinal)), Row::Ordinal(row)) => {
-                self.ordinals.insert((id.namespace.to_string(), id.name.to_string(), ordinal), row);
+                self.ordinals.insert(
+                    (id.namespace.to_string(), id.name.to_string(), ordinal),
+                    row,
+                );
             }
-            (Key::Egress(name), Row::Egress(row)) => drop(self.egresses.insert(name.to_string(), row)),
-            (Key::Placement(address), Row::Placement(row)) => drop(self.placements.insert(address, row)),
+            (Key::Egress(name), Row::Egress(row)) => {
+                drop(self.egresses.insert(name.to_string(), row))
+            }
+            (Key::Placement(address), Row::Placement(row)) => {
+                drop(self.placements.insert(address, row))
+            }
             (Key::Node(name), Row::Node(row)) => drop(self.nodes.insert(name.to_string(), row)),
             (_, Row::Settings(settings)) => self.default_capacity = settings.default_capacity,
             (_, Row::Adoption(row)) => self.adoption = Some(row),
@@ -138,7 +161,10 @@ impl Rows {
 
     /// The held addresses of a pool, with their holders.
     pub fn grants_of(&self, kind: PoolKind, pool: &str) -> BTreeMap<IpAddr, &Held> {
-        let of = self.grants.iter().filter(|(_, grant)| grant.kind == kind && grant.pool == pool);
+        let of = self
+            .grants
+            .iter()
+            .filter(|(_, grant)| grant.kind == kind && grant.pool == pool);
         of.map(|(address, grant)| (*address, &grant.held)).collect()
     }
 
@@ -147,9 +173,12 @@ impl Rows {
         let mut addresses = BTreeMap::<u32, Vec<IpAddr>>::new();
         for (address, grant) in &self.grants {
             match &grant.held {
-                Held::Ordinal { namespace: of, name: set, ordinal, former: false }
-                    if of == namespace && set == name =>
-                {
+                Held::Ordinal {
+                    namespace: of,
+                    name: set,
+                    ordinal,
+                    former: false,
+                } if of == namespace && set == name => {
                     addresses.entry(*ordinal).or_default().push(*address);
                 }
                 _ => {}
@@ -161,9 +190,16 @@ impl Rows {
 
 fn held(holder: Holder) -> Held {
     match holder {
-        Holder::Ordinal { id, ordinal, former } => {
-            Held::Ordinal { namespace: id.namespace.to_string(), name: id.name.to_string(), ordinal, former }
-        }
+        Holder::Ordinal {
+            id,
+            ordinal,
+            former,
+        } => Held::Ordinal {
+            namespace: id.namespace.to_string(),
+            name: id.name.to_string(),
+            ordinal,
+            former,
+        },
         Holder::Egress { name } => Held::Egress(name.to_string()),
         Holder::Named { name, .. } => Held::Other(name.to_string()),
         Holder::Observed { owner } => Held::Other(owner.to_string()),

@@ -57,7 +57,10 @@ impl Harness {
 
     /// Starts three replicas with these options on a fixture.
     pub fn of(fixture: Fixture, options: &[&str]) -> Harness {
-        Harness { group: new_group(&fixture, options, &[]), fixture }
+        Harness {
+            group: new_group(&fixture, options, &[]),
+            fixture,
+        }
     }
 
     /// An empty fixture with three replicas that have this clock and these options.
@@ -65,7 +68,10 @@ impl Harness {
         let fixture = Fixture::empty().await;
         // The proxy speaks plain text. By a wrong clock, the API server's certificate is not valid.
         fixture.route_through(|_| Box::pin(async { None })).await;
-        Harness { group: new_group(&fixture, options, &clock.environment()), fixture }
+        Harness {
+            group: new_group(&fixture, options, &clock.environment()),
+            fixture,
+        }
     }
 
     /// Kills all replicas, and starts another cluster with empty data directories.
@@ -88,14 +94,23 @@ impl Harness {
 
     /// Waits until a replica other than this one leads.
     pub async fn leader_but(&self, not: Option<usize>) -> usize {
-        let asked = self.group.endpoints.iter().enumerate().filter(|(at, _)| Some(*at) != not);
+        let asked = self
+            .group
+            .endpoints
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| Some(*at) != not);
         let asked = Client::new(asked.map(|(_, endpoint)| endpoint)).expect("endpoints");
         let asked = asked.with_timeout(Duration::from_secs(1));
         let deadline = Instant::now() + PATIENCE;
         loop {
             if let Ok(answer) = asked.member_list(MemberListRequest::default()).await
                 && let Some(leads) = answer.items.iter().find(|member| member.leader)
-                && let Some(at) = self.group.endpoints.iter().position(|endpoint| *endpoint == leads.address)
+                && let Some(at) = self
+                    .group
+                    .endpoints
+                    .iter()
+                    .position(|endpoint| *endpoint == leads.address)
                 && Some(at) != not
             {
                 return at;
@@ -118,19 +133,27 @@ impl Harness {
             if wanted(&rows) {
                 return rows;
             }
-            assert!(Instant::now() < deadline, "the ledger does not come to hold {what}: {rows:#?}");
+            assert!(
+                Instant::now() < deadline,
+                "the ledger does not come to hold {what}: {rows:#?}"
+            );
             tokio::time::sleep(PAUSE).await;
         }
     }
 
     /// Everything that the API server and the ledger hold.
     pub async fn world(&self) -> World {
-        World { rows: self.rows().await, ..World::of(&self.api).await }
+        World {
+            rows: self.rows().await,
+            ..World::of(&self.api).await
+        }
     }
 
     /// Waits until the objects, their status and the ledger agree as they must.
     pub async fn quiescent(&self) -> World {
-        self.try_quiescent().await.unwrap_or_else(|report| panic!("it does not become quiescent: {report}"))
+        self.try_quiescent()
+            .await
+            .unwrap_or_else(|report| panic!("it does not become quiescent: {report}"))
     }
 
     /// The same. The error says what is still wrong when patience ends.
@@ -160,18 +183,35 @@ impl Harness {
     }
 
     /// Waits until a bridge in this phase has a report that meets a condition.
-    pub async fn bridge_in(&self, phase: &str, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+    pub async fn bridge_in(
+        &self,
+        phase: &str,
+        what: &str,
+        wanted: impl Fn(&Value) -> bool,
+    ) -> Value {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let status = self.group.holdfast(&["status", "-o", "json"]).expect(0).json();
+            let status = self
+                .group
+                .holdfast(&["status", "-o", "json"])
+                .expect(0)
+                .json();
             let replicas = status["items"].as_array().expect("a list");
             // A replica may not know yet that it no longer leads.
-            let in_phase = replicas.iter().filter(|replica| replica["kubernetes"]["phase"] == phase);
+            let in_phase = replicas
+                .iter()
+                .filter(|replica| replica["kubernetes"]["phase"] == phase);
             let newest = in_phase.max_by_key(|replica| replica["term"].as_u64());
-            if let Some(bridge) = newest.map(|replica| &replica["kubernetes"]).filter(|bridge| wanted(bridge)) {
+            if let Some(bridge) = newest
+                .map(|replica| &replica["kubernetes"])
+                .filter(|bridge| wanted(bridge))
+            {
                 return bridge.clone();
             }
-            assert!(Instant::now() < deadline, "the bridge does not come to say {what}: {status:#}");
+            assert!(
+                Instant::now() < deadline,
+                "the bridge does not come to say {what}: {status:#}"
+            );
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -179,20 +219,35 @@ impl Harness {
     /// How many leader sessions the running replicas have begun. The counters of a bridge, its memory of objects and
     /// its unwritten Events end with the session.
     pub fn leader_sessions(&mut self) -> usize {
-        self.log().iter().filter(|line| line.contains("starting the Kubernetes bridge as leader")).count()
+        self.log()
+            .iter()
+            .filter(|line| line.contains("starting the Kubernetes bridge as leader"))
+            .count()
     }
 
     /// All log lines so far of the running replicas.
     pub fn log(&mut self) -> Vec<String> {
-        self.group.replicas.iter_mut().flatten().flat_map(|replica| replica.output().to_vec()).collect()
+        self.group
+            .replicas
+            .iter_mut()
+            .flatten()
+            .flat_map(|replica| replica.output().to_vec())
+            .collect()
     }
 
     /// Events about an object that have this reason.
     pub async fn events(&self, kind: Kind, name: &str, reason: &str) -> Vec<Value> {
         let about = |event: &Value| {
-            event["reason"] == reason && event["regarding"]["kind"] == kind.name() && event["regarding"]["name"] == name
+            event["reason"] == reason
+                && event["regarding"]["kind"] == kind.name()
+                && event["regarding"]["name"] == name
         };
-        self.api.list(Kind::Event).await.into_iter().filter(about).collect()
+        self.api
+            .list(Kind::Event)
+            .await
+            .into_iter()
+            .filter(about)
+            .collect()
     }
 
     /// Waits for an Event about an object that has this reason. Returns its note.
@@ -206,9 +261,17 @@ impl Harness {
             let events: Vec<_> = self.api.list(Kind::Event).await;
             let events: Vec<_> = events
                 .iter()
-                .map(|it| format!("{} {}: {}", it["regarding"]["name"], it["reason"], it["note"]))
+                .map(|it| {
+                    format!(
+                        "{} {}: {}",
+                        it["regarding"]["name"], it["reason"], it["note"]
+                    )
+                })
                 .collect();
-            assert!(Instant::now() < deadline, "no Event {reason} about {kind:?} {name}: {events:#?}");
+            assert!(
+                Instant::now() < deadline,
+                "no Event {reason} about {kind:?} {name}: {events:#?}"
+            );
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -221,11 +284,25 @@ impl Harness {
         let asked = self.asked();
         let what = |event: &Value| {
             let object = &event["objectRef"];
-            [&event["verb"], &object["apiGroup"], &object["resource"], &object["subresource"]].map(Value::to_string)
+            [
+                &event["verb"],
+                &object["apiGroup"],
+                &object["resource"],
+                &object["subresource"],
+            ]
+            .map(Value::to_string)
         };
-        let decided = |event: &&Value, how: &str| event["annotations"]["authorization.k8s.io/decision"] == how;
-        let allowed: BTreeSet<_> = asked.iter().filter(|event| decided(event, "allow")).map(what).collect();
-        let forbidden = asked.iter().filter(|event| decided(event, "forbid") && !allowed.contains(&what(event)));
+        let decided = |event: &&Value, how: &str| {
+            event["annotations"]["authorization.k8s.io/decision"] == how
+        };
+        let allowed: BTreeSet<_> = asked
+            .iter()
+            .filter(|event| decided(event, "allow"))
+            .map(what)
+            .collect();
+        let forbidden = asked
+            .iter()
+            .filter(|event| decided(event, "forbid") && !allowed.contains(&what(event)));
         let forbidden: Vec<_> = forbidden.collect();
         assert!(forbidden.is_empty(), "{forbidden:#?}");
         self.check().await;
@@ -235,28 +312,51 @@ impl Harness {
     pub async fn check(&self) {
         let checked = self.group.holdfast(&["check", "-o", "json"]);
         // Some tests end while a replica is down.
-        let are_only_down = checked.code == 1 && checked.err.lines().all(|line| line.contains(" was not compared: "));
+        let are_only_down = checked.code == 1
+            && checked
+                .err
+                .lines()
+                .all(|line| line.contains(" was not compared: "));
         if checked.code == 0 || are_only_down {
             return;
         }
         let mut histories = Vec::new();
         for endpoint in &self.group.endpoints {
             let client = Client::new([endpoint]).expect("an endpoint");
-            let mut watch = client.watch(WatchRequest { after_revision: Some(0), ..WatchRequest::default() });
+            let mut watch = client.watch(WatchRequest {
+                after_revision: Some(0),
+                ..WatchRequest::default()
+            });
             let mut changes = Vec::new();
-            while let Ok(Ok(next)) = tokio::time::timeout(Duration::from_secs(1), watch.next()).await {
+            while let Ok(Ok(next)) =
+                tokio::time::timeout(Duration::from_secs(1), watch.next()).await
+            {
                 changes.extend(next.changes.into_iter().map(|change| format!("{change:?}")));
             }
             histories.push(changes);
         }
         let longest = histories.iter().map(Vec::len).max().unwrap_or_default();
-        let differ =
-            (0..longest).find(|at| histories.iter().any(|of| of.get(*at) != histories[0].get(*at))).unwrap_or(longest);
+        let differ = (0..longest)
+            .find(|at| {
+                histories
+                    .iter()
+                    .any(|of| of.get(*at) != histories[0].get(*at))
+            })
+            .unwrap_or(longest);
         let around = |changes: &Vec<String>| {
-            changes.iter().skip(differ.saturating_sub(6)).take(12).cloned().collect::<Vec<_>>().join("\n")
+            changes
+                .iter()
+                .skip(differ.saturating_sub(6))
+                .take(12)
+                .cloned()
+                .collect::<Vec<_>>()
+                .join("\n")
         };
         let around: Vec<_> = histories.iter().map(around).collect();
-        panic!("{checked:#?}\nthe replicas' changes differ from the {differ}. on:\n{}", around.join("\n\n"));
+        panic!(
+            "{checked:#?}\nthe replicas' changes differ from the {differ}. on:\n{}",
+            around.join("\n\n")
+        );
     }
 }
 
@@ -264,8 +364,14 @@ impl Drop for Harness {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for (at, replica) in self.group.replicas.iter_mut().enumerate() {
-                let output = replica.as_mut().map(|replica| replica.output().to_vec()).unwrap_or_default();
-                eprintln!("replica {at} ends with:\n{}", output[output.len().saturating_sub(40)..].join("\n"));
+                let output = replica
+                    .as_mut()
+                    .map(|replica| replica.output().to_vec())
+                    .unwrap_or_default();
+                eprintln!(
+                    "replica {at} ends with:\n{}",
+                    output[output.len().saturating_sub(40)..].join("\n")
+                );
             }
         }
     }

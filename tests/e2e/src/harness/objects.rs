@@ -41,7 +41,8 @@ pub fn set(namespace: &str, name: &str, replicas: u32, pools: &str) -> Value {
         },
     });
     if !pools.is_empty() {
-        set["spec"]["template"]["metadata"]["annotations"] = json!({"ipam.antrea.io/ippools": pools});
+        set["spec"]["template"]["metadata"]["annotations"] =
+            json!({"ipam.antrea.io/ippools": pools});
     }
     set
 }
@@ -71,7 +72,9 @@ pub fn ready(status: &str) -> Value {
 
 /// The current second, as Kubernetes writes it.
 pub fn now() -> String {
-    jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    jiff::Timestamp::now()
+        .strftime("%Y-%m-%dT%H:%M:%SZ")
+        .to_string()
 }
 
 /// An entry as antrea-controller reserves it for a StatefulSet.
@@ -86,5 +89,6 @@ pub fn reserved(address: &str, namespace: &str, set: &str, index: u32) -> Value 
 /// Changes an entry as an agent does when it sets up a Pod.
 pub fn set_up(entry: &mut Value, namespace: &str, pod: &str, container: &str) {
     entry["phase"] = "Allocated".into();
-    entry["owner"]["pod"] = json!({"name": pod, "namespace": namespace, "containerID": container, "ifName": "eth0"});
+    entry["owner"]["pod"] =
+        json!({"name": pod, "namespace": namespace, "containerID": container, "ifName": "eth0"});
 }

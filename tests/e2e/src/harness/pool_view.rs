@@ -12,10 +12,20 @@ pub fn entries(pool: &Value, namespace: &str, set: &str) -> Vec<(u64, String, St
     let of = |entry: &Value| {
         let owner = &entry["owner"]["statefulSet"];
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        (owner["namespace"] == namespace && owner["name"] == set)
-            .then(|| (owner["index"].as_u64().expect("an ordinal"), text(&entry["ipAddress"]), text(&entry["phase"])))
+        (owner["namespace"] == namespace && owner["name"] == set).then(|| {
+            (
+                owner["index"].as_u64().expect("an ordinal"),
+                text(&entry["ipAddress"]),
+                text(&entry["phase"]),
+            )
+        })
     };
-    let mut entries: Vec<_> = pool["status"]["ipAddresses"].as_array().into_iter().flatten().filter_map(of).collect();
+    let mut entries: Vec<_> = pool["status"]["ipAddresses"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(of)
+        .collect();
     entries.sort();
     entries
 }
@@ -46,11 +56,18 @@ impl Harness {
         let caller = std::panic::Location::caller();
         async move {
             let as_wanted = |pool: Option<&Value>| {
-                let entries = pool.map(|pool| entries(pool, namespace, set)).unwrap_or_default();
-                entries.into_iter().map(|(ordinal, address, _)| (ordinal, address)).eq(wanted.iter().cloned())
+                let entries = pool
+                    .map(|pool| entries(pool, namespace, set))
+                    .unwrap_or_default();
+                entries
+                    .into_iter()
+                    .map(|(ordinal, address, _)| (ordinal, address))
+                    .eq(wanted.iter().cloned())
             };
             let what = format!("{what} (asked at {caller})");
-            self.api.until(Kind::IpPool, "", pool, &what, as_wanted).await;
+            self.api
+                .until(Kind::IpPool, "", pool, &what, as_wanted)
+                .await;
         }
     }
 
@@ -64,40 +81,81 @@ impl Harness {
         let wanted = json!([used, total]);
         let as_wanted = |pool: Option<&Value>| {
             pool.is_some_and(|pool| {
-                json!([pool["status"]["usage"]["used"], pool["status"]["usage"]["total"]]) == wanted
+                json!([
+                    pool["status"]["usage"]["used"],
+                    pool["status"]["usage"]["total"]
+                ]) == wanted
             })
         };
-        self.api.until(Kind::IpPool, "", pool, &format!("{used} of {total} used"), as_wanted).await;
+        self.api
+            .until(
+                Kind::IpPool,
+                "",
+                pool,
+                &format!("{used} of {total} used"),
+                as_wanted,
+            )
+            .await;
     }
 
     /// Waits until an object has this condition. That of a pool must be for the pool's newest generation.
-    pub async fn condition(&self, kind: Kind, name: &str, condition: &str, status: &str, reason: &str) -> Value {
+    pub async fn condition(
+        &self,
+        kind: Kind,
+        name: &str,
+        condition: &str,
+        status: &str,
+        reason: &str,
+    ) -> Value {
         let as_wanted = |object: Option<&Value>| {
             object.is_some_and(|object| {
-                let conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+                let conditions = object["status"]["conditions"]
+                    .as_array()
+                    .into_iter()
+                    .flatten();
                 conditions.into_iter().any(|it| {
-                    (&it["type"], &it["status"], &it["reason"]) == (&json!(condition), &json!(status), &json!(reason))
+                    (&it["type"], &it["status"], &it["reason"])
+                        == (&json!(condition), &json!(status), &json!(reason))
                         && it["observedGeneration"] == object["metadata"]["generation"]
                 })
             })
         };
         let what = format!("{condition} {status} for {reason}");
-        let object = self.api.until(kind, "", name, &what, as_wanted).await.expect("it is there");
-        let conditions = object["status"]["conditions"].as_array().expect("a list").clone();
-        conditions.into_iter().find(|it| it["type"] == condition).expect("it is there")
+        let object = self
+            .api
+            .until(kind, "", name, &what, as_wanted)
+            .await
+            .expect("it is there");
+        let conditions = object["status"]["conditions"]
+            .as_array()
+            .expect("a list")
+            .clone();
+        conditions
+            .into_iter()
+            .find(|it| it["type"] == condition)
+            .expect("it is there")
     }
 
     /// Waits until a StatefulSet's Pods of these ordinals all run, each with an address of its own.
-    pub async fn runs(&self, namespace: &str, set: &str, ordinals: std::ops::Range<u32>) -> BTreeMap<u32, Value> {
+    pub async fn runs(
+        &self,
+        namespace: &str,
+        set: &str,
+        ordinals: std::ops::Range<u32>,
+    ) -> BTreeMap<u32, Value> {
         let mut pods = BTreeMap::new();
         for ordinal in ordinals {
             let name = format!("{set}-{ordinal}");
             let runs = |pod: Option<&Value>| {
                 pod.is_some_and(|pod| {
-                    pod["status"]["podIP"].is_string() && pod["metadata"]["deletionTimestamp"].is_null()
+                    pod["status"]["podIP"].is_string()
+                        && pod["metadata"]["deletionTimestamp"].is_null()
                 })
             };
-            let pod = self.api.until(Kind::Pod, namespace, &name, "an address", runs).await;
+            let pod = self
+                .api
+                .until(Kind::Pod, namespace, &name, "an address", runs)
+                .await;
             pods.insert(ordinal, pod.expect("it runs"));
         }
         pods
@@ -105,6 +163,13 @@ impl Harness {
 
     /// Changes the number of a StatefulSet's replicas.
     pub async fn scale(&self, namespace: &str, set: &str, replicas: u32) {
-        self.api.patch(Kind::StatefulSet, namespace, set, &json!({"spec": {"replicas": replicas}})).await;
+        self.api
+            .patch(
+                Kind::StatefulSet,
+                namespace,
+                set,
+                &json!({"spec": {"replicas": replicas}}),
+            )
+            .await;
     }
 }

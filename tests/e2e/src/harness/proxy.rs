@@ -32,11 +32,15 @@ impl Fixture {
         intercept: impl Fn(&Parts) -> BoxFuture<'static, Option<Response>> + Send + Sync + 'static,
     ) {
         let address = free_addresses(1).remove(0);
-        let listener = TcpListener::bind(&address).await.expect("the address is free");
+        let listener = TcpListener::bind(&address)
+            .await
+            .expect("the address is free");
         // The proxy has the bridge's rights.
         let client = self.control_plane().client_of("holdfast", "holdfast").await;
-        let routes =
-            Router::new().fallback(pass).with_state(Arc::new(Proxy { client, intercept: Box::new(intercept) }));
+        let routes = Router::new().fallback(pass).with_state(Arc::new(Proxy {
+            client,
+            intercept: Box::new(intercept),
+        }));
         tokio::spawn(async move { axum::serve(listener, routes).await });
         let config = json!({
             "apiVersion": "v1",
@@ -71,5 +75,6 @@ async fn pass(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
 /// The headers that describe the body, or the wanted answer. Other headers are for one connection only.
 fn of_content(headers: &HeaderMap) -> HeaderMap {
     let kept = [ACCEPT, CONTENT_TYPE].into_iter();
-    kept.filter_map(|name| headers.get(&name).cloned().map(|value| (name, value))).collect()
+    kept.filter_map(|name| headers.get(&name).cloned().map(|value| (name, value)))
+        .collect()
 }

@@ -31,24 +31,41 @@ impl Recorder {
         let mut tasks = JoinSet::new();
         for kind in WRITTEN {
             let objects = api.of(kind, "");
-            let listed = objects.list(&ListParams::default()).await.expect("the API server answers");
+            let listed = objects
+                .list(&ListParams::default())
+                .await
+                .expect("the API server answers");
             for object in &listed.items {
                 take(&versions, kind, value(object));
             }
-            let mut version = listed.metadata.resource_version.expect("a list has a version");
+            let mut version = listed
+                .metadata
+                .resource_version
+                .expect("a list has a version");
             let versions = versions.clone();
             tasks.spawn(async move {
                 loop {
-                    let from = objects.watch(&WatchParams::default(), &version).await.expect("goes on");
+                    let from = objects
+                        .watch(&WatchParams::default(), &version)
+                        .await
+                        .expect("goes on");
                     let mut from = from.boxed();
                     while let Some(event) = from.try_next().await.expect("goes on") {
                         match event {
                             WatchEvent::Added(object) | WatchEvent::Modified(object) => {
-                                version = object.metadata.resource_version.clone().expect("has a version");
+                                version = object
+                                    .metadata
+                                    .resource_version
+                                    .clone()
+                                    .expect("has a version");
                                 take(&versions, kind, value(&object));
                             }
                             WatchEvent::Deleted(object) => {
-                                version = object.metadata.resource_version.clone().expect("has a version");
+                                version = object
+                                    .metadata
+                                    .resource_version
+                                    .clone()
+                                    .expect("has a version");
                             }
                             WatchEvent::Bookmark(mark) => version = mark.metadata.resource_version,
                             WatchEvent::Error(error) => panic!("{kind:?}: {error:?}"),
@@ -63,7 +80,9 @@ impl Recorder {
     /// The versions so far of all objects of this name.
     pub fn of(&self, kind: Kind, name: &str) -> Vec<Value> {
         let versions = self.versions.lock();
-        let of = versions.iter().filter(|((of, named, _), _)| *of == kind && named == name);
+        let of = versions
+            .iter()
+            .filter(|((of, named, _), _)| *of == kind && named == name);
         of.flat_map(|(_, versions)| versions.clone()).collect()
     }
 
@@ -76,7 +95,10 @@ impl Recorder {
         }
         let versions = self.versions.lock();
         for (object, versions) in versions.iter() {
-            let indexes: Vec<_> = versions.iter().filter_map(|it| it["status"]["holdfast"]["index"].as_u64()).collect();
+            let indexes: Vec<_> = versions
+                .iter()
+                .filter_map(|it| it["status"]["holdfast"]["index"].as_u64())
+                .collect();
             assert!(indexes.is_sorted(), "{object:?} went back: {indexes:?}");
         }
         versions.values().map(Vec::len).sum()
@@ -84,7 +106,10 @@ impl Recorder {
 }
 
 fn take(versions: &Mutex<Versions>, kind: Kind, object: Value) {
-    let uid = object["metadata"]["uid"].as_str().expect("a UID").to_owned();
+    let uid = object["metadata"]["uid"]
+        .as_str()
+        .expect("a UID")
+        .to_owned();
     let key = (kind, name_of(&object).to_owned(), uid);
     versions.lock().entry(key).or_default().push(object);
 }

@@ -28,7 +28,13 @@ pub struct Agent {
 impl Agent {
     /// An agent that does not run yet.
     pub fn of(node: u8) -> Agent {
-        Agent { binary: binary(), node: Host::Node(node), process: None, is_plain: false, log: Vec::new() }
+        Agent {
+            binary: binary(),
+            node: Host::Node(node),
+            process: None,
+            is_plain: false,
+            log: Vec::new(),
+        }
     }
 
     fn path(&self, name: &str) -> String {
@@ -37,8 +43,14 @@ impl Agent {
 
     fn command(&self, environment: &[(&str, &str)]) -> Command {
         let mut command = self.node.command("env");
-        command.arg("-i").args(environment.iter().map(|(name, value)| format!("{name}={value}")));
-        command.arg(&self.binary).args(["agent", "--run-dir", &self.path("run")]);
+        command.arg("-i").args(
+            environment
+                .iter()
+                .map(|(name, value)| format!("{name}={value}")),
+        );
+        command
+            .arg(&self.binary)
+            .args(["agent", "--run-dir", &self.path("run")]);
         command
     }
 
@@ -46,12 +58,20 @@ impl Agent {
     pub fn start(&mut self, options: &[&str], environment: &[(&str, &str)]) {
         self.kill();
         let mut agent = self.command(environment);
-        agent.args(["--egress-gateway", "--node-name", &self.node.to_string(), "--endpoints", &ENDPOINTS.join(",")]);
+        agent.args([
+            "--egress-gateway",
+            "--node-name",
+            &self.node.to_string(),
+            "--endpoints",
+            &ENDPOINTS.join(","),
+        ]);
         for directory in ["agent-dir", "cni-bin-dir", "cni-conf-dir"] {
             fs::create_dir_all(self.path(directory)).expect("a directory");
             agent.args([format!("--{directory}"), self.path(directory)]);
         }
-        self.process = Some(Process::start(agent.args(["--metrics-listen", METRICS]).args(options)));
+        self.process = Some(Process::start(
+            agent.args(["--metrics-listen", METRICS]).args(options),
+        ));
         self.is_plain = options.is_empty() && environment.is_empty();
     }
 
@@ -92,7 +112,8 @@ impl Agent {
         signal(&process);
         let code = process.end();
         self.log.extend_from_slice(process.output());
-        self.node.shell(&format!("rm -f {}", self.path("run/stop-at-*")));
+        self.node
+            .shell(&format!("rm -f {}", self.path("run/stop-at-*")));
         code
     }
 
@@ -116,23 +137,39 @@ impl Agent {
     #[track_caller]
     pub fn expect_stopped(&self) {
         let stat = format!("/proc/{}/stat", self.process().id());
-        as_soon_as("the agent stops at its step", || fs::read_to_string(&stat).is_ok_and(|it| it.contains(") T ")));
+        as_soon_as("the agent stops at its step", || {
+            fs::read_to_string(&stat).is_ok_and(|it| it.contains(") T "))
+        });
     }
 
     /// The answer of its HTTP server. It is empty while that does not listen.
     pub fn get(&self, path: &str) -> String {
-        self.node.enter(|| if TcpStream::connect(METRICS).is_ok() { http_get(METRICS, path) } else { String::new() })
+        self.node.enter(|| {
+            if TcpStream::connect(METRICS).is_ok() {
+                http_get(METRICS, path)
+            } else {
+                String::new()
+            }
+        })
     }
 
     #[track_caller]
     pub fn expect_ready(&self) {
         let what = format!("the agent of {} is ready", self.node);
-        until(&what, || self.get("/readyz"), |answer| answer.starts_with("HTTP/1.1 200"));
+        until(
+            &what,
+            || self.get("/readyz"),
+            |answer| answer.starts_with("HTTP/1.1 200"),
+        );
     }
 
     /// The value of `holdfast_agent_<name>`.
     pub fn metric(&self, name: &str, label: &str) -> Option<u64> {
-        metric(&self.get("/metrics"), &format!("holdfast_agent_{name}"), label)
+        metric(
+            &self.get("/metrics"),
+            &format!("holdfast_agent_{name}"),
+            label,
+        )
     }
 
     /// The value of the counter `holdfast_agent_<name>_total`.
@@ -147,7 +184,11 @@ impl Agent {
     pub fn expect_extensions(&self, count: u64) {
         let extensions = || self.count("lease_extensions", "");
         let last = extensions() + count;
-        until(&format!("the lease of {} is renewed without a leader", self.node), extensions, |it| *it >= last);
+        until(
+            &format!("the lease of {} is renewed without a leader", self.node),
+            extensions,
+            |it| *it >= last,
+        );
     }
 
     /// Waits until a leader has renewed its lease this many more times. At rest that happens twice a second.
@@ -155,11 +196,22 @@ impl Agent {
     pub fn expect_renewals(&self, count: u64) {
         let renewals = || self.metric("lease_renewals_total", "");
         let last = renewals().expect("it counts its renewals") + count;
-        until(&format!("the lease of {} is renewed", self.node), renewals, |it| *it >= Some(last));
+        until(
+            &format!("the lease of {} is renewed", self.node),
+            renewals,
+            |it| *it >= Some(last),
+        );
     }
 
     /// All that its processes have printed.
     pub fn log(&mut self) -> Vec<String> {
-        [self.log.as_slice(), self.process.as_mut().map(Process::output).unwrap_or_default()].concat()
+        [
+            self.log.as_slice(),
+            self.process
+                .as_mut()
+                .map(Process::output)
+                .unwrap_or_default(),
+        ]
+        .concat()
     }
 }

@@ -25,16 +25,30 @@ impl Crowd {
     /// Opens at least `count` flows.
     pub fn open(lab: &mut Lab, pod: Host, count: usize) -> Crowd {
         let files = getrlimit(Resource::Nofile).maximum;
-        setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files }).expect("the hard limit is allowed");
+        setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: files,
+                maximum: files,
+            },
+        )
+        .expect("the hard limit is allowed");
         for node in NODES {
             lab.set_sysctl(Host::Node(node), "netfilter/nf_conntrack_udp_timeout", 180);
-            lab.set_sysctl(Host::Node(node), "netfilter/nf_conntrack_udp_timeout_stream", 180);
+            lab.set_sysctl(
+                Host::Node(node),
+                "netfilter/nf_conntrack_udp_timeout_stream",
+                180,
+            );
         }
 
         let clients: Vec<_> = pod.enter(|| (0..count.min(PER_SERVER)).map(|_| bind(pod)).collect());
         let open_flows = |_| {
             let server = Host::Outside.enter(|| bind(Host::Outside));
-            let sources = clients.iter().map(|client| open_flow(client, &server)).collect();
+            let sources = clients
+                .iter()
+                .map(|client| open_flow(client, &server))
+                .collect();
             (server, sources)
         };
         let servers = (0..count.div_ceil(PER_SERVER)).map(open_flows).collect();
@@ -45,17 +59,28 @@ impl Crowd {
     pub fn count_broken(&self) -> usize {
         // The Pod's Node may still be converting its entries.
         let deadline = Instant::now() + PATIENCE;
-        let flows = self
-            .servers
-            .iter()
-            .flat_map(|(server, sources)| sources.iter().zip(&self.clients).map(move |it| (server, it)));
+        let flows = self.servers.iter().flat_map(|(server, sources)| {
+            sources
+                .iter()
+                .zip(&self.clients)
+                .map(move |it| (server, it))
+        });
 
-        let is_broken = |(number, (server, (source, client))): &(u32, (&UdpSocket, (&SocketAddr, &UdpSocket)))| loop {
+        let is_broken = |(number, (server, (source, client))): &(
+            u32,
+            (&UdpSocket, (&SocketAddr, &UdpSocket)),
+        )| loop {
             let is_late = Instant::now() > deadline;
             client
-                .set_read_timeout(Some(if is_late { Duration::from_micros(100) } else { ATTEMPT }))
+                .set_read_timeout(Some(if is_late {
+                    Duration::from_micros(100)
+                } else {
+                    ATTEMPT
+                }))
                 .expect("a socket");
-            server.send_to(&number.to_be_bytes(), source).expect("it has a route");
+            server
+                .send_to(&number.to_be_bytes(), source)
+                .expect("it has a route");
 
             // A repeated datagram of an earlier flow may come first.
             let mut received = [0; 4];
@@ -78,6 +103,11 @@ fn bind(host: Host) -> UdpSocket {
 }
 
 fn open_flow(client: &UdpSocket, server: &UdpSocket) -> SocketAddr {
-    client.send_to(&[0], server.local_addr().expect("it is bound")).expect("it has a route");
-    server.recv_from(&mut [0]).expect("the first datagram arrives").1
+    client
+        .send_to(&[0], server.local_addr().expect("it is bound"))
+        .expect("it has a route");
+    server
+        .recv_from(&mut [0])
+        .expect("the first datagram arrives")
+        .1
 }

@@ -12,14 +12,20 @@ pub struct Cut {
 impl Cut {
     /// Keeps a Node from the replicas, and leaves it the LAN.
     pub fn off_the_group(node: u8) -> Cut {
-        Host::Router.shell(&format!("nft add element ip router cut {{ 10.88.{node}.1 }}"));
-        Cut { undo: "nft flush set ip router cut".to_owned() }
+        Host::Router.shell(&format!(
+            "nft add element ip router cut {{ 10.88.{node}.1 }}"
+        ));
+        Cut {
+            undo: "nft flush set ip router cut".to_owned(),
+        }
     }
 
     /// Keeps a Node from everything.
     pub fn off_the_lan(node: u8) -> Cut {
         Host::Router.shell(&format!("ip link set node{node} nomaster"));
-        Cut { undo: format!("ip link set node{node} master lan") }
+        Cut {
+            undo: format!("ip link set node{node} master lan"),
+        }
     }
 
     /// Keeps a Node from the other agents, and leaves it the replicas and the LAN.
@@ -31,7 +37,9 @@ impl Cut {
                 oifname node{node} udp dport 8479 drop
             }}; }}'"
         ));
-        Cut { undo: OPEN_TUNNELS.to_owned() }
+        Cut {
+            undo: OPEN_TUNNELS.to_owned(),
+        }
     }
 
     /// Ends all partitions, and removes the addresses that cases have added.

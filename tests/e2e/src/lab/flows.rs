@@ -44,27 +44,39 @@ impl Flows {
 
     pub fn start(routes: &[Route], pause: Duration) -> Flows {
         let flows = routes.iter().copied().map(Flow::new).collect();
-        Flows(Ticker::start(State { flows, pause, sent: 0 }, |state| {
-            state.sent += 1;
-            for flow in &mut state.flows {
-                flow.exchange(state.sent);
-            }
-            state.pause
-        }))
+        Flows(Ticker::start(
+            State {
+                flows,
+                pause,
+                sent: 0,
+            },
+            |state| {
+                state.sent += 1;
+                for flow in &mut state.flows {
+                    flow.exchange(state.sent);
+                }
+                state.pause
+            },
+        ))
     }
 
     /// Waits until each flow has got a datagram back that was sent after this call.
     #[track_caller]
     pub fn expect_answers(&self) {
         let sent = self.0.state().sent;
-        until("no flow is stuck", || self.each(|it| (it.highest <= sent).then_some(it.route)), Vec::is_empty);
+        until(
+            "no flow is stuck",
+            || self.each(|it| (it.highest <= sent).then_some(it.route)),
+            Vec::is_empty,
+        );
     }
 
     /// Asserts that every datagram so far has come back.
     #[track_caller]
     pub fn expect_no_loss(&self) {
         self.expect_answers();
-        let lost = self.each(|it| (it.returned < it.highest).then(|| (it.route, it.highest - it.returned)));
+        let lost = self
+            .each(|it| (it.returned < it.highest).then(|| (it.route, it.highest - it.returned)));
         assert!(lost.is_empty(), "so many datagrams were lost: {lost:#?}");
     }
 
@@ -75,7 +87,10 @@ impl Flows {
 
     /// Every source that a server has seen.
     pub fn all_sources(&self) -> BTreeSet<IpAddr> {
-        self.each(|it| Some(it.all_sources.clone())).into_iter().flatten().collect()
+        self.each(|it| Some(it.all_sources.clone()))
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// The longest time for which a flow has lost all datagrams, among the gaps that have ended.
@@ -92,10 +107,26 @@ impl Flows {
 impl Flow {
     fn new(route: Route) -> Flow {
         let [client, server] = route.udp_sockets(0).expect("two sockets");
-        client.set_nonblocking(true).and(server.set_nonblocking(true)).expect("they need not block");
-        let destination = SocketAddr::new(route.dials.ip(), server.local_addr().expect("it is bound").port());
+        client
+            .set_nonblocking(true)
+            .and(server.set_nonblocking(true))
+            .expect("they need not block");
+        let destination = SocketAddr::new(
+            route.dials.ip(),
+            server.local_addr().expect("it is bound").port(),
+        );
         let (returned, highest, longest_gap, source, all_sources) = Default::default();
-        Flow { route, client, server, destination, returned, highest, longest_gap, source, all_sources }
+        Flow {
+            route,
+            client,
+            server,
+            destination,
+            returned,
+            highest,
+            longest_gap,
+            source,
+            all_sources,
+        }
     }
 
     /// A datagram that cannot be sent counts as lost.
@@ -104,7 +135,10 @@ impl Flow {
         drop(self.client.send_to(&buffer, self.destination));
         if number.is_multiple_of(10) {
             let unused_port = u16::try_from(10_000 + number / 10 % 20_000).expect("it fits");
-            drop(self.client.send_to(&buffer, (self.destination.ip(), unused_port)));
+            drop(
+                self.client
+                    .send_to(&buffer, (self.destination.ip(), unused_port)),
+            );
         }
         while let Ok((_, source)) = self.server.recv_from(&mut buffer) {
             self.source = Some(source.ip());
@@ -114,7 +148,9 @@ impl Flow {
         while self.client.recv(&mut buffer).is_ok() {
             self.returned += 1;
             let number = u64::from_be_bytes(buffer);
-            self.longest_gap = self.longest_gap.max(number.saturating_sub(self.highest + 1));
+            self.longest_gap = self
+                .longest_gap
+                .max(number.saturating_sub(self.highest + 1));
             self.highest = self.highest.max(number);
         }
     }

@@ -56,8 +56,14 @@ impl Frame {
             },
             _ => return None,
         };
-        let counts = is_of_pools(source) || (PARTNER.contains(&destination) && content != Content::Other);
-        counts.then_some(Frame { at, mac, source, content })
+        let counts =
+            is_of_pools(source) || (PARTNER.contains(&destination) && content != Content::Other);
+        counts.then_some(Frame {
+            at,
+            mac,
+            source,
+            content,
+        })
     }
 }
 
@@ -82,19 +88,34 @@ pub fn question(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(four) => {
             let request = [0x08, 0x06, 0, 1, 0x08, 0x00, 6, 4, 0, 1];
-            let parts: [&[u8]; 7] =
-                [&[0xff; 6], &OBSERVER, &request, &OBSERVER, &[10, 88, 0, 9], &[0; 6], &four.octets()];
+            let parts: [&[u8]; 7] = [
+                &[0xff; 6],
+                &OBSERVER,
+                &request,
+                &OBSERVER,
+                &[10, 88, 0, 9],
+                &[0; 6],
+                &four.octets(),
+            ];
             parts.concat()
         }
         IpAddr::V6(six) => {
             let [.., high, middle, low] = six.octets();
-            let group = [0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, high, middle, low];
+            let group = [
+                0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, high, middle, low,
+            ];
             let headers = PacketBuilder::ethernet2(OBSERVER, [0x33, 0x33, 0xff, high, middle, low])
-                .ipv6(Ipv6Addr::new(0xfd88, 0, 0, 0, 0, 0, 0, 9).octets(), group, 255)
+                .ipv6(
+                    Ipv6Addr::new(0xfd88, 0, 0, 0, 0, 0, 0, 9).octets(),
+                    group,
+                    255,
+                )
                 .icmpv6_raw(135, 0, [0; 4]);
             let target_and_own_mac: [&[u8]; 3] = [&six.octets(), &[1, 1], &OBSERVER];
             let mut frame = Vec::new();
-            headers.write(&mut frame, &target_and_own_mac.concat()).expect("it is short");
+            headers
+                .write(&mut frame, &target_and_own_mac.concat())
+                .expect("it is short");
             frame
         }
     }

@@ -4,6 +4,13 @@
 pub fn metric(page: &str, name: &str, label: &str) -> Option<u64> {
     let series = page.lines().filter_map(|line| line.strip_prefix(name));
     let series = series.filter(|rest| rest.starts_with([' ', '{']) && rest.contains(label));
-    let values = series.filter_map(|rest| rest.rsplit(' ').next()?.split('.').next()?.parse::<u64>().ok());
+    let values = series.filter_map(|rest| {
+        rest.rsplit(' ')
+            .next()?
+            .split('.')
+            .next()?
+            .parse::<u64>()
+            .ok()
+    });
     values.reduce(|sum, value| sum + value)
 }

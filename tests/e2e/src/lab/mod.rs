@@ -78,13 +78,23 @@ impl Fixture for Lab {
         if let Err(error) = rustix::process::setpriority_process(None, -5) {
             println!("the lab runs at the usual priority: {error}");
         }
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .expect("a runtime");
         let api = Api::new(runtime.block_on(control_plane.client()));
-        let objects = Objects { api, runtime: runtime.handle().clone() };
+        let objects = Objects {
+            api,
+            runtime: runtime.handle().clone(),
+        };
         objects.declare_lan();
         Lab {
             objects,
-            replicas: Replicas::start(runtime.handle().clone(), &kubeconfig_of(&directory, "admin")),
+            replicas: Replicas::start(
+                runtime.handle().clone(),
+                &kubeconfig_of(&directory, "admin"),
+            ),
             observer: Observer::start(),
             pristine: NODES.map(|node| Host::Node(node).shell("./show")),
             agents: NODES.map(Agent::of),
@@ -132,9 +142,17 @@ impl Lab {
         for node in self.replicas.nodes().iter().filter(|node| node.drained) {
             self.replicas.holdfast(&format!("undrain {}", node.name));
         }
-        until("no address is left", || self.replicas.describe().addresses.pop(), Option::is_none);
+        until(
+            "no address is left",
+            || self.replicas.describe().addresses.pop(),
+            Option::is_none,
+        );
         for node in NODES.map(Host::Node) {
-            until(&format!("{node} has no egress IP"), || node.egress_addresses(), Vec::is_empty);
+            until(
+                &format!("{node} has no egress IP"),
+                || node.egress_addresses(),
+                Vec::is_empty,
+            );
         }
         expect_usual_sources(&[SELECTED, OTHERS].concat());
         self.observer.ask_every(Observer::PAUSE);
@@ -164,7 +182,11 @@ impl Lab {
     pub fn set_sysctl(&mut self, host: Host, name: &str, value: u8) {
         let file = format!("/proc/sys/net/{name}");
         let before = host.shell(&format!("cat {file}"));
-        self.change(host, &format!("echo {value} > {file}"), &format!("echo {} > {file}", before.trim()));
+        self.change(
+            host,
+            &format!("echo {value} > {file}"),
+            &format!("echo {} > {file}", before.trim()),
+        );
     }
 
     #[track_caller]
@@ -201,14 +223,23 @@ impl Lab {
     /// Spares a new Raft cluster the wait for the Lease of the previous one.
     pub fn free_controller_lease(&self) {
         self.control_plane
-            .kubectl(&["delete", "lease/holdfast", "--namespace=kube-system", "--ignore-not-found"])
+            .kubectl(&[
+                "delete",
+                "lease/holdfast",
+                "--namespace=kube-system",
+                "--ignore-not-found",
+            ])
             .expect(0);
     }
 
     /// Waits until these Nodes are the witness set, and the agents know that.
     #[track_caller]
     pub fn expect_witnesses(&mut self, members: &[u8]) {
-        until(&format!("the witnesses are {members:?}"), || self.replicas.witnesses(), |all| all == members);
+        until(
+            &format!("the witnesses are {members:?}"),
+            || self.replicas.witnesses(),
+            |all| all == members,
+        );
         self.agent(1).expect_renewals(2);
     }
 
@@ -217,8 +248,15 @@ impl Lab {
     pub fn expect_working_links(&mut self) {
         self.agent(1).expect_renewals(2);
         for node in NODES {
-            let warnings = || self.replicas.warnings(node, &["no interface", "carrier", "tunnel"]);
-            until(&format!("the links of node{node} work"), warnings, Vec::is_empty);
+            let warnings = || {
+                self.replicas
+                    .warnings(node, &["no interface", "carrier", "tunnel"])
+            };
+            until(
+                &format!("the links of node{node} work"),
+                warnings,
+                Vec::is_empty,
+            );
         }
     }
 
@@ -265,7 +303,8 @@ impl Lab {
         self.observer.watch(2);
         // The next Node waits while another answers, which would hide a fence that closes too late.
         self.assert_silent(from, lost);
-        self.replicas.expect_realised(&MAIN, |carrier| carrier != from);
+        self.replicas
+            .expect_realised(&MAIN, |carrier| carrier != from);
         lost
     }
 
@@ -273,21 +312,42 @@ impl Lab {
     #[track_caller]
     pub fn expect_event(&self, reason: &str, words: &str) {
         let selector = format!("--field-selector=reason={reason}");
-        let events = || self.control_plane.kubectl(&["get", "events", "--all-namespaces", &selector]).expect(0).out;
-        until(&format!("an Event {reason} says {words:?}"), events, |all| all.contains(words));
+        let events = || {
+            self.control_plane
+                .kubectl(&["get", "events", "--all-namespaces", &selector])
+                .expect(0)
+                .out
+        };
+        until(
+            &format!("an Event {reason} says {words:?}"),
+            events,
+            |all| all.contains(words),
+        );
     }
 
     /// Asserts that a Node has used no egress IP after a moment.
     #[track_caller]
     pub fn assert_silent(&self, node: u8, since: SystemTime) {
-        let frame = self.observer.since(since).into_iter().find(|it| it.mac == mac(node));
-        assert!(frame.is_none(), "node{node} has had no lease since {since:?}, but sent {frame:?}");
+        let frame = self
+            .observer
+            .since(since)
+            .into_iter()
+            .find(|it| it.mac == mac(node));
+        assert!(
+            frame.is_none(),
+            "node{node} has had no lease since {since:?}, but sent {frame:?}"
+        );
     }
 
     /// Waits until nobody answers for the addresses of `main`, or sends from them.
     #[track_caller]
     pub fn expect_silence(&self) {
-        let used = || self.observer.watch(20).into_iter().find(|it| MAIN.contains(&it.source));
+        let used = || {
+            self.observer
+                .watch(20)
+                .into_iter()
+                .find(|it| MAIN.contains(&it.source))
+        };
         until("nobody uses the addresses", used, Option::is_none);
     }
 
@@ -295,7 +355,9 @@ impl Lab {
     #[track_caller]
     pub fn judge(&mut self) {
         let since = std::mem::replace(&mut self.judged, self.replicas.revision());
-        let found = verdict::verdict(&self.observer.take(), |address| self.replicas.history(address, since));
+        let found = verdict::verdict(&self.observer.take(), |address| {
+            self.replicas.history(address, since)
+        });
         assert_eq!(found, Ok(()));
     }
 
@@ -311,12 +373,23 @@ impl Lab {
             }
             write(&format!("node{node}.log"), &log.join("\n"));
             let script = "./show || true; ip neighbour; cat /proc/net/nf_conntrack || true";
-            write(&format!("node{node}.network"), &Host::Node(node).shell(script));
+            write(
+                &format!("node{node}.network"),
+                &Host::Node(node).shell(script),
+            );
         }
         for at in 0..3 {
-            write(&format!("replica-{}.log", LocalCluster::name(at)), &self.replicas.log(at).join("\n"));
+            write(
+                &format!("replica-{}.log", LocalCluster::name(at)),
+                &self.replicas.log(at).join("\n"),
+            );
         }
-        let frames: Vec<String> = self.observer.take().iter().map(|frame| format!("{frame:?}")).collect();
+        let frames: Vec<String> = self
+            .observer
+            .take()
+            .iter()
+            .map(|frame| format!("{frame:?}"))
+            .collect();
         write("frames", &frames.join("\n"));
         let described = format!("{:?}", self.replicas.try_describe());
         write("described", &described);

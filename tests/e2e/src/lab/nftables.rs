@@ -18,12 +18,23 @@ const NLM_F_REQUEST: u16 = 1;
 pub fn generation(node: u8) -> u32 {
     let kind = |message: u16| ((NFNL_SUBSYS_NFTABLES << 8) | message).to_ne_bytes();
     let open = || {
-        socket::socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkNetFilter)
+        socket::socket(
+            AddressFamily::Netlink,
+            SockType::Raw,
+            SockFlag::SOCK_CLOEXEC,
+            SockProtocol::NetlinkNetFilter,
+        )
     };
     let netlink = Host::Node(node).enter(open).expect("a netlink socket");
     // `nlmsghdr` and `nfgenmsg`. In the answer, `NFTA_GEN_ID` comes right after them.
-    let request: [&[u8]; 4] = [&20_u32.to_ne_bytes(), &kind(NFT_MSG_GETGEN), &NLM_F_REQUEST.to_ne_bytes(), &[0; 12]];
-    socket::send(netlink.as_raw_fd(), &request.concat(), MsgFlags::empty()).expect("the kernel takes it");
+    let request: [&[u8]; 4] = [
+        &20_u32.to_ne_bytes(),
+        &kind(NFT_MSG_GETGEN),
+        &NLM_F_REQUEST.to_ne_bytes(),
+        &[0; 12],
+    ];
+    socket::send(netlink.as_raw_fd(), &request.concat(), MsgFlags::empty())
+        .expect("the kernel takes it");
     let mut answer = [0; 128];
     socket::recv(netlink.as_raw_fd(), &mut answer, MsgFlags::empty()).expect("the kernel answers");
     assert_eq!(answer[4..6], kind(NFT_MSG_NEWGEN), "{answer:?}");
@@ -31,7 +42,8 @@ pub fn generation(node: u8) -> u32 {
 }
 
 /// Flushes the ruleset, as a firewall does when it reloads. The same transaction restores the CNI's table.
-pub const FLUSH: &str = r#"cni=$(nft list table inet cni); printf 'flush ruleset\n%s\n' "$cni" | nft --file -"#;
+pub const FLUSH: &str =
+    r#"cni=$(nft list table inet cni); printf 'flush ruleset\n%s\n' "$cni" | nft --file -"#;
 
 /// Commits ever larger batches like those of a full sync of kube-proxy, until one holds the commit mutex this long.
 /// Returns how long that one held it.
@@ -41,7 +53,11 @@ pub fn hold_commit_mutex(node: u8, least: Duration) -> Duration {
     let (host, file) = (Host::Node(node), format!("{MEMORY}/full-sync.nft"));
     loop {
         let tables = TABLES.load(Ordering::Relaxed);
-        std::fs::write(&file, (0..tables).map(table_of_services).collect::<String>()).expect("writes");
+        std::fs::write(
+            &file,
+            (0..tables).map(table_of_services).collect::<String>(),
+        )
+        .expect("writes");
         let held = std::thread::scope(|scope| {
             let sync = scope.spawn(|| host.shell(&format!("nft --file {file}")));
             let mut longest = Duration::ZERO;
@@ -53,13 +69,25 @@ pub fn hold_commit_mutex(node: u8, least: Duration) -> Duration {
             }
             longest
         });
-        let delete: Vec<String> = (0..tables).map(|table| format!("delete table ip proxy-{table}")).collect();
+        let delete: Vec<String> = (0..tables)
+            .map(|table| format!("delete table ip proxy-{table}"))
+            .collect();
         host.shell(&format!("nft '{}'", delete.join("; ")));
         if held >= least {
             return held;
         }
-        assert!(tables < 100, "{tables} tables held the commit mutex for only {held:?}");
-        TABLES.store(if held < least / 2 { 2 * tables } else { tables + tables / 2 }, Ordering::Relaxed);
+        assert!(
+            tables < 100,
+            "{tables} tables held the commit mutex for only {held:?}"
+        );
+        TABLES.store(
+            if held < least / 2 {
+                2 * tables
+            } else {
+                tables + tables / 2
+            },
+            Ordering::Relaxed,
+        );
     }
 }
 

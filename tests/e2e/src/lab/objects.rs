@@ -19,7 +19,11 @@ pub struct Objects {
 }
 
 fn namespace(kind: Kind) -> &'static str {
-    if matches!(kind, Kind::Pod | Kind::Secret) { "default" } else { "" }
+    if matches!(kind, Kind::Pod | Kind::Secret) {
+        "default"
+    } else {
+        ""
+    }
 }
 
 /// The `appliedTo` that selects Pods by their names.
@@ -34,10 +38,22 @@ impl Objects {
         for number in NODES {
             self.create_node(number);
         }
-        let four = [range("10.88.3.11", "10.88.3.19"), range("10.88.4.11", "10.88.4.19")];
-        let six = [range("fd88::3:11", "fd88::3:19"), range("fd88::4:11", "fd88::4:19")];
-        self.create(Kind::IpPool, &harness::pool("pods-four", &four, "10.88.0.1", 16));
-        self.create(Kind::IpPool, &harness::pool("pods-six", &six, "fd88::1", 64));
+        let four = [
+            range("10.88.3.11", "10.88.3.19"),
+            range("10.88.4.11", "10.88.4.19"),
+        ];
+        let six = [
+            range("fd88::3:11", "fd88::3:19"),
+            range("fd88::4:11", "fd88::4:19"),
+        ];
+        self.create(
+            Kind::IpPool,
+            &harness::pool("pods-four", &four, "10.88.0.1", 16),
+        );
+        self.create(
+            Kind::IpPool,
+            &harness::pool("pods-six", &six, "fd88::1", 64),
+        );
         self.create_pool(POOLS[0], "10.88.200.1", "10.88.200.254", None);
         self.create_pool(POOLS[1], "fd88::e:1", "fd88::e:ff", None);
     }
@@ -45,10 +61,15 @@ impl Objects {
     pub fn create_node(&self, number: u8) {
         let host = Host::Node(number);
         let mut node = harness::node(&host.to_string());
-        let addresses = host.addresses().map(|it| json!({"type": "InternalIP", "address": it}));
+        let addresses = host
+            .addresses()
+            .map(|it| json!({"type": "InternalIP", "address": it}));
         node["status"]["addresses"] = json!(addresses);
         if number <= 2 {
-            let cidrs = [format!("10.24{number}.0.0/16"), format!("fd44:{number}::/64")];
+            let cidrs = [
+                format!("10.24{number}.0.0/16"),
+                format!("fd44:{number}::/64"),
+            ];
             node["spec"] = json!({"podCIDR": cidrs[0], "podCIDRs": cidrs});
         }
         self.create(Kind::Node, &node);
@@ -56,8 +77,14 @@ impl Objects {
 
     /// Sets a Node's condition `Ready`.
     pub fn set_ready(&self, node: u8, status: &str) {
-        let (name, patch) = (Host::Node(node).to_string(), json!({"status": {"conditions": [harness::ready(status)]}}));
-        self.runtime.block_on(self.api.patch_status(Kind::Node, "", &name, "kubelet", &patch));
+        let (name, patch) = (
+            Host::Node(node).to_string(),
+            json!({"status": {"conditions": [harness::ready(status)]}}),
+        );
+        self.runtime.block_on(
+            self.api
+                .patch_status(Kind::Node, "", &name, "kubelet", &patch),
+        );
     }
 
     /// Undoes what a case has done.
@@ -65,7 +92,10 @@ impl Objects {
         for kind in [Kind::Egress, Kind::BgpPolicy, Kind::Secret] {
             self.delete_all(kind, &ListParams::default());
         }
-        if !self.get(Kind::Definition, "ciliumegressgatewaypolicies.cilium.io").is_null() {
+        if !self
+            .get(Kind::Definition, "ciliumegressgatewaypolicies.cilium.io")
+            .is_null()
+        {
             self.delete_all(Kind::CiliumPolicy, &ListParams::default());
         }
         let others = POOLS.map(|pool| format!("metadata.name!={pool}")).join(",");
@@ -80,7 +110,10 @@ impl Objects {
         }
         let pods = [SELECTED, OTHERS].concat();
         let names: Vec<String> = pods.iter().map(ToString::to_string).collect();
-        self.delete_all(Kind::Pod, &ListParams::default().labels(&format!("app notin ({})", names.join(","))));
+        self.delete_all(
+            Kind::Pod,
+            &ListParams::default().labels(&format!("app notin ({})", names.join(","))),
+        );
         for pod in pods {
             let name = pod.to_string();
             let found = self.get(Kind::Pod, &name);
@@ -93,14 +126,22 @@ impl Objects {
         self.confine(&POOLS, None);
         self.set_capacities(None);
         for node in NODES {
-            self.patch(Kind::Node, &Host::Node(node).to_string(), &json!({"spec": {"unschedulable": null}}));
+            self.patch(
+                Kind::Node,
+                &Host::Node(node).to_string(),
+                &json!({"spec": {"unschedulable": null}}),
+            );
             self.set_zone(Host::Node(node), None);
         }
     }
 
     pub fn set_zone(&self, node: Host, zone: Option<&str>) {
         let labels = json!({"topology.kubernetes.io/zone": zone});
-        self.patch(Kind::Node, &node.to_string(), &json!({"metadata": {"labels": labels}}));
+        self.patch(
+            Kind::Node,
+            &node.to_string(),
+            &json!({"metadata": {"labels": labels}}),
+        );
     }
 
     pub fn create(&self, kind: Kind, object: &Value) {
@@ -109,20 +150,30 @@ impl Objects {
 
     /// An object, or null.
     pub fn get(&self, kind: Kind, name: &str) -> Value {
-        self.runtime.block_on(self.api.get(kind, namespace(kind), name)).unwrap_or_default()
+        self.runtime
+            .block_on(self.api.get(kind, namespace(kind), name))
+            .unwrap_or_default()
     }
 
     pub fn patch(&self, kind: Kind, name: &str, patch: &Value) {
-        self.runtime.block_on(self.api.patch(kind, namespace(kind), name, patch));
+        self.runtime
+            .block_on(self.api.patch(kind, namespace(kind), name, patch));
     }
 
     pub fn delete(&self, kind: Kind, name: &str) {
-        self.runtime.block_on(self.api.delete_now(kind, namespace(kind), name));
+        self.runtime
+            .block_on(self.api.delete_now(kind, namespace(kind), name));
     }
 
     fn delete_all(&self, kind: Kind, which: &ListParams) {
-        let (all, now) = (self.api.of(kind, namespace(kind)), DeleteParams::default().grace_period(0));
-        self.runtime.block_on(all.delete_collection(&now, which)).map(drop).expect("the API server deletes them");
+        let (all, now) = (
+            self.api.of(kind, namespace(kind)),
+            DeleteParams::default().grace_period(0),
+        );
+        self.runtime
+            .block_on(all.delete_collection(&now, which))
+            .map(drop)
+            .expect("the API server deletes them");
     }
 
     /// Creates a Pod that runs in the namespace of `host`. Its label `app` is its name.
@@ -133,7 +184,9 @@ impl Objects {
 
     /// Creates such a Pod without a status.
     pub fn schedule_pod(&self, name: &str, host: Host) {
-        let Host::Pod(node, _) = host else { panic!("{host} is no Pod") };
+        let Host::Pod(node, _) = host else {
+            panic!("{host} is no Pod")
+        };
         let spec = json!({"nodeName": Host::Node(node).to_string(), "containers": [{"name": "only", "image": "none"}]});
         let metadata = json!({"namespace": "default", "name": name, "labels": {"app": name}});
         self.create(Kind::Pod, &json!({"metadata": metadata, "spec": spec}));
@@ -143,12 +196,22 @@ impl Objects {
     pub fn report_addresses(&self, name: &str, addresses: &[IpAddr]) {
         let all: Vec<Value> = addresses.iter().map(|it| json!({"ip": it})).collect();
         let status = json!({"status": {"phase": "Running", "podIP": addresses[0], "podIPs": all}});
-        self.runtime.block_on(self.api.patch_status(Kind::Pod, "default", name, "kubelet", &status));
+        self.runtime.block_on(self.api.patch_status(
+            Kind::Pod,
+            "default",
+            name,
+            "kubelet",
+            &status,
+        ));
     }
 
     /// Sets the label by which Egresses select a Pod.
     pub fn relabel(&self, pod: Host, app: &str) {
-        self.patch(Kind::Pod, &pod.to_string(), &json!({"metadata": {"labels": {"app": app}}}));
+        self.patch(
+            Kind::Pod,
+            &pod.to_string(),
+            &json!({"metadata": {"labels": {"app": app}}}),
+        );
     }
 
     /// Creates an ExternalIPPool.
@@ -164,21 +227,34 @@ impl Objects {
     pub fn confine(&self, pools: &[&str], node: Option<&str>) {
         let labels = node.map(|node| json!({"kubernetes.io/hostname": node}));
         for pool in pools {
-            self.patch(Kind::ExternalIpPool, pool, &json!({"spec": {"nodeSelector": {"matchLabels": labels}}}));
+            self.patch(
+                Kind::ExternalIpPool,
+                pool,
+                &json!({"spec": {"nodeSelector": {"matchLabels": labels}}}),
+            );
         }
     }
 
     /// Lets each Node host this many addresses, or the default number.
     pub fn set_capacities(&self, capacity: Option<usize>) {
-        let annotations = json!({"node.antrea.io/max-egress-ips": capacity.map(|it| it.to_string())});
+        let annotations =
+            json!({"node.antrea.io/max-egress-ips": capacity.map(|it| it.to_string())});
         for node in NODES {
-            self.patch(Kind::Node, &Host::Node(node).to_string(), &json!({"metadata": {"annotations": annotations}}));
+            self.patch(
+                Kind::Node,
+                &Host::Node(node).to_string(),
+                &json!({"metadata": {"annotations": annotations}}),
+            );
         }
     }
 
     /// Creates an Egress for some Pods, with an address of each of the usual pools.
     pub fn create_egress<P: ToString>(&self, name: &str, pods: &[P], addresses: Dual) {
-        self.create_egress_with(name, pods, json!({"externalIPPools": POOLS, "egressIPs": addresses}));
+        self.create_egress_with(
+            name,
+            pods,
+            json!({"externalIPPools": POOLS, "egressIPs": addresses}),
+        );
     }
 
     /// Creates an Egress for some Pods, with these fields.
@@ -192,28 +268,42 @@ impl Objects {
     pub fn expect_assigned(&self, egress: &str, node: u8) {
         let node = Host::Node(node).to_string();
         let fits = |it: &(String, Value)| it.0 == node && it.1["status"] == "True";
-        until(&format!("the status of {egress} names {node}"), || self.assignment(egress), fits);
+        until(
+            &format!("the status of {egress} names {node}"),
+            || self.assignment(egress),
+            fits,
+        );
     }
 
     /// Waits until the status of an Egress names no Node, and gives a reason with these words.
     #[track_caller]
     pub fn expect_unassigned(&self, egress: &str, words: &str) {
         let fits = |it: &(String, Value)| it.0.is_empty() && denies(&it.1, words);
-        until(&format!("the status of {egress} names no Node, and says {words:?}"), || self.assignment(egress), fits);
+        until(
+            &format!("the status of {egress} names no Node, and says {words:?}"),
+            || self.assignment(egress),
+            fits,
+        );
     }
 
     /// Waits until the condition `IPAssigned` of an Egress is false, with one of these texts. It may name a Node.
     #[track_caller]
     pub fn expect_denied(&self, egress: &str, texts: &[&str]) {
         let fits = |it: &(String, Value)| texts.iter().any(|text| denies(&it.1, text));
-        until(&format!("IPAssigned of {egress} is false, with one of {texts:?}"), || self.assignment(egress), fits);
+        until(
+            &format!("IPAssigned of {egress} is false, with one of {texts:?}"),
+            || self.assignment(egress),
+            fits,
+        );
     }
 
     /// Waits until the condition `TrafficPasses` of an Egress has this reason, and returns its message.
     #[track_caller]
     pub fn expect_fault(&self, egress: &str, reason: &str) -> String {
         let look = || condition(&self.get(Kind::Egress, egress), "TrafficPasses");
-        let found = until(&format!("{egress} has the fault {reason}"), look, |it| it["reason"] == reason);
+        let found = until(&format!("{egress} has the fault {reason}"), look, |it| {
+            it["reason"] == reason
+        });
         found["message"].as_str().expect("text").to_owned()
     }
 
@@ -226,17 +316,32 @@ impl Objects {
     /// The `egressNode` of an Egress, and its condition `IPAssigned`.
     pub fn assignment(&self, egress: &str) -> (String, Value) {
         let egress = self.get(Kind::Egress, egress);
-        (egress["status"]["egressNode"].as_str().unwrap_or_default().to_owned(), condition(&egress, "IPAssigned"))
+        (
+            egress["status"]["egressNode"]
+                .as_str()
+                .unwrap_or_default()
+                .to_owned(),
+            condition(&egress, "IPAssigned"),
+        )
     }
 }
 
 /// A condition of an object, or null.
 pub fn condition(object: &Value, name: &str) -> Value {
-    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.find(|it| it["type"] == name).cloned().unwrap_or_default()
+    let mut conditions = object["status"]["conditions"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    conditions
+        .find(|it| it["type"] == name)
+        .cloned()
+        .unwrap_or_default()
 }
 
 /// Whether a condition is false, with a message that contains these words.
 pub fn denies(condition: &Value, words: &str) -> bool {
-    condition["status"] == "False" && condition["message"].as_str().is_some_and(|it| it.contains(words))
+    condition["status"] == "False"
+        && condition["message"]
+            .as_str()
+            .is_some_and(|it| it.contains(words))
 }

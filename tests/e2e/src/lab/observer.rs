@@ -4,7 +4,9 @@ use std::io::IoSliceMut;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant, SystemTime};
 
-use nix::sys::socket::{self, AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockProtocol, SockType, sockopt};
+use nix::sys::socket::{
+    self, AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockProtocol, SockType, sockopt,
+};
 use nix::sys::time::TimeSpec;
 
 use super::frame::{Content, Frame, question};
@@ -27,17 +29,33 @@ impl Observer {
     pub const PAUSE: Duration = Duration::from_millis(5);
 
     pub fn start() -> Observer {
-        let mut lan = nix::ifaddrs::getifaddrs().expect("Linux lists them").filter(|it| it.interface_name == "lan");
-        let lan = lan.find_map(|it| it.address?.as_link_addr().copied()).expect("the LAN exists");
+        let mut lan = nix::ifaddrs::getifaddrs()
+            .expect("Linux lists them")
+            .filter(|it| it.interface_name == "lan");
+        let lan = lan
+            .find_map(|it| it.address?.as_link_addr().copied())
+            .expect("the LAN exists");
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        let socket = socket::socket(AddressFamily::Packet, SockType::Raw, flags, SockProtocol::EthAll).expect("root");
+        let socket = socket::socket(
+            AddressFamily::Packet,
+            SockType::Raw,
+            flags,
+            SockProtocol::EthAll,
+        )
+        .expect("root");
         // The address names no protocol, so the socket keeps its own.
         socket::bind(socket.as_raw_fd(), &lan).expect("binds");
         // This holds the frames of seconds, in case the thread does not get to run.
         socket::setsockopt(&socket, sockopt::RcvBufForce, &(64 << 20)).expect("root may set it");
         socket::setsockopt(&socket, sockopt::ReceiveTimestampns, &true).expect("Linux has it");
         let questions = MAIN.map(question);
-        let state = State { socket, questions, pause: Observer::PAUSE, rounds: 0, frames: Vec::new() };
+        let state = State {
+            socket,
+            questions,
+            pause: Observer::PAUSE,
+            rounds: 0,
+            frames: Vec::new(),
+        };
         Observer(Ticker::start(state, State::round))
     }
 
@@ -74,7 +92,12 @@ impl Observer {
     pub fn since(&self, moment: SystemTime) -> Vec<Frame> {
         let mut state = self.0.state();
         state.receive();
-        state.frames.iter().filter(|it| it.at > moment).copied().collect()
+        state
+            .frames
+            .iter()
+            .filter(|it| it.at > moment)
+            .copied()
+            .collect()
     }
 
     /// Waits until other Nodes send UDP from both IPs of `main`, which this Node has used after a moment. Returns the
@@ -85,12 +108,15 @@ impl Observer {
             let frames = self.since(since);
             MAIN.map(|address| {
                 let of_address = || frames.iter().filter(move |it| it.source == address);
-                let first = of_address().find(|it| it.mac != mac(node) && it.content == Content::Udp)?;
+                let first =
+                    of_address().find(|it| it.mac != mac(node) && it.content == Content::Udp)?;
                 let last = of_address().rfind(|it| it.mac == mac(node) && it.at < first.at)?;
                 first.at.duration_since(last.at).ok()
             })
         };
-        let gaps = until("packets leave by the next Node", gaps, |all| all.iter().all(Option::is_some));
+        let gaps = until("packets leave by the next Node", gaps, |all| {
+            all.iter().all(Option::is_some)
+        });
         gaps.into_iter().flatten().max().unwrap_or_default()
     }
 
@@ -104,7 +130,9 @@ impl Observer {
 
 impl State {
     fn round(&mut self) -> Duration {
-        let is_sent = |frame: &Vec<u8>| socket::send(self.socket.as_raw_fd(), frame, MsgFlags::empty()).is_ok();
+        let is_sent = |frame: &Vec<u8>| {
+            socket::send(self.socket.as_raw_fd(), frame, MsgFlags::empty()).is_ok()
+        };
         let has_asked = self.questions.iter().all(is_sent);
         self.rounds += u64::from(has_asked);
         self.receive();
@@ -116,12 +144,22 @@ impl State {
         loop {
             let mut head = [0; Frame::HEAD];
             let mut parts = [IoSliceMut::new(&mut head)];
-            let got = socket::recvmsg::<()>(socket, &mut parts, Some(control.as_mut_slice()), MsgFlags::empty());
+            let got = socket::recvmsg::<()>(
+                socket,
+                &mut parts,
+                Some(control.as_mut_slice()),
+                MsgFlags::empty(),
+            );
             let Ok(message) = got else { return };
-            let Some(ControlMessageOwned::ScmTimestampns(at)) = message.cmsgs().expect("there is room").next() else {
+            let Some(ControlMessageOwned::ScmTimestampns(at)) =
+                message.cmsgs().expect("there is room").next()
+            else {
                 panic!("a frame has no timestamp");
             };
-            self.frames.extend(Frame::read(&head, SystemTime::UNIX_EPOCH + Duration::from(at)));
+            self.frames.extend(Frame::read(
+                &head,
+                SystemTime::UNIX_EPOCH + Duration::from(at),
+            ));
         }
     }
 }

@@ -21,7 +21,10 @@ fn rack_of(node: u8) -> u8 {
 /// The addresses of a Node in its rack.
 fn next_hops(node: u8) -> Dual {
     let rack = rack_of(node);
-    [ip(&format!("10.5{rack}.0.{node}")), ip(&format!("fd5{rack}::{node}"))]
+    [
+        ip(&format!("10.5{rack}.0.{node}")),
+        ip(&format!("fd5{rack}::{node}")),
+    ]
 }
 
 /// Builds the racks. No Node has a BGP session yet.
@@ -38,9 +41,13 @@ pub fn build_with_speakers(lab: &mut Lab) {
         "10.51.0.254-65001": "of-rack-1", "fd51--fe-65001": "of-rack-1",
         "10.52.0.254-65002": "of-rack-2", "fd52--fe-65002": "of-rack-2",
     });
-    let secret = json!({"metadata": {"namespace": "default", "name": PASSWORDS}, "stringData": passwords});
+    let secret =
+        json!({"metadata": {"namespace": "default", "name": PASSWORDS}, "stringData": passwords});
     lab.objects.create(Kind::Secret, &secret);
-    for (rack, nodes, local_asn) in [(1, ["node1", "node2"], 4_200_000_001_u32), (2, ["node3", "node4"], 65_002)] {
+    for (rack, nodes, local_asn) in [
+        (1, ["node1", "node2"], 4_200_000_001_u32),
+        (2, ["node3", "node4"], 65_002),
+    ] {
         let routers = [format!("10.5{rack}.0.254"), format!("fd5{rack}::fe")];
         let peers = routers.map(|address| json!({"address": address, "asn": 65_000 + rack}));
         let of_rack = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": nodes});
@@ -50,7 +57,10 @@ pub fn build_with_speakers(lab: &mut Lab) {
             "bgpPeers": peers,
             "advertisements": {"egress": {}},
         });
-        lab.objects.create(Kind::BgpPolicy, &json!({"metadata": {"name": format!("rack{rack}")}, "spec": spec}));
+        lab.objects.create(
+            Kind::BgpPolicy,
+            &json!({"metadata": {"name": format!("rack{rack}")}, "spec": spec}),
+        );
     }
     expect_peers(8);
 }
@@ -59,13 +69,21 @@ pub fn build_with_speakers(lab: &mut Lab) {
 #[track_caller]
 pub fn expect_peers(count: usize) {
     let peers = || Host::Router.shell("./racks peers");
-    until(&format!("the routers have {count} sessions to Nodes"), peers, |all| all.lines().count() == count + 2);
+    until(
+        &format!("the routers have {count} sessions to Nodes"),
+        peers,
+        |all| all.lines().count() == count + 2,
+    );
 }
 
 /// For each family: whether the router of a Node's rack has a route by that Node, be it the best or not.
 pub fn has_routes(node: u8, addresses: Dual) -> [bool; 2] {
     [0, 1].map(|family: usize| {
-        let hops = Host::Router.shell(&format!("./racks routes {} {}", rack_of(node), addresses[family]));
+        let hops = Host::Router.shell(&format!(
+            "./racks routes {} {}",
+            rack_of(node),
+            addresses[family]
+        ));
         hops.lines().any(|hop| ip(hop) == next_hops(node)[family])
     })
 }
@@ -73,5 +91,8 @@ pub fn has_routes(node: u8, addresses: Dual) -> [bool; 2] {
 /// The egress IPs to which the spine has a route. Unlike a question to a router, this wakes no daemon up.
 pub fn routed() -> Vec<IpAddr> {
     let routes = Host::Router.shell("ip -4 route show proto bird; ip -6 route show proto bird");
-    routes.lines().filter_map(|route| route.split(' ').next()?.parse().ok()).collect()
+    routes
+        .lines()
+        .filter_map(|route| route.split(' ').next()?.parse().ok())
+        .collect()
 }

@@ -44,9 +44,22 @@ fn number(node: &str) -> Option<u8> {
 impl Replicas {
     pub fn start(runtime: Handle, kubeconfig: &Path) -> Replicas {
         let environment = [("KUBECONFIG", kubeconfig.to_str().expect("text"))];
-        let group = LocalCluster::start_at(ENDPOINTS.map(str::to_owned).to_vec(), &OPTIONS, &environment);
-        let client = runtime.block_on(async { Client::new(ENDPOINTS) }).expect("endpoints").with_timeout(PATIENCE);
-        let mut replicas = Replicas { group, client, runtime, logs: [const { Vec::new() }; 3], options: &[] };
+        let group = LocalCluster::start_at(
+            ENDPOINTS.map(str::to_owned).to_vec(),
+            &OPTIONS,
+            &environment,
+        );
+        let client = runtime
+            .block_on(async { Client::new(ENDPOINTS) })
+            .expect("endpoints")
+            .with_timeout(PATIENCE);
+        let mut replicas = Replicas {
+            group,
+            client,
+            runtime,
+            logs: [const { Vec::new() }; 3],
+            options: &[],
+        };
         // A cluster starts all with the same options, but each needs a port of its own for metrics.
         replicas.kill_all();
         replicas.heal();
@@ -68,7 +81,10 @@ impl Replicas {
     /// Kills all, and deletes their data.
     pub fn lose_data(&mut self) {
         self.kill_all();
-        for data in (0..3).map(|at| self.group.data(at)).filter(|it| it.exists()) {
+        for data in (0..3)
+            .map(|at| self.group.data(at))
+            .filter(|it| it.exists())
+        {
             std::fs::remove_dir_all(data).expect("removes");
         }
     }
@@ -77,9 +93,17 @@ impl Replicas {
     #[track_caller]
     pub fn restore(&mut self, backup: &str) {
         let mut restore = command();
-        restore.args(["snapshot", "restore", backup, "--name", LocalCluster::name(0), "--data-dir"]);
+        restore.args([
+            "snapshot",
+            "restore",
+            backup,
+            "--name",
+            LocalCluster::name(0),
+            "--data-dir",
+        ]);
         run(restore.arg(self.group.data(0))).expect(0);
-        self.group.start_replica_with(0, &["--metrics-listen", METRICS[0]]);
+        self.group
+            .start_replica_with(0, &["--metrics-listen", METRICS[0]]);
     }
 
     /// Restarts all with further options, unless they have these.
@@ -104,18 +128,33 @@ impl Replicas {
 
     /// Starts those that are down, and waits until they are ready.
     pub fn heal(&mut self) {
-        let down: Vec<usize> = (0..3).filter(|at| self.group.replicas[*at].is_none()).collect();
+        let down: Vec<usize> = (0..3)
+            .filter(|at| self.group.replicas[*at].is_none())
+            .collect();
         for at in &down {
-            self.group.start_replica_with(*at, &[&["--metrics-listen", METRICS[*at]], self.options].concat());
+            self.group.start_replica_with(
+                *at,
+                &[&["--metrics-listen", METRICS[*at]], self.options].concat(),
+            );
         }
         for at in down {
-            self.group.replicas[at].as_mut().expect("it runs").line(|line| line.contains("\"ready\""));
+            self.group.replicas[at]
+                .as_mut()
+                .expect("it runs")
+                .line(|line| line.contains("\"ready\""));
         }
     }
 
     /// All that the processes of a replica have printed.
     pub fn log(&mut self, at: usize) -> Vec<String> {
-        [self.logs[at].as_slice(), self.group.replicas[at].as_mut().map(Process::output).unwrap_or_default()].concat()
+        [
+            self.logs[at].as_slice(),
+            self.group.replicas[at]
+                .as_mut()
+                .map(Process::output)
+                .unwrap_or_default(),
+        ]
+        .concat()
     }
 
     pub fn metrics_of_leader(&self) -> String {
@@ -125,18 +164,23 @@ impl Replicas {
     /// Runs a client subcommand, which must succeed, and returns what it printed.
     #[track_caller]
     pub fn holdfast(&self, words: &str) -> String {
-        self.group.holdfast(&words.split(' ').collect::<Vec<_>>()).expect(0).out
+        self.group
+            .holdfast(&words.split(' ').collect::<Vec<_>>())
+            .expect(0)
+            .out
     }
 
     /// The `items` that a client subcommand prints as JSON.
     #[track_caller]
     pub fn items(&self, words: &str) -> Vec<Value> {
-        let mut printed: Value = serde_json::from_str(&self.holdfast(&format!("{words} -o json"))).expect("JSON");
+        let mut printed: Value =
+            serde_json::from_str(&self.holdfast(&format!("{words} -o json"))).expect("JSON");
         serde_json::from_value(printed["items"].take()).expect("it has items")
     }
 
     pub fn try_describe(&self) -> Result<DescribeResponse, ClientError> {
-        self.runtime.block_on(self.client.describe(v1::DescribeRequest {}))
+        self.runtime
+            .block_on(self.client.describe(v1::DescribeRequest {}))
     }
 
     /// Asks the leader, as soon as there is one.
@@ -148,45 +192,83 @@ impl Replicas {
     /// Waits until the session of a Node has this state. Without a session it has no lease either.
     #[track_caller]
     pub fn expect_session(&self, node: u8, state: &str) {
-        let session = || self.describe().sessions.into_iter().find(|it| number(&it.node) == Some(node));
-        let fits = |it: &NodeSession| it.state == state && (state != "none" || it.lease_left_ms == 0);
+        let session = || {
+            self.describe()
+                .sessions
+                .into_iter()
+                .find(|it| number(&it.node) == Some(node))
+        };
+        let fits =
+            |it: &NodeSession| it.state == state && (state != "none" || it.lease_left_ms == 0);
         let what = format!("the session of node{node} is {state}");
-        until(&what, session, |session| session.as_ref().map_or(state == "none", fits));
+        until(&what, session, |session| {
+            session.as_ref().map_or(state == "none", fits)
+        });
     }
 
     /// The members of the current witness set.
     pub fn witnesses(&self) -> Vec<u8> {
         let sessions = self.describe().sessions;
-        let mut members: Vec<u8> = sessions.iter().filter(|it| it.witness).filter_map(|it| number(&it.node)).collect();
+        let mut members: Vec<u8> = sessions
+            .iter()
+            .filter(|it| it.witness)
+            .filter_map(|it| number(&it.node))
+            .collect();
         members.sort_unstable();
         members
     }
 
     /// The warnings about a Node that contain one of these texts.
     pub fn warnings(&self, node: u8, texts: &[&str]) -> Vec<String> {
-        let sessions = self.describe().sessions.into_iter().filter(|it| number(&it.node) == Some(node));
-        sessions.flat_map(|it| it.warnings).filter(|it| texts.iter().any(|text| it.contains(text))).collect()
+        let sessions = self
+            .describe()
+            .sessions
+            .into_iter()
+            .filter(|it| number(&it.node) == Some(node));
+        sessions
+            .flat_map(|it| it.warnings)
+            .filter(|it| texts.iter().any(|text| it.contains(text)))
+            .collect()
     }
 
     /// Waits until no Node hosts an address, for a reason that contains these words.
     #[track_caller]
     pub fn expect_obstacle(&self, address: IpAddr, words: &str) {
-        let row = || self.describe().addresses.into_iter().find(|it| it.address.parse() == Ok(address));
+        let row = || {
+            self.describe()
+                .addresses
+                .into_iter()
+                .find(|it| it.address.parse() == Ok(address))
+        };
         let what = format!("nobody carries {address}, because of {words:?}");
-        until(&what, row, |row| row.as_ref().is_some_and(|it| it.node.is_empty() && it.why_not.contains(words)));
+        until(&what, row, |row| {
+            row.as_ref()
+                .is_some_and(|it| it.node.is_empty() && it.why_not.contains(words))
+        });
     }
 
     /// The Node of each address that is realised.
     pub fn carriers(&self) -> BTreeMap<IpAddr, u8> {
         let rows = self.describe().addresses;
-        rows.iter().filter_map(|it| number(&it.node).map(|node| (ip(&it.address), node))).collect()
+        rows.iter()
+            .filter_map(|it| number(&it.node).map(|node| (ip(&it.address), node)))
+            .collect()
     }
 
     /// The Node and the epoch of each address that the ledger has placed.
     pub fn placements(&self) -> BTreeMap<IpAddr, (u8, u64)> {
-        let page = self.runtime.block_on(self.client.list_egresses(v1::ListEgressesRequest::default()));
-        let addresses = page.expect("the group answers").items.into_iter().flat_map(|it| it.addresses);
-        addresses.filter_map(|it| Some((ip(&it.address?), (number(&it.node?)?, it.epoch)))).collect()
+        let page = self.runtime.block_on(
+            self.client
+                .list_egresses(v1::ListEgressesRequest::default()),
+        );
+        let addresses = page
+            .expect("the group answers")
+            .items
+            .into_iter()
+            .flat_map(|it| it.addresses);
+        addresses
+            .filter_map(|it| Some((ip(&it.address?), (number(&it.node?)?, it.epoch))))
+            .collect()
     }
 
     /// Waits until each of these addresses is realised where the ledger has placed it, on a Node that fits.
@@ -194,23 +276,43 @@ impl Replicas {
     pub fn expect_realised(&self, addresses: &[IpAddr], fits: impl Fn(u8) -> bool) {
         let missing = || {
             let (placed, carried) = (self.placements(), self.carriers());
-            let mut all = addresses.iter().map(|it| (*it, placed.get(it).map(|at| at.0), carried.get(it).copied()));
+            let mut all = addresses
+                .iter()
+                .map(|it| (*it, placed.get(it).map(|at| at.0), carried.get(it).copied()));
             all.find(|(_, decided, realised)| decided != realised || !realised.is_some_and(&fits))
         };
-        until("each address is decided and realised on a Node that fits", missing, Option::is_none);
+        until(
+            "each address is decided and realised on a Node that fits",
+            missing,
+            Option::is_none,
+        );
     }
 
     /// Pins addresses in one entry, as soon as the ledger allows it.
     #[track_caller]
     pub fn pin(&self, egress: &str, addresses: &[IpAddr], node: u8) {
         let (egress, node) = (egress.to_owned(), Host::Node(node).to_string());
-        let pin = |it: &IpAddr| v1::Pin { egress: egress.clone(), address: Some(it.to_string()), node: node.clone() };
+        let pin = |it: &IpAddr| v1::Pin {
+            egress: egress.clone(),
+            address: Some(it.to_string()),
+            node: node.clone(),
+        };
         let request = propose(addresses.iter().map(pin).map(Action::Pin));
         let refusal = || {
-            let answer = self.runtime.block_on(self.client.propose_repeatedly(request.clone()));
-            answer.expect("the group answers").results.into_iter().find_map(|it| it.refusal)
+            let answer = self
+                .runtime
+                .block_on(self.client.propose_repeatedly(request.clone()));
+            answer
+                .expect("the group answers")
+                .results
+                .into_iter()
+                .find_map(|it| it.refusal)
         };
-        until(&format!("{egress} is pinned to {node}"), refusal, Option::is_none);
+        until(
+            &format!("{egress} is pinned to {node}"),
+            refusal,
+            Option::is_none,
+        );
     }
 
     /// Pins addresses, and waits until the Node hosts them.
@@ -221,20 +323,42 @@ impl Replicas {
     }
 
     pub fn nodes(&self) -> Vec<v1::Node> {
-        self.runtime.block_on(self.client.list_nodes(v1::ListNodesRequest::default())).expect("the group answers").items
+        self.runtime
+            .block_on(self.client.list_nodes(v1::ListNodesRequest::default()))
+            .expect("the group answers")
+            .items
     }
 
     pub fn revision(&self) -> u64 {
-        let answer = self.runtime.block_on(self.client.get_settings(v1::GetSettingsRequest::default()));
-        answer.expect("the group answers").header.expect("it has one").revision
+        let answer = self
+            .runtime
+            .block_on(self.client.get_settings(v1::GetSettingsRequest::default()));
+        answer
+            .expect("the group answers")
+            .header
+            .expect("it has one")
+            .revision
     }
 
     /// The Nodes on which the ledger has had an address at a revision and later, the earliest first.
     pub fn history(&self, address: IpAddr, revision: u64) -> Vec<u8> {
-        let request =
-            v1::HistoryRequest { read: None, of: Some(named("Address", &address.to_string())), at: String::new() };
-        let all = self.runtime.block_on(self.client.history(request)).expect("the group answers").items;
-        let recent = all.into_iter().rev().filter(|it| it.to.as_ref().is_none_or(|end| end.revision > revision));
-        recent.filter(|it| it.what == "Placed").filter_map(|it| number(&it.node?)).collect()
+        let request = v1::HistoryRequest {
+            read: None,
+            of: Some(named("Address", &address.to_string())),
+            at: String::new(),
+        };
+        let all = self
+            .runtime
+            .block_on(self.client.history(request))
+            .expect("the group answers")
+            .items;
+        let recent = all
+            .into_iter()
+            .rev()
+            .filter(|it| it.to.as_ref().is_none_or(|end| end.revision > revision));
+        recent
+            .filter(|it| it.what == "Placed")
+            .filter_map(|it| number(&it.node?))
+            .collect()
     }
 }

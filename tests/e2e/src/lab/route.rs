@@ -35,29 +35,47 @@ impl Route {
     /// The route to one of the server's addresses.
     pub fn to(client: Host, server: Host, listens: IpAddr) -> Route {
         let binds = ip(if listens.is_ipv4() { "0.0.0.0" } else { "::" });
-        Route { client, binds, dials: SocketAddr::new(listens, PORT), server, listens }
+        Route {
+            client,
+            binds,
+            dials: SocketAddr::new(listens, PORT),
+            server,
+            listens,
+        }
     }
 
     /// The routes of both families from each of these Pods to the partner.
     pub fn to_partner(pods: &[Host]) -> Vec<Route> {
-        pods.iter().flat_map(|pod| PARTNER.map(|partner| Route::to(*pod, Host::Outside, partner))).collect()
+        pods.iter()
+            .flat_map(|pod| PARTNER.map(|partner| Route::to(*pod, Host::Outside, partner)))
+            .collect()
     }
 
     /// The route from one of the many Pods to an address of the outside host.
     pub fn of_many(number: u32, listens: IpAddr) -> Route {
-        Route { binds: of_many(number), ..Route::to(MANY, Host::Outside, listens) }
+        Route {
+            binds: of_many(number),
+            ..Route::to(MANY, Host::Outside, listens)
+        }
     }
 
     /// The same route, by an address and a port that a Node translates.
     #[must_use]
     pub fn dialling(self, address: IpAddr, port: u16) -> Route {
-        Route { dials: SocketAddr::new(address, port), ..self }
+        Route {
+            dials: SocketAddr::new(address, port),
+            ..self
+        }
     }
 
     /// The client's socket and the server's.
     pub fn udp_sockets(self, port: u16) -> io::Result<[UdpSocket; 2]> {
         let client = self.client.enter(|| UdpSocket::bind((self.binds, 0)))?;
-        Ok([client, self.server.enter(|| UdpSocket::bind((self.listens, port)))?])
+        Ok([
+            client,
+            self.server
+                .enter(|| UdpSocket::bind((self.listens, port)))?,
+        ])
     }
 
     /// Sends a datagram of this size there and back, and returns the source that the server saw.
@@ -69,54 +87,83 @@ impl Route {
         client.send(&buffer)?;
         let (received, source) = server.recv_from(&mut buffer)?;
         server.send_to(&buffer[..received], source)?;
-        if client.recv(&mut buffer)? == bytes { Ok(source.ip()) } else { Err(io::Error::other("it is too short")) }
+        if client.recv(&mut buffer)? == bytes {
+            Ok(source.ip())
+        } else {
+            Err(io::Error::other("it is too short"))
+        }
     }
 
     /// Makes one attempt at a connection.
     pub fn tcp(self) -> io::Result<Connection> {
-        let listener = self.server.enter(|| TcpListener::bind((self.listens, PORT)))?;
+        let listener = self
+            .server
+            .enter(|| TcpListener::bind((self.listens, PORT)))?;
         set_socket_timeout(&listener, Timeout::Recv, Some(ATTEMPT))?;
-        let client = self.client.enter(|| TcpStream::connect_timeout(&self.dials, ATTEMPT))?;
+        let client = self
+            .client
+            .enter(|| TcpStream::connect_timeout(&self.dials, ATTEMPT))?;
         self.accept(&listener, client)
     }
 
     fn accept(self, listener: &TcpListener, client: TcpStream) -> io::Result<Connection> {
         let (server, source) = listener.accept()?;
         configure(&client).and(configure(&server))?;
-        Ok(Connection { client, server, source: source.ip(), route: self })
+        Ok(Connection {
+            client,
+            server,
+            source: source.ip(),
+            route: self,
+        })
     }
 
     /// The server's socket, for connections that may take long.
     pub fn listen(self) -> TcpListener {
-        let listener = self.server.enter(|| TcpListener::bind((self.listens, PORT))).expect("the port is free");
+        let listener = self
+            .server
+            .enter(|| TcpListener::bind((self.listens, PORT)))
+            .expect("the port is free");
         set_socket_timeout(&listener, Timeout::Recv, Some(PATIENCE)).expect("Linux has it");
         listener
     }
 
     /// Sends a SYN from this port, and does not wait for the answer. The first write does.
     pub fn dial(self, port: u16) -> io::Result<TcpStream> {
-        let family = if self.binds.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        let family = if self.binds.is_ipv4() {
+            AddressFamily::Inet
+        } else {
+            AddressFamily::Inet6
+        };
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        let client = TcpStream::from(self.client.enter(|| socket(family, SockType::Stream, flags, None))?);
+        let client = TcpStream::from(
+            self.client
+                .enter(|| socket(family, SockType::Stream, flags, None))?,
+        );
         rustix::net::bind(&client, &SocketAddr::new(self.binds, port))?;
         match rustix::net::connect(&client, &self.dials) {
             Ok(()) | Err(Errno::INPROGRESS) => {}
             Err(error) => return Err(error.into()),
         }
-        client.set_nonblocking(false).and(configure(&client)).map(|()| client)
+        client
+            .set_nonblocking(false)
+            .and(configure(&client))
+            .map(|()| client)
     }
 
     /// Connects from the address that the client binds, and from this port.
     #[track_caller]
     pub fn connect_from(self, port: u16) -> Connection {
         let listener = self.listen();
-        let connection = self.dial(port).and_then(|client| self.accept(&listener, client));
+        let connection = self
+            .dial(port)
+            .and_then(|client| self.accept(&listener, client));
         connection.unwrap_or_else(|error| panic!("{self:?} does not connect: {error}"))
     }
 
     #[track_caller]
     pub fn connect(self) -> Connection {
-        until(&format!("{self:?} connects"), || self.tcp(), Result::is_ok).expect("it has connected")
+        until(&format!("{self:?} connects"), || self.tcp(), Result::is_ok)
+            .expect("it has connected")
     }
 
     /// Sends an ICMP echo request, and receives the reply.
@@ -133,7 +180,9 @@ impl Route {
             SocketAddr::V4(_) => (AddressFamily::Inet, SockProtocol::Icmp, 8),
             SocketAddr::V6(_) => (AddressFamily::Inet6, SockProtocol::IcmpV6, 128),
         };
-        let made = self.client.enter(|| socket(family, SockType::Datagram, SockFlag::SOCK_CLOEXEC, protocol));
+        let made = self
+            .client
+            .enter(|| socket(family, SockType::Datagram, SockFlag::SOCK_CLOEXEC, protocol));
         let client = UdpSocket::from(made?);
         client.connect(self.dials)?;
         Ok((client, vec![request, 0, 0, 0, 0, 0, 0, 0]))
@@ -144,14 +193,22 @@ impl Route {
     pub fn expect_source(self, source: IpAddr) {
         let is_right = |seen: &io::Result<IpAddr>| seen.as_ref().is_ok_and(|seen| *seen == source);
         self.expect_udp_source(source);
-        drop(until(&format!("TCP of {self:?} comes from {source}"), || self.tcp().map(|it| it.source), is_right));
+        drop(until(
+            &format!("TCP of {self:?} comes from {source}"),
+            || self.tcp().map(|it| it.source),
+            is_right,
+        ));
     }
 
     /// Waits until the server sees this source for UDP.
     #[track_caller]
     pub fn expect_udp_source(self, source: IpAddr) {
         let is_right = |seen: &io::Result<IpAddr>| seen.as_ref().is_ok_and(|seen| *seen == source);
-        drop(until(&format!("UDP of {self:?} comes from {source}"), || self.udp(1), is_right));
+        drop(until(
+            &format!("UDP of {self:?} comes from {source}"),
+            || self.udp(1),
+            is_right,
+        ));
     }
 
     /// Waits until three datagrams in a row get no answer.
@@ -202,13 +259,21 @@ impl Connection {
     #[track_caller]
     pub fn upload(&self, bytes: usize) {
         let done = transfer(&self.client, &self.server, bytes);
-        assert!(done.is_ok(), "the client of {:?} is not heard: {done:?}", self.route);
+        assert!(
+            done.is_ok(),
+            "the client of {:?} is not heard: {done:?}",
+            self.route
+        );
     }
 
     #[track_caller]
     pub fn download(&self, bytes: usize) {
         let done = transfer(&self.server, &self.client, bytes);
-        assert!(done.is_ok(), "the server of {:?} is not heard: {done:?}", self.route);
+        assert!(
+            done.is_ok(),
+            "the server of {:?} is not heard: {done:?}",
+            self.route
+        );
     }
 }
 

@@ -24,7 +24,10 @@ impl<S: Send + 'static> Ticker<S> {
                 }
             }
         });
-        Ticker { state, running: Some((stop, thread)) }
+        Ticker {
+            state,
+            running: Some((stop, thread)),
+        }
     }
 
     /// The state between two ticks. This panics if a tick has panicked.

@@ -14,7 +14,11 @@ pub fn recreate(node: u8) {
          route add fd44:{other}::/64 via fd88::{other}:1",
         other = node % 2 + 1
     );
-    let settings = if node <= 2 { routed.as_str() } else { "link set eth0 master pods up" };
+    let settings = if node <= 2 {
+        routed.as_str()
+    } else {
+        "link set eth0 master pods up"
+    };
     Host::Router.shell(&format!(
         "ip link delete node{node}
          ip link add node{node} master lan up type veth peer name eth0 address 02:88:00:00:00:0{node} netns node{node}

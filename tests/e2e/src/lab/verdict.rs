@@ -13,7 +13,9 @@ pub fn verdict(frames: &[Frame], placed: impl Fn(IpAddr) -> Vec<u8>) -> Result<(
     let mut turns = BTreeMap::<IpAddr, Vec<&Frame>>::new();
     for frame in frames {
         if !is_of_pools(frame.source) {
-            return Err(format!("a packet left for the partner without an egress IP: {frame:?}"));
+            return Err(format!(
+                "a packet left for the partner without an egress IP: {frame:?}"
+            ));
         }
         let firsts = turns.entry(frame.source).or_default();
         if firsts.last().is_none_or(|first| first.mac != frame.mac) {
@@ -23,9 +25,14 @@ pub fn verdict(frames: &[Frame], placed: impl Fn(IpAddr) -> Vec<u8>) -> Result<(
     for (address, firsts) in turns {
         let nodes = placed(address);
         let mut due = nodes.iter();
-        if let Some(wrong) = firsts.iter().position(|first| !due.any(|node| mac(*node) == first.mac)) {
+        if let Some(wrong) = firsts
+            .iter()
+            .position(|first| !due.any(|node| mac(*node) == first.mac))
+        {
             let seen = &firsts[..=wrong];
-            return Err(format!("the ledger had {address} on the Nodes {nodes:?}, but the turns began with {seen:?}"));
+            return Err(format!(
+                "the ledger had {address} on the Nodes {nodes:?}, but the turns began with {seen:?}"
+            ));
         }
     }
     Ok(())

@@ -22,14 +22,22 @@ pub fn as_soon_as(what: &str, holds: impl FnMut() -> bool) {
 }
 
 #[track_caller]
-fn poll<T: Debug>(pause: Duration, what: &str, mut look: impl FnMut() -> T, is_wanted: impl Fn(&T) -> bool) -> T {
+fn poll<T: Debug>(
+    pause: Duration,
+    what: &str,
+    mut look: impl FnMut() -> T,
+    is_wanted: impl Fn(&T) -> bool,
+) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let seen = look();
         if is_wanted(&seen) {
             return seen;
         }
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}; last seen: {seen:?}");
+        assert!(
+            Instant::now() < deadline,
+            "not within {PATIENCE:?}: {what}; last seen: {seen:?}"
+        );
         std::thread::sleep(pause);
     }
 }

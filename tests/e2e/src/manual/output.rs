@@ -11,7 +11,10 @@ const ID_LENGTH_MIN: usize = 12;
 
 /// Whether a command has printed what the page shows.
 pub fn matches(shown: &[String], printed: &str) -> bool {
-    lines_match(&normalize_lines(shown.iter().map(String::as_str)), &normalize_lines(printed.trim_end().lines()))
+    lines_match(
+        &normalize_lines(shown.iter().map(String::as_str)),
+        &normalize_lines(printed.trim_end().lines()),
+    )
 }
 
 fn normalize_lines<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<String> {
@@ -29,14 +32,19 @@ fn normalize_lines<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<String> {
 fn lines_match(shown: &[String], printed: &[String]) -> bool {
     match shown.split_first() {
         None => printed.is_empty(),
-        Some((first, rest)) if first == "..." => (0..=printed.len()).any(|next| lines_match(rest, &printed[next..])),
+        Some((first, rest)) if first == "..." => {
+            (0..=printed.len()).any(|next| lines_match(rest, &printed[next..]))
+        }
         Some((first, rest)) => printed.first() == Some(first) && lines_match(rest, &printed[1..]),
     }
 }
 
 /// Replaces each word that varies with the name of its kind.
 fn normalize(line: &str) -> String {
-    let replica = line.split_whitespace().next().filter(|first| is_replica(first));
+    let replica = line
+        .split_whitespace()
+        .next()
+        .filter(|first| is_replica(first));
     let line = replica.map_or_else(|| line.to_owned(), |name| line.replace(name, REPLICA));
 
     let mut words = Vec::new();
@@ -53,7 +61,8 @@ fn normalize(line: &str) -> String {
 }
 
 fn is_replica(word: &str) -> bool {
-    word.strip_prefix("holdfast-").is_some_and(|ordinal| ordinal.parse::<u8>().is_ok())
+    word.strip_prefix("holdfast-")
+        .is_some_and(|ordinal| ordinal.parse::<u8>().is_ok())
 }
 
 fn classify(previous: &str, word: &str) -> Option<&'static str> {

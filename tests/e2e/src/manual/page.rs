@@ -51,7 +51,12 @@ impl Page {
 
             if let Some(named) = content.strip_prefix("```") {
                 language = named;
-                block.extend(lines.by_ref().map(|(line, _)| line).take_while(|line| line.trim() != "```"));
+                block.extend(
+                    lines
+                        .by_ref()
+                        .map(|(line, _)| line)
+                        .take_while(|line| line.trim() != "```"),
+                );
             } else if follows_blank && line.starts_with(INDENT) {
                 block.push(line);
                 while let Some((line, _)) = lines.next_if(|(line, _)| line.starts_with(indent)) {
@@ -71,14 +76,23 @@ impl Page {
             }
 
             let location = format!("{path}:{number}");
-            let block: Vec<&str> = block.iter().map(|line| line.strip_prefix(indent).unwrap_or(line)).collect();
+            let block: Vec<&str> = block
+                .iter()
+                .map(|line| line.strip_prefix(indent).unwrap_or(line))
+                .collect();
             let commands = match language {
                 "bash" | "console" => split_commands(&block),
                 "yaml" => vec![(wrap_yaml(&block), Vec::new())],
                 _ => Vec::new(),
             };
             for (command, shown) in commands {
-                steps.push(Step { location: location.clone(), command, shown, mode, heading: heading.to_owned() });
+                steps.push(Step {
+                    location: location.clone(),
+                    command,
+                    shown,
+                    mode,
+                    heading: heading.to_owned(),
+                });
             }
             mode = Mode::Run;
         }
@@ -91,7 +105,13 @@ impl Page {
     #[track_caller]
     pub fn section(&self, heading: &str) -> Page {
         let (_, rest) = self.split_at(heading);
-        Page { steps: rest.steps.into_iter().take_while(|step| step.heading == heading).collect() }
+        Page {
+            steps: rest
+                .steps
+                .into_iter()
+                .take_while(|step| step.heading == heading)
+                .collect(),
+        }
     }
 
     /// The steps before a heading, and all from there on.
@@ -101,7 +121,14 @@ impl Page {
             panic!("no section \"{heading}\" has a code block");
         };
         let (before, rest) = self.steps.split_at(first);
-        (Page { steps: before.to_vec() }, Page { steps: rest.to_vec() })
+        (
+            Page {
+                steps: before.to_vec(),
+            },
+            Page {
+                steps: rest.to_vec(),
+            },
+        )
     }
 }
 
@@ -124,7 +151,11 @@ fn split_commands(block: &[&str]) -> Vec<(String, Vec<String>)> {
 
 /// The command that saves a block under the name in its first line, or else applies it.
 fn wrap_yaml(block: &[&str]) -> String {
-    let is_file_name = |comment: &&str| Path::new(comment).extension().is_some_and(|extension| extension == "yaml");
+    let is_file_name = |comment: &&str| {
+        Path::new(comment)
+            .extension()
+            .is_some_and(|extension| extension == "yaml")
+    };
     let reader = match block[0].strip_prefix("# ").filter(is_file_name) {
         Some(file) => format!("cat > {file}"),
         None => "kubectl apply -f -".to_owned(),

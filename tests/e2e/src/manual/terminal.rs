@@ -28,7 +28,12 @@ pub struct Terminal<'a> {
 
 impl<'a> Terminal<'a> {
     pub fn new(control_plane: &'a ControlPlane, checkout: &'a Path) -> Terminal<'a> {
-        Terminal { control_plane, checkout, background: Vec::new(), failures: Vec::new() }
+        Terminal {
+            control_plane,
+            checkout,
+            background: Vec::new(),
+            failures: Vec::new(),
+        }
     }
 
     /// Runs the steps of a page, and prints each with its output.
@@ -45,40 +50,58 @@ impl<'a> Terminal<'a> {
     /// Stops the commands that keep running, and asserts that no step has failed.
     #[track_caller]
     pub fn finish(self) {
-        assert!(self.failures.is_empty(), "the manual is wrong:\n\n{}", self.failures.join("\n"));
+        assert!(
+            self.failures.is_empty(),
+            "the manual is wrong:\n\n{}",
+            self.failures.join("\n")
+        );
     }
 
     fn check(&mut self, step: &Step) {
         let began = Instant::now();
         let mut ran = self.run(&step.command);
-        while !step.shown.is_empty() && !is_as_shown(step, &ran) && began.elapsed() < OUTPUT_TIMEOUT {
+        while !step.shown.is_empty() && !is_as_shown(step, &ran) && began.elapsed() < OUTPUT_TIMEOUT
+        {
             std::thread::sleep(RETRY_INTERVAL);
             ran = self.run(&step.command);
         }
 
         let command = step.command.lines().next().unwrap_or_default();
-        let transcript = format!("{} ({:.0?}) $ {command}\n{}", step.location, began.elapsed(), ran.out.trim_end());
+        let transcript = format!(
+            "{} ({:.0?}) $ {command}\n{}",
+            step.location,
+            began.elapsed(),
+            ran.out.trim_end()
+        );
         println!("{transcript}");
 
         if !is_as_shown(step, &ran) {
             let shown = step.shown.join("\n");
-            self.failures.push(format!("{transcript}\nIt exited with {}. The page shows:\n{shown}\n", ran.code));
+            self.failures.push(format!(
+                "{transcript}\nIt exited with {}. The page shows:\n{shown}\n",
+                ran.code
+            ));
         }
     }
 
     /// As in a terminal, errors are part of the output, and a pipeline has the exit code of its last command.
     fn run(&self, command: &str) -> Ran {
         let quoted = command.replace('\'', r"'\''");
-        let script = format!("{UNSET_VARIABLES}; timeout {COMMAND_TIMEOUT} bash -c '{quoted}' 2>&1");
+        let script =
+            format!("{UNSET_VARIABLES}; timeout {COMMAND_TIMEOUT} bash -c '{quoted}' 2>&1");
 
         self.control_plane.shell(self.checkout, &script)
     }
 
     fn start(&mut self, step: &Step) {
         let mut shell = Command::new("bash");
-        shell.args(["-c", &format!("{UNSET_VARIABLES}; exec {}", step.command)]).current_dir(self.checkout);
+        shell
+            .args(["-c", &format!("{UNSET_VARIABLES}; exec {}", step.command)])
+            .current_dir(self.checkout);
         // The process is killed, so its temporary files must go with the checkout.
-        shell.env("PATH", self.control_plane.search_path()).env("TMPDIR", self.checkout);
+        shell
+            .env("PATH", self.control_plane.search_path())
+            .env("TMPDIR", self.checkout);
 
         self.background.push(Process::start(&mut shell));
     }
@@ -86,7 +109,10 @@ impl<'a> Terminal<'a> {
 
 /// A command must succeed, unless the page shows its error.
 fn is_as_shown(step: &Step, ran: &Ran) -> bool {
-    let shows_error = step.shown.first().is_some_and(|line| line.starts_with("Error"));
+    let shows_error = step
+        .shown
+        .first()
+        .is_some_and(|line| line.starts_with("Error"));
     let has_failed = ran.code != 0;
 
     has_failed == shows_error && (step.shown.is_empty() || output::matches(&step.shown, &ran.out))

@@ -30,12 +30,19 @@ pub impl Fixture {
             },
         });
         self.api.create(Kind::Definition, &definition).await;
-        self.at_end(&["delete", "customresourcedefinition", HEARTBEATS, "--ignore-not-found", "--timeout=60s"]);
+        self.at_end(&[
+            "delete",
+            "customresourcedefinition",
+            HEARTBEATS,
+            "--ignore-not-found",
+            "--timeout=60s",
+        ]);
     }
 
     /// A heartbeat of this time, by the controller in this Pod.
     async fn antrea_controller_beats(&self, pod: &str, at: &str) {
-        let conditions = json!([{"type": "ControllerHealthy", "status": "True", "lastHeartbeatTime": at}]);
+        let conditions =
+            json!([{"type": "ControllerHealthy", "status": "True", "lastHeartbeatTime": at}]);
         let info = json!({
             "metadata": {"name": "antrea-controller"},
             "podRef": {"namespace": NAMESPACE, "name": pod},
@@ -50,7 +57,9 @@ pub impl Fixture {
             }
             tokio::time::sleep(PAUSE).await;
         }
-        self.api.patch(Kind::AntreaControllerInfo, "", "antrea-controller", &info).await;
+        self.api
+            .patch(Kind::AntreaControllerInfo, "", "antrea-controller", &info)
+            .await;
     }
 
     /// Creates Antrea's configuration with these features in it, which are the same for controller and agents. It is
@@ -63,7 +72,14 @@ pub impl Fixture {
             "data": {"antrea-controller.conf": text, "antrea-agent.conf": text},
         });
         self.api.create(Kind::ConfigMap, &config).await;
-        self.at_end(&["-n", NAMESPACE, "delete", "configmap", "antrea-config", "--ignore-not-found"]);
+        self.at_end(&[
+            "-n",
+            NAMESPACE,
+            "delete",
+            "configmap",
+            "antrea-config",
+            "--ignore-not-found",
+        ]);
     }
 
     /// Starts the controller in a Pod of this name. The Pod is deleted when the test is over.
@@ -80,6 +96,14 @@ pub impl Fixture {
             "spec": {"containers": [{"name": component, "image": "none"}]},
         });
         self.api.create(Kind::Pod, &object).await;
-        self.at_end(&["-n", NAMESPACE, "delete", "pod", pod, "--ignore-not-found", "--now"]);
+        self.at_end(&[
+            "-n",
+            NAMESPACE,
+            "delete",
+            "pod",
+            pod,
+            "--ignore-not-found",
+            "--now",
+        ]);
     }
 }

@@ -13,7 +13,8 @@ const RELEASED: &str = "tests/e2e/tests/apiserver/chart-9f02e8c.tgz";
 const INSTALL: &str = "helm install holdfast deploy/chart --create-namespace";
 const UPGRADE: &str = "helm upgrade holdfast deploy/chart --reuse-values";
 const POOLS: &str = "crd/ippools.crd.antrea.io";
-const CRDS: &str = "kubectl get crds --output=jsonpath='{range .items[*]}{.metadata.resourceVersion} {end}'";
+const CRDS: &str =
+    "kubectl get crds --output=jsonpath='{range .items[*]}{.metadata.resourceVersion} {end}'";
 /// Prints the size and the StorageClass of the claim template.
 const CLAIM: &str = "kubectl -n holdfast get statefulset/holdfast \
     --output=jsonpath={..volumeClaimTemplates[0]..storage}/{..storageClassName}";
@@ -38,8 +39,12 @@ struct Operator<'a> {
 impl Operator<'_> {
     #[track_caller]
     fn shell(&self, script: &str) -> Ran {
-        let helm = format!("helm() {{ '{}' --namespace holdfast \"$@\"; }}", tool(self.helm).display());
-        self.control_plane.shell(Path::new(ROOT), &format!("{helm}\n{script}"))
+        let helm = format!(
+            "helm() {{ '{}' --namespace holdfast \"$@\"; }}",
+            tool(self.helm).display()
+        );
+        self.control_plane
+            .shell(Path::new(ROOT), &format!("{helm}\n{script}"))
     }
 
     #[track_caller]
@@ -87,8 +92,12 @@ impl Operator<'_> {
 
     /// Waits until the StatefulSet controller has recreated a replica with this image.
     fn wait_for_image(&self, ordinal: usize, image: &str) {
-        let read = format!("kubectl -n holdfast get pod/holdfast-{ordinal} -o jsonpath={{..image}} | grep {image}");
-        self.run(&format!("for _ in $(seq 300); do {read} && exit; sleep 0.2; done; exit 1"));
+        let read = format!(
+            "kubectl -n holdfast get pod/holdfast-{ordinal} -o jsonpath={{..image}} | grep {image}"
+        );
+        self.run(&format!(
+            "for _ in $(seq 300); do {read} && exit; sleep 0.2; done; exit 1"
+        ));
     }
 
     /// Does the work of the volume controller for a PV whose PVC was deleted.
@@ -127,40 +136,60 @@ fn every_helm_keeps_crds_pools_and_volumes() {
     let control_plane = new_control_plane();
     // `a` is tainted and `b` cordoned. `c` and `d` are in one zone.
     for (name, zone, spec) in [
-        ("a", 1, "taints: [{key: node-role.kubernetes.io/control-plane, effect: NoSchedule}]"),
+        (
+            "a",
+            1,
+            "taints: [{key: node-role.kubernetes.io/control-plane, effect: NoSchedule}]",
+        ),
         ("b", 1, "unschedulable: true"),
         ("c", 1, ""),
         ("d", 1, ""),
         ("e", 2, ""),
         ("f", 3, ""),
     ] {
-        let labels = format!("{{kubernetes.io/hostname: {name}, topology.kubernetes.io/zone: z{zone}}}");
-        let node =
-            format!("apiVersion: v1\nkind: Node\nmetadata: {{name: {name}, labels: {labels}}}\nspec: {{{spec}}}");
-        let script =
-            format!("kubectl create -f - <<< '{node}'; kubectl taint node {name} node.kubernetes.io/not-ready-");
+        let labels =
+            format!("{{kubernetes.io/hostname: {name}, topology.kubernetes.io/zone: z{zone}}}");
+        let node = format!(
+            "apiVersion: v1\nkind: Node\nmetadata: {{name: {name}, labels: {labels}}}\nspec: {{{spec}}}"
+        );
+        let script = format!(
+            "kubectl create -f - <<< '{node}'; kubectl taint node {name} node.kubernetes.io/not-ready-"
+        );
         control_plane.shell(Path::new(ROOT), &script).expect(0);
     }
     for helm in HELMS {
-        let operator = Operator { control_plane: &control_plane, helm };
+        let operator = Operator {
+            control_plane: &control_plane,
+            helm,
+        };
         control_plane.apply_crds().expect(0);
         an_upgrade_from_the_first_release_upgrades_only_our_outdated_crds(&operator);
-        operator.run("kubectl delete -k deploy/crds; holdfast preflight --kubernetes --helm --local-storage");
+        operator.run(
+            "kubectl delete -k deploy/crds; holdfast preflight --kubernetes --helm --local-storage",
+        );
         volumes_stay_on_their_nodes(&operator);
         uninstalling_keeps_pools_and_volumes(&operator);
         a_replaced_crd_is_neither_overwritten_nor_deleted(&operator);
         operator.run("kubectl delete -k deploy/crds");
         (0..3).for_each(|ordinal| operator.delete_volume(ordinal));
     }
-    the_template_applies_and_again_with_another_image(&Operator { control_plane: &control_plane, helm: HELMS[2] });
+    the_template_applies_and_again_with_another_image(&Operator {
+        control_plane: &control_plane,
+        helm: HELMS[2],
+    });
 }
 
 fn an_upgrade_from_the_first_release_upgrades_only_our_outdated_crds(operator: &Operator) {
     operator.run("kubectl wait --for=condition=Established crds --all");
     let before = operator.run(CRDS);
-    operator.run(&format!("helm install holdfast {RELEASED} --create-namespace --set storage=2Gi,agent.enabled=true"));
+    operator.run(&format!(
+        "helm install holdfast {RELEASED} --create-namespace --set storage=2Gi,agent.enabled=true"
+    ));
     operator.refuses(UPGRADE, "image is holdfast:0.1.0, but this chart needs");
-    operator.refuses(&format!("{UPGRADE} --set image=holdfast:{}", Release::LAST.tag), "but this chart needs");
+    operator.refuses(
+        &format!("{UPGRADE} --set image=holdfast:{}", Release::LAST.tag),
+        "but this chart needs",
+    );
     operator.run(&format!("{UPGRADE} --set image=holdfast:next"));
     let fields = "{..containers[0].image} {..volumeClaimTemplates[0]..storage}";
     let set = format!("kubectl -n holdfast get statefulset/holdfast --output=jsonpath='{fields}'");
@@ -170,10 +199,18 @@ fn an_upgrade_from_the_first_release_upgrades_only_our_outdated_crds(operator: &
     // Both CRDs lose a column, and that of IPPools becomes Antrea's.
     let crds = format!("crd/egresses.crd.antrea.io {POOLS}");
     let patch = r#"[{"op":"remove","path":"/spec/versions/0/additionalPrinterColumns/0"}]"#;
-    operator.run(&format!("kubectl patch {crds} --type=json -p '{patch}'; kubectl label {POOLS} holdfast.dev/crds-"));
+    operator.run(&format!(
+        "kubectl patch {crds} --type=json -p '{patch}'; kubectl label {POOLS} holdfast.dev/crds-"
+    ));
     let printed = operator.run(&format!("{UPGRADE} --timeout 2m & {RUN_HOOK}; wait $!"));
-    assert!(printed.contains("egresses.crd.antrea.io: upgraded"), "{printed}");
-    assert!(printed.contains("ippools.crd.antrea.io: skipped: it is Antrea's"), "{printed}");
+    assert!(
+        printed.contains("egresses.crd.antrea.io: upgraded"),
+        "{printed}"
+    );
+    assert!(
+        printed.contains("ippools.crd.antrea.io: skipped: it is Antrea's"),
+        "{printed}"
+    );
     operator.refuses("kubectl get clusterrolebinding/holdfast-crds", "not found");
     // This would time out with another hook.
     let before = operator.run(CRDS);
@@ -183,19 +220,34 @@ fn an_upgrade_from_the_first_release_upgrades_only_our_outdated_crds(operator: &
 
 fn volumes_stay_on_their_nodes(operator: &Operator) {
     let install = format!("{INSTALL} --set storage.local.enabled=true");
-    operator.refuses(&format!("{install},replicas=5"), "these are schedulable: [c d e f]");
-    operator.refuses(&format!("{install},pod.nodeSelector.disk=none"), "set replicas=1");
+    operator.refuses(
+        &format!("{install},replicas=5"),
+        "these are schedulable: [c d e f]",
+    );
+    operator.refuses(
+        &format!("{install},pod.nodeSelector.disk=none"),
+        "set replicas=1",
+    );
     // This is the type of the volumes of 0.2.0.
     let notes = operator.run(&format!("{install},storage.local.volumeType=local"));
     assert!(notes.contains("holdfast status --kubernetes"), "{notes}");
     assert_eq!(operator.nodes(), "c e f");
-    operator.refuses(&format!("{UPGRADE} --set 'storage.local.nodes={{c,d,f}}'"), "storage.local.nodes[1] is d");
+    operator.refuses(
+        &format!("{UPGRADE} --set 'storage.local.nodes={{c,d,f}}'"),
+        "storage.local.nodes[1] is d",
+    );
     // A cordon moves no volume. One that is deleted comes back on a schedulable Node.
     operator.run("kubectl cordon c e");
     operator.delete_volume(1);
-    operator.run(&format!("{UPGRADE} --set storage.local.volumeType=hostPath; kubectl uncordon c e"));
-    let host_paths = operator.run("kubectl get pv --output=jsonpath='{.items[?(@.spec.hostPath)].metadata.name}'");
-    assert_eq!(host_paths, "holdfast-data-holdfast-1", "the others keep their type");
+    operator.run(&format!(
+        "{UPGRADE} --set storage.local.volumeType=hostPath; kubectl uncordon c e"
+    ));
+    let host_paths = operator
+        .run("kubectl get pv --output=jsonpath='{.items[?(@.spec.hostPath)].metadata.name}'");
+    assert_eq!(
+        host_paths, "holdfast-data-holdfast-1",
+        "the others keep their type"
+    );
     assert_eq!(operator.nodes(), "c d f");
 }
 
@@ -205,7 +257,12 @@ fn uninstalling_keeps_pools_and_volumes(operator: &Operator) {
     operator.run("kubectl get externalippool/lan egress/db");
     operator.run(&format!("{INSTALL} --set storage.local.enabled=true"));
     assert_eq!(operator.nodes(), "c d f");
-    assert!(operator.run("helm get manifest holdfast").contains("name: ippools.crd.antrea.io"), "upgrades change it");
+    assert!(
+        operator
+            .run("helm get manifest holdfast")
+            .contains("name: ippools.crd.antrea.io"),
+        "upgrades change it"
+    );
 }
 
 /// The CRD loses what Holdfast and Helm have put on it, as when Antrea's takes its place.
@@ -213,20 +270,25 @@ fn a_replaced_crd_is_neither_overwritten_nor_deleted(operator: &Operator) {
     let patch = r#"{"metadata":{"labels":null,"annotations":null}}"#;
     operator.run(&format!("kubectl patch {POOLS} --type=merge -p '{patch}'"));
     operator.refuses(UPGRADE, "would delete the CRD ippools.crd.antrea.io");
-    operator.run(&format!("kubectl annotate {POOLS} helm.sh/resource-policy=keep"));
+    operator.run(&format!(
+        "kubectl annotate {POOLS} helm.sh/resource-policy=keep"
+    ));
     let read = format!("kubectl get {POOLS} --output=json");
     let before = operator.run(&read);
     let notes = operator.run(UPGRADE);
     assert!(notes.contains("Antrea's CRDs are installed"), "{notes}");
-    operator.run(&format!("helm uninstall holdfast; {INSTALL} --set mode=antrea; helm uninstall holdfast"));
+    operator.run(&format!(
+        "helm uninstall holdfast; {INSTALL} --set mode=antrea; helm uninstall holdfast"
+    ));
     assert_eq!(operator.run(&read), before);
 }
 
 fn the_template_applies_and_again_with_another_image(operator: &Operator) {
     let values = "--set 'storage.local.enabled=true,storage.local.nodes={f,e,d}'";
     let apply = |image: &str| {
-        let template =
-            format!("helm template holdfast deploy/chart --kube-version 1.31.0 {values} --set image={image}");
+        let template = format!(
+            "helm template holdfast deploy/chart --kube-version 1.31.0 {values} --set image={image}"
+        );
         format!("{template} | kubectl apply --server-side --field-manager=holdfast -f -")
     };
     // kubectl's default field manager would silently take over what a client-side apply has created.
@@ -234,7 +296,11 @@ fn the_template_applies_and_again_with_another_image(operator: &Operator) {
         "sed 's/description: Source IP/description: Antrea IP/' deploy/crds/crd.antrea.io.yaml | kubectl apply -f -",
     );
     operator.refuses(&apply("holdfast:1"), "conflict");
-    assert!(operator.run("kubectl get crd/egresses.crd.antrea.io --output=jsonpath={.spec}").contains("Antrea IP"));
+    assert!(
+        operator
+            .run("kubectl get crd/egresses.crd.antrea.io --output=jsonpath={.spec}")
+            .contains("Antrea IP")
+    );
     operator.run("kubectl delete -f deploy/crds/crd.antrea.io.yaml");
     for image in ["holdfast:1", "holdfast:2"] {
         operator.run(&apply(image));
@@ -247,8 +313,12 @@ fn the_template_applies_and_again_with_another_image(operator: &Operator) {
 fn a_reinstall_gives_released_volumes_successors() {
     let control_plane = new_control_plane();
     for helm in HELMS {
-        let operator = Operator { control_plane: &control_plane, helm };
-        let install = format!("{INSTALL} --set 'storage.local.enabled=true,storage.local.nodes={{a,b,c}}'");
+        let operator = Operator {
+            control_plane: &control_plane,
+            helm,
+        };
+        let install =
+            format!("{INSTALL} --set 'storage.local.enabled=true,storage.local.nodes={{a,b,c}}'");
         operator.add_nodes("a b c d e f g");
         operator.run(&format!("{install} --set storage.size=2Gi"));
 
@@ -284,7 +354,9 @@ fn a_reinstall_gives_released_volumes_successors() {
 fn the_release_survives_the_move_of_every_replica(operator: &Operator) {
     for (ordinal, node) in ["d", "e", "f"].into_iter().enumerate() {
         operator.release(&format!("{ordinal}-1"));
-        let term = format!("{{matchExpressions: [{{key: kubernetes.io/hostname, operator: In, values: [{node}]}}]}}");
+        let term = format!(
+            "{{matchExpressions: [{{key: kubernetes.io/hostname, operator: In, values: [{node}]}}]}}"
+        );
         operator.run(&format!(
             "kubectl create -f - <<< '{{apiVersion: v1, kind: PersistentVolume,
                  metadata: {{name: holdfast-data-holdfast-{ordinal}-2, labels: {{app.kubernetes.io/name: holdfast}}}},
@@ -294,16 +366,25 @@ fn the_release_survives_the_move_of_every_replica(operator: &Operator) {
         ));
     }
 
-    operator.run(&format!("kubectl delete nodes a b c; {UPGRADE} --set image=holdfast:next; helm rollback holdfast"));
+    operator.run(&format!(
+        "kubectl delete nodes a b c; {UPGRADE} --set image=holdfast:next; helm rollback holdfast"
+    ));
     assert_eq!(operator.nodes(), "a a d b b e c c f");
     let manifest = operator.run("helm get manifest holdfast");
-    assert_eq!(manifest.matches("name: holdfast-data-holdfast-").count(), 6, "three are the controller's");
+    assert_eq!(
+        manifest.matches("name: holdfast-data-holdfast-").count(),
+        6,
+        "three are the controller's"
+    );
 }
 
 #[test]
 fn an_upgrade_does_not_restart_a_replica_that_the_quorum_needs() {
     let control_plane = new_control_plane();
-    let operator = Operator { control_plane: &control_plane, helm: HELMS[1] };
+    let operator = Operator {
+        control_plane: &control_plane,
+        helm: HELMS[1],
+    };
     operator.run(INSTALL);
     operator.preview_notes("image=without:quorum");
     operator.set_ready(&[0, 1], true);
@@ -312,14 +393,20 @@ fn an_upgrade_does_not_restart_a_replica_that_the_quorum_needs() {
     operator.set_ready(&[2], true);
     operator.set_ready(&[0], false);
     for helm in HELMS {
-        let operator = Operator { control_plane: &control_plane, helm };
+        let operator = Operator {
+            control_plane: &control_plane,
+            helm,
+        };
         for change in ["image=holdfast:next", "options.HOLDFAST_NODE_GRACE=30s"] {
             let why = "restarts holdfast-2 while other replicas are not ready: holdfast-0";
             operator.refuses(&format!("{UPGRADE} --set {change}"), why);
         }
         operator.preview_notes("agent.enabled=true,agent.ipam=false");
         let notes = operator.preview_notes("image=holdfast:next,allowQuorumLoss=true");
-        assert!(notes.contains("WARNING: allowQuorumLoss is set"), "{helm}: {notes}");
+        assert!(
+            notes.contains("WARNING: allowQuorumLoss is set"),
+            "{helm}: {notes}"
+        );
     }
 
     // The rollout stops at the second replica.
@@ -335,23 +422,35 @@ fn an_upgrade_does_not_restart_a_replica_that_the_quorum_needs() {
 #[test]
 fn replicas_can_be_lowered_only_after_their_members_are_removed() {
     let control_plane = new_control_plane();
-    let operator = Operator { control_plane: &control_plane, helm: HELMS[0] };
+    let operator = Operator {
+        control_plane: &control_plane,
+        helm: HELMS[0],
+    };
     operator.run(&format!("{INSTALL} --set replicas=5"));
     operator.set_ready(&[0, 1, 2, 3, 4], true);
-    operator.refuses(&format!("{UPGRADE} --set replicas=3"), "stops Raft members: holdfast-4, holdfast-3.");
+    operator.refuses(
+        &format!("{UPGRADE} --set replicas=3"),
+        "stops Raft members: holdfast-4, holdfast-3.",
+    );
 
     // Five replicas can spare one during a rollout, but not two.
     operator.set_ready(&[0], false);
     operator.preview_notes("image=holdfast:next");
     operator.set_ready(&[1], false);
-    operator.refuses(&format!("{UPGRADE} --set image=holdfast:next"), "not ready: holdfast-0, holdfast-1.");
+    operator.refuses(
+        &format!("{UPGRADE} --set image=holdfast:next"),
+        "not ready: holdfast-0, holdfast-1.",
+    );
     operator.set_ready(&[0, 1], true);
 
     // A removed member exits.
     operator.set_ready(&[3, 4], false);
     operator.preview_notes("replicas=3");
     operator.set_ready(&[2], false);
-    operator.refuses(&format!("{UPGRADE} --set replicas=1"), "stops Raft members: holdfast-1.");
+    operator.refuses(
+        &format!("{UPGRADE} --set replicas=1"),
+        "stops Raft members: holdfast-1.",
+    );
     operator.set_ready(&[1], false);
     operator.run(&format!("{UPGRADE} --set replicas=1"));
 }
@@ -360,13 +459,25 @@ fn replicas_can_be_lowered_only_after_their_members_are_removed() {
 fn an_upgrade_keeps_the_claim_template() {
     let control_plane = new_control_plane();
     for helm in HELMS {
-        let operator = Operator { control_plane: &control_plane, helm };
+        let operator = Operator {
+            control_plane: &control_plane,
+            helm,
+        };
         operator.run(&format!("{INSTALL} --set storageClass=slow"));
-        assert!(!operator.preview_notes("storage.size=4096Mi").contains("WARNING"));
+        assert!(
+            !operator
+                .preview_notes("storage.size=4096Mi")
+                .contains("WARNING")
+        );
 
-        let notes = operator.run(&format!("{UPGRADE} --set storage.size=8Gi,storageClass=fast"));
+        let notes = operator.run(&format!(
+            "{UPGRADE} --set storage.size=8Gi,storageClass=fast"
+        ));
         assert!(notes.contains("keeps \"slow\""), "{notes}");
-        assert!(notes.contains("kubectl -n holdfast patch pvc data-holdfast-2"), "{notes}");
+        assert!(
+            notes.contains("kubectl -n holdfast patch pvc data-holdfast-2"),
+            "{notes}"
+        );
         assert_eq!(operator.run(CLAIM), "4Gi/slow");
 
         let to_local = format!("{UPGRADE} --set storageClass=,storage.local.enabled=true");
@@ -378,25 +489,45 @@ fn an_upgrade_keeps_the_claim_template() {
 #[test]
 fn networks_without_ipam_get_a_warning_and_the_replicas_stay_in_the_host_network() {
     let control_plane = new_control_plane();
-    let operator = Operator { control_plane: &control_plane, helm: HELMS[0] };
+    let operator = Operator {
+        control_plane: &control_plane,
+        helm: HELMS[0],
+    };
     let values = "agent.enabled=true,agent.ipam=false,agent.networks.a\\.conflist=text";
     let notes = operator.run(&format!("{INSTALL} --set '{values}'"));
-    assert!(notes.contains("WARNING: no agent installs agent.networks"), "{notes}");
+    assert!(
+        notes.contains("WARNING: no agent installs agent.networks"),
+        "{notes}"
+    );
 
     let notes = operator.run(&format!("{UPGRADE} --set agent.ipam=true"));
-    assert!(notes.contains("the replicas move to the host network"), "{notes}");
+    assert!(
+        notes.contains("the replicas move to the host network"),
+        "{notes}"
+    );
 
     operator.run(&format!("{UPGRADE} --set agent.ipam=false"));
-    assert_eq!(operator.run("kubectl -n holdfast get statefulset/holdfast -o jsonpath={..spec.hostNetwork}"), "true");
+    assert_eq!(
+        operator
+            .run("kubectl -n holdfast get statefulset/holdfast -o jsonpath={..spec.hostNetwork}"),
+        "true"
+    );
 }
 
 #[test]
 fn the_manifest_of_the_readme_applies_after_its_pools() {
     let readme = include_str!("../../../../README.md");
-    let between = |start: &str, end: &str| readme.split_once(start).and_then(|it| it.1.split(end).next()).expect(start);
+    let between = |start: &str, end: &str| {
+        readme
+            .split_once(start)
+            .and_then(|it| it.1.split(end).next())
+            .expect(start)
+    };
     let pools = between("[pools](", ")");
     let manifest = between("```yaml\n", "```");
 
     let script = format!("kubectl apply -f {pools}; kubectl apply -f - <<< '{manifest}'");
-    new_control_plane().shell(Path::new(ROOT), &script).expect(0);
+    new_control_plane()
+        .shell(Path::new(ROOT), &script)
+        .expect(0);
 }

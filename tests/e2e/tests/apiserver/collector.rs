@@ -1,7 +1,11 @@
 //! A trace collector that keeps every span it receives.
 
-use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{TraceService, TraceServiceServer};
-use opentelemetry_proto::tonic::collector::trace::v1::{ExportTraceServiceRequest, ExportTraceServiceResponse};
+use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
+    TraceService, TraceServiceServer,
+};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use opentelemetry_proto::tonic::trace::v1::Span;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -21,7 +25,10 @@ impl Collector {
     pub async fn start() -> Collector {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let at = listener.local_addr().expect("it is bound").to_string();
-        let collector = Collector { at, spans: watch::Sender::default() };
+        let collector = Collector {
+            at,
+            spans: watch::Sender::default(),
+        };
         let server = Server::builder().add_service(TraceServiceServer::new(collector.clone()));
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         collector
@@ -34,8 +41,13 @@ impl TraceService for Collector {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
-        let scopes = request.into_inner().resource_spans.into_iter().flat_map(|it| it.scope_spans);
-        self.spans.send_modify(|spans| spans.extend(scopes.flat_map(|it| it.spans)));
+        let scopes = request
+            .into_inner()
+            .resource_spans
+            .into_iter()
+            .flat_map(|it| it.scope_spans);
+        self.spans
+            .send_modify(|spans| spans.extend(scopes.flat_map(|it| it.spans)));
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
 }

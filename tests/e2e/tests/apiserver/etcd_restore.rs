@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_e2e::harness::{Fixture, Harness, Kind, PAUSE, egress, external_pool, pool, range, run_of, set};
+use holdfast_e2e::harness::{
+    Fixture, Harness, Kind, PAUSE, egress, external_pool, pool, range, run_of, set,
+};
 use holdfast_test_support::eventually;
 use serde_json::json;
 
@@ -12,8 +14,12 @@ const DETECTION_TIMEOUT: Duration = Duration::from_mins(1);
 const LOST_REVISIONS: usize = 1_000;
 /// A new leader would list everything anyway.
 const STABLE_LEADER: [&str; 4] = ["--election-min", "5s", "--election-max", "8s"];
-const LEASE_VERSION: [&str; 4] =
-    ["--namespace=kube-system", "get", "lease/holdfast", "-o=jsonpath={.metadata.resourceVersion}"];
+const LEASE_VERSION: [&str; 4] = [
+    "--namespace=kube-system",
+    "get",
+    "lease/holdfast",
+    "-o=jsonpath={.metadata.resourceVersion}",
+];
 
 /// A cluster with a backup of etcd that has the StatefulSet `old`, but neither `young` nor the Egress.
 struct Scenario {
@@ -29,8 +35,16 @@ impl Scenario {
         let api = &scenario.harness.api;
         let control_plane = scenario.harness.control_plane();
 
-        api.create(Kind::IpPool, &pool("lan", &[range("10.2.2.100", "10.2.2.120")], "10.2.2.1", 24)).await;
-        api.create(Kind::ExternalIpPool, &external_pool("lan", &[range("1.1.1.1", "1.1.1.9")])).await;
+        api.create(
+            Kind::IpPool,
+            &pool("lan", &[range("10.2.2.100", "10.2.2.120")], "10.2.2.1", 24),
+        )
+        .await;
+        api.create(
+            Kind::ExternalIpPool,
+            &external_pool("lan", &[range("1.1.1.1", "1.1.1.9")]),
+        )
+        .await;
         assert_eq!(scenario.create_set("old").await, run_of("10.2.2.100", 2));
         control_plane.stop_api_server();
         control_plane.back_up_etcd();
@@ -39,7 +53,10 @@ impl Scenario {
         // A backup that is newer than the last renewal of the Lease cannot be recognised.
         let find_version = || control_plane.kubectl(&LEASE_VERSION).expect(0).out;
         let backed_up = find_version();
-        eventually("the Lease is renewed", async || (find_version() != backed_up).then_some(())).await;
+        eventually("the Lease is renewed", async || {
+            (find_version() != backed_up).then_some(())
+        })
+        .await;
 
         for _ in 0..LOST_REVISIONS {
             control_plane.ask_etcd("kv/put", &json!({"key": "bG9zdA=="}));
@@ -51,15 +68,25 @@ impl Scenario {
 
     /// Creates a StatefulSet, and waits for its IPs.
     async fn create_set(&self, name: &str) -> Vec<String> {
-        self.harness.api.create(Kind::StatefulSet, &set(&self.namespace, name, 2, "lan")).await;
+        self.harness
+            .api
+            .create(Kind::StatefulSet, &set(&self.namespace, name, 2, "lan"))
+            .await;
 
         let deadline = Instant::now() + DETECTION_TIMEOUT;
         loop {
             let held = self.harness.rows().await.addresses(&self.namespace, name);
             if held.len() == 2 {
-                return held.into_values().flatten().map(|address| address.to_string()).collect();
+                return held
+                    .into_values()
+                    .flatten()
+                    .map(|address| address.to_string())
+                    .collect();
             }
-            assert!(Instant::now() < deadline, "StatefulSet {name} gets no reservation");
+            assert!(
+                Instant::now() < deadline,
+                "StatefulSet {name} gets no reservation"
+            );
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -67,13 +94,23 @@ impl Scenario {
     /// Creates an Egress, and waits for its IP.
     async fn create_egress(&self, name: &str) -> String {
         let api = &self.harness.api;
-        api.create(Kind::Egress, &egress(name, &json!({"externalIPPool": "lan"}))).await;
+        api.create(
+            Kind::Egress,
+            &egress(name, &json!({"externalIPPool": "lan"})),
+        )
+        .await;
 
         let what = (Kind::Egress, "", name);
-        let has_ip = |it: Option<&serde_json::Value>| it.is_some_and(|it| it["spec"]["egressIP"].is_string());
-        api.until_within(DETECTION_TIMEOUT, what, "an IP", has_ip).await;
+        let has_ip = |it: Option<&serde_json::Value>| {
+            it.is_some_and(|it| it["spec"]["egressIP"].is_string())
+        };
+        api.until_within(DETECTION_TIMEOUT, what, "an IP", has_ip)
+            .await;
         let created = api.get(Kind::Egress, "", name).await.expect("it exists");
-        created["spec"]["egressIP"].as_str().expect("text").to_owned()
+        created["spec"]["egressIP"]
+            .as_str()
+            .expect("text")
+            .to_owned()
     }
 
     /// New owners get other IPs than the vanished ones, which get theirs back.
@@ -82,7 +119,10 @@ impl Scenario {
         assert_eq!(self.create_egress("later").await, "1.1.1.2");
 
         let rows = self.harness.rows().await;
-        assert!(rows.addresses(&self.namespace, "young").is_empty() && !rows.egresses.contains_key("young"));
+        assert!(
+            rows.addresses(&self.namespace, "young").is_empty()
+                && !rows.egresses.contains_key("young")
+        );
         assert_eq!(rows.kept.len(), 3, "{:?}", rows.kept);
 
         assert_eq!(self.create_set("young").await, run_of("10.2.2.102", 2));
@@ -111,7 +151,10 @@ async fn an_api_server_may_be_restarted_only_after_the_restore() {
 
     control_plane.restore_etcd_without_bump();
     let is_noticed = |bridge: &serde_json::Value| bridge.to_string().contains("etcd was restored");
-    scenario.harness.bridge("that etcd was restored", is_noticed).await;
+    scenario
+        .harness
+        .bridge("that etcd was restored", is_noticed)
+        .await;
     control_plane.stop_api_server();
     control_plane.start_api_server();
 

@@ -68,11 +68,17 @@ impl Drop for Forwarder {
 
 /// A certificate that signs itself. The API server of the tests trusts any kubelet.
 fn tls() -> ServerConfig {
-    let CertifiedKey { cert, signing_key } = generate_simple_self_signed(Vec::new()).expect("a certificate");
+    let CertifiedKey { cert, signing_key } =
+        generate_simple_self_signed(Vec::new()).expect("a certificate");
     let key = PrivateKeyDer::Pkcs8(signing_key.serialize_der().into());
     let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().expect("ring has them").with_no_client_auth();
-    builder.with_single_cert(vec![cert.der().clone()], key).expect("they belong together")
+    let builder = builder
+        .with_safe_default_protocol_versions()
+        .expect("ring has them")
+        .with_no_client_auth();
+    builder
+        .with_single_cert(vec![cert.der().clone()], key)
+        .expect("they belong together")
 }
 
 type Failed = Box<dyn std::error::Error + Send + Sync>;
@@ -88,7 +94,9 @@ async fn forward(tls: &TlsAcceptor, stream: TcpStream, replicas: &[String]) -> R
             .expect("one port")
             .try_into()
             .expect("a port");
-        response.headers_mut().insert("sec-websocket-protocol", HeaderValue::from_static(PROTOCOL));
+        response
+            .headers_mut()
+            .insert("sec-websocket-protocol", HeaderValue::from_static(PROTOCOL));
         Ok(response)
     };
     let mut socket = accept_hdr_async(stream, accept).await?;
@@ -99,7 +107,12 @@ async fn forward(tls: &TlsAcceptor, stream: TcpStream, replicas: &[String]) -> R
     match TcpStream::connect(replica).await {
         Ok(replica) => relay(socket, replica).await?,
         Err(error) => {
-            socket.send(message(ERROR, format!("nothing listens on port {port}: {error}").as_bytes())).await?;
+            socket
+                .send(message(
+                    ERROR,
+                    format!("nothing listens on port {port}: {error}").as_bytes(),
+                ))
+                .await?;
             socket.close(None).await?;
             // Closing a connection with unread data resets it, and the client could lose the message.
             while let Some(Ok(_)) = socket.next().await {}
@@ -113,7 +126,10 @@ fn message(channel: u8, data: &[u8]) -> Message {
 }
 
 /// Passes everything on, until one side ends.
-async fn relay<S>(socket: WebSocketStream<S>, mut replica: TcpStream) -> Result<(), tungstenite::Error>
+async fn relay<S>(
+    socket: WebSocketStream<S>,
+    mut replica: TcpStream,
+) -> Result<(), tungstenite::Error>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {

@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use holdfast_e2e::fake_kubelet::{Addresses, Kubelet};
 use holdfast_e2e::harness::{
-    Harness, Kind, PATIENCE, egress, external_pool, name_of, namespace_of, node, pool, range, ready, set,
+    Harness, Kind, PATIENCE, egress, external_pool, name_of, namespace_of, node, pool, range,
+    ready, set,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -26,16 +27,34 @@ struct History {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_histories_end_as_a_naive_reading_requires() {
     let seed = holdfast_test_support::seed();
-    let steps = if holdfast_test_support::soak() { 10 * STEPS } else { STEPS };
+    let steps = if holdfast_test_support::soak() {
+        10 * STEPS
+    } else {
+        STEPS
+    };
     let harness = Harness::start().await;
     let _kubelet = Kubelet::of_harnesses(harness.api.client.clone(), Addresses::Reserved);
-    let namespaces = vec![harness.namespace("plain").await, harness.namespace("pooled").await];
+    let namespaces = vec![
+        harness.namespace("plain").await,
+        harness.namespace("pooled").await,
+    ];
     let pools = json!({"metadata": {"annotations": {"ipam.antrea.io/ippools": "p0"}}});
-    harness.api.patch(Kind::Namespace, "", &namespaces[1], &pools).await;
-    let mut history = History { harness, random: StdRng::seed_from_u64(seed), namespaces };
+    harness
+        .api
+        .patch(Kind::Namespace, "", &namespaces[1], &pools)
+        .await;
+    let mut history = History {
+        harness,
+        random: StdRng::seed_from_u64(seed),
+        namespaces,
+    };
     for at in 0..3 {
         history.put_pool(at).await;
-        history.harness.api.create(Kind::Node, &node(&format!("node{at}"))).await;
+        history
+            .harness
+            .api
+            .create(Kind::Node, &node(&format!("node{at}")))
+            .await;
     }
     for step in 1..=steps {
         let done = history.step().await;
@@ -58,7 +77,9 @@ impl History {
         let began = Instant::now();
         let rest = tokio::time::timeout(PATIENCE * 2, self.harness.try_quiescent()).await;
         if let Err(report) = rest.unwrap_or_else(|_| Err("the objects cannot be read".to_owned())) {
-            panic!("it does not become quiescent: {report}\nafter step {step} of HOLDFAST_SEED={seed}");
+            panic!(
+                "it does not become quiescent: {report}\nafter step {step} of HOLDFAST_SEED={seed}"
+            );
         }
         self.harness.check().await;
         println!("at rest {:?} after step {step}", began.elapsed());
@@ -71,9 +92,10 @@ impl History {
     async fn any(&mut self, kind: Kind) -> Option<Value> {
         let all = self.harness.api.list(kind).await;
         let mut all: Vec<_> = match kind {
-            Kind::StatefulSet | Kind::Pod => {
-                all.into_iter().filter(|object| namespace_of(object).starts_with("harness-")).collect()
-            }
+            Kind::StatefulSet | Kind::Pod => all
+                .into_iter()
+                .filter(|object| namespace_of(object).starts_with("harness-"))
+                .collect(),
             _ => all,
         };
         if all.is_empty() {
@@ -87,7 +109,10 @@ impl History {
         match self.up_to(20) {
             0..=3 => self.create_set().await,
             4..=5 => self.change_set().await,
-            6 => self.delete_set().await.unwrap_or_else(|| "nothing".to_owned()),
+            6 => self
+                .delete_set()
+                .await
+                .unwrap_or_else(|| "nothing".to_owned()),
             7..=8 => self.end_pod().await,
             9 => {
                 let at = self.up_to(4);
@@ -108,7 +133,9 @@ impl History {
         if self.up_to(2) == 0 {
             return "nothing".to_owned();
         }
-        let Some(object) = self.any(kind).await else { return "nothing".to_owned() };
+        let Some(object) = self.any(kind).await else {
+            return "nothing".to_owned();
+        };
         self.harness.api.delete(kind, "", name_of(&object)).await;
         format!("delete {kind:?} {}", name_of(&object))
     }
@@ -126,7 +153,12 @@ impl History {
     }
 
     fn another_set(&mut self, namespace: &str, name: &str) -> Value {
-        let mut object = set(namespace, name, u32::try_from(self.up_to(6)).expect("small"), self.pools());
+        let mut object = set(
+            namespace,
+            name,
+            u32::try_from(self.up_to(6)).expect("small"),
+            self.pools(),
+        );
         match self.up_to(4) {
             0 => object["metadata"]["annotations"] = json!({"holdfast.dev/when-scaled": "release"}),
             1 => object["metadata"]["annotations"] = json!({"holdfast.dev/headroom": "2"}),
@@ -148,16 +180,30 @@ impl History {
     }
 
     async fn change_set(&mut self) -> String {
-        let Some(set) = self.any(Kind::StatefulSet).await else { return "nothing".to_owned() };
+        let Some(set) = self.any(Kind::StatefulSet).await else {
+            return "nothing".to_owned();
+        };
         let change = match self.up_to(4) {
             0 => {
                 let pools = self.pools();
-                let pools = if pools.is_empty() { Value::Null } else { pools.into() };
+                let pools = if pools.is_empty() {
+                    Value::Null
+                } else {
+                    pools.into()
+                };
                 json!({"spec": {"template": {"metadata": {"annotations": {"ipam.antrea.io/ippools": pools}}}}})
             }
             _ => json!({"spec": {"replicas": self.up_to(7)}}),
         };
-        self.harness.api.patch_if_there(Kind::StatefulSet, namespace_of(&set), name_of(&set), &change).await;
+        self.harness
+            .api
+            .patch_if_there(
+                Kind::StatefulSet,
+                namespace_of(&set),
+                name_of(&set),
+                &change,
+            )
+            .await;
         format!("{}/{}: {change}", namespace_of(&set), name_of(&set))
     }
 
@@ -167,9 +213,15 @@ impl History {
         let (namespace, name) = (namespace_of(&set), name_of(&set));
         let orphan = self.up_to(3) == 0;
         if orphan {
-            self.harness.api.orphan(Kind::StatefulSet, namespace, name).await;
+            self.harness
+                .api
+                .orphan(Kind::StatefulSet, namespace, name)
+                .await;
         } else {
-            self.harness.api.delete(Kind::StatefulSet, namespace, name).await;
+            self.harness
+                .api
+                .delete(Kind::StatefulSet, namespace, name)
+                .await;
         }
         let mut done = format!("delete {namespace}/{name}, orphaning {orphan}");
         if self.up_to(2) == 0 {
@@ -181,8 +233,13 @@ impl History {
     }
 
     async fn end_pod(&mut self) -> String {
-        let Some(pod) = self.any(Kind::Pod).await else { return "nothing".to_owned() };
-        self.harness.api.delete(Kind::Pod, namespace_of(&pod), name_of(&pod)).await;
+        let Some(pod) = self.any(Kind::Pod).await else {
+            return "nothing".to_owned();
+        };
+        self.harness
+            .api
+            .delete(Kind::Pod, namespace_of(&pod), name_of(&pod))
+            .await;
         format!("delete Pod {}/{}", namespace_of(&pod), name_of(&pod))
     }
 
@@ -191,16 +248,31 @@ impl History {
         let name = format!("p{at}");
         let last = 3 + self.up_to(20);
         let (start, end, gateway, prefix_length) = match at {
-            2 => ("2001:db8::10".to_owned(), format!("2001:db8::{:x}", 16 + last), "2001:db8::1".to_owned(), 64),
-            at => (format!("10.3.{at}.10"), format!("10.3.{at}.{}", 10 + last), format!("10.3.{at}.1"), 24),
+            2 => (
+                "2001:db8::10".to_owned(),
+                format!("2001:db8::{:x}", 16 + last),
+                "2001:db8::1".to_owned(),
+                64,
+            ),
+            at => (
+                format!("10.3.{at}.10"),
+                format!("10.3.{at}.{}", 10 + last),
+                format!("10.3.{at}.1"),
+                24,
+            ),
         };
-        self.put(Kind::IpPool, pool(&name, &[range(&start, &end)], &gateway, prefix_length)).await
+        self.put(
+            Kind::IpPool,
+            pool(&name, &[range(&start, &end)], &gateway, prefix_length),
+        )
+        .await
     }
 
     async fn put_external(&mut self) -> String {
         let at = self.up_to(2);
         let end = format!("192.0.{at}.{}", 1 + self.up_to(6));
-        let mut external = external_pool(&format!("x{at}"), &[range(&format!("192.0.{at}.1"), &end)]);
+        let mut external =
+            external_pool(&format!("x{at}"), &[range(&format!("192.0.{at}.1"), &end)]);
         if self.up_to(2) == 0 {
             external["spec"]["nodeSelector"] = json!({"matchLabels": {"egress": "yes"}});
         }
@@ -228,7 +300,10 @@ impl History {
         let status = ["True", "True", "False", "Unknown"][self.up_to(4)];
         let done = self.put(Kind::Node, object).await;
         let status = json!({"status": {"conditions": [ready(status)]}});
-        self.harness.api.patch_status(Kind::Node, "", &name, "kubelet", &status).await;
+        self.harness
+            .api
+            .patch_status(Kind::Node, "", &name, "kubelet", &status)
+            .await;
         format!("{done} {status}")
     }
 
@@ -237,7 +312,10 @@ impl History {
         match self.harness.api.try_create(kind, &object).await {
             Ok(_) => format!("create {kind:?} {object}"),
             Err(kube::Error::Api(status)) if status.code == 409 => {
-                self.harness.api.patch_if_there(kind, "", name_of(&object), &object).await;
+                self.harness
+                    .api
+                    .patch_if_there(kind, "", name_of(&object), &object)
+                    .await;
                 format!("change {kind:?} {object}")
             }
             Err(error) => panic!("{error}"),

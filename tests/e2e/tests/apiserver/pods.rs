@@ -17,14 +17,32 @@ async fn a_pod_that_runs_without_its_address_gets_one_event() {
     let _kubelet = Kubelet::of_harnesses(harness.api.client.clone(), Addresses::Others);
     let space = harness.namespace("pods").await;
     // The Pod runs before there is a pool.
-    harness.api.create(Kind::StatefulSet, &set(&space, "early", 1, "pods")).await;
+    harness
+        .api
+        .create(Kind::StatefulSet, &set(&space, "early", 1, "pods"))
+        .await;
     let runs = |pod: Option<&Value>| pod.is_some_and(|pod| pod["status"]["podIP"].is_string());
-    harness.api.until(Kind::Pod, &space, "early-0", "an address", runs).await;
+    harness
+        .api
+        .until(Kind::Pod, &space, "early-0", "an address", runs)
+        .await;
     harness.event(Kind::StatefulSet, "early", "Waiting").await;
-    harness.api.create(Kind::IpPool, &pool("pods", &[range("10.9.0.10", "10.9.0.19")], "10.9.0.1", 24)).await;
+    harness
+        .api
+        .create(
+            Kind::IpPool,
+            &pool("pods", &[range("10.9.0.10", "10.9.0.19")], "10.9.0.1", 24),
+        )
+        .await;
     let note = harness.event(Kind::Pod, "early-0", "AddressNotUsed").await;
-    assert!(note.contains("10.9.0.10") && note.contains("10.244."), "{note}");
-    harness.api.create(Kind::StatefulSet, &set(&space, "late", 1, "pods")).await;
+    assert!(
+        note.contains("10.9.0.10") && note.contains("10.244."),
+        "{note}"
+    );
+    harness
+        .api
+        .create(Kind::StatefulSet, &set(&space, "late", 1, "pods"))
+        .await;
     let note = harness.event(Kind::Pod, "late-0", "AddressNotUsed").await;
     assert!(note.contains("10.9.0.11"), "{note}");
     // The Pod changes, and there is no other Event.
@@ -36,10 +54,17 @@ async fn a_pod_that_runs_without_its_address_gets_one_event() {
     // for these, too.
     harness.quiescent().await;
     for times in 1..=2 {
-        harness.edited_and_repaired("pods", &json!({"usage": {"used": 6 + times}}), times).await;
+        harness
+            .edited_and_repaired("pods", &json!({"usage": {"used": 6 + times}}), times)
+            .await;
     }
     let deadline = Instant::now() + PATIENCE;
-    while harness.events(Kind::IpPool, "pods", "StatusRestored").await.iter().all(|it| it["series"]["count"] != 2) {
+    while harness
+        .events(Kind::IpPool, "pods", "StatusRestored")
+        .await
+        .iter()
+        .all(|it| it["series"]["count"] != 2)
+    {
         assert!(Instant::now() < deadline, "a repeat is not counted");
         tokio::time::sleep(PAUSE).await;
     }

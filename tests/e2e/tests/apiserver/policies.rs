@@ -30,17 +30,34 @@ fn until(control_plane: &ControlPlane, args: &[&str], expected: impl Fn(&Ran) ->
 }
 
 /// Tries what a policy refuses. It changes nothing, whether it is refused or not.
-const TRY: [&str; 5] = ["create", "--dry-run=server", "--namespace=limited", "-f", PROBE];
-const PROBE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/apiserver/policy-probe.yaml");
+const TRY: [&str; 5] = [
+    "create",
+    "--dry-run=server",
+    "--namespace=limited",
+    "-f",
+    PROBE,
+];
+const PROBE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/tests/apiserver/policy-probe.yaml"
+);
 
 impl Policies<'_> {
     fn apply(control_plane: &ControlPlane) -> Policies<'_> {
-        control_plane.kubectl(&["create", "namespace", "limited"]).expect(0);
+        control_plane
+            .kubectl(&["create", "namespace", "limited"])
+            .expect(0);
         let none = "holdfast.dev/allowed-pools=none";
-        control_plane.kubectl(&["annotate", "namespace", "limited", none]).expect(0);
-        control_plane.kubectl(&["apply", "--server-side", "--validate=strict", "-k", BASE]).expect(0);
+        control_plane
+            .kubectl(&["annotate", "namespace", "limited", none])
+            .expect(0);
+        control_plane
+            .kubectl(&["apply", "--server-side", "--validate=strict", "-k", BASE])
+            .expect(0);
         let policies = Policies(control_plane);
-        until(control_plane, &TRY, |ran| ran.code != 0 && ran.err.contains("names pods"));
+        until(control_plane, &TRY, |ran| {
+            ran.code != 0 && ran.err.contains("names pods")
+        });
         policies
     }
 }
@@ -53,7 +70,9 @@ impl Drop for Policies<'_> {
             deleted.expect(0);
             // Other tests delete pools that are in use.
             until(self.0, &TRY, |ran| ran.code == 0);
-            self.0.kubectl(&["delete", "namespace", "limited"]).expect(0);
+            self.0
+                .kubectl(&["delete", "namespace", "limited"])
+                .expect(0);
         }
     }
 }
@@ -62,8 +81,14 @@ impl Drop for Policies<'_> {
 async fn refused(api: &Api, patch: &Value) -> String {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let tried =
-            api.of(Kind::Egress, "").patch("web", &PatchParams::default().dry_run(), &Patch::Merge(patch)).await;
+        let tried = api
+            .of(Kind::Egress, "")
+            .patch(
+                "web",
+                &PatchParams::default().dry_run(),
+                &Patch::Merge(patch),
+            )
+            .await;
         if let Err(error) = tried {
             return error.to_string();
         }
@@ -74,17 +99,33 @@ async fn refused(api: &Api, patch: &Value) -> String {
 
 /// Tries Pods in the Namespace `limited`, which allows the pool `blue`. Its Pod `web-0` names `pods` already.
 fn pods_name_only_blue(control_plane: &ControlPlane) {
-    let tried = |args: &[&str]| control_plane.kubectl(&[args, &["--dry-run=server", "--namespace=limited"]].concat());
+    let tried = |args: &[&str]| {
+        control_plane.kubectl(&[args, &["--dry-run=server", "--namespace=limited"]].concat())
+    };
     let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": "1", "controller": true});
-    let forged = format!("--overrides={}", json!({"metadata": {"ownerReferences": [owner]}}));
+    let forged = format!(
+        "--overrides={}",
+        json!({"metadata": {"ownerReferences": [owner]}})
+    );
     for args in [
         &["run", "bare", "--image=none", "--annotations"][..],
-        &["run", "web-1", "--image=none", forged.as_str(), "--annotations"],
+        &[
+            "run",
+            "web-1",
+            "--image=none",
+            forged.as_str(),
+            "--annotations",
+        ],
         &["annotate", "--overwrite", "pod/web-0"],
     ] {
         tried(&[args, &["ipam.antrea.io/ippools=blue"]].concat()).expect(0);
-        let said = tried(&[args, &["ipam.antrea.io/ippools=red"]].concat()).expect(1).err;
-        assert!(said.contains("names red; Namespace limited may name: blue"), "{args:?}: {said}");
+        let said = tried(&[args, &["ipam.antrea.io/ippools=red"]].concat())
+            .expect(1)
+            .err;
+        assert!(
+            said.contains("names red; Namespace limited may name: blue"),
+            "{args:?}: {said}"
+        );
     }
     tried(&["run", "bare", "--image=none"]).expect(0);
     tried(&["label", "pod/web-0", "a=b"]).expect(0);
@@ -97,48 +138,141 @@ async fn the_policies_refuse_what_they_say_and_let_the_replicas_work() {
     let control_plane = harness.control_plane();
     let policies = Policies::apply(control_plane);
     let space = harness.namespace("policies").await;
-    harness.api.create(Kind::IpPool, &pool("pods", &[range("10.9.0.10", "10.9.0.19")], "10.9.0.1", 24)).await;
+    harness
+        .api
+        .create(
+            Kind::IpPool,
+            &pool("pods", &[range("10.9.0.10", "10.9.0.19")], "10.9.0.1", 24),
+        )
+        .await;
 
     // A pool in use.
-    harness.api.create(Kind::StatefulSet, &set(&space, "web", 2, "pods")).await;
-    harness.holds("pods", (&space, "web"), 0, &run_of("10.9.0.10", 2)).await;
+    harness
+        .api
+        .create(Kind::StatefulSet, &set(&space, "web", 2, "pods"))
+        .await;
+    harness
+        .holds("pods", (&space, "web"), 0, &run_of("10.9.0.10", 2))
+        .await;
     let shown = |it: Option<&Value>| it.is_some_and(|it| it["status"]["usage"]["used"] == 2);
-    harness.api.until(Kind::IpPool, "", "pods", "two addresses in use", shown).await;
-    let kept = until(control_plane, &["delete", "--dry-run=server", "ippool", "pods"], |ran| ran.code != 0);
-    assert!(kept.err.contains("2 of its addresses are held"), "{kept:#?}");
-    control_plane.kubectl(&["annotate", "ippool", "pods", "holdfast.dev/delete-in-use=true"]).expect(0);
-    control_plane.kubectl(&["delete", "ippool", "pods"]).expect(0);
+    harness
+        .api
+        .until(Kind::IpPool, "", "pods", "two addresses in use", shown)
+        .await;
+    let kept = until(
+        control_plane,
+        &["delete", "--dry-run=server", "ippool", "pods"],
+        |ran| ran.code != 0,
+    );
+    assert!(
+        kept.err.contains("2 of its addresses are held"),
+        "{kept:#?}"
+    );
+    control_plane
+        .kubectl(&[
+            "annotate",
+            "ippool",
+            "pods",
+            "holdfast.dev/delete-in-use=true",
+        ])
+        .expect(0);
+    control_plane
+        .kubectl(&["delete", "ippool", "pods"])
+        .expect(0);
 
     // The replicas write the address of an Egress, and could write nothing else.
     harness.api.create(Kind::Node, &node("gateway")).await;
-    harness.api.create(Kind::ExternalIpPool, &external_pool("out", &[range("192.0.2.10", "192.0.2.11")])).await;
-    harness.api.create(Kind::Egress, &egress("web", &json!({"externalIPPool": "out"}))).await;
-    let has_address = |it: Option<&Value>| it.is_some_and(|it| it["spec"]["egressIP"] == "192.0.2.10");
-    harness.api.until(Kind::Egress, "", "web", "its address", has_address).await;
+    harness
+        .api
+        .create(
+            Kind::ExternalIpPool,
+            &external_pool("out", &[range("192.0.2.10", "192.0.2.11")]),
+        )
+        .await;
+    harness
+        .api
+        .create(
+            Kind::Egress,
+            &egress("web", &json!({"externalIPPool": "out"})),
+        )
+        .await;
+    let has_address =
+        |it: Option<&Value>| it.is_some_and(|it| it["spec"]["egressIP"] == "192.0.2.10");
+    harness
+        .api
+        .until(Kind::Egress, "", "web", "its address", has_address)
+        .await;
     let bridge = Api::new(control_plane.client_of("holdfast", "holdfast").await);
     for (patch, why) in [
-        (json!({"spec": {"appliedTo": {"podSelector": {"matchLabels": {"app": "other"}}}}}), "egressIPs alone"),
-        (json!({"spec": {"externalIPPool": null, "egressIP": "192.0.2.77"}}), "egressIPs alone"),
+        (
+            json!({"spec": {"appliedTo": {"podSelector": {"matchLabels": {"app": "other"}}}}}),
+            "egressIPs alone",
+        ),
+        (
+            json!({"spec": {"externalIPPool": null, "egressIP": "192.0.2.77"}}),
+            "egressIPs alone",
+        ),
         (json!({"metadata": {"labels": {"a": "b"}}}), "no metadata"),
     ] {
         let said = refused(&bridge, &patch).await;
         assert!(said.contains(why), "{patch}: {said}");
     }
-    harness.api.patch(Kind::Egress, "", "web", &json!({"metadata": {"labels": {"a": "b"}}})).await;
+    harness
+        .api
+        .patch(
+            Kind::Egress,
+            "",
+            "web",
+            &json!({"metadata": {"labels": {"a": "b"}}}),
+        )
+        .await;
 
     // A Namespace that may name some pools alone.
-    let annotate = |pools: &str| json!({"metadata": {"annotations": {"holdfast.dev/allowed-pools": pools}}});
-    harness.api.patch(Kind::Namespace, "", "limited", &annotate("blue, pods")).await;
+    let annotate =
+        |pools: &str| json!({"metadata": {"annotations": {"holdfast.dev/allowed-pools": pools}}});
+    harness
+        .api
+        .patch(Kind::Namespace, "", "limited", &annotate("blue, pods"))
+        .await;
     until(control_plane, &TRY, |ran| ran.code == 0);
-    harness.api.create(Kind::StatefulSet, &set("limited", "web", 0, "pods")).await;
-    harness.api.patch(Kind::Namespace, "", "limited", &annotate("blue")).await;
+    harness
+        .api
+        .create(Kind::StatefulSet, &set("limited", "web", 0, "pods"))
+        .await;
+    harness
+        .api
+        .patch(Kind::Namespace, "", "limited", &annotate("blue"))
+        .await;
     let said = until(control_plane, &TRY, |ran| ran.code != 0).err;
-    assert!(said.contains("names pods; Namespace limited may name: blue"), "{said}");
+    assert!(
+        said.contains("names pods; Namespace limited may name: blue"),
+        "{said}"
+    );
     // What named it before can still be scaled.
-    harness.api.patch(Kind::StatefulSet, "limited", "web", &json!({"spec": {"replicas": 1}})).await;
-    harness.api.until(Kind::Pod, "limited", "web-0", "the controller's Pod", |it| it.is_some()).await;
+    harness
+        .api
+        .patch(
+            Kind::StatefulSet,
+            "limited",
+            "web",
+            &json!({"spec": {"replicas": 1}}),
+        )
+        .await;
+    harness
+        .api
+        .until(
+            Kind::Pod,
+            "limited",
+            "web-0",
+            "the controller's Pod",
+            |it| it.is_some(),
+        )
+        .await;
     pods_name_only_blue(control_plane);
-    harness.api.delete(Kind::StatefulSet, "limited", "web").await;
+    harness
+        .api
+        .delete(Kind::StatefulSet, "limited", "web")
+        .await;
     drop(policies);
     harness.end().await;
 }

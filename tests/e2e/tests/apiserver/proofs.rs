@@ -32,7 +32,8 @@ impl Proxy {
             let (path, query) = (asked.uri.path(), asked.uri.query().unwrap_or_default());
             let is_watch = path.ends_with("/pods") && query.contains("watch=");
             let is_of_namespace = path.starts_with("/api/v1/namespaces/") && path.contains("/pods");
-            let is_refused = is_of_namespace && asked_to.borrow().is_some_and(|refuses| refuses(asked));
+            let is_refused =
+                is_of_namespace && asked_to.borrow().is_some_and(|refuses| refuses(asked));
             if is_of_namespace && path.ends_with("/pods") && asked.method == "GET" {
                 seen.lock().push((query.to_owned(), is_refused));
             }
@@ -55,7 +56,11 @@ impl Proxy {
 
 /// An answer without a Status.
 fn page() -> Response {
-    (StatusCode::NOT_FOUND, "<html><body>404 Not Found</body></html>").into_response()
+    (
+        StatusCode::NOT_FOUND,
+        "<html><body>404 Not Found</body></html>",
+    )
+        .into_response()
 }
 
 /// A StatefulSet that frees the addresses of ordinals that are scaled away.
@@ -68,7 +73,17 @@ fn releasing(space: &str, replicas: u32) -> Value {
 #[easy_ext::ext(ProofsSteps)]
 impl Harness {
     async fn has_pool(&self) {
-        self.api.create(Kind::IpPool, &pool("proofs", &[range("10.2.2.100", "10.2.2.150")], "10.2.2.1", 24)).await;
+        self.api
+            .create(
+                Kind::IpPool,
+                &pool(
+                    "proofs",
+                    &[range("10.2.2.100", "10.2.2.150")],
+                    "10.2.2.1",
+                    24,
+                ),
+            )
+            .await;
         // Once a status is written, everything is listed.
         self.used("proofs", 0, 51).await;
     }
@@ -82,7 +97,11 @@ impl Harness {
 
 /// The ordinals that have a Pod.
 fn bound(rows: &Rows) -> Vec<u32> {
-    rows.ordinals.iter().filter(|(_, row)| row.pod.is_some()).map(|((.., ordinal), _)| *ordinal).collect()
+    rows.ordinals
+        .iter()
+        .filter(|(_, row)| row.pod.is_some())
+        .map(|((.., ordinal), _)| *ordinal)
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -93,23 +112,49 @@ async fn a_proxy_that_finds_no_pod_frees_no_address() {
     let _kubelet = Kubelet::of_harnesses(harness.api.client.clone(), Addresses::Reserved);
     let space = harness.namespace("proofs").await;
     harness.has_pool().await;
-    harness.api.create(Kind::StatefulSet, &releasing(&space, 3)).await;
+    harness
+        .api
+        .create(Kind::StatefulSet, &releasing(&space, 3))
+        .await;
     let addresses = run_of("10.2.2.100", 3);
-    harness.holds("proofs", (&space, "web"), 0, &addresses).await;
+    harness
+        .holds("proofs", (&space, "web"), 0, &addresses)
+        .await;
     harness.runs(&space, "web", 0..3).await;
     harness.hold(&space, "web-2").await;
     proxy.refuses.send_replace(Some(|_| true));
     harness.scale(&space, "web", 2).await;
-    let doubts = |bridge: &Value| bridge["lastError"]["why"].as_str().is_some_and(|why| why.contains("404"));
+    let doubts = |bridge: &Value| {
+        bridge["lastError"]["why"]
+            .as_str()
+            .is_some_and(|why| why.contains("404"))
+    };
     harness.bridge("that it does not know", doubts).await;
     let rows = harness.rows().await;
-    assert_eq!((rows.addresses(&space, "web").len(), bound(&rows)), (3, vec![]));
+    assert_eq!(
+        (rows.addresses(&space, "web").len(), bound(&rows)),
+        (3, vec![])
+    );
     // The API server itself says that the Pod is there.
     proxy.refuses.send_replace(None);
-    harness.ledger("the Pod's address", |rows| bound(rows) == [2]).await;
-    harness.holds("proofs", (&space, "web"), 0, &addresses).await;
-    harness.api.patch(Kind::Pod, &space, "web-2", &json!({"metadata": {"finalizers": null}})).await;
-    harness.holds("proofs", (&space, "web"), 0, &addresses[..2]).await;
+    harness
+        .ledger("the Pod's address", |rows| bound(rows) == [2])
+        .await;
+    harness
+        .holds("proofs", (&space, "web"), 0, &addresses)
+        .await;
+    harness
+        .api
+        .patch(
+            Kind::Pod,
+            &space,
+            "web-2",
+            &json!({"metadata": {"finalizers": null}}),
+        )
+        .await;
+    harness
+        .holds("proofs", (&space, "web"), 0, &addresses[..2])
+        .await;
     harness.end().await;
 }
 
@@ -136,22 +181,56 @@ async fn many_pods_are_asked_for_by_one_list_that_goes_on_after_errors() {
     web["spec"]["podManagementPolicy"] = "OrderedReady".into();
     web["spec"]["template"]["spec"]["readinessGates"] = json!([{"conditionType": "never"}]);
     harness.api.create(Kind::StatefulSet, &web).await;
-    harness.holds("proofs", (&space, "web"), 0, &run_of("10.2.2.100", 30)).await;
-    harness.api.until(Kind::Pod, &space, "web-0", "a Pod", |pod| pod.is_some()).await;
+    harness
+        .holds("proofs", (&space, "web"), 0, &run_of("10.2.2.100", 30))
+        .await;
+    harness
+        .api
+        .until(Kind::Pod, &space, "web-0", "a Pod", |pod| pod.is_some())
+        .await;
     harness.hold(&space, "web-0").await;
-    proxy.refuses.send_replace(Some(|asked| asked.uri.query().is_some_and(|query| query.contains("continue="))));
+    proxy.refuses.send_replace(Some(|asked| {
+        asked
+            .uri
+            .query()
+            .is_some_and(|query| query.contains("continue="))
+    }));
     harness.scale(&space, "web", 0).await;
-    harness.bridge("anything", |_| proxy.lists().iter().any(|(_, refused)| *refused)).await;
+    harness
+        .bridge("anything", |_| {
+            proxy.lists().iter().any(|(_, refused)| *refused)
+        })
+        .await;
     assert_eq!(harness.rows().await.addresses(&space, "web").len(), 30);
     proxy.refuses.send_replace(None);
-    harness.ledger("the Pod's address", |rows| bound(rows) == [0]).await;
-    harness.holds("proofs", (&space, "web"), 0, &run_of("10.2.2.100", 1)).await;
+    harness
+        .ledger("the Pod's address", |rows| bound(rows) == [0])
+        .await;
+    harness
+        .holds("proofs", (&space, "web"), 0, &run_of("10.2.2.100", 1))
+        .await;
     let lists = proxy.lists();
-    let first_pages = lists.iter().filter(|(query, _)| !query.contains("continue=")).count();
+    let first_pages = lists
+        .iter()
+        .filter(|(query, _)| !query.contains("continue="))
+        .count();
     assert_eq!(first_pages, 1, "{lists:#?}");
     // Without a version the API server reads from a quorum of etcd.
-    assert!(lists.iter().all(|(query, _)| !query.contains("resourceVersion")), "{lists:#?}");
-    harness.api.patch(Kind::Pod, &space, "web-0", &json!({"metadata": {"finalizers": null}})).await;
+    assert!(
+        lists
+            .iter()
+            .all(|(query, _)| !query.contains("resourceVersion")),
+        "{lists:#?}"
+    );
+    harness
+        .api
+        .patch(
+            Kind::Pod,
+            &space,
+            "web-0",
+            &json!({"metadata": {"finalizers": null}}),
+        )
+        .await;
     harness.holds_none("proofs", (&space, "web")).await;
     harness.end().await;
 }
@@ -165,15 +244,35 @@ async fn pods_that_start_keep_the_pools_that_their_namespace_no_longer_names() {
     let harness = fixture.start_group(&[]);
     let space = harness.namespace("proofs").await;
     harness.has_pool().await;
-    let pools = |pools: Value| json!({"metadata": {"annotations": {"ipam.antrea.io/ippools": pools}}});
-    harness.api.patch(Kind::Namespace, "", &space, &pools(json!("proofs"))).await;
-    harness.api.create(Kind::StatefulSet, &set(&space, "web", 2, "")).await;
+    let pools =
+        |pools: Value| json!({"metadata": {"annotations": {"ipam.antrea.io/ippools": pools}}});
+    harness
+        .api
+        .patch(Kind::Namespace, "", &space, &pools(json!("proofs")))
+        .await;
+    harness
+        .api
+        .create(Kind::StatefulSet, &set(&space, "web", 2, ""))
+        .await;
     let addresses = run_of("10.2.2.100", 2);
-    harness.holds("proofs", (&space, "web"), 0, &addresses).await;
-    let rolled_out = |set: Option<&Value>| set.is_some_and(|set| set["status"]["updatedReplicas"] == 2);
-    harness.api.until(Kind::StatefulSet, &space, "web", "two Pods", rolled_out).await;
-    harness.api.patch(Kind::Namespace, "", &space, &pools(Value::Null)).await;
-    harness.ledger("both Pods", |rows| bound(rows) == [0, 1]).await;
-    harness.holds("proofs", (&space, "web"), 0, &addresses).await;
+    harness
+        .holds("proofs", (&space, "web"), 0, &addresses)
+        .await;
+    let rolled_out =
+        |set: Option<&Value>| set.is_some_and(|set| set["status"]["updatedReplicas"] == 2);
+    harness
+        .api
+        .until(Kind::StatefulSet, &space, "web", "two Pods", rolled_out)
+        .await;
+    harness
+        .api
+        .patch(Kind::Namespace, "", &space, &pools(Value::Null))
+        .await;
+    harness
+        .ledger("both Pods", |rows| bound(rows) == [0, 1])
+        .await;
+    harness
+        .holds("proofs", (&space, "web"), 0, &addresses)
+        .await;
     harness.end().await;
 }

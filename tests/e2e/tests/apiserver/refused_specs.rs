@@ -14,14 +14,18 @@ struct Policy {
 impl Policy {
     /// Returns once the API server enforces it.
     fn enforce(fixture: &Fixture) -> Policy {
-        let policy = Policy { directory: tempfile::tempdir().expect("a temporary directory") };
-        let (group, name) = ("admissionregistration.k8s.io/v1", json!({"name": "harness-refused"}));
+        let policy = Policy {
+            directory: tempfile::tempdir().expect("a temporary directory"),
+        };
+        let (group, name) = (
+            "admissionregistration.k8s.io/v1",
+            json!({"name": "harness-refused"}),
+        );
         let rule = json!({
             "apiGroups": ["crd.antrea.io"], "apiVersions": ["v1beta1"], "operations": ["CREATE", "UPDATE"],
             "resources": ["egresses"],
         });
-        let expression =
-            "!has(object.spec.externalIPPool) || object.spec.externalIPPool != 'refused' || !has(object.spec.egressIP)";
+        let expression = "!has(object.spec.externalIPPool) || object.spec.externalIPPool != 'refused' || !has(object.spec.egressIP)";
         let objects = json!({"apiVersion": "v1", "kind": "List", "items": [
             {
                 "apiVersion": group, "kind": "ValidatingAdmissionPolicy", "metadata": name,
@@ -35,23 +39,39 @@ impl Policy {
                 "spec": {"policyName": "harness-refused", "validationActions": ["Deny"]},
             },
         ]});
-        fixture.control_plane().kubectl(&["apply", "-f", &policy.file("policy", &objects)]).expect(0);
-        let mut probe = egress("probe", &json!({"externalIPPool": "refused", "egressIP": "192.0.2.11"}));
+        fixture
+            .control_plane()
+            .kubectl(&["apply", "-f", &policy.file("policy", &objects)])
+            .expect(0);
+        let mut probe = egress(
+            "probe",
+            &json!({"externalIPPool": "refused", "egressIP": "192.0.2.11"}),
+        );
         probe["apiVersion"] = "crd.antrea.io/v1beta1".into();
         probe["kind"] = "Egress".into();
         let probe = policy.file("probe", &probe);
         // The API server reads policies after a moment. There is no pause, because each try starts a process.
-        let tried = || fixture.control_plane().kubectl(&["create", "--dry-run=server", "-f", &probe]);
+        let tried = || {
+            fixture
+                .control_plane()
+                .kubectl(&["create", "--dry-run=server", "-f", &probe])
+        };
         let deadline = Instant::now() + PATIENCE;
         while !tried().err.contains("nobody writes addresses here") {
-            assert!(Instant::now() < deadline, "the policy does not come into force");
+            assert!(
+                Instant::now() < deadline,
+                "the policy does not come into force"
+            );
         }
         policy
     }
 
     fn lift(&self, fixture: &Fixture) {
         let file = self.directory.path().join("policy.json");
-        fixture.control_plane().kubectl(&["delete", "-f", file.to_str().expect("text")]).expect(0);
+        fixture
+            .control_plane()
+            .kubectl(&["delete", "-f", file.to_str().expect("text")])
+            .expect(0);
     }
 
     fn file(&self, name: &str, object: &Value) -> String {
@@ -67,20 +87,54 @@ async fn an_egress_whose_spec_a_policy_protects_has_a_status_that_says_so() {
     let policy = Policy::enforce(&harness);
     let api = &harness.api;
     api.create(Kind::Node, &node("node1")).await;
-    api.create(Kind::ExternalIpPool, &external_pool("refused", &[range("192.0.2.10", "192.0.2.10")])).await;
-    api.create(Kind::Egress, &egress("refused", &json!({"externalIPPool": "refused"}))).await;
-    let condition = harness.condition(Kind::Egress, "refused", "SpecWritten", "False", "WriteFailed").await;
+    api.create(
+        Kind::ExternalIpPool,
+        &external_pool("refused", &[range("192.0.2.10", "192.0.2.10")]),
+    )
+    .await;
+    api.create(
+        Kind::Egress,
+        &egress("refused", &json!({"externalIPPool": "refused"})),
+    )
+    .await;
+    let condition = harness
+        .condition(
+            Kind::Egress,
+            "refused",
+            "SpecWritten",
+            "False",
+            "WriteFailed",
+        )
+        .await;
     let message = condition["message"].as_str().expect("text");
-    assert!(message.contains("nobody writes addresses here"), "{message}");
+    assert!(
+        message.contains("nobody writes addresses here"),
+        "{message}"
+    );
     // The rest of the status is what it would be otherwise.
     let placed = |egress: Option<&Value>| {
-        egress.is_some_and(|it| it["status"]["egressIP"] == "192.0.2.10" && it["status"]["egressNode"] == "node1")
+        egress.is_some_and(|it| {
+            it["status"]["egressIP"] == "192.0.2.10" && it["status"]["egressNode"] == "node1"
+        })
     };
-    let shown = api.until(Kind::Egress, "", "refused", "its address and its Node", placed).await.expect("is there");
+    let shown = api
+        .until(
+            Kind::Egress,
+            "",
+            "refused",
+            "its address and its Node",
+            placed,
+        )
+        .await
+        .expect("is there");
     assert_eq!(shown["spec"]["egressIP"], Value::Null);
-    let note = harness.event(Kind::Egress, "refused", "SpecNotWritten").await;
+    let note = harness
+        .event(Kind::Egress, "refused", "SpecNotWritten")
+        .await;
     assert!(note.contains("nobody writes addresses here"), "{note}");
-    let bridge = harness.bridge("the failure", |bridge| bridge["failuresTotal"] == 1).await;
+    let bridge = harness
+        .bridge("the failure", |bridge| bridge["failuresTotal"] == 1)
+        .await;
     assert_eq!(bridge["failures"][0]["object"], "Egress refused");
     // Once the policy is gone, the address is written without anybody's help.
     policy.lift(&harness);
@@ -90,10 +144,18 @@ async fn an_egress_whose_spec_a_policy_protects_has_a_status_that_says_so() {
             it["spec"]["egressIP"] == "192.0.2.10" && conditions == Some(3)
         })
     };
-    api.until(Kind::Egress, "", "refused", "its address in spec", is_whole).await;
+    api.until(Kind::Egress, "", "refused", "its address in spec", is_whole)
+        .await;
     harness.quiescent().await;
-    harness.bridge("no failure", |bridge| bridge["failuresTotal"] == 0).await;
-    assert!(harness.events(Kind::Egress, "refused", "SpecRestored").await.is_empty());
+    harness
+        .bridge("no failure", |bridge| bridge["failuresTotal"] == 0)
+        .await;
+    assert!(
+        harness
+            .events(Kind::Egress, "refused", "SpecRestored")
+            .await
+            .is_empty()
+    );
     harness.end().await;
 }
 
@@ -108,19 +170,45 @@ async fn a_pool_that_stays_refused_makes_no_entries_of_the_log() {
         "{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: second}, spec: {ipRanges: \
          [{cidr: 192.0.2.128/25}], nodeSelector: {}}}",
     );
-    harness.group.holdfast(&["apply", "-f", declared.path().to_str().expect("text")]).expect(0);
-    api.create(Kind::ExternalIpPool, &external_pool("second", &[range("192.0.2.10", "192.0.2.10")])).await;
-    harness.condition(Kind::ExternalIpPool, "second", "Ready", "False", "OtherSource").await;
+    harness
+        .group
+        .holdfast(&["apply", "-f", declared.path().to_str().expect("text")])
+        .expect(0);
+    api.create(
+        Kind::ExternalIpPool,
+        &external_pool("second", &[range("192.0.2.10", "192.0.2.10")]),
+    )
+    .await;
+    harness
+        .condition(
+            Kind::ExternalIpPool,
+            "second",
+            "Ready",
+            "False",
+            "OtherSource",
+        )
+        .await;
     let before = harness.rows().await.index;
     for look in 1..=LOOKS {
-        let spec = json!({"spec": {"ipRanges": [range("192.0.2.10", &format!("192.0.2.{}", 10 + look))]}});
+        let spec =
+            json!({"spec": {"ipRanges": [range("192.0.2.10", &format!("192.0.2.{}", 10 + look))]}});
         api.patch(Kind::ExternalIpPool, "", "second", &spec).await;
-        harness.condition(Kind::ExternalIpPool, "second", "Ready", "False", "OtherSource").await;
+        harness
+            .condition(
+                Kind::ExternalIpPool,
+                "second",
+                "Ready",
+                "False",
+                "OtherSource",
+            )
+            .await;
     }
     // The controller may have made some entries of its own, such as that of a new leader.
     let made = harness.rows().await.index - before;
     assert!(made < LOOKS, "{made} entries");
-    let bridge = harness.bridge("the refusal", |bridge| bridge["refusedTotal"] == 1).await;
+    let bridge = harness
+        .bridge("the refusal", |bridge| bridge["refusedTotal"] == 1)
+        .await;
     assert_eq!(bridge["refused"][0]["object"], "ExternalIPPool second");
     harness.end().await;
 }

@@ -23,20 +23,35 @@ pub fn a_policy_announces_both_families_and_a_wrong_password_is_shown(lab: &mut 
     lab.replicas.move_to("main", &MAIN, 4);
     expect_sources(&SELECTED, MAIN);
     assert_eq!(racks::has_routes(4, MAIN), [true; 2]);
-    until("node1 withdraws its routes", || racks::has_routes(1, MAIN), |it| *it == [false; 2]);
+    until(
+        "node1 withdraws its routes",
+        || racks::has_routes(1, MAIN),
+        |it| *it == [false; 2],
+    );
 
     let set_password = |password: &str| {
-        lab.objects.patch(Kind::Secret, racks::PASSWORDS, &json!({"stringData": {"10.51.0.254-65001": password}}));
+        lab.objects.patch(
+            Kind::Secret,
+            racks::PASSWORDS,
+            &json!({"stringData": {"10.51.0.254-65001": password}}),
+        );
     };
     let list = || lab.replicas.holdfast("node list");
     let flows = Flows::to_partner(&SELECTED);
     set_password("a wrong one");
-    let listed = until("the list blames the password", list, |it| it.contains("password"));
-    assert!(listed.contains("10.51.0.254") && !listed.contains("a wrong one"), "{listed}");
+    let listed = until("the list blames the password", list, |it| {
+        it.contains("password")
+    });
+    assert!(
+        listed.contains("10.51.0.254") && !listed.contains("a wrong one"),
+        "{listed}"
+    );
     racks::expect_peers(6);
     set_password("of-rack-1");
     racks::expect_peers(8);
-    until("the list no longer does", list, |it| !it.contains("password"));
+    until("the list no longer does", list, |it| {
+        !it.contains("password")
+    });
     flows.expect_no_loss();
 }
 
@@ -49,11 +64,21 @@ pub fn a_power_cut_costs_little_more_than_on_l2(lab: &mut Lab) {
 
     racks::build_with_speakers(lab);
     lab.main_egress_on(1);
-    for (topology, from, to) in [("one FRR", 1, 2), ("one BIRD", 3, 4), ("a router for each rack", 2, 3)] {
+    for (topology, from, to) in [
+        ("one FRR", 1, 2),
+        ("one BIRD", 3, 4),
+        ("a router for each rack", 2, 3),
+    ] {
         racks::expect_peers(8);
         let took = power_cut(lab, from, to);
-        println!("power cut with {topology}: {took:.2?}, {:.2} times that on L2", took.div_duration_f64(on_l2));
-        assert!(took <= on_l2.mul_f64(1.25), "{took:?} with {topology}, and {on_l2:?} on L2");
+        println!(
+            "power cut with {topology}: {took:.2?}, {:.2} times that on L2",
+            took.div_duration_f64(on_l2)
+        );
+        assert!(
+            took <= on_l2.mul_f64(1.25),
+            "{took:?} with {topology}, and {on_l2:?} on L2"
+        );
     }
 }
 
@@ -77,7 +102,10 @@ fn power_cut(lab: &mut Lab, from: u8, to: u8) -> Duration {
 /// Puts `main` on one Node, and makes a fault there, after which only one other Node can take it.
 fn with_only<T>(lab: &mut Lab, from: u8, to: u8, fault: impl FnOnce(&mut Lab, &Flows) -> T) -> T {
     lab.replicas.move_to("main", &MAIN, from);
-    let others: Vec<u8> = NODES.into_iter().filter(|node| ![from, to].contains(node)).collect();
+    let others: Vec<u8> = NODES
+        .into_iter()
+        .filter(|node| ![from, to].contains(node))
+        .collect();
     for node in &others {
         lab.replicas.holdfast(&format!("drain node{node}"));
     }
@@ -102,12 +130,23 @@ pub fn the_newer_placement_wins_and_a_crash_leaves_no_route(lab: &mut Lab) {
         let began = Instant::now();
         lab.replicas.move_to("main", &MAIN, to);
         flows.expect_answers();
-        println!("move from node{from}, which cannot withdraw, to node{to}: {:.2?}", began.elapsed());
+        println!(
+            "move from node{from}, which cannot withdraw, to node{to}: {:.2?}",
+            began.elapsed()
+        );
         if is_shared {
-            assert_eq!(racks::has_routes(from, MAIN), [true; 2], "traffic flows before the stale routes are gone");
+            assert_eq!(
+                racks::has_routes(from, MAIN),
+                [true; 2],
+                "traffic flows before the stale routes are gone"
+            );
         }
         Router.shell("./racks unmute");
-        until("the stale routes are gone", || racks::has_routes(from, MAIN), |it| *it == [false; 2]);
+        until(
+            "the stale routes are gone",
+            || racks::has_routes(from, MAIN),
+            |it| *it == [false; 2],
+        );
     }
     drop(flows);
 
@@ -118,7 +157,11 @@ pub fn the_newer_placement_wins_and_a_crash_leaves_no_route(lab: &mut Lab) {
         lab.agent(4).kill();
         lab.expect_takeover(4);
         flows.expect_answers();
-        until("the routes of the crashed agent are gone", || racks::has_routes(4, MAIN), |it| *it == [false; 2]);
+        until(
+            "the routes of the crashed agent are gone",
+            || racks::has_routes(4, MAIN),
+            |it| *it == [false; 2],
+        );
         began.elapsed()
     });
     println!("crash of an agent, with a router for each rack: {took:.2?}");
@@ -128,7 +171,10 @@ pub fn the_newer_placement_wins_and_a_crash_leaves_no_route(lab: &mut Lab) {
 pub fn a_drain_keeps_connections_and_an_upgrade_loses_no_packet(lab: &mut Lab) {
     racks::build_with_speakers(lab);
     lab.main_egress_on(2);
-    let connections: Vec<Connection> = Route::to_partner(&SELECTED).into_iter().map(Route::connect).collect();
+    let connections: Vec<Connection> = Route::to_partner(&SELECTED)
+        .into_iter()
+        .map(Route::connect)
+        .collect();
     // The addresses have to leave the rack.
     for node in [1, 2] {
         lab.replicas.holdfast(&format!("drain node{node}"));
@@ -147,12 +193,16 @@ pub fn a_drain_keeps_connections_and_an_upgrade_loses_no_packet(lab: &mut Lab) {
     lab.replicas.move_to("second", &SECOND, 1);
     expect_sources(&SELECTED, MAIN);
     expect_sources(&OTHERS, SECOND);
-    let (flows, placed) = (Flows::to_partner(&[SELECTED, OTHERS].concat()), lab.replicas.placements());
+    let (flows, placed) = (
+        Flows::to_partner(&[SELECTED, OTHERS].concat()),
+        lab.replicas.placements(),
+    );
     for node in [1, 3] {
         lab.agent(node).terminate();
     }
     // The routes of a crashed agent would be gone after this.
-    lab.observer.watch_for(HOLD_TIME + Duration::from_millis(1500));
+    lab.observer
+        .watch_for(HOLD_TIME + Duration::from_millis(1500));
     lab.revive();
     racks::expect_peers(8);
     lab.agent(1).expect_renewals(2);
@@ -193,7 +243,11 @@ pub fn the_route_of_a_nodes_own_daemon_ends_with_the_lease(lab: &mut Lab) {
     until("the spine has no route left", look, Vec::is_empty);
     let frames = lab.observer.since(killed);
     for (node, _, last_seen) in watched {
-        let lease_end = frames.iter().rfind(|it| it.mac == mac(node)).expect("the lease outlasts the agent").at;
+        let lease_end = frames
+            .iter()
+            .rfind(|it| it.mac == mac(node))
+            .expect("the lease outlasts the agent")
+            .at;
         let late = last_seen.duration_since(lease_end).unwrap_or_default();
         println!("the routes of node{node} outlasted its lease by {late:.2?}");
         assert!(late <= Duration::from_secs(2), "node{node}: {late:?}");

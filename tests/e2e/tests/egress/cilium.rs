@@ -16,7 +16,10 @@ const CHOSEN_IP: &str = "holdfast.dev/egress-ip";
 /// A YAML block of the manual's page.
 fn documented(number: usize) -> &'static str {
     let page = include_str!("../../../../docs/cilium.md");
-    page.split("```yaml\n").nth(number).and_then(|it| it.split("```").next()).expect("a block")
+    page.split("```yaml\n")
+        .nth(number)
+        .and_then(|it| it.split("```").next())
+        .expect("a block")
 }
 
 /// The manual's policy.
@@ -37,7 +40,14 @@ fn apply(lab: &Lab, manifest: &str) -> bool {
     let file = format!("{MEMORY}/manifest.yaml");
     std::fs::write(&file, manifest).expect("writes");
     lab.control_plane
-        .kubectl(&["apply", "--server-side", "--force-conflicts", "--field-manager=gitops", "-f", &file])
+        .kubectl(&[
+            "apply",
+            "--server-side",
+            "--force-conflicts",
+            "--field-manager=gitops",
+            "-f",
+            &file,
+        ])
         .code
         == 0
 }
@@ -46,14 +56,27 @@ fn apply(lab: &Lab, manifest: &str) -> bool {
 #[track_caller]
 fn assert_safe(cilium: &Cilium, policy: &str) {
     let history = cilium.history(policy);
-    assert!(history.iter().all(|it| matches!(it, Verdict::NoGateway | Verdict::Snat(..))), "{policy}: {history:?}");
+    assert!(
+        history
+            .iter()
+            .all(|it| matches!(it, Verdict::NoGateway | Verdict::Snat(..))),
+        "{policy}: {history:?}"
+    );
 }
 
 #[track_caller]
 fn expect_answers_from(lab: &Lab, address: IpAddr, node: u8) {
-    let senders =
-        || lab.observer.watch(10).into_iter().filter(|it| it.source == address).map(|it| it.mac).collect::<Vec<_>>();
-    until(&format!("only node{node} answers"), senders, |all| !all.is_empty() && all.iter().all(|it| *it == mac(node)));
+    let senders = || {
+        lab.observer
+            .watch(10)
+            .into_iter()
+            .filter(|it| it.source == address)
+            .map(|it| it.mac)
+            .collect::<Vec<_>>()
+    };
+    until(&format!("only node{node} answers"), senders, |all| {
+        !all.is_empty() && all.iter().all(|it| *it == mac(node))
+    });
 }
 
 fn start_agents_in_cilium_mode(lab: &mut Lab) {
@@ -72,8 +95,15 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
     start_agents_in_cilium_mode(lab);
     lab.set_sysctl(Host::Node(1), "ipv4/ip_forward", 0);
     lab.objects.confine(&["four"], Some("nowhere"));
-    assert!(apply(lab, &policy("shop", "four", Some(address)).to_string()));
-    until("the IP is allocated", || lab.replicas.holdfast("egress list"), |list| list.contains("cilium:shop"));
+    assert!(apply(
+        lab,
+        &policy("shop", "four", Some(address)).to_string()
+    ));
+    until(
+        "the IP is allocated",
+        || lab.replicas.holdfast("egress list"),
+        |list| list.contains("cilium:shop"),
+    );
     assert_eq!(cilium.history("shop"), [Verdict::NoGateway]);
     lab.objects.confine(&["four"], Some("node1"));
     assert_eq!(cilium.expect_gateway("shop", address, 0), 1);
@@ -81,11 +111,18 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
 
     lab.objects.confine(&["four"], None);
     let shown = Host::Node(1).shell("./show");
-    assert!(["holdfast0", "inet holdfast", "lookup 76"].iter().all(|it| !shown.contains(it)), "{shown}");
+    assert!(
+        ["holdfast0", "inet holdfast", "lookup 76"]
+            .iter()
+            .all(|it| !shown.contains(it)),
+        "{shown}"
+    );
     assert_eq!(lab.replicas.warnings(1, &[""]), [""; 0]);
 
     // A new leader does not change the policy.
-    let version = |lab: &Lab| lab.objects.get(Kind::CiliumPolicy, "shop")["metadata"]["resourceVersion"].take();
+    let version = |lab: &Lab| {
+        lab.objects.get(Kind::CiliumPolicy, "shop")["metadata"]["resourceVersion"].take()
+    };
     let before = version(lab);
     lab.replicas.holdfast("leader transfer");
     lab.agent(1).expect_renewals(4);
@@ -94,7 +131,11 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
     lab.replicas.holdfast("drain node1");
     let second = cilium.expect_gateway("shop", address, 1);
     expect_answers_from(lab, address, second);
-    lab.objects.patch(Kind::Node, &format!("node{second}"), &json!({"spec": {"unschedulable": true}}));
+    lab.objects.patch(
+        Kind::Node,
+        &format!("node{second}"),
+        &json!({"spec": {"unschedulable": true}}),
+    );
     let third = cilium.expect_gateway("shop", address, second);
     let cut = Cut::off_the_group(third);
     let fourth = cilium.expect_gateway("shop", address, third);
@@ -113,8 +154,17 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
     let host = cilium.expect_gateway("shop", address, 0);
     assert_safe(&cilium, "shop");
     let history = lab.replicas.holdfast("history --egress cilium:shop");
-    assert!([1, second, third, fourth].iter().all(|node| history.contains(&format!("Node node{node}"))), "{history}");
-    assert!(lab.replicas.holdfast(&format!("explain {address}")).contains(&format!("Node node{host} confirms")));
+    assert!(
+        [1, second, third, fourth]
+            .iter()
+            .all(|node| history.contains(&format!("Node node{node}"))),
+        "{history}"
+    );
+    assert!(
+        lab.replicas
+            .holdfast(&format!("explain {address}"))
+            .contains(&format!("Node node{host} confirms"))
+    );
     assert!(!lab.replicas.holdfast("export").contains("cilium:"));
     lab.judge();
 
@@ -123,7 +173,8 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
     lab.free_controller_lease();
     lab.replicas.heal();
     lab.expect_sessions();
-    lab.replicas.expect_realised(&[address], |node| node == host);
+    lab.replicas
+        .expect_realised(&[address], |node| node == host);
     cilium.expect("shop", |it| it == Verdict::Snat(host, address));
 
     // These agents apply no Egress, and its status must say so.
@@ -136,16 +187,42 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
 pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     let (cilium, address) = (Cilium::start(lab), MAIN[V6]);
     let expect_egresses = |lab: &Lab, names: &[&str]| {
-        let listed = || lab.replicas.items("egress list").into_iter().map(|it| it["name"].clone()).collect::<Vec<_>>();
-        until(&format!("the Egresses are {names:?}"), listed, |all| all == names);
+        let listed = || {
+            lab.replicas
+                .items("egress list")
+                .into_iter()
+                .map(|it| it["name"].clone())
+                .collect::<Vec<_>>()
+        };
+        until(&format!("the Egresses are {names:?}"), listed, |all| {
+            all == names
+        });
     };
     // With the manual's admission policy, a manifest leaves out the gateway. This API server has only its beta version.
     let mut bare = policy("first", "six", None);
-    bare["spec"].as_object_mut().expect("a map").remove("egressGateway");
-    assert!(!apply(lab, &bare.to_string()) && apply(lab, &documented(3).replace("k8s.io/v1\n", "k8s.io/v1beta1\n")));
-    until("the admission policy is in effect", || apply(lab, &bare.to_string()), |is_accepted| *is_accepted);
+    bare["spec"]
+        .as_object_mut()
+        .expect("a map")
+        .remove("egressGateway");
+    assert!(
+        !apply(lab, &bare.to_string())
+            && apply(
+                lab,
+                &documented(3).replace("k8s.io/v1\n", "k8s.io/v1beta1\n")
+            )
+    );
+    until(
+        "the admission policy is in effect",
+        || apply(lab, &bare.to_string()),
+        |is_accepted| *is_accepted,
+    );
     lab.control_plane
-        .kubectl(&["wait", "--for=jsonpath={.spec.egressGateway.egressIP}", "--timeout=60s", "cegp/first"])
+        .kubectl(&[
+            "wait",
+            "--for=jsonpath={.spec.egressGateway.egressIP}",
+            "--timeout=60s",
+            "cegp/first",
+        ])
         .expect(0);
     let node = cilium.expect_gateway("first", address, 0);
     expect_answers_from(lab, address, node);
@@ -153,20 +230,42 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     assert!(apply(lab, &bare.to_string()));
     assert_eq!(lab.objects.get(Kind::CiliumPolicy, "first"), applied);
     // A client-side apply removes the field in this way.
-    lab.objects.patch(Kind::CiliumPolicy, "first", &json!({"spec": {"egressGateway": null}}));
-    assert_eq!(lab.objects.get(Kind::CiliumPolicy, "first")["spec"], applied["spec"]);
-    lab.control_plane.kubectl(&["delete", "mutatingadmissionpolicy,mutatingadmissionpolicybinding", "--all"]).expect(0);
+    lab.objects.patch(
+        Kind::CiliumPolicy,
+        "first",
+        &json!({"spec": {"egressGateway": null}}),
+    );
+    assert_eq!(
+        lab.objects.get(Kind::CiliumPolicy, "first")["spec"],
+        applied["spec"]
+    );
+    lab.control_plane
+        .kubectl(&[
+            "delete",
+            "mutatingadmissionpolicy,mutatingadmissionpolicybinding",
+            "--all",
+        ])
+        .expect(0);
 
-    lab.objects.create(Kind::CiliumPolicy, &policy("second", "six", Some(address)));
+    lab.objects
+        .create(Kind::CiliumPolicy, &policy("second", "six", Some(address)));
     assert_eq!(cilium.expect_gateway("second", address, 0), node);
-    lab.objects.patch(Kind::CiliumPolicy, "first", &json!({"metadata": {"annotations": {CHOSEN_IP: SECOND[V6]}}}));
+    lab.objects.patch(
+        Kind::CiliumPolicy,
+        "first",
+        &json!({"metadata": {"annotations": {CHOSEN_IP: SECOND[V6]}}}),
+    );
     cilium.expect_gateway("first", SECOND[V6], 0);
     expect_egresses(lab, &["cilium:first", "cilium:first:2"]);
     lab.objects.delete(Kind::CiliumPolicy, "first");
     expect_egresses(lab, &["cilium:first"]);
 
     // A typo costs the policy neither its IP nor its failover.
-    lab.objects.patch(Kind::CiliumPolicy, "second", &json!({"metadata": {"annotations": {CHOSEN_IP: "fd88::e;1"}}}));
+    lab.objects.patch(
+        Kind::CiliumPolicy,
+        "second",
+        &json!({"metadata": {"annotations": {CHOSEN_IP: "fd88::e;1"}}}),
+    );
     lab.expect_event("Refused", "fd88::e;1");
     lab.replicas.holdfast(&format!("drain node{node}"));
     cilium.expect_gateway("second", address, node);
@@ -176,13 +275,18 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     lab.objects.create(Kind::CiliumPolicy, &mixed);
     lab.expect_event("Refused", "10.0.0.0/8");
     assert_eq!(cilium.history("mixed"), [Verdict::NoGateway]);
-    lab.objects.patch(Kind::CiliumPolicy, "mixed", &json!({"spec": {"destinationCIDRs": ["::/0"]}}));
+    lab.objects.patch(
+        Kind::CiliumPolicy,
+        "mixed",
+        &json!({"spec": {"destinationCIDRs": ["::/0"]}}),
+    );
     let host = cilium.expect_gateway("mixed", address, 0);
     // A user who takes over the selector must not lose the IP.
     let selector = json!({"matchLabels": {"kubernetes.io/hostname": format!("node{host}")}, "matchExpressions": []});
     let takeover = json!({"metadata": {"annotations": null}, "spec": {"egressGateway": {"nodeSelector": selector}}});
     lab.objects.patch(Kind::CiliumPolicy, "mixed", &takeover);
-    lab.objects.create(Kind::CiliumPolicy, &policy("waiting", "missing", None));
+    lab.objects
+        .create(Kind::CiliumPolicy, &policy("waiting", "missing", None));
     lab.expect_event("Refused", "ExternalIPPool missing");
     assert_safe(&cilium, "mixed");
     for name in ["mixed", "waiting"] {
@@ -190,16 +294,32 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     }
 
     let mut by_hand = policy("by-hand", "", None);
-    (by_hand["metadata"]["annotations"], by_hand["spec"]["egressGateway"]["egressIP"]) = (json!({}), json!(address));
+    (
+        by_hand["metadata"]["annotations"],
+        by_hand["spec"]["egressGateway"]["egressIP"],
+    ) = (json!({}), json!(address));
     lab.objects.create(Kind::CiliumPolicy, &by_hand);
-    lab.objects.patch(Kind::CiliumPolicy, "second", &json!({"metadata": {"annotations": null}}));
+    lab.objects.patch(
+        Kind::CiliumPolicy,
+        "second",
+        &json!({"metadata": {"annotations": null}}),
+    );
     cilium.expect("second", |it| it == Verdict::NoGateway);
-    assert_eq!(lab.objects.get(Kind::CiliumPolicy, "second")["spec"]["egressGateway"]["egressIP"], Value::Null);
+    assert_eq!(
+        lab.objects.get(Kind::CiliumPolicy, "second")["spec"]["egressGateway"]["egressIP"],
+        Value::Null
+    );
 
-    let (mut with_interface, mut with_list) = (policy("interface", "six", None), policy("list", "six", None));
+    let (mut with_interface, mut with_list) = (
+        policy("interface", "six", None),
+        policy("list", "six", None),
+    );
     with_interface["spec"]["egressGateway"]["interface"] = json!("eth0");
     with_list["spec"]["egressGateways"] = json!([with_list["spec"]["egressGateway"]]);
-    for (refused, field) in [(with_interface, "spec.egressGateway.interface"), (with_list, "spec.egressGateways")] {
+    for (refused, field) in [
+        (with_interface, "spec.egressGateway.interface"),
+        (with_list, "spec.egressGateways"),
+    ] {
         lab.objects.create(Kind::CiliumPolicy, &refused);
         lab.expect_event("Refused", field);
     }
@@ -217,33 +337,57 @@ pub fn no_ip_goes_to_an_unready_cilium_and_a_lapse_changes_the_policy(lab: &mut 
     lab.replicas.holdfast("leader transfer");
     start_agents_in_cilium_mode(lab);
     let set_taints = |lab: &Lab, node: u8, taints: &Value| {
-        lab.objects.patch(Kind::Node, &format!("node{node}"), &json!({"spec": {"taints": taints}}));
+        lab.objects.patch(
+            Kind::Node,
+            &format!("node{node}"),
+            &json!({"spec": {"taints": taints}}),
+        );
     };
     let unready = json!([{"key": "node.cilium.io/agent-not-ready", "effect": "NoSchedule"}]);
 
     (1..=3).for_each(|node| set_taints(lab, node, &unready));
     let leader = lab.replicas.group.leader();
-    let count_excluded = || lab.replicas.log(leader).iter().filter(|it| it.contains("network is not ready")).count();
+    let count_excluded = || {
+        lab.replicas
+            .log(leader)
+            .iter()
+            .filter(|it| it.contains("network is not ready"))
+            .count()
+    };
     until("three Nodes are excluded", count_excluded, |it| *it >= 3);
     lab.agent(4).expect_renewals(1);
-    lab.objects.create(Kind::CiliumPolicy, &policy("shop", "four", Some(address)));
+    lab.objects
+        .create(Kind::CiliumPolicy, &policy("shop", "four", Some(address)));
     assert_eq!(cilium.expect_gateway("shop", address, 0), 4);
 
     // Cilium's restart moves nothing.
     let placed = lab.replicas.placements();
     set_taints(lab, 4, &unready);
-    NODES.into_iter().take(3).for_each(|node| set_taints(lab, node, &Value::Null));
+    NODES
+        .into_iter()
+        .take(3)
+        .for_each(|node| set_taints(lab, node, &Value::Null));
     lab.agent(4).expect_renewals(4);
     set_taints(lab, 4, &Value::Null);
 
-    let generation = |lab: &Lab| lab.objects.get(Kind::CiliumPolicy, "shop")["metadata"]["resourceVersion"].take();
+    let generation = |lab: &Lab| {
+        lab.objects.get(Kind::CiliumPolicy, "shop")["metadata"]["resourceVersion"].take()
+    };
     let before = generation(lab);
     lab.replicas.kill_all();
-    until("the lease lapses", || Host::Node(4).egress_addresses(), Vec::is_empty);
+    until(
+        "the lease lapses",
+        || Host::Node(4).egress_addresses(),
+        Vec::is_empty,
+    );
     lab.free_controller_lease();
     lab.replicas.heal();
 
-    until("the policy changes", || generation(lab), |now| *now != before);
+    until(
+        "the policy changes",
+        || generation(lab),
+        |now| *now != before,
+    );
     cilium.expect("shop", |it| it == Verdict::Snat(4, address));
     assert_eq!(lab.replicas.placements(), placed);
 }

@@ -35,7 +35,15 @@ impl Stream {
             .and(connection.server.set_nonblocking(true))
             .expect("they need not block");
         let (began, buffer, longest_gap) = (Instant::now(), vec![0; 1 << 18], Duration::ZERO);
-        let stream = Stream { connection, buffer, began, sent: 0, received: 0, last_arrival: began, longest_gap };
+        let stream = Stream {
+            connection,
+            buffer,
+            began,
+            sent: 0,
+            received: 0,
+            last_arrival: began,
+            longest_gap,
+        };
         Ticker::start(stream, Stream::tick)
     }
 
@@ -44,8 +52,13 @@ impl Stream {
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
             done => done.expect("the stream survives"),
         };
-        let due = 10 * usize::try_from(self.began.elapsed().as_micros()).expect("it fits") - self.sent;
-        self.sent += bytes(self.connection.server.write(&self.buffer[..due.min(self.buffer.len())]));
+        let due =
+            10 * usize::try_from(self.began.elapsed().as_micros()).expect("it fits") - self.sent;
+        self.sent += bytes(
+            self.connection
+                .server
+                .write(&self.buffer[..due.min(self.buffer.len())]),
+        );
         let arrived = bytes(self.connection.client.read(&mut self.buffer));
         if arrived > 0 {
             self.received += arrived;
@@ -59,14 +72,23 @@ impl Stream {
 #[track_caller]
 fn expect_progress(stream: &Ticker<Stream>) {
     let goal = stream.state().sent + 3_000_000;
-    until("the stream goes on", || stream.state().received, |received| *received > goal);
+    until(
+        "the stream goes on",
+        || stream.state().received,
+        |received| *received > goal,
+    );
 }
 
 /// The idle connections are those of Pods on the drained Node, on the next one, and elsewhere.
 pub fn all_survive_a_drain(lab: &mut Lab) {
     lab.main_egress_on(2);
     let routes = Route::to_partner(&SELECTED);
-    let idle: Vec<Connection> = routes.iter().cycle().take(100).map(|route| route.connect()).collect();
+    let idle: Vec<Connection> = routes
+        .iter()
+        .cycle()
+        .take(100)
+        .map(|route| route.connect())
+        .collect();
     // This Pod's Node gets no address, so it is the last to learn of the move.
     let far = Route::to_partner(&[Pod(3, 'a')])[V4];
     let (stream, datagrams) = (Stream::start(far), Flows::start(&[far], MILLISECOND));
@@ -84,10 +106,18 @@ pub fn all_survive_a_drain(lab: &mut Lab) {
 
     let frames = lab.observer.since(began);
     let [of_udp, of_arp] = [Content::Udp, Content::Claim].map(|content| {
-        let seen: Vec<_> = frames.iter().filter(|it| it.source == MAIN[V4] && it.content == content).collect();
-        seen.windows(2).filter_map(|pair| pair[1].at.duration_since(pair[0].at).ok()).max().unwrap_or_default()
+        let seen: Vec<_> = frames
+            .iter()
+            .filter(|it| it.source == MAIN[V4] && it.content == content)
+            .collect();
+        seen.windows(2)
+            .filter_map(|pair| pair[1].at.duration_since(pair[0].at).ok())
+            .max()
+            .unwrap_or_default()
     });
-    println!("longest gaps: TCP at 10 MB/s {of_stream:.0?}, UDP each ms {of_udp:.0?}, ARP each ms {of_arp:.0?}");
+    println!(
+        "longest gaps: TCP at 10 MB/s {of_stream:.0?}, UDP each ms {of_udp:.0?}, ARP each ms {of_arp:.0?}"
+    );
     println!("the addresses went to {:?}", lab.replicas.carriers());
     for (number, connection) in idle.iter().enumerate() {
         if number < 50 {
@@ -105,17 +135,30 @@ pub fn a_former_egress_node_forwards_no_reply(lab: &mut Lab) {
     lab.agent(2).stop_at("unmapped");
     lab.objects.confine(&["four"], Some("nobody"));
     lab.agent(2).expect_stopped();
-    connection.server.write_all(b"late").and(connection.client.set_nonblocking(true)).expect("it is open");
+    connection
+        .server
+        .write_all(b"late")
+        .and(connection.client.set_nonblocking(true))
+        .expect("it is open");
     lab.observer.watch(10);
     lab.agent(2).process().go_on();
-    assert_eq!(connection.client.read(&mut [0; 4]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+    assert_eq!(
+        connection
+            .client
+            .read(&mut [0; 4])
+            .map_err(|error| error.kind()),
+        Err(ErrorKind::WouldBlock)
+    );
 }
 
 /// The server speaks first, so the next Node knows a connection only if the Pod was tickled.
 pub fn those_of_other_nodes_survive_a_power_cut(lab: &mut Lab) {
     lab.main_egress_on(2);
     let pods = [Pod(1, 'a'), Pod(3, 'a'), Pod(4, 'a')];
-    let idle: Vec<Connection> = Route::to_partner(&pods).into_iter().map(Route::connect).collect();
+    let idle: Vec<Connection> = Route::to_partner(&pods)
+        .into_iter()
+        .map(Route::connect)
+        .collect();
     Cut::off_the_lan(2);
     lab.agent(2).kill();
     lab.expect_takeover(2);

@@ -23,7 +23,14 @@ use crate::neighbours::excuse_leaks;
 
 const HEARTBEAT: [&str; 5] = ["arming", "armed", "sent", "answered", "renewed"];
 const GIVING_UP: [&str; 2] = ["fenced", "released"];
-const TAKING: [&str; 6] = ["assigned", "probed", "imported", "mapped", "addressed", "announced"];
+const TAKING: [&str; 6] = [
+    "assigned",
+    "probed",
+    "imported",
+    "mapped",
+    "addressed",
+    "announced",
+];
 /// How often the observer asks while a Node that was lost has the chance to answer again.
 const RELAPSE_ROUNDS: u64 = 40;
 /// The default lease, and the ticks of the kernel's clock by which its end may be late.
@@ -70,15 +77,40 @@ enum Partition {
 
 fn all_faults() -> Vec<Fault> {
     let steps = HEARTBEAT.into_iter().chain(GIVING_UP).chain(TAKING);
-    let at_steps = steps.flat_map(|step| [Fault::Stop(step), Fault::Kill(step), Fault::KillLeader(step)]);
-    let of_nodes = [Fault::CutOffTheGroup, Fault::CutOffTheLan, Fault::LoseNode, Fault::LoseNodeAndLeader];
-    let partitions =
-        [Partition::None, Partition::Replicas, Partition::ReplicasAndTunnel, Partition::Lan, Partition::TwoTunnels];
+    let at_steps = steps.flat_map(|step| {
+        [
+            Fault::Stop(step),
+            Fault::Kill(step),
+            Fault::KillLeader(step),
+        ]
+    });
+    let of_nodes = [
+        Fault::CutOffTheGroup,
+        Fault::CutOffTheLan,
+        Fault::LoseNode,
+        Fault::LoseNodeAndLeader,
+    ];
+    let partitions = [
+        Partition::None,
+        Partition::Replicas,
+        Partition::ReplicasAndTunnel,
+        Partition::Lan,
+        Partition::TwoTunnels,
+    ];
     let of_neighbours = [false, true]
         .into_iter()
-        .flat_map(|is_cut_off| [Fault::LongTransaction { is_cut_off }, Fault::Flush { is_cut_off }])
+        .flat_map(|is_cut_off| {
+            [
+                Fault::LongTransaction { is_cut_off },
+                Fault::Flush { is_cut_off },
+            ]
+        })
         .chain([Fault::RecreateUplink]);
-    at_steps.chain(of_nodes).chain(partitions.map(Fault::Outage)).chain(of_neighbours).collect()
+    at_steps
+        .chain(of_nodes)
+        .chain(partitions.map(Fault::Outage))
+        .chain(of_neighbours)
+        .collect()
 }
 
 pub fn random_faults_never_give_an_address_two_nodes(lab: &mut Lab) {
@@ -110,12 +142,22 @@ pub fn faults_never_give_a_routed_address_two_nodes(lab: &mut Lab) {
 }
 
 fn play_all(lab: &mut Lab, mut faults: Vec<Fault>) {
-    let asked = std::env::var("HOLDFAST_FAULTS").map(|it| it.parse().expect("HOLDFAST_FAULTS is a number"));
-    let count = if soak() { asked.unwrap_or(500) } else { faults.len() };
+    let asked =
+        std::env::var("HOLDFAST_FAULTS").map(|it| it.parse().expect("HOLDFAST_FAULTS is a number"));
+    let count = if soak() {
+        asked.unwrap_or(500)
+    } else {
+        faults.len()
+    };
     let mut random = StdRng::seed_from_u64(seed());
     faults.shuffle(&mut random);
     lab.main_egress_on(1);
-    let mut run = Run { lab, random, flows: Flows::to_partner(&SELECTED), times: BTreeMap::new() };
+    let mut run = Run {
+        lab,
+        random,
+        flows: Flows::to_partner(&SELECTED),
+        times: BTreeMap::new(),
+    };
     for (number, fault) in (1..=count).zip(faults.into_iter().cycle()) {
         let victim: u8 = run.random.random_range(1..=4);
         println!("fault {number} of {count}: {fault:?} on node{victim}");
@@ -123,8 +165,12 @@ fn play_all(lab: &mut Lab, mut faults: Vec<Fault>) {
     }
     for (what, mut times) in run.times {
         times.sort_unstable();
-        let [median, high, most] = [50, 99, 100].map(|percent: usize| times[(times.len() * percent).div_ceil(100) - 1]);
-        println!("{what}: p50 {median:.2?}, p99 {high:.2?}, at most {most:.2?}, in {} faults", times.len());
+        let [median, high, most] =
+            [50, 99, 100].map(|percent: usize| times[(times.len() * percent).div_ceil(100) - 1]);
+        println!(
+            "{what}: p50 {median:.2?}, p99 {high:.2?}, at most {most:.2?}, in {} faults",
+            times.len()
+        );
     }
 }
 
@@ -139,14 +185,22 @@ impl Run<'_> {
     fn play(&mut self, fault: Fault, victim: u8) {
         let leader = self.lab.replicas.group.leader();
         match fault {
-            Fault::Stop(step) | Fault::Kill(step) | Fault::KillLeader(step) => self.lead_to(step, victim),
+            Fault::Stop(step) | Fault::Kill(step) | Fault::KillLeader(step) => {
+                self.lead_to(step, victim)
+            }
             _ => {
                 if matches!(fault, Fault::Outage(_)) {
                     self.lab.expect_witnesses(&NODES);
                 }
                 self.begin_on(victim);
                 // A replica that the last fault has restarted votes again by then.
-                self.lab.agent(victim).expect_renewals(if matches!(fault, Fault::LoseNodeAndLeader) { 4 } else { 0 });
+                self.lab.agent(victim).expect_renewals(
+                    if matches!(fault, Fault::LoseNodeAndLeader) {
+                        4
+                    } else {
+                        0
+                    },
+                );
                 // This chooses the moment between two heartbeats.
                 self.lab.observer.watch(self.random.random_range(0..100));
             }
@@ -161,7 +215,11 @@ impl Run<'_> {
         self.flows.expect_answers();
         if let Some(lost) = lost {
             self.lab.assert_silent(victim, lost);
-            until("the lost Node has no egress IP", || Host::Node(victim).egress_addresses(), Vec::is_empty);
+            until(
+                "the lost Node has no egress IP",
+                || Host::Node(victim).egress_addresses(),
+                Vec::is_empty,
+            );
             self.measure(fault, victim, began);
         }
         self.lab.judge();
@@ -176,7 +234,11 @@ impl Run<'_> {
     /// Gives an agent the work that has this step, and waits until it has stopped there.
     fn lead_to(&mut self, step: &str, victim: u8) {
         let other = (victim + self.random.random_range(0..3_u8)) % 4 + 1;
-        let (from, to) = if TAKING.contains(&step) { (other, victim) } else { (victim, other) };
+        let (from, to) = if TAKING.contains(&step) {
+            (other, victim)
+        } else {
+            (victim, other)
+        };
         self.begin_on(from);
         let lab = &mut *self.lab;
         lab.agent(victim).stop_at(step);
@@ -184,9 +246,14 @@ impl Run<'_> {
             // A planned move does not probe, so the addresses come from nowhere.
             lab.objects.confine(&POOLS, Some("nobody"));
             lab.objects.expect_unassigned("main", "");
-            until("the former Node has no egress IP", || Host::Node(from).egress_addresses(), Vec::is_empty);
+            until(
+                "the former Node has no egress IP",
+                || Host::Node(from).egress_addresses(),
+                Vec::is_empty,
+            );
             lab.agent(from).expect_renewals(2);
-            lab.objects.confine(&POOLS, Some(&Host::Node(victim).to_string()));
+            lab.objects
+                .confine(&POOLS, Some(&Host::Node(victim).to_string()));
             lab.agent(victim).expect_stopped();
             lab.objects.confine(&POOLS, None);
         } else if !HEARTBEAT.contains(&step) {
@@ -202,7 +269,8 @@ impl Run<'_> {
             Fault::Stop(step) => {
                 // An agent that wakes up while the controller is unreachable has its stale answer, and no order that
                 // corrects it.
-                let cut = (heads || matches!(step, "sent" | "answered")).then(|| Cut::off_the_group(victim));
+                let cut = (heads || matches!(step, "sent" | "answered"))
+                    .then(|| Cut::off_the_group(victim));
                 let lost = lab.expect_takeover(victim);
                 lab.agent(victim).process().go_on();
                 lab.observer.watch(RELAPSE_ROUNDS);
@@ -222,11 +290,15 @@ impl Run<'_> {
                 return None;
             }
             Fault::Outage(partition) => return self.outage(partition, victim),
-            Fault::LongTransaction { is_cut_off } => return lab.alone(|lab| long_transaction(lab, victim, is_cut_off)),
+            Fault::LongTransaction { is_cut_off } => {
+                return lab.alone(|lab| long_transaction(lab, victim, is_cut_off));
+            }
             Fault::Flush { is_cut_off } => return self.flush(victim, is_cut_off),
             Fault::RecreateUplink => return Some(self.recreate_uplink(victim)),
             Fault::CutOffTheGroup => Cut::off_the_group(victim),
-            Fault::CutOffTheLan | Fault::LoseNode | Fault::LoseNodeAndLeader => Cut::off_the_lan(victim),
+            Fault::CutOffTheLan | Fault::LoseNode | Fault::LoseNodeAndLeader => {
+                Cut::off_the_lan(victim)
+            }
         };
         if matches!(fault, Fault::LoseNodeAndLeader) {
             lab.replicas.kill(leader);
@@ -242,15 +314,24 @@ impl Run<'_> {
 
     fn outage(&mut self, partition: Partition, victim: u8) -> Option<SystemTime> {
         let longest = if soak() { 8_000 } else { 2_500 };
-        let [before, during, after] = [(); 3].map(|()| Duration::from_millis(self.random.random_range(0..longest)));
-        let (begins_first, ends_last) = (self.random.random::<bool>(), self.random.random::<bool>());
-        println!("  for {before:?}, {during:?} and {after:?}; cut first: {begins_first}, mended last: {ends_last}");
+        let [before, during, after] =
+            [(); 3].map(|()| Duration::from_millis(self.random.random_range(0..longest)));
+        let (begins_first, ends_last) =
+            (self.random.random::<bool>(), self.random.random::<bool>());
+        println!(
+            "  for {before:?}, {during:?} and {after:?}; cut first: {begins_first}, mended last: {ends_last}"
+        );
         let cut = || match partition {
             Partition::None => vec![],
             Partition::Replicas => vec![Cut::off_the_group(victim)],
-            Partition::ReplicasAndTunnel => vec![Cut::off_the_group(victim), Cut::off_the_tunnel(victim)],
+            Partition::ReplicasAndTunnel => {
+                vec![Cut::off_the_group(victim), Cut::off_the_tunnel(victim)]
+            }
             Partition::Lan => vec![Cut::off_the_lan(victim)],
-            Partition::TwoTunnels => vec![Cut::off_the_tunnel(victim), Cut::off_the_tunnel(victim % 4 + 1)],
+            Partition::TwoTunnels => vec![
+                Cut::off_the_tunnel(victim),
+                Cut::off_the_tunnel(victim % 4 + 1),
+            ],
         };
         let lab = &mut *self.lab;
         let lapses = lab.agent(victim).count("lease_lapses", "");
@@ -275,7 +356,11 @@ impl Run<'_> {
         cuts.into_iter().for_each(Cut::mend);
         if matches!(partition, Partition::None) {
             lab.agent(victim).expect_renewals(1);
-            assert_eq!(lab.agent(victim).count("lease_lapses", ""), lapses, "the witnesses keep the lease alive");
+            assert_eq!(
+                lab.agent(victim).count("lease_lapses", ""),
+                lapses,
+                "the witnesses keep the lease alive"
+            );
         }
         lost
     }
@@ -285,12 +370,20 @@ impl Run<'_> {
         let cut = is_cut_off.then(|| Cut::off_the_group(victim));
         let mut lost = (is_cut_off && !is_early).then(|| lab.expect_takeover(victim));
         if lost.is_some() {
-            until("the lapse removes the addresses", || Host::Node(victim).egress_addresses(), Vec::is_empty);
+            until(
+                "the lapse removes the addresses",
+                || Host::Node(victim).egress_addresses(),
+                Vec::is_empty,
+            );
         }
         let repairs = lab.agent(victim).count("egress_repairs", "tables");
         Host::Node(victim).shell(FLUSH);
         let flushed = SystemTime::now();
-        until("the repair is counted", || lab.agent(victim).count("egress_repairs", "tables"), |it| *it > repairs);
+        until(
+            "the repair is counted",
+            || lab.agent(victim).count("egress_repairs", "tables"),
+            |it| *it > repairs,
+        );
         if let Some(cut) = cut {
             lost = lost.or_else(|| Some(lab.expect_takeover(victim)));
             lab.observer.watch(RELAPSE_ROUNDS);
@@ -313,15 +406,30 @@ impl Run<'_> {
     fn measure(&mut self, fault: Fault, victim: u8, began: SystemTime) {
         let (what, stays_on_lan) = match fault {
             Fault::Stop(step) | Fault::Kill(step) if !HEARTBEAT.contains(&step) => return,
-            Fault::Outage(_) | Fault::LongTransaction { .. } | Fault::Flush { .. } | Fault::RecreateUplink => return,
-            Fault::LoseNodeAndLeader => ("Node and leader lost, until packets leave by the next Node", false),
-            _ => {
-                ("Node lost, until packets leave by the next", !matches!(fault, Fault::CutOffTheLan | Fault::LoseNode))
-            }
+            Fault::Outage(_)
+            | Fault::LongTransaction { .. }
+            | Fault::Flush { .. }
+            | Fault::RecreateUplink => return,
+            Fault::LoseNodeAndLeader => (
+                "Node and leader lost, until packets leave by the next Node",
+                false,
+            ),
+            _ => (
+                "Node lost, until packets leave by the next",
+                !matches!(fault, Fault::CutOffTheLan | Fault::LoseNode),
+            ),
         };
-        let (old, new): (Vec<_>, Vec<_>) =
-            self.lab.observer.since(began).into_iter().partition(|it| it.mac == mac(victim));
-        let first = |address| new.iter().find(|it| it.source == address && it.content == Content::Udp).map(|it| it.at);
+        let (old, new): (Vec<_>, Vec<_>) = self
+            .lab
+            .observer
+            .since(began)
+            .into_iter()
+            .partition(|it| it.mac == mac(victim));
+        let first = |address| {
+            new.iter()
+                .find(|it| it.source == address && it.content == Content::Udp)
+                .map(|it| it.at)
+        };
         let flows_again = MAIN.into_iter().filter_map(first).max();
         let gone = old.last().filter(|_| stays_on_lan).map(|it| it.at);
         if let Some(gone) = gone.filter(|_| matches!(fault, Fault::Stop(_) | Fault::Kill(_))) {
@@ -332,9 +440,15 @@ impl Run<'_> {
                 gone.duration_since(began)
             );
         }
-        for (what, moment) in [(what, flows_again), ("Node lost, until its own last frame", gone)] {
+        for (what, moment) in [
+            (what, flows_again),
+            ("Node lost, until its own last frame", gone),
+        ] {
             if let Some(moment) = moment {
-                self.times.entry(what).or_default().push(moment.duration_since(began).unwrap_or_default());
+                self.times
+                    .entry(what)
+                    .or_default()
+                    .push(moment.duration_since(began).unwrap_or_default());
             }
         }
     }
@@ -344,7 +458,11 @@ fn long_transaction(lab: &mut Lab, victim: u8, is_cut_off: bool) -> Option<Syste
     if !is_cut_off {
         let lapses = lab.agent(victim).count("lease_lapses", "");
         hold_commit_mutex(victim, LEASE);
-        assert_eq!(lab.agent(victim).count("lease_lapses", ""), lapses, "a renewal needs no transaction");
+        assert_eq!(
+            lab.agent(victim).count("lease_lapses", ""),
+            lapses,
+            "a renewal needs no transaction"
+        );
         return None;
     }
     // The agent gets its session back while it cannot commit the removal of the addresses that it has lost.

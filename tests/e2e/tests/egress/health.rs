@@ -38,36 +38,74 @@ impl Subject<'_> {
         Route::new(pod, Outside, usize::from(self.address.is_ipv6())).expect_source(self.address);
     }
 
-    fn check(&self, lab: &mut Lab, Fault { node, host, script, undo, texts }: Fault) {
+    fn check(
+        &self,
+        lab: &mut Lab,
+        Fault {
+            node,
+            host,
+            script,
+            undo,
+            texts,
+        }: Fault,
+    ) {
         println!("node{node} has the fault {texts:?}");
         lab.replicas.move_to(self.egress, &[self.address], node);
         self.expect_traffic(Pod(3, 'a'));
-        assert_eq!(lab.replicas.warnings(node, texts), [""; 0], "before the fault");
+        assert_eq!(
+            lab.replicas.warnings(node, texts),
+            [""; 0],
+            "before the fault"
+        );
         lab.change(host, script, undo);
-        lab.replicas.expect_realised(&[self.address], |carrier| carrier != node);
+        lab.replicas
+            .expect_realised(&[self.address], |carrier| carrier != node);
         self.expect_traffic(Pod(3, 'a'));
         self.expect_reported(lab, node, texts);
 
         lab.undo_last_change();
-        until("the warning ends", || lab.replicas.warnings(node, texts), Vec::is_empty);
-        lab.replicas.expect_realised(&[self.address], |carrier| carrier == node);
-        until("the status is healthy", || lab.objects.assignment(self.egress).1, |it| it["status"] == "True");
+        until(
+            "the warning ends",
+            || lab.replicas.warnings(node, texts),
+            Vec::is_empty,
+        );
+        lab.replicas
+            .expect_realised(&[self.address], |carrier| carrier == node);
+        until(
+            "the status is healthy",
+            || lab.objects.assignment(self.egress).1,
+            |it| it["status"] == "True",
+        );
         self.expect_traffic(Pod(3, 'a'));
         lab.objects.confine(&[self.pool], None);
     }
 
     /// Confines the pool to a Node that cannot serve it.
     fn expect_reported(&self, lab: &Lab, node: u8, texts: &[&str]) {
-        until(&format!("node{node} warns of {texts:?}"), || lab.replicas.warnings(node, texts), |all| !all.is_empty());
-        lab.objects.confine(&[self.pool], Some(&Node(node).to_string()));
+        until(
+            &format!("node{node} warns of {texts:?}"),
+            || lab.replicas.warnings(node, texts),
+            |all| !all.is_empty(),
+        );
+        lab.objects
+            .confine(&[self.pool], Some(&Node(node).to_string()));
         lab.objects.expect_denied(self.egress, texts);
     }
 }
 
 pub fn a_node_that_passes_no_traffic_is_not_eligible(lab: &mut Lab) {
-    let on_node2 = |script, undo, texts| Fault { node: 2, host: Node(2), script, undo, texts };
-    let no_forwarding =
-        on_node2("echo 0 > /proc/sys/net/ipv4/ip_forward", "echo 1 > /proc/sys/net/ipv4/ip_forward", &["forwarding"]);
+    let on_node2 = |script, undo, texts| Fault {
+        node: 2,
+        host: Node(2),
+        script,
+        undo,
+        texts,
+    };
+    let no_forwarding = on_node2(
+        "echo 0 > /proc/sys/net/ipv4/ip_forward",
+        "echo 1 > /proc/sys/net/ipv4/ip_forward",
+        &["forwarding"],
+    );
     let closed_port = on_node2(
         "nft 'table inet firewall { chain input { type filter hook input priority filter; udp dport 8479 drop; }; }'",
         "nft delete table inet firewall",
@@ -83,8 +121,17 @@ pub fn a_node_that_passes_no_traffic_is_not_eligible(lab: &mut Lab) {
         &["rpfilter"],
     );
     lab.main_egress_on(2);
-    for (family, fault) in [(V4, no_forwarding), (V4, closed_port), (V6, strict_firewalld)] {
-        Subject { egress: "main", pool: POOLS[family], address: MAIN[family] }.check(lab, fault);
+    for (family, fault) in [
+        (V4, no_forwarding),
+        (V4, closed_port),
+        (V6, strict_firewalld),
+    ] {
+        Subject {
+            egress: "main",
+            pool: POOLS[family],
+            address: MAIN[family],
+        }
+        .check(lab, fault);
     }
     expect_sources(&SELECTED, MAIN);
     lab.expect_event("Moved", "cannot serve the pool: forwarding is off");
@@ -101,7 +148,9 @@ fn add_second_network(lab: &mut Lab) {
         "ip link delete second",
     );
     for node in [1, 2] {
-        let plug = format!("ip link add second{node} master second up type veth peer name eth1 netns node{node}");
+        let plug = format!(
+            "ip link add second{node} master second up type veth peer name eth1 netns node{node}"
+        );
         lab.change(Router, &plug, &format!("ip link delete second{node}"));
     }
     lab.change(
@@ -121,27 +170,47 @@ fn add_second_network(lab: &mut Lab) {
 
 pub fn only_nodes_with_a_working_link_to_its_network_serve_a_pool(lab: &mut Lab) {
     add_second_network(lab);
-    let direct = Subject { egress: "direct", pool: "direct", address: ip("172.29.0.20") };
-    let routed = Subject { egress: "routed", pool: "routed", address: ip("172.29.0.10") };
+    let direct = Subject {
+        egress: "direct",
+        pool: "direct",
+        address: ip("172.29.0.20"),
+    };
+    let routed = Subject {
+        egress: "routed",
+        pool: "routed",
+        address: ip("172.29.0.10"),
+    };
     let gateway = json!({"gateway": "172.29.0.1", "prefixLength": 24});
     for (subject, pods, subnet, text) in [
         (&direct, &[Pod(1, 'b')][..], None, "no interface"),
         (&routed, &SELECTED[..], Some(gateway), "does not answer"),
     ] {
         let address = subject.address.to_string();
-        lab.objects.create_pool(subject.pool, &address, &address, subnet);
+        lab.objects
+            .create_pool(subject.pool, &address, &address, subnet);
         // So the address starts on a Node without the network.
         lab.objects.confine(&[subject.pool], Some("node3"));
-        lab.objects.create_egress_with(subject.egress, pods, json!({"externalIPPool": subject.pool}));
+        lab.objects.create_egress_with(
+            subject.egress,
+            pods,
+            json!({"externalIPPool": subject.pool}),
+        );
         subject.expect_reported(lab, 3, &[text]);
         lab.objects.confine(&[subject.pool], None);
-        lab.replicas.expect_realised(&[subject.address], |carrier| carrier <= 2);
+        lab.replicas
+            .expect_realised(&[subject.address], |carrier| carrier <= 2);
     }
     for pod in SELECTED {
         routed.expect_traffic(pod);
     }
 
-    let on_router = |node, script, undo, texts| Fault { node, host: Router, script, undo, texts };
+    let on_router = |node, script, undo, texts| Fault {
+        node,
+        host: Router,
+        script,
+        undo,
+        texts,
+    };
     let strict = Fault {
         node: 1,
         host: Node(1),
@@ -150,10 +219,20 @@ pub fn only_nodes_with_a_working_link_to_its_network_serve_a_pool(lab: &mut Lab)
         texts: &["rp_filter"],
     };
     for fault in [
-        on_router(1, "ip link set second1 down", "ip link set second1 up", NO_CARRIER),
+        on_router(
+            1,
+            "ip link set second1 down",
+            "ip link set second1 up",
+            NO_CARRIER,
+        ),
         strict,
         // The bridge keeps its carrier, by its other port.
-        on_router(2, "ip link set second2 down", "ip link set second2 up", NO_CARRIER),
+        on_router(
+            2,
+            "ip link set second2 down",
+            "ip link set second2 up",
+            NO_CARRIER,
+        ),
     ] {
         routed.check(lab, fault);
     }
@@ -161,17 +240,29 @@ pub fn only_nodes_with_a_working_link_to_its_network_serve_a_pool(lab: &mut Lab)
 
 pub fn a_cordoned_node_hands_its_addresses_over_if_another_has_room(lab: &mut Lab) {
     lab.main_egress_on(2);
-    let idle: Vec<Connection> = Route::to_partner(&SELECTED).into_iter().map(Route::connect).collect();
+    let idle: Vec<Connection> = Route::to_partner(&SELECTED)
+        .into_iter()
+        .map(Route::connect)
+        .collect();
     let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
     for other in ["node1", "node3", "node4"] {
         let full = json!({"metadata": {"annotations": {"node.antrea.io/max-egress-ips": "0"}}});
         lab.objects.patch(Kind::Node, other, &full);
     }
-    until("only node2 has room", || lab.replicas.nodes(), |all| all.iter().filter(|it| it.capacity > 0).count() == 1);
+    until(
+        "only node2 has room",
+        || lab.replicas.nodes(),
+        |all| all.iter().filter(|it| it.capacity > 0).count() == 1,
+    );
     // The label shows when the leader has seen the change.
-    let cordon = json!({"metadata": {"labels": {"cordoned": "yes"}}, "spec": {"unschedulable": true}});
+    let cordon =
+        json!({"metadata": {"labels": {"cordoned": "yes"}}, "spec": {"unschedulable": true}});
     lab.objects.patch(Kind::Node, "node2", &cordon);
-    until("the leader sees it", || lab.replicas.nodes(), |all| all.iter().any(|it| it.labels.contains_key("cordoned")));
+    until(
+        "the leader sees it",
+        || lab.replicas.nodes(),
+        |all| all.iter().any(|it| it.labels.contains_key("cordoned")),
+    );
     lab.agent(2).expect_renewals(4);
     flows.expect_no_loss();
     assert_eq!(lab.replicas.placements(), placed);
@@ -184,7 +275,8 @@ pub fn a_cordoned_node_hands_its_addresses_over_if_another_has_room(lab: &mut La
         connection.upload(1);
     }
 
-    let uncordon = json!({"metadata": {"labels": {"cordoned": null}}, "spec": {"unschedulable": null}});
+    let uncordon =
+        json!({"metadata": {"labels": {"cordoned": null}}, "spec": {"unschedulable": null}});
     lab.objects.patch(Kind::Node, "node2", &uncordon);
     lab.replicas.move_to("main", &MAIN, 2);
     flows.expect_answers();

@@ -16,7 +16,12 @@ use serde_json::json;
 const AT_ONCE: Duration = Duration::from_secs(3);
 
 fn session(lab: &Lab) -> NodeSession {
-    lab.replicas.describe().sessions.into_iter().find(|it| it.node == "node2").expect("node2 has a session")
+    lab.replicas
+        .describe()
+        .sessions
+        .into_iter()
+        .find(|it| it.node == "node2")
+        .expect("node2 has a session")
 }
 
 pub fn a_node_stays_ready_gets_routes_at_once_and_takes_over(lab: &mut Lab) {
@@ -32,8 +37,12 @@ pub fn a_node_stays_ready_gets_routes_at_once_and_takes_over(lab: &mut Lab) {
     keep_a_static_address_while_idling_begins(lab);
 
     // The lease is over by then, and the next heartbeat is further away than `AT_ONCE`.
-    let is_between_heartbeats = |it: &NodeSession| it.silent_ms.is_some_and(|it| (3_600..4_400).contains(&it));
-    assert_eq!(until("node2 is idle", || session(lab), is_between_heartbeats).state, "active");
+    let is_between_heartbeats =
+        |it: &NodeSession| it.silent_ms.is_some_and(|it| (3_600..4_400).contains(&it));
+    assert_eq!(
+        until("node2 is idle", || session(lab), is_between_heartbeats).state,
+        "active"
+    );
     assert_eq!(lab.agent(2).metric("lease_left_seconds", ""), Some(0));
     let readiness = lab.agent(2).get("/readyz");
     assert!(readiness.starts_with("HTTP/1.1 200"), "{readiness}");
@@ -41,9 +50,17 @@ pub fn a_node_stays_ready_gets_routes_at_once_and_takes_over(lab: &mut Lab) {
     let (route, created) = (Route::of_many(1, Outside.addresses()[V4]), Instant::now());
     lab.objects.create_pod("late", MANY, &[of_many(1)]);
     route.expect_udp_source(MAIN[V4]);
-    assert!(created.elapsed() < AT_ONCE, "the Pod had its route after {:?}", created.elapsed());
+    assert!(
+        created.elapsed() < AT_ONCE,
+        "the Pod had its route after {:?}",
+        created.elapsed()
+    );
 
-    until("node2 is idle again", || session(lab), |it| it.lease_left_ms > 10_000);
+    until(
+        "node2 is idle again",
+        || session(lab),
+        |it| it.lease_left_ms > 10_000,
+    );
     let lapses = lab.agent(2).count("lease_lapses", "");
     let cut = Cut::off_the_lan(1);
     lab.agent(1).kill();
@@ -65,11 +82,23 @@ pub fn an_agent_that_skips_heartbeats_registers_again_after_a_fence(lab: &mut La
     lab.agent(1).expect_renewals(8);
 
     lab.objects.set_ready(1, "False");
-    let find_node = || lab.replicas.nodes().into_iter().find(|it| it.name == "node1").expect("it is declared");
-    until("node1 is not ready", || lab.replicas.holdfast("node list"), |list| list.contains("NotReady"));
+    let find_node = || {
+        lab.replicas
+            .nodes()
+            .into_iter()
+            .find(|it| it.name == "node1")
+            .expect("it is declared")
+    };
+    until(
+        "node1 is not ready",
+        || lab.replicas.holdfast("node list"),
+        |list| list.contains("NotReady"),
+    );
     lab.replicas.holdfast("node fence node1");
 
-    until("the agent is registered again", find_node, |node| node.agent);
+    until("the agent is registered again", find_node, |node| {
+        node.agent
+    });
     lab.objects.set_ready(1, "True");
 }
 
@@ -77,17 +106,28 @@ pub fn an_agent_that_skips_heartbeats_registers_again_after_a_fence(lab: &mut La
 fn keep_a_static_address_while_idling_begins(lab: &mut Lab) {
     let addresses = ["10.88.50.3", "fd88::50:3"].map(ip);
     Node(2).change_addresses("add", addresses);
-    lab.objects.create_egress_with("static", &[Pod(1, 'a')], json!({"egressIPs": addresses}));
+    lab.objects
+        .create_egress_with("static", &[Pod(1, 'a')], json!({"egressIPs": addresses}));
     expect_sources(&[Pod(1, 'a')], addresses);
     // The leader watches node2 until it has dropped the previous witness set.
     lab.observer.watch_for(LEASE);
-    let releases = |lab: &mut Lab| lab.agent(2).log().iter().filter(|it| it.contains("released egress IPs")).count();
+    let releases = |lab: &mut Lab| {
+        lab.agent(2)
+            .log()
+            .iter()
+            .filter(|it| it.contains("released egress IPs"))
+            .count()
+    };
     let before = releases(lab);
     lab.replicas.set_idling(true);
     lab.expect_sessions();
     lab.agent(2).expect_renewals(2);
     expect_sources(&[Pod(1, 'a')], addresses);
-    assert_eq!(releases(lab), before, "the new leader has taken the static IPs away");
+    assert_eq!(
+        releases(lab),
+        before,
+        "the new leader has taken the static IPs away"
+    );
     lab.objects.delete(Kind::Egress, "static");
     Node(2).change_addresses("delete", addresses);
 }

@@ -38,7 +38,11 @@ pub fn no_address_lapses_when_leaders_are_killed(lab: &mut Lab) {
         longest = longest.max(began.elapsed());
         lab.agent(2).expect_renewals(1);
         lab.revive();
-        assert_eq!(NODES.map(|node| lapses(lab, node)), before, "kill {kill}; a failover took up to {longest:?}");
+        assert_eq!(
+            NODES.map(|node| lapses(lab, node)),
+            before,
+            "kill {kill}; a failover took up to {longest:?}"
+        );
         flows.expect_no_loss();
     }
     assert_eq!(lab.replicas.placements(), placed);
@@ -52,13 +56,20 @@ pub fn a_lease_may_be_shorter_than_an_election(lab: &mut Lab) {
     lab.expect_witnesses(&NODES);
     // The witnesses are recorded again for this lease, and all replicas vote by then.
     lab.agent(2).expect_renewals(18);
-    let (flows, placed, before) = (Flows::to_partner(&SELECTED), lab.replicas.placements(), lapses(lab, 2));
+    let (flows, placed, before) = (
+        Flows::to_partner(&SELECTED),
+        lab.replicas.placements(),
+        lapses(lab, 2),
+    );
     let leader = lab.replicas.group.leader();
     lab.replicas.kill(leader);
     lab.agent(2).expect_extensions(1);
     lab.agent(2).expect_renewals(1);
     flows.expect_no_loss();
-    assert_eq!((lapses(lab, 2), lab.replicas.placements()), (before, placed));
+    assert_eq!(
+        (lapses(lab, 2), lab.replicas.placements()),
+        (before, placed)
+    );
 }
 
 /// The leader is the one that lives on, so it has to stop renewing by itself.
@@ -73,7 +84,11 @@ pub fn without_a_quorum_addresses_are_dropped_or_kept(lab: &mut Lab) {
     lab.objects.create_egress("second", &keepers, SECOND);
     lab.replicas.move_to("second", &SECOND, 1);
     expect_sources(&keepers, SECOND);
-    let (dropped, kept, lapsed) = (Flows::to_partner(&SELECTED), Flows::to_partner(&keepers), lapses(lab, 2));
+    let (dropped, kept, lapsed) = (
+        Flows::to_partner(&SELECTED),
+        Flows::to_partner(&keepers),
+        lapses(lab, 2),
+    );
 
     let leader = lab.replicas.group.leader();
     for follower in (0..3).filter(|at| *at != leader) {
@@ -82,9 +97,16 @@ pub fn without_a_quorum_addresses_are_dropped_or_kept(lab: &mut Lab) {
     lab.expect_silence();
     let silent = SystemTime::now();
     until("the lapse is counted", || lapses(lab, 2), |it| *it > lapsed);
-    until("the addresses leave the link", || Node(2).egress_addresses(), Vec::is_empty);
+    until(
+        "the addresses leave the link",
+        || Node(2).egress_addresses(),
+        Vec::is_empty,
+    );
     let readiness = lab.agent(2).get("/readyz");
-    assert!(readiness.starts_with("HTTP/1.1 200"), "a rollout would stop all unready agents at once: {readiness}");
+    assert!(
+        readiness.starts_with("HTTP/1.1 200"),
+        "a rollout would stop all unready agents at once: {readiness}"
+    );
     let seconds = if soak() { 60 } else { 1 };
     for _ in 0..seconds {
         lab.observer.watch(200);
@@ -137,7 +159,14 @@ pub fn wrong_clocks_lengthen_no_lease(lab: &mut Lab) {
     let [library, ..] = clock.environment();
     lab.agent(1).start(&[], &clock.environment());
     for (node, pace) in [(2, at_pace("1.01")), (3, at_pace("0.99"))] {
-        lab.agent(node).start(&[], &[library, ("FAKETIME", pace.as_str()), ("FAKETIME_DONT_FAKE_MONOTONIC", "0")]);
+        lab.agent(node).start(
+            &[],
+            &[
+                library,
+                ("FAKETIME", pace.as_str()),
+                ("FAKETIME_DONT_FAKE_MONOTONIC", "0"),
+            ],
+        );
     }
     lab.expect_sessions();
     lab.main_egress_on(1);
@@ -165,6 +194,17 @@ pub fn wrong_clocks_lengthen_no_lease(lab: &mut Lab) {
 /// futex(2), where they would never come, so both clocks start at the kernel's uptime.
 fn at_pace(pace: &str) -> String {
     let uptime = std::fs::read_to_string("/proc/uptime").expect("Linux has it");
-    let uptime: f64 = uptime.split(' ').next().and_then(|it| it.parse().ok()).expect("seconds");
-    format!("-{:.2} x{pace}", SystemTime::UNIX_EPOCH.elapsed().expect("it is past").as_secs_f64() - uptime)
+    let uptime: f64 = uptime
+        .split(' ')
+        .next()
+        .and_then(|it| it.parse().ok())
+        .expect("seconds");
+    format!(
+        "-{:.2} x{pace}",
+        SystemTime::UNIX_EPOCH
+            .elapsed()
+            .expect("it is past")
+            .as_secs_f64()
+            - uptime
+    )
 }

@@ -16,9 +16,15 @@ const SECOND: u8 = 0x10;
 
 /// Whether a datagram of pod2a gets to the outside host. An answer might go to another Node.
 fn arrives(family: usize) -> bool {
-    let [client, server] = Route::new(Pod(2, 'a'), Outside, family).udp_sockets(0).expect("two sockets");
-    server.set_read_timeout(Some(Duration::from_millis(200))).expect("Linux has it");
-    client.send_to(&[0], server.local_addr().expect("it is bound")).expect("the Pod has a route");
+    let [client, server] = Route::new(Pod(2, 'a'), Outside, family)
+        .udp_sockets(0)
+        .expect("two sockets");
+    server
+        .set_read_timeout(Some(Duration::from_millis(200)))
+        .expect("Linux has it");
+    client
+        .send_to(&[0], server.local_addr().expect("it is bound"))
+        .expect("the Pod has a route");
     server.recv(&mut [0]).is_ok()
 }
 
@@ -57,7 +63,11 @@ pub fn the_fence_covers_unnumbered_multipath_and_second_links(lab: &mut Lab) {
     lab.change(Router, plug, "ip link delete second");
     Node(2).shell("echo 0 > /proc/sys/net/ipv4/conf/second/rp_filter; ip link set second up");
     lab.expect_takeover(2);
-    assert_eq!(Node(2).egress_addresses(), MAIN, "only the fence keeps the Node silent");
+    assert_eq!(
+        Node(2).egress_addresses(),
+        MAIN,
+        "only the fence keeps the Node silent"
+    );
     assert_eq!([V4, V6].map(arrives), [false; 2]);
     lab.assert_silent(SECOND, killed);
 }
@@ -81,7 +91,11 @@ pub fn a_short_lease_fails_over_soon_and_empties_the_route_link(lab: &mut Lab) {
         lab.objects.create_pool(pool, address, address, None);
     }
     lab.objects.confine(&pools, Some("node2"));
-    lab.objects.create_egress_with("far", &[Pod(1, 'b')], json!({"externalIPPools": pools, "egressIPs": routed}));
+    lab.objects.create_egress_with(
+        "far",
+        &[Pod(1, 'b')],
+        json!({"externalIPPools": pools, "egressIPs": routed}),
+    );
     expect_sources(&[Pod(1, 'b')], routed.map(ip));
     lab.main_egress_on(2);
     lab.expect_witnesses(&NODES);
@@ -95,16 +109,28 @@ pub fn a_short_lease_fails_over_soon_and_empties_the_route_link(lab: &mut Lab) {
     Cut::off_the_lan(2);
     lab.agent(2).kill();
     let killed = Instant::now();
-    until("the kernel empties the route link", on_link, |it| *it == [false; 2]);
+    until("the kernel empties the route link", on_link, |it| {
+        *it == [false; 2]
+    });
     // The rest of the lease, two seconds, and the time that a look takes.
-    assert!(killed.elapsed() < Duration::from_millis(3_300), "it took {:?}", killed.elapsed());
+    assert!(
+        killed.elapsed() < Duration::from_millis(3_300),
+        "it took {:?}",
+        killed.elapsed()
+    );
     lab.expect_takeover(2);
     let gap = lab.observer.expect_gap(2, began);
-    assert!(gap < Duration::from_millis(2_500), "packets left by the next Node after {gap:?}");
+    assert!(
+        gap < Duration::from_millis(2_500),
+        "packets left by the next Node after {gap:?}"
+    );
 
     lab.agent(2).clean_up().expect(0);
     let links = Node(2).shell("ip -brief link");
-    assert!(!links.contains("egress0") && !links.contains("holdfast"), "{links}");
+    assert!(
+        !links.contains("egress0") && !links.contains("holdfast"),
+        "{links}"
+    );
 }
 
 pub fn the_subnet_of_one_node_takes_no_routed_address_from_another(lab: &mut Lab) {
@@ -113,22 +139,43 @@ pub fn the_subnet_of_one_node_takes_no_routed_address_from_another(lab: &mut Lab
         lab.agent(node).start(&["--egress-route-link=egress0"], &[]);
     }
     lab.expect_sessions();
-    lab.objects.create_pool("far", "172.17.200.1", "172.17.200.9", None);
-    lab.objects.create_egress_with("far", &[Pod(1, 'b')], json!({"externalIPPool": "far", "egressIP": routed[0]}));
+    lab.objects
+        .create_pool("far", "172.17.200.1", "172.17.200.9", None);
+    lab.objects.create_egress_with(
+        "far",
+        &[Pod(1, 'b')],
+        json!({"externalIPPool": "far", "egressIP": routed[0]}),
+    );
     lab.replicas.move_to("far", &routed, 1);
 
     let docker = "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0
                   ip link add container master docker0 up type veth peer name inside; ip link set inside up";
-    lab.change(Node(2), docker, "ip link delete docker0; ip link delete container");
+    lab.change(
+        Node(2),
+        docker,
+        "ip link delete docker0; ip link delete container",
+    );
     lab.agent(2).expect_renewals(3);
     assert_eq!(lab.replicas.placements()[&routed[0]].0, 1);
     lab.replicas.move_to("far", &routed, 2);
-    assert!(Node(2).shell("ip -brief address show egress0").contains("172.17.200.1/"));
+    assert!(
+        Node(2)
+            .shell("ip -brief address show egress0")
+            .contains("172.17.200.1/")
+    );
 
     // An uplink in that subnet is a LAN, but still only one Node's word.
     let placed = lab.replicas.placements();
-    lab.change(Node(1), "ip address add 172.17.0.1/16 dev eth0", "ip address delete 172.17.0.1/16 dev eth0");
-    until("the others are warned", || lab.replicas.warnings(2, &["subnet of Node node1"]), |it| !it.is_empty());
+    lab.change(
+        Node(1),
+        "ip address add 172.17.0.1/16 dev eth0",
+        "ip address delete 172.17.0.1/16 dev eth0",
+    );
+    until(
+        "the others are warned",
+        || lab.replicas.warnings(2, &["subnet of Node node1"]),
+        |it| !it.is_empty(),
+    );
     lab.agent(2).expect_renewals(3);
     assert_eq!(lab.replicas.placements(), placed);
 }

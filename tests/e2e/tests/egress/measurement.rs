@@ -24,41 +24,108 @@ type Fault = (Host, &'static str, &'static str);
 /// The last three need the reports of two Nodes, which takes longer.
 const PATHS: [(Host, usize, u8, Fault, &str, u8); 8] = [
     // Node 2 forwards another Pod's connections, so its firewall may deny these on purpose.
-    (Pod(1, 'a'), V4, 2, (Node(2), "forward", "ip saddr POD drop"), "Filtered", 2),
-    (Pod(3, 'a'), V6, 4, (Node(4), "forward", "ip6 saddr POD reject"), "Dropped", 4),
-    (Pod(2, 'a'), V4, 3, (Router, "", "EGRESS via 10.88.1.1"), "Misdirected", 1),
-    (Pod(2, 'b'), V6, 1, (Node(2), "forward", "ip6 saddr POD drop"), "Filtered", 2),
-    (Pod(4, 'a'), V4, 1, (Outside, "input", "ip saddr EGRESS drop"), "Unanswered", 1),
-    (Pod(1, 'b'), V4, 3, (Node(3), "prerouting", "ip saddr POD drop"), "Dropped", 1),
-    (Pod(3, 'b'), V4, 2, (Node(2), "forward", "ip daddr POD drop"), "Dropped", 3),
-    (Pod(4, 'b'), V6, 3, (Node(4), "forward", "ip6 daddr POD drop"), "Dropped", 4),
+    (
+        Pod(1, 'a'),
+        V4,
+        2,
+        (Node(2), "forward", "ip saddr POD drop"),
+        "Filtered",
+        2,
+    ),
+    (
+        Pod(3, 'a'),
+        V6,
+        4,
+        (Node(4), "forward", "ip6 saddr POD reject"),
+        "Dropped",
+        4,
+    ),
+    (
+        Pod(2, 'a'),
+        V4,
+        3,
+        (Router, "", "EGRESS via 10.88.1.1"),
+        "Misdirected",
+        1,
+    ),
+    (
+        Pod(2, 'b'),
+        V6,
+        1,
+        (Node(2), "forward", "ip6 saddr POD drop"),
+        "Filtered",
+        2,
+    ),
+    (
+        Pod(4, 'a'),
+        V4,
+        1,
+        (Outside, "input", "ip saddr EGRESS drop"),
+        "Unanswered",
+        1,
+    ),
+    (
+        Pod(1, 'b'),
+        V4,
+        3,
+        (Node(3), "prerouting", "ip saddr POD drop"),
+        "Dropped",
+        1,
+    ),
+    (
+        Pod(3, 'b'),
+        V4,
+        2,
+        (Node(2), "forward", "ip daddr POD drop"),
+        "Dropped",
+        3,
+    ),
+    (
+        Pod(4, 'b'),
+        V6,
+        3,
+        (Node(4), "forward", "ip6 daddr POD drop"),
+        "Dropped",
+        4,
+    ),
 ];
 
 pub fn the_step_at_which_connections_stop_is_reported(lab: &mut Lab) {
     for (number, (pod, family, egress_node, ..)) in (1..).zip(PATHS) {
-        lab.objects.create_egress(&pod.to_string(), &[pod], of_pools(number));
-        lab.replicas.move_to(&pod.to_string(), &of_pools(number), egress_node);
+        lab.objects
+            .create_egress(&pod.to_string(), &[pod], of_pools(number));
+        lab.replicas
+            .move_to(&pod.to_string(), &of_pools(number), egress_node);
         Route::new(pod, Outside, family).expect_source(of_pools(number)[family]);
     }
-    let _traffic = Ticker::start(PATHS.map(|(pod, family, ..)| Route::new(pod, Outside, family)), |routes| {
-        for route in routes {
-            drop(route.tcp());
-        }
-        Duration::from_millis(200)
-    });
+    let _traffic = Ticker::start(
+        PATHS.map(|(pod, family, ..)| Route::new(pod, Outside, family)),
+        |routes| {
+            for route in routes {
+                drop(route.tcp());
+            }
+            Duration::from_millis(200)
+        },
+    );
     for (number, (pod, family, _, (host, hook, rule), ..)) in (1..).zip(PATHS) {
         let rule = rule
             .replace("POD", &pod.addresses()[family].to_string())
             .replace("EGRESS", &of_pools(number)[family].to_string());
         if hook.is_empty() {
-            lab.change(host, &format!("ip route add {rule}"), &format!("ip route delete {rule}"));
+            lab.change(
+                host,
+                &format!("ip route add {rule}"),
+                &format!("ip route delete {rule}"),
+            );
         } else {
-            let table =
-                format!("nft 'table inet {pod} {{ chain c {{ type filter hook {hook} priority raw; {rule}; }}; }}'");
+            let table = format!(
+                "nft 'table inet {pod} {{ chain c {{ type filter hook {hook} priority raw; {rule}; }}; }}'"
+            );
             lab.change(host, &table, &format!("nft delete table inet {pod}"));
         }
     }
-    let count_steps = |lab: &mut Lab| ["arrived", "left"].map(|it| lab.agent(4).count("egress_connections", it));
+    let count_steps =
+        |lab: &mut Lab| ["arrived", "left"].map(|it| lab.agent(4).count("egress_connections", it));
     let (began, placed) = (Instant::now(), lab.replicas.placements());
     for (pod, .., reason, _) in &PATHS[..5] {
         lab.objects.expect_fault(&pod.to_string(), reason);
@@ -70,18 +137,47 @@ pub fn the_step_at_which_connections_stop_is_reported(lab: &mut Lab) {
         let message = lab.objects.expect_fault(&pod.to_string(), reason);
         println!("after {:.1?}, {reason}: {message}", began.elapsed());
         assert!(message.contains(&format!("Node node{blamed}")), "{message}");
-        assert!(message.contains(&format!("from Pod default/{pod} to ")), "{message}");
+        assert!(
+            message.contains(&format!("from Pod default/{pod} to ")),
+            "{message}"
+        );
         let is_warning = matches!(reason, "Filtered" | "Unanswered");
-        assert_eq!(lab.objects.assignment(&pod.to_string()).1["status"] == "True", is_warning, "{message}");
-        for command in ["node list", "egress list", &format!("explain default/{pod}"), &format!("explain egress {pod}")]
-        {
+        assert_eq!(
+            lab.objects.assignment(&pod.to_string()).1["status"] == "True",
+            is_warning,
+            "{message}"
+        );
+        for command in [
+            "node list",
+            "egress list",
+            &format!("explain default/{pod}"),
+            &format!("explain egress {pod}"),
+        ] {
             let printed = lab.replicas.holdfast(command);
-            assert!(printed.contains(&message), "{command} lacks {message:?}:\n{printed}");
+            assert!(
+                printed.contains(&message),
+                "{command} lacks {message:?}:\n{printed}"
+            );
         }
     }
-    assert_eq!(metric(&lab.replicas.metrics_of_leader(), "holdfast_gateway_traffic_faults", "Dropped"), Some(4));
-    until("more arrive, and none leaves", || count_steps(lab), |it| it[0] > before[0] && it[1] == before[1]);
-    until("node1 counts its drops", || lab.agent(1).count("egress_dropped_packets", "misdirected"), |it| *it > 0);
+    assert_eq!(
+        metric(
+            &lab.replicas.metrics_of_leader(),
+            "holdfast_gateway_traffic_faults",
+            "Dropped"
+        ),
+        Some(4)
+    );
+    until(
+        "more arrive, and none leaves",
+        || count_steps(lab),
+        |it| it[0] > before[0] && it[1] == before[1],
+    );
+    until(
+        "node1 counts its drops",
+        || lab.agent(1).count("egress_dropped_packets", "misdirected"),
+        |it| *it > 0,
+    );
     assert_eq!(lab.replicas.placements(), placed);
 
     lab.undo_changes();
@@ -96,16 +192,26 @@ pub fn one_connection_that_waits_is_enough(lab: &mut Lab) {
     lab.objects.create_egress("one", &[pod], of_pools(1));
     lab.replicas.move_to("one", &of_pools(1), 2);
     Route::new(pod, Outside, V4).expect_source(egress_ip);
-    lab.change(Router, &format!("ip route add {egress_ip} via 10.88.3.1"), &format!("ip route delete {egress_ip}"));
+    lab.change(
+        Router,
+        &format!("ip route add {egress_ip} via 10.88.3.1"),
+        &format!("ip route delete {egress_ip}"),
+    );
     let began = Instant::now();
-    pod.shell(&format!("timeout 20 bash -c ': </dev/tcp/{}/{PORT}' >/dev/null 2>&1 &", Outside.addresses()[V4]));
+    pod.shell(&format!(
+        "timeout 20 bash -c ': </dev/tcp/{}/{PORT}' >/dev/null 2>&1 &",
+        Outside.addresses()[V4]
+    ));
     lab.objects.expect_fault("one", "Misdirected");
     assert!(began.elapsed() < DETECTION, "{:?}", began.elapsed());
 }
 
 pub fn the_manuals_iptables_rules_open_a_firewall_that_drops(lab: &mut Lab) {
     let manual = include_str!("../../../../docs/reference/egress-gateway.md");
-    let remedy: Vec<_> = manual.lines().filter_map(|line| line.strip_prefix("    iptables ")).collect();
+    let remedy: Vec<_> = manual
+        .lines()
+        .filter_map(|line| line.strip_prefix("    iptables "))
+        .collect();
     let pod = Pod(1, 'a');
     lab.objects.create_egress("walled", &[pod], of_pools(1));
     lab.replicas.move_to("walled", &of_pools(1), 2);
@@ -119,8 +225,14 @@ pub fn the_manuals_iptables_rules_open_a_firewall_that_drops(lab: &mut Lab) {
     let programs = ["iptables-nft", "ip6tables-nft"];
     for node in [Node(1), Node(2)] {
         for program in programs {
-            let close = format!("{program} -P FORWARD DROP; {program} -A INPUT -p udp --dport 8479 -j DROP");
-            lab.change(node, &close, &format!("{program} -P FORWARD ACCEPT; {program} -F"));
+            let close = format!(
+                "{program} -P FORWARD DROP; {program} -A INPUT -p udp --dport 8479 -j DROP"
+            );
+            lab.change(
+                node,
+                &close,
+                &format!("{program} -P FORWARD ACCEPT; {program} -F"),
+            );
         }
     }
     lab.objects.expect_fault("walled", "Filtered");
@@ -141,28 +253,45 @@ pub fn only_tcp_needs_an_answer_and_no_other_answer_counts_for_it(lab: &mut Lab)
     // The Nodes remember for 30 s that the earlier cases' IPs were misdirected.
     let [quiet, blocked] = [Pod(1, 'a'), Pod(3, 'a')];
     for (number, pod) in [(11, quiet), (12, blocked)] {
-        lab.objects.create_egress(&pod.to_string(), &[pod], of_pools(number));
+        lab.objects
+            .create_egress(&pod.to_string(), &[pod], of_pools(number));
         lab.replicas.move_to(&pod.to_string(), &of_pools(number), 2);
         Route::new(pod, Outside, V4).expect_source(of_pools(number)[V4]);
     }
     lab.observer.watch_for(Duration::from_secs(2));
 
     let began = jiff::Timestamp::now().as_second();
-    let rules = format!("udp dport 514 drop; ip saddr {} tcp dport 443 drop", of_pools(12)[V4]);
-    let table = format!("nft 'table inet wall {{ chain c {{ type filter hook input priority 0; {rules}; }}; }}'");
+    let rules = format!(
+        "udp dport 514 drop; ip saddr {} tcp dport 443 drop",
+        of_pools(12)[V4]
+    );
+    let table = format!(
+        "nft 'table inet wall {{ chain c {{ type filter hook input priority 0; {rules}; }}; }}'"
+    );
     lab.change(Outside, &table, "nft delete table inet wall");
     let _traffic = Ticker::start([quiet, blocked], |&mut [quiet, blocked]| {
         let server = Outside.addresses()[V4];
-        quiet.enter(|| UdpSocket::bind("0.0.0.0:0")?.send_to(b"log", (server, 514))).expect("it has a route");
+        quiet
+            .enter(|| UdpSocket::bind("0.0.0.0:0")?.send_to(b"log", (server, 514)))
+            .expect("it has a route");
         echo_datagram(blocked);
-        drop(blocked.enter(|| TcpStream::connect_timeout(&(server, 443).into(), Duration::from_millis(200))));
+        drop(blocked.enter(|| {
+            TcpStream::connect_timeout(&(server, 443).into(), Duration::from_millis(200))
+        }));
         Duration::from_millis(200)
     });
 
     let message = lab.objects.expect_fault("pod3a", "Unanswered");
-    assert!(message.contains("from Pod default/pod3a to 203.0.113.1:443"), "{message}");
+    assert!(
+        message.contains("from Pod default/pod3a to 203.0.113.1:443"),
+        "{message}"
+    );
     let fault = condition(&lab.objects.get(Kind::Egress, "pod3a"), "TrafficPasses");
-    let since: jiff::Timestamp = fault["lastTransitionTime"].as_str().expect("a time").parse().expect("a time");
+    let since: jiff::Timestamp = fault["lastTransitionTime"]
+        .as_str()
+        .expect("a time")
+        .parse()
+        .expect("a time");
     assert!(since.as_second() >= began, "{fault}");
 
     // Now the Egress Node denies the port. It sees UDP leave, and the Pod's Node sees TCP go unanswered.
@@ -170,15 +299,21 @@ pub fn only_tcp_needs_an_answer_and_no_other_answer_counts_for_it(lab: &mut Lab)
     lab.agent(2).terminate();
     lab.change(Node(2), table, "nft delete table inet wall");
     lab.revive();
-    lab.observer.watch_for((2 * DETECTION).saturating_sub(Duration::from_secs(5)));
+    lab.observer
+        .watch_for((2 * DETECTION).saturating_sub(Duration::from_secs(5)));
 
     assert_eq!(lab.objects.assignment("pod3a").1["status"], "True");
-    assert_eq!(condition(&lab.objects.get(Kind::Egress, "pod1a"), "TrafficPasses"), Value::Null);
+    assert_eq!(
+        condition(&lab.objects.get(Kind::Egress, "pod1a"), "TrafficPasses"),
+        Value::Null
+    );
 }
 
 /// One question and its answer on a new socket, as a resolver has them.
 fn echo_datagram(pod: Host) {
-    let Ok([client, server]) = Route::new(pod, Outside, V4).udp_sockets(0) else { return };
+    let Ok([client, server]) = Route::new(pod, Outside, V4).udp_sockets(0) else {
+        return;
+    };
     let exchange = || {
         server.set_read_timeout(Some(Duration::from_millis(200)))?;
         client.send_to(b"?", (Outside.addresses()[V4], server.local_addr()?.port()))?;

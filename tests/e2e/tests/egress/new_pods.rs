@@ -27,7 +27,10 @@ fn to_outside(number: u32) -> Route {
 
 /// Creates `main` on another Node than that of the many Pods, for those and for one that exists.
 fn select_jobs(lab: &Lab) {
-    let names: Vec<String> = (1..=PODS).map(name).chain([Pod(2, 'a').to_string()]).collect();
+    let names: Vec<String> = (1..=PODS)
+        .map(name)
+        .chain([Pod(2, 'a').to_string()])
+        .collect();
     lab.objects.create_egress("main", &names, MAIN);
     lab.replicas.move_to("main", &MAIN, 1);
     expect_sources(&[Pod(2, 'a')], MAIN);
@@ -36,7 +39,10 @@ fn select_jobs(lab: &Lab) {
 /// Each connects before its address is in its status, as the container of a Job does.
 pub fn no_short_job_has_a_wrong_source(lab: &mut Lab) {
     select_jobs(lab);
-    let (listener, numbers) = (Route::of_many(1, PARTNER[V4]).listen(), (1..=PODS).collect::<Vec<_>>());
+    let (listener, numbers) = (
+        Route::of_many(1, PARTNER[V4]).listen(),
+        (1..=PODS).collect::<Vec<_>>(),
+    );
     for (stranger, jobs) in (500..).zip(numbers.chunks(50)) {
         for job in jobs {
             lab.objects.schedule_pod(&name(*job), MANY);
@@ -46,7 +52,11 @@ pub fn no_short_job_has_a_wrong_source(lab: &mut Lab) {
         to_outside(stranger).expect_dropped();
         expect_usual_sources(&[MANY]);
         expect_sources(&[Pod(2, 'a')], MAIN);
-        assert!(scheduled.elapsed() < AT_ONCE, "the hold was in place after {:?}", scheduled.elapsed());
+        assert!(
+            scheduled.elapsed() < AT_ONCE,
+            "the hold was in place after {:?}",
+            scheduled.elapsed()
+        );
 
         let dial = |job: &u32| Route::of_many(*job, PARTNER[V4]).dial(0).expect("a socket");
         let clients: Vec<_> = jobs.iter().map(dial).collect();
@@ -59,7 +69,9 @@ pub fn no_short_job_has_a_wrong_source(lab: &mut Lab) {
             server.write_all(b"!").expect("it is open");
         }
         for mut client in clients {
-            client.read_exact(&mut [0]).expect("each Job gets its answer");
+            client
+                .read_exact(&mut [0])
+                .expect("each Job gets its answer");
         }
         for job in jobs {
             lab.objects.delete(Kind::Pod, &name(*job));
@@ -68,7 +80,11 @@ pub fn no_short_job_has_a_wrong_source(lab: &mut Lab) {
     // Nothing is awaited any more, so the hold of another source ends before its time.
     let began = Instant::now();
     to_outside(600).expect_udp_source(MANY.usual_sources()[V4]);
-    assert!(began.elapsed() < HOLD, "the hold ended after {:?}", began.elapsed());
+    assert!(
+        began.elapsed() < HOLD,
+        "the hold ended after {:?}",
+        began.elapsed()
+    );
 }
 
 /// The Pod never gets an address, and the agent is gone, so only the kernel can end the hold.
@@ -79,25 +95,37 @@ pub fn the_hold_of_an_unknown_source_lasts_while_the_agent_runs(lab: &mut Lab) {
     to_outside(700).expect_dropped();
     let began = Instant::now();
     while began.elapsed() < HOLD + Duration::from_secs(1) {
-        assert!(to_outside(700).udp(1).is_err(), "the hold ended after {:?}", began.elapsed());
+        assert!(
+            to_outside(700).udp(1).is_err(),
+            "the hold ended after {:?}",
+            began.elapsed()
+        );
     }
     let held = Instant::now();
     lab.agent(2).kill();
     to_outside(700).expect_udp_source(MANY.usual_sources()[V4]);
-    assert!(held.elapsed() < HOLD + AT_ONCE, "the source was held for {:?}", held.elapsed());
+    assert!(
+        held.elapsed() < HOLD + AT_ONCE,
+        "the source was held for {:?}",
+        held.elapsed()
+    );
 }
 
 /// The kubelet has outrun the watch, so each request has left with the Node's source.
 pub fn no_waiting_request_hangs(lab: &mut Lab) {
     select_jobs(lab);
     let unknown = lab.agent(2).count("egress_unknown_pod_packets", "");
-    let waiting: Vec<Connection> = (1..=PODS).map(|job| to_outside(job).connect_from(0)).collect();
+    let waiting: Vec<Connection> = (1..=PODS)
+        .map(|job| to_outside(job).connect_from(0))
+        .collect();
     for connection in &waiting {
         assert_eq!(connection.source, MANY.usual_sources()[V4]);
         connection.upload(1);
     }
     let counted = || lab.agent(2).count("egress_unknown_pod_packets", "") - unknown;
-    until("the packets of unknown Pods are counted", counted, |it| *it >= u64::from(PODS));
+    until("the packets of unknown Pods are counted", counted, |it| {
+        *it >= u64::from(PODS)
+    });
     for job in 1..=PODS {
         lab.objects.create_pod(&name(job), MANY, &[of_many(job)]);
     }
@@ -112,9 +140,15 @@ pub fn a_change_of_selection_lets_connections_finish_or_resets_them(lab: &mut La
     lab.objects.create_egress("second", &["of-second"], SECOND);
     lab.replicas.move_to("main", &MAIN, 2);
     lab.replicas.move_to("second", &SECOND, 3);
-    for (app, sources) in [("of-main", Some(MAIN)), ("of-second", Some(SECOND)), ("of-none", None)] {
+    for (app, sources) in [
+        ("of-main", Some(MAIN)),
+        ("of-second", Some(SECOND)),
+        ("of-none", None),
+    ] {
         println!("the Pods become {app}");
-        let routes = SELECTED.into_iter().flat_map(|pod| [V4, V6].map(|family| Route::new(pod, Outside, family)));
+        let routes = SELECTED
+            .into_iter()
+            .flat_map(|pod| [V4, V6].map(|family| Route::new(pod, Outside, family)));
         let waiting: Vec<Connection> = routes.map(Route::connect).collect();
         for connection in &waiting {
             connection.upload(1);
@@ -140,15 +174,25 @@ fn assert_none_hangs(waiting: &[Connection]) {
             Err(kind) => hung.push((connection.route, kind)),
         }
     }
-    assert!(hung.is_empty(), "{} of {} connections hang: {hung:#?}", hung.len(), waiting.len());
-    println!("{resets} of {} connections were reset, and the others finished", waiting.len());
+    assert!(
+        hung.is_empty(),
+        "{} of {} connections hang: {hung:#?}",
+        hung.len(),
+        waiting.len()
+    );
+    println!(
+        "{resets} of {} connections were reset, and the others finished",
+        waiting.len()
+    );
 }
 
 /// The server answers, and the client sends its next request. An error is the one that the client sees.
 fn finish(connection: &Connection, deadline: Instant) -> io::Result<()> {
     const LOOK: Duration = Duration::from_millis(50);
     let (mut client, mut server) = (&connection.client, &connection.server);
-    client.set_read_timeout(Some(deadline.saturating_duration_since(Instant::now()).max(LOOK)))?;
+    client.set_read_timeout(Some(
+        deadline.saturating_duration_since(Instant::now()).max(LOOK),
+    ))?;
     server.set_read_timeout(Some(LOOK))?;
     drop(server.write_all(b"!"));
     client.read_exact(&mut [0])?;

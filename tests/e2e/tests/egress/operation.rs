@@ -64,20 +64,35 @@ pub fn the_replicas_cap_the_lease_of_a_restart(lab: &mut Lab) {
     lab.main_egress_on(2);
     lab.agent(2).terminate();
     lab.replicas.expect_session(2, "restarting");
-    let session = lab.replicas.describe().sessions.into_iter().find(|it| it.node == "node2").expect("it has one");
+    let session = lab
+        .replicas
+        .describe()
+        .sessions
+        .into_iter()
+        .find(|it| it.node == "node2")
+        .expect("it has one");
     // The default of `--egress-restart-lease`, and the leader's margin.
-    assert!((30_000..=65_000).contains(&session.lease_left_ms), "{session:?}");
+    assert!(
+        (30_000..=65_000).contains(&session.lease_left_ms),
+        "{session:?}"
+    );
 }
 
 pub fn what_somebody_deletes_is_repaired(lab: &mut Lab) {
     // Only the agent can delete `holdfast-hooks`.
-    let tables = "nft list tables | grep holdfast | grep -v hooks | sed 's/^/delete /' | nft --file -";
+    let tables =
+        "nft list tables | grep holdfast | grep -v hooks | sed 's/^/delete /' | nft --file -";
     let rules = "for family in -4 -6; do
         ip $family rule | grep fwmark | cut -d: -f1 | xargs -n 1 ip $family rule delete priority
     done";
     lab.main_egress_on(1);
     Node(1).change_addresses("delete", MAIN);
-    for (node, damage) in [(1, tables), (2, rules), (3, "ip link delete holdfast0"), (4, tables)] {
+    for (node, damage) in [
+        (1, tables),
+        (2, rules),
+        (3, "ip link delete holdfast0"),
+        (4, tables),
+    ] {
         Node(node).shell(damage);
     }
     expect_sources(&SELECTED, MAIN);
@@ -87,13 +102,20 @@ pub fn what_somebody_deletes_is_repaired(lab: &mut Lab) {
     lab.replicas.move_to("main", &MAIN, 1);
     lab.agent(1).kill();
     lab.expect_takeover(1);
-    assert_eq!(Node(1).egress_addresses(), MAIN, "only the fence keeps the Node silent");
+    assert_eq!(
+        Node(1).egress_addresses(),
+        MAIN,
+        "only the fence keeps the Node silent"
+    );
 }
 
 pub fn cleanup_and_uninstall_leave_a_node_as_it_was(lab: &mut Lab) {
     lab.main_egress_on(1);
     let refused = lab.agent(1).clean_up();
-    assert!(refused.code != 0 && refused.err.contains("agent runs"), "{refused:?}");
+    assert!(
+        refused.code != 0 && refused.err.contains("agent runs"),
+        "{refused:?}"
+    );
     for (node, pristine) in NODES.into_iter().zip(lab.pristine.clone()) {
         // The Node hosts one address, and has routes to the Node with the other.
         let own = usize::from(node % 2);
@@ -103,7 +125,8 @@ pub fn cleanup_and_uninstall_leave_a_node_as_it_was(lab: &mut Lab) {
         assert!(!changes(node, &pristine).is_empty());
         if node == 4 {
             lab.agent(node).start(&["--uninstall"], &[]);
-            lab.replicas.expect_realised(&MAIN, |carrier| carrier != node);
+            lab.replicas
+                .expect_realised(&MAIN, |carrier| carrier != node);
         } else {
             lab.agent(node).kill();
             // The second one finds nothing to do.
@@ -111,7 +134,11 @@ pub fn cleanup_and_uninstall_leave_a_node_as_it_was(lab: &mut Lab) {
                 lab.agent(node).clean_up().expect(0);
             }
         }
-        until(&format!("node{node} is as it was"), || changes(node, &pristine), Vec::is_empty);
+        until(
+            &format!("node{node} is as it was"),
+            || changes(node, &pristine),
+            Vec::is_empty,
+        );
         lab.revive();
     }
 }
@@ -124,15 +151,24 @@ fn changes(node: u8, before: &str) -> Vec<String> {
     // reloaded lacks the braces around single elements.
     let plain = |text: &str| -> String {
         let words = |line: &str| {
-            let words = line.split_whitespace().map(|word| word.split_once("@if").map_or(word, |(name, _)| name));
-            words.filter(|word| !matches!(*word, "{" | "}")).collect::<Vec<_>>().join(" ")
+            let words = line
+                .split_whitespace()
+                .map(|word| word.split_once("@if").map_or(word, |(name, _)| name));
+            words
+                .filter(|word| !matches!(*word, "{" | "}"))
+                .collect::<Vec<_>>()
+                .join(" ")
         };
         text.lines().map(words).collect::<Vec<_>>().join("\n")
     };
     let (now, before) = (plain(&now), &plain(before));
     let only_in = |one: &str, other: &str, sign: char| -> Vec<String> {
-        let lines = one.lines().filter(|line| other.lines().all(|it| it != *line));
-        lines.map(|line| format!("{sign} {}", line.trim())).collect()
+        let lines = one
+            .lines()
+            .filter(|line| other.lines().all(|it| it != *line));
+        lines
+            .map(|line| format!("{sign} {}", line.trim()))
+            .collect()
     };
     [only_in(&now, before, '+'), only_in(before, &now, '-')].concat()
 }
@@ -142,18 +178,34 @@ pub fn verbs_and_metrics_show_what_is_realised(lab: &mut Lab) {
     lab.replicas.move_to("main", &MAIN, 2);
     expect_sources(&SELECTED, MAIN);
     let rows = || lab.replicas.describe().addresses;
-    for row in until("packets are counted", rows, |all| all.iter().all(|it| it.packets > 0 && it.bytes > it.packets)) {
-        assert!(row.egress == "main" && row.since.parse::<jiff::Timestamp>().is_ok(), "{row:?}");
+    for row in until("packets are counted", rows, |all| {
+        all.iter().all(|it| it.packets > 0 && it.bytes > it.packets)
+    }) {
+        assert!(
+            row.egress == "main" && row.since.parse::<jiff::Timestamp>().is_ok(),
+            "{row:?}"
+        );
     }
     for (verb, words) in [
-        ("egress list", "realised since packets 10.88.200.1 fd88::e:1 node2"),
-        ("egress get main", "realised since packets 10.88.200.1 fd88::e:1 node2"),
+        (
+            "egress list",
+            "realised since packets 10.88.200.1 fd88::e:1 node2",
+        ),
+        (
+            "egress get main",
+            "realised since packets 10.88.200.1 fd88::e:1 node2",
+        ),
         ("node list", "session lease active"),
         ("node get node2", "session lease active 10.88.200.1"),
     ] {
         let printed = lab.replicas.holdfast(verb);
         println!("$ holdfast {verb}\n{printed}");
-        assert!(words.split(' ').all(|word| printed.to_lowercase().contains(word)), "it lacks one of: {words}");
+        assert!(
+            words
+                .split(' ')
+                .all(|word| printed.to_lowercase().contains(word)),
+            "it lacks one of: {words}"
+        );
     }
     for (name, label, least) in [
         ("lease_left_seconds", "", 1),
@@ -172,7 +224,11 @@ pub fn verbs_and_metrics_show_what_is_realised(lab: &mut Lab) {
         ("egress_unknown_pod_packets_total", "", 0),
     ] {
         let value = || lab.agent(2).metric(name, label);
-        until(&format!("the agent's {name} {label} is {least} or more"), value, |it| *it >= Some(least));
+        until(
+            &format!("the agent's {name} {label} is {least} or more"),
+            value,
+            |it| *it >= Some(least),
+        );
     }
     for (name, label, least) in [
         ("sessions", "active", 4),
@@ -181,8 +237,18 @@ pub fn verbs_and_metrics_show_what_is_realised(lab: &mut Lab) {
         ("move_duration_seconds_count", "release", 1),
         ("move_duration_seconds_count", "take", 1),
     ] {
-        let value = || metric(&lab.replicas.metrics_of_leader(), &format!("holdfast_gateway_{name}"), label);
-        until(&format!("the leader's {name} {label} is {least} or more"), value, |it| *it >= Some(least));
+        let value = || {
+            metric(
+                &lab.replicas.metrics_of_leader(),
+                &format!("holdfast_gateway_{name}"),
+                label,
+            )
+        };
+        until(
+            &format!("the leader's {name} {label} is {least} or more"),
+            value,
+            |it| *it >= Some(least),
+        );
     }
     let amiss = || {
         let answers = lab.agent(2).get("/metrics") + &lab.replicas.metrics_of_leader();
@@ -193,17 +259,25 @@ pub fn verbs_and_metrics_show_what_is_realised(lab: &mut Lab) {
 
 pub fn other_marks_tables_and_ports_replace_the_former_ones(lab: &mut Lab) {
     lab.main_egress_on(2);
-    let options =
-        "--mark-mask=0x3c00 --route-table=900 --rule-priority=90 --hook-priority=-50 --tunnel-port=9000 --tunnel-vni=9";
+    let options = "--mark-mask=0x3c00 --route-table=900 --rule-priority=90 --hook-priority=-50 --tunnel-port=9000 --tunnel-vni=9";
     for node in NODES {
         lab.agent(node).terminate();
-        lab.agent(node).start(&options.split(' ').collect::<Vec<_>>(), &[]);
+        lab.agent(node)
+            .start(&options.split(' ').collect::<Vec<_>>(), &[]);
     }
     lab.expect_sessions();
     expect_sources(&SELECTED, MAIN);
     let shown = Node(1).shell("./show; ip -details link show holdfast0");
-    for new in ["90:\tfrom all fwmark 0x3c00/0x3c00 lookup 900", "priority -50", "dstport 9000", "vxlan id 9 "] {
+    for new in [
+        "90:\tfrom all fwmark 0x3c00/0x3c00 lookup 900",
+        "priority -50",
+        "dstport 9000",
+        "vxlan id 9 ",
+    ] {
         assert!(shown.contains(new), "{new}: {shown}");
     }
-    assert!(!shown.contains("lookup 7600") && !shown.contains("table 7600"), "{shown}");
+    assert!(
+        !shown.contains("lookup 7600") && !shown.contains("table 7600"),
+        "{shown}"
+    );
 }

@@ -15,14 +15,18 @@ const SLACK: Duration = Duration::from_secs(1);
 
 /// `HOLDFAST_OUTAGE` sets the length of the outage in seconds.
 pub fn no_packet_is_lost_without_the_controller(lab: &mut Lab) {
-    let seconds = std::env::var("HOLDFAST_OUTAGE").map_or(12, |it| it.parse().expect("HOLDFAST_OUTAGE is a number"));
+    let seconds = std::env::var("HOLDFAST_OUTAGE")
+        .map_or(12, |it| it.parse().expect("HOLDFAST_OUTAGE is a number"));
     lab.main_egress_on(2);
     lab.objects.create_egress("second", &OTHERS, SECOND);
     lab.replicas.move_to("second", &SECOND, 3);
     expect_sources(&OTHERS, SECOND);
     lab.expect_witnesses(&NODES);
     let pods = [SELECTED, OTHERS].concat();
-    let idle: Vec<Connection> = Route::to_partner(&pods).into_iter().map(Route::connect).collect();
+    let idle: Vec<Connection> = Route::to_partner(&pods)
+        .into_iter()
+        .map(Route::connect)
+        .collect();
     let (flows, placed) = (Flows::to_partner(&pods), lab.replicas.placements());
     let lapses = NODES.map(|node| lab.agent(node).count("lease_lapses", ""));
 
@@ -43,16 +47,26 @@ pub fn no_packet_is_lost_without_the_controller(lab: &mut Lab) {
         connection.download(1);
         connection.upload(1);
     }
-    assert_eq!(NODES.map(|node| lab.agent(node).count("lease_lapses", "")), lapses);
+    assert_eq!(
+        NODES.map(|node| lab.agent(node).count("lease_lapses", "")),
+        lapses
+    );
     assert_eq!(lab.replicas.placements(), placed);
 }
 
 /// Waits until a Node has removed its addresses, and asserts that it used them for no longer than a lease after `cut`.
 #[track_caller]
 fn expect_lapse(lab: &Lab, node: u8, cut: SystemTime) {
-    until("the Node has removed its addresses", || Node(node).egress_addresses(), Vec::is_empty);
+    until(
+        "the Node has removed its addresses",
+        || Node(node).egress_addresses(),
+        Vec::is_empty,
+    );
     lab.observer.watch(20);
-    assert!(lab.observer.since(cut).iter().any(|it| it.mac == mac(node)), "node{node} should still have the LAN");
+    assert!(
+        lab.observer.since(cut).iter().any(|it| it.mac == mac(node)),
+        "node{node} should still have the LAN"
+    );
     lab.assert_silent(node, cut + LEASE + SLACK);
 }
 
@@ -62,7 +76,11 @@ pub fn a_node_that_is_cut_off_during_an_outage_loses_its_addresses(lab: &mut Lab
     let flows = Flows::to_partner(&SELECTED);
     lab.replicas.kill_all();
     lab.agent(2).expect_extensions(2);
-    let (group, tunnel, began) = (Cut::off_the_group(2), Cut::off_the_tunnel(2), SystemTime::now());
+    let (group, tunnel, began) = (
+        Cut::off_the_group(2),
+        Cut::off_the_tunnel(2),
+        SystemTime::now(),
+    );
     expect_lapse(lab, 2, began);
 
     // Witnesses cannot bring a lapsed lease back, because a leader may have moved the addresses meanwhile.
@@ -91,7 +109,11 @@ pub fn with_most_witnesses_dead_an_address_waits_for_an_operator(lab: &mut Lab) 
     }
     lab.objects.expect_denied("main", &["witnesses"]);
     lab.expect_silence();
-    until("node2 is fenced", || lab.replicas.group.holdfast(&["node", "fence", "node2"]), |ran| ran.code == 0);
+    until(
+        "node2 is fenced",
+        || lab.replicas.group.holdfast(&["node", "fence", "node2"]),
+        |ran| ran.code == 0,
+    );
     lab.replicas.expect_realised(&MAIN, |carrier| carrier == 1);
     expect_sources(&[Pod(1, 'a')], MAIN);
 }
@@ -101,7 +123,11 @@ pub fn with_full_disks_an_agent_restarts_and_keeps_its_addresses(lab: &mut Lab) 
     lab.main_egress_on(2);
     lab.expect_witnesses(&NODES);
     lab.replicas.set_options(&["--disk-watermark=1000TiB"]);
-    until("no write is admitted", || lab.replicas.group.holdfast(&["drain", "node3"]).code, |code| *code != 0);
+    until(
+        "no write is admitted",
+        || lab.replicas.group.holdfast(&["drain", "node3"]).code,
+        |code| *code != 0,
+    );
     let flows = Flows::to_partner(&SELECTED);
     lab.agent(2).terminate();
     lab.agent(2).heal();

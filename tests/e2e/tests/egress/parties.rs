@@ -19,13 +19,19 @@ fn add_rule(lab: &mut Lab, host: Host, table: &str, hook: &str, rule: &str) {
 
 pub fn selected_pods_reach_a_vip_on_their_egress_node(lab: &mut Lab) {
     for node in [2, 4] {
-        lab.objects.create_egress(&format!("on{node}"), &SELECTED, of_pools(node));
-        lab.replicas.move_to(&format!("on{node}"), &of_pools(node), node);
+        lab.objects
+            .create_egress(&format!("on{node}"), &SELECTED, of_pools(node));
+        lab.replicas
+            .move_to(&format!("on{node}"), &of_pools(node), node);
         expect_sources(&SELECTED, of_pools(node));
 
         let link = if node == 2 { "eth0" } else { "pods" };
-        for (vip, flags) in [(format!("10.88.0.5{node}"), ""), (format!("fd88::5{node}"), "nodad preferred_lft 0")] {
-            let address = |verb: &str, flags: &str| format!("ip address {verb} {vip} dev {link} {flags}");
+        for (vip, flags) in [
+            (format!("10.88.0.5{node}"), ""),
+            (format!("fd88::5{node}"), "nodad preferred_lft 0"),
+        ] {
+            let address =
+                |verb: &str, flags: &str| format!("ip address {verb} {vip} dev {link} {flags}");
             lab.change(Node(node), &address("add", flags), &address("delete", ""));
             for pod in SELECTED {
                 let connection = Route::to(pod, Node(node), ip(&vip)).connect();
@@ -39,12 +45,27 @@ pub fn selected_pods_reach_a_vip_on_their_egress_node(lab: &mut Lab) {
 
 pub fn a_host_port_on_that_vip_works_too(lab: &mut Lab) {
     lab.main_egress_on(2);
-    lab.change(Node(2), "ip address add 10.88.0.52 dev eth0", "ip address delete 10.88.0.52 dev eth0");
+    lab.change(
+        Node(2),
+        "ip address add 10.88.0.52 dev eth0",
+        "ip address delete 10.88.0.52 dev eth0",
+    );
     let backend = Pod(2, 'b');
-    let dnat = format!("ip daddr 10.88.0.52 tcp dport 8443 dnat to {}:8443", backend.addresses()[V4]);
-    add_rule(lab, Node(2), "ip hostport", "nat hook prerouting priority dstnat", &dnat);
+    let dnat = format!(
+        "ip daddr 10.88.0.52 tcp dport 8443 dnat to {}:8443",
+        backend.addresses()[V4]
+    );
+    add_rule(
+        lab,
+        Node(2),
+        "ip hostport",
+        "nat hook prerouting priority dstnat",
+        &dnat,
+    );
 
-    let listener = backend.enter(|| TcpListener::bind("0.0.0.0:8443")).expect("the port is free");
+    let listener = backend
+        .enter(|| TcpListener::bind("0.0.0.0:8443"))
+        .expect("the port is free");
     let vip = (ip("10.88.0.52"), 8443).into();
     let client = Pod(1, 'a').enter(|| TcpStream::connect_timeout(&vip, Duration::from_secs(10)));
     assert!(client.is_ok(), "{client:?}");
@@ -53,17 +74,29 @@ pub fn a_host_port_on_that_vip_works_too(lab: &mut Lab) {
 
 pub fn a_duplicate_is_reported_with_its_mac_address(lab: &mut Lab) {
     // The observer ignores this pool.
-    lab.objects.create_pool("other", "10.88.60.1", "10.88.60.1", None);
+    lab.objects
+        .create_pool("other", "10.88.60.1", "10.88.60.1", None);
     lab.objects.confine(&["other"], Some("node2"));
-    lab.objects.create_egress_with("other", &[Pod(2, 'a')], json!({"externalIPPool": "other"}));
+    lab.objects
+        .create_egress_with("other", &[Pod(2, 'a')], json!({"externalIPPool": "other"}));
     Route::new(Pod(2, 'a'), Outside, V4).expect_source(ip("10.88.60.1"));
 
-    lab.change(Neighbour, "ip address add 10.88.60.1 dev eth0", "ip address delete 10.88.60.1 dev eth0");
-    let asker = Neighbour.enter(|| UdpSocket::bind("10.88.60.1:0")).expect("it has the address");
+    lab.change(
+        Neighbour,
+        "ip address add 10.88.60.1 dev eth0",
+        "ip address delete 10.88.60.1 dev eth0",
+    );
+    let asker = Neighbour
+        .enter(|| UdpSocket::bind("10.88.60.1:0"))
+        .expect("it has the address");
     asker.send_to(&[0], "10.88.60.2:9").expect("it has a route");
 
     let words = "MAC address 02:88:00:00:00:05";
-    until("node2 names the other host", || lab.replicas.warnings(2, &[words]), |all| !all.is_empty());
+    until(
+        "node2 names the other host",
+        || lab.replicas.warnings(2, &[words]),
+        |all| !all.is_empty(),
+    );
     assert!(lab.agent(2).count("egress_duplicate_claims", "") > 0);
     lab.objects.expect_assigned("other", 2);
     // Its warning would last into the next case.
@@ -78,7 +111,13 @@ pub fn a_router_that_misses_the_first_announcements_gets_more(lab: &mut Lab) {
     lab.main_egress_on(2);
     let neighbour = || Router.shell(&format!("ip neighbour show {}", MAIN[V4]));
     let deaf = format!("arp saddr ip {} drop", MAIN[V4]);
-    add_rule(lab, Router, "arp deaf", "filter hook input priority 0", &deaf);
+    add_rule(
+        lab,
+        Router,
+        "arp deaf",
+        "filter hook input priority 0",
+        &deaf,
+    );
 
     lab.replicas.move_to("main", &MAIN, 3);
     lab.agent(3).expect_renewals(4);
@@ -86,7 +125,9 @@ pub fn a_router_that_misses_the_first_announcements_gets_more(lab: &mut Lab) {
 
     // Nothing makes the router ask.
     lab.undo_last_change();
-    until("the router learns the new Node", neighbour, |it| it.contains("02:88:00:00:00:03"));
+    until("the router learns the new Node", neighbour, |it| {
+        it.contains("02:88:00:00:00:03")
+    });
 }
 
 pub fn an_ip_leaves_a_node_that_alone_has_lost_its_gateway(lab: &mut Lab) {
@@ -95,7 +136,13 @@ pub fn an_ip_leaves_a_node_that_alone_has_lost_its_gateway(lab: &mut Lab) {
     // The agents reach the replicas at the router's IPv4 address, so only IPv6 loses its gateway.
     let solicitations = "icmpv6 type nd-neighbor-solicit drop";
 
-    add_rule(lab, Router, "ip6 deaf", "filter hook input priority 0", solicitations);
+    add_rule(
+        lab,
+        Router,
+        "ip6 deaf",
+        "filter hook input priority 0",
+        solicitations,
+    );
     lab.observer.watch_for(Duration::from_secs(18));
     lab.undo_last_change();
     lab.observer.watch_for(Duration::from_secs(10));
@@ -110,8 +157,17 @@ pub fn an_ip_leaves_a_node_that_alone_has_lost_its_gateway(lab: &mut Lab) {
     );
     lab.replicas.expect_realised(&[MAIN[V6]], |node| node != 2);
     assert_eq!(lab.replicas.placements()[&MAIN[V4]], placed[&MAIN[V4]]);
-    assert_eq!(lab.replicas.warnings(2, &["gateway fd88::1 does not answer"]).len(), 1);
+    assert_eq!(
+        lab.replicas
+            .warnings(2, &["gateway fd88::1 does not answer"])
+            .len(),
+        1
+    );
 
     lab.undo_last_change();
-    until("node2 has it again", || lab.replicas.warnings(2, &["gateway"]), Vec::is_empty);
+    until(
+        "node2 has it again",
+        || lab.replicas.warnings(2, &["gateway"]),
+        Vec::is_empty,
+    );
 }

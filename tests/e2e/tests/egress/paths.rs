@@ -35,11 +35,20 @@ pub fn no_frame_leaves_without_a_lease(lab: &mut Lab) {
     lab.main_egress_on(1);
     // The Pods of node1 and node2 are routed, and node2 has no bridge.
     for (node, calls_netfilter) in [(1, false), (1, true), (2, false), (3, false), (4, true)] {
-        let ports = [NewPort::Never, NewPort::BeforeTheFault, NewPort::AfterTheFault];
+        let ports = [
+            NewPort::Never,
+            NewPort::BeforeTheFault,
+            NewPort::AfterTheFault,
+        ];
         for port in ports.into_iter().take(if node > 2 { 3 } else { 1 }) {
             for fault in [Fault::Pause, Fault::Kill] {
-                println!("node{node}, br_netfilter {calls_netfilter}, new port {port:?}, {fault:?}");
-                for name in ["bridge/bridge-nf-call-iptables", "bridge/bridge-nf-call-ip6tables"] {
+                println!(
+                    "node{node}, br_netfilter {calls_netfilter}, new port {port:?}, {fault:?}"
+                );
+                for name in [
+                    "bridge/bridge-nf-call-iptables",
+                    "bridge/bridge-nf-call-ip6tables",
+                ] {
                     lab.set_sysctl(Node(node), name, calls_netfilter.into());
                 }
                 lose_lease(lab, node, port, fault);
@@ -56,7 +65,11 @@ fn lose_lease(lab: &mut Lab, node: u8, port: NewPort, fault: Fault) {
     // The router goes on sending to this Node, as with a stale neighbour entry, so that it has something to answer.
     for family in [V4, V6] {
         let route = format!("{} via {}", MAIN[family], Node(node).addresses()[family]);
-        lab.change(Router, &format!("ip route add {route}"), &format!("ip route delete {route}"));
+        lab.change(
+            Router,
+            &format!("ip route add {route}"),
+            &format!("ip route delete {route}"),
+        );
     }
     let routes = routes_from(Pod(node, 'a'));
     let flows = Flows::start(&routes, Flows::PAUSE);
@@ -73,7 +86,11 @@ fn lose_lease(lab: &mut Lab, node: u8, port: NewPort, fault: Fault) {
     }
     let lost = lab.expect_takeover(node);
     lab.observer.watch(ROUNDS);
-    assert_eq!(Node(node).egress_addresses(), MAIN, "only the fence keeps the Node silent");
+    assert_eq!(
+        Node(node).egress_addresses(),
+        MAIN,
+        "only the fence keeps the Node silent"
+    );
     lab.assert_silent(node, lost);
 
     drop((flows, replies));
@@ -89,7 +106,11 @@ fn lose_lease(lab: &mut Lab, node: u8, port: NewPort, fault: Fault) {
 /// Straight to the outside host and through a Service, in both families.
 fn routes_from(pod: Host) -> Vec<Route> {
     let straight = [V4, V6].map(|family| Route::new(pod, Outside, family));
-    [straight, [V4, V6].map(|family| straight[family].dialling(ip(SERVICE[family]), PORT))].concat()
+    [
+        straight,
+        [V4, V6].map(|family| straight[family].dialling(ip(SERVICE[family]), PORT)),
+    ]
+    .concat()
 }
 
 /// Keeps the Node answering echo requests, and the Pod answering datagrams to ports that it has closed.
@@ -100,19 +121,40 @@ fn provoke_replies(lab: &mut Lab, routes: &[Route]) -> Ticker<Vec<(UdpSocket, Ve
     let mut senders = Vec::new();
     for address in MAIN {
         let echo = Route::to(Outside, Router, address);
-        until("the Node answers echo requests", || echo.ping(), Result::is_ok).expect("it has");
+        until(
+            "the Node answers echo requests",
+            || echo.ping(),
+            Result::is_ok,
+        )
+        .expect("it has");
         senders.push(echo.echo_request().expect("a socket"));
     }
     for route in routes {
         let [client, server] = route.udp_sockets(0).expect("two sockets");
-        server.set_read_timeout(Some(Duration::from_millis(100))).expect("Linux has it");
-        let destination = SocketAddr::new(route.dials.ip(), server.local_addr().expect("it is bound").port());
-        let send = || client.send_to(&[0], destination).and_then(|_| server.recv_from(&mut [0]));
+        server
+            .set_read_timeout(Some(Duration::from_millis(100)))
+            .expect("Linux has it");
+        let destination = SocketAddr::new(
+            route.dials.ip(),
+            server.local_addr().expect("it is bound").port(),
+        );
+        let send = || {
+            client
+                .send_to(&[0], destination)
+                .and_then(|_| server.recv_from(&mut [0]))
+        };
         let (_, translated) = until("the datagram arrives", send, Result::is_ok).expect("it has");
         drop(client);
         server.connect(translated).expect("it has a route");
-        let answer = || server.send(&[0]).and_then(|_| server.recv(&mut [0])).map_err(|error| error.kind());
-        _ = until("the Pod's ICMP error arrives", answer, |it| *it == Err(ErrorKind::ConnectionRefused));
+        let answer = || {
+            server
+                .send(&[0])
+                .and_then(|_| server.recv(&mut [0]))
+                .map_err(|error| error.kind())
+        };
+        _ = until("the Pod's ICMP error arrives", answer, |it| {
+            *it == Err(ErrorKind::ConnectionRefused)
+        });
         senders.push((server, vec![0]));
     }
     Ticker::start(senders, |senders| {

@@ -39,7 +39,11 @@ pub fn an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover(lab:
     lab.replicas.holdfast("undrain node4");
 
     lab.objects.delete(Kind::Egress, "closed");
-    lab.objects.patch(Kind::Egress, "shop", &json!({"spec": {"egressIPs": AT_THE_LOSS[1].2}}));
+    lab.objects.patch(
+        Kind::Egress,
+        "shop",
+        &json!({"spec": {"egressIPs": AT_THE_LOSS[1].2}}),
+    );
     for node in [1, 2, 4] {
         lab.reboot(node);
         lab.expect_witnesses(&NODES);
@@ -58,7 +62,10 @@ pub fn an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover(lab:
     lab.free_controller_lease();
     expect_recovery(lab, &flows);
     flows[0].expect_no_loss();
-    assert!(lab.replicas.nodes().iter().all(|it| !it.drained), "node4 hosts an IP, so the backup's drain has ended");
+    assert!(
+        lab.replicas.nodes().iter().all(|it| !it.drained),
+        "node4 hosts an IP, so the backup's drain has ended"
+    );
 
     // A new installation over running agents has no backup at all.
     lab.replicas.lose_data();
@@ -83,12 +90,31 @@ fn expect_recovery(lab: &mut Lab, flows: &[Flows]) {
     for ((name, _, addresses, _), flows) in AT_THE_LOSS.into_iter().zip(flows) {
         lab.replicas.expect_realised(&addresses, |_| true);
         flows.expect_answers();
-        assert_eq!(flows.all_sources(), addresses.into(), "the sources of {name}");
+        assert_eq!(
+            flows.all_sources(),
+            addresses.into(),
+            "the sources of {name}"
+        );
         println!("  {name} lost {:?}", flows.longest_gap());
-        assert!(flows.longest_gap() < LEASE, "{name} lost {:?}", flows.longest_gap());
+        assert!(
+            flows.longest_gap() < LEASE,
+            "{name} lost {:?}",
+            flows.longest_gap()
+        );
     }
     // Each IP has stayed, or has moved once.
     let (frames, placed) = (lab.observer.take(), lab.replicas.placements());
-    let first_host = |address| frames.iter().find(|it| it.source == address).map_or(0, |it| it.mac[5]);
-    assert_eq!(verdict(&frames, |address| vec![first_host(address), placed[&address].0]), Ok(()));
+    let first_host = |address| {
+        frames
+            .iter()
+            .find(|it| it.source == address)
+            .map_or(0, |it| it.mac[5])
+    };
+    assert_eq!(
+        verdict(&frames, |address| vec![
+            first_host(address),
+            placed[&address].0
+        ]),
+        Ok(())
+    );
 }

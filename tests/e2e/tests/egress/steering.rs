@@ -28,7 +28,11 @@ fn create(lab: &Lab, name: &str, pools: &[&str], addresses: &[IpAddr], annotatio
 }
 
 fn annotate(lab: &Lab, name: &str, annotations: &Value) {
-    lab.objects.patch(Kind::Egress, name, &json!({"metadata": {"annotations": annotations}}));
+    lab.objects.patch(
+        Kind::Egress,
+        name,
+        &json!({"metadata": {"annotations": annotations}}),
+    );
 }
 
 #[track_caller]
@@ -51,7 +55,9 @@ pub fn each_destination_has_the_egress_with_the_longest_prefix(lab: &mut Lab) {
     expect_usual_sources(&SELECTED);
     expect_at_partner(MAIN);
     let shown = || status("main", "Steered")["message"].to_string();
-    until("the status shows the destinations", shown, |it| it.contains("203.0.113.2/32"));
+    until("the status shows the destinations", shown, |it| {
+        it.contains("203.0.113.2/32")
+    });
 
     create(lab, "second", &POOLS, &SECOND, json!({DESTINATIONS: BOTH}));
     for node in [3, 2] {
@@ -59,19 +65,40 @@ pub fn each_destination_has_the_egress_with_the_longest_prefix(lab: &mut Lab) {
         expect_sources(&SELECTED, SECOND);
         expect_at_partner(MAIN);
     }
-    for (to, egress, source) in [("203.0.113.2", "main", "10.88.200.1"), ("2001:db8::1", "second", "fd88::e:2")] {
-        let explained = lab.replicas.items(&format!("explain default/pod1a --to {to}")).remove(0)["egress"].take();
-        assert!(explained["egress"] == egress && explained["paths"][0]["source"] == source, "{explained}");
+    for (to, egress, source) in [
+        ("203.0.113.2", "main", "10.88.200.1"),
+        ("2001:db8::1", "second", "fd88::e:2"),
+    ] {
+        let explained = lab
+            .replicas
+            .items(&format!("explain default/pod1a --to {to}"))
+            .remove(0)["egress"]
+            .take();
+        assert!(
+            explained["egress"] == egress && explained["paths"][0]["source"] == source,
+            "{explained}"
+        );
     }
-    assert!(status("second", "AppliedToAll").is_null(), "a longer prefix is no overlap");
+    assert!(
+        status("second", "AppliedToAll").is_null(),
+        "a longer prefix is no overlap"
+    );
 
     // Of equal prefixes the older Egress wins. Within one second, the name decides likewise.
     annotate(lab, "main", &json!({DESTINATIONS: BOTH}));
     expect_sources(&SELECTED, MAIN);
-    until("the younger one names the older", || status("second", "AppliedToAll"), |it| denies(it, "main"));
+    until(
+        "the younger one names the older",
+        || status("second", "AppliedToAll"),
+        |it| denies(it, "main"),
+    );
 
     // An excluded destination falls to the next Egress, or to none.
-    annotate(lab, "main", &json!({DESTINATIONS: null, EXCLUDED: OUTSIDE_ONLY}));
+    annotate(
+        lab,
+        "main",
+        &json!({DESTINATIONS: null, EXCLUDED: OUTSIDE_ONLY}),
+    );
     expect_at_partner(SECOND);
     annotate(lab, "second", &json!({EXCLUDED: PARTNER_ONLY}));
     expect_at_partner(MAIN);
@@ -80,7 +107,11 @@ pub fn each_destination_has_the_egress_with_the_longest_prefix(lab: &mut Lab) {
     expect_usual_sources(&SELECTED);
 
     annotate(lab, "main", &json!({EXCLUDED: "203.0.113/24"}));
-    until("the mistake is reported", || status("main", "IPAllocated"), |it| denies(it, "203.0.113/24"));
+    until(
+        "the mistake is reported",
+        || status("main", "IPAllocated"),
+        |it| denies(it, "203.0.113/24"),
+    );
     expect_usual_sources(&SELECTED);
     flows.expect_answers();
 }
@@ -88,11 +119,18 @@ pub fn each_destination_has_the_egress_with_the_longest_prefix(lab: &mut Lab) {
 /// Creates `main` with IPv4 addresses of two pools, and returns these.
 fn two_addresses(lab: &Lab, balance: &str) -> [IpAddr; 2] {
     let addresses = [MAIN[V4], ip("10.88.201.1")];
-    lab.objects.create_pool("spare", "10.88.201.1", "10.88.201.9", None);
+    lab.objects
+        .create_pool("spare", "10.88.201.1", "10.88.201.9", None);
     // An address that came later than the other would get none of the Pods.
     let is_ready = || condition(&lab.objects.get(Kind::ExternalIpPool, "spare"), "Ready");
     until("the pool is ready", is_ready, |it| it["status"] == "True");
-    create(lab, "main", &["four", "spare"], &addresses, json!({BALANCE: balance}));
+    create(
+        lab,
+        "main",
+        &["four", "spare"],
+        &addresses,
+        json!({BALANCE: balance}),
+    );
     lab.replicas.expect_realised(&addresses, |_| true);
     addresses
 }
@@ -108,10 +146,18 @@ pub fn spread_pods_keep_their_address_until_it_is_lost(lab: &mut Lab) {
     let [first, spare] = two_addresses(lab, "spread");
     let seen = || SELECTED.map(|pod| Route::new(pod, Outside, V4).udp(1).ok());
     let is_even = |all: &[Option<IpAddr>; 4]| {
-        [first, spare].iter().all(|it| all.iter().flatten().filter(|at| *at == it).count() == 2)
+        [first, spare]
+            .iter()
+            .all(|it| all.iter().flatten().filter(|at| *at == it).count() == 2)
     };
-    let sources = until("each address has two Pods", seen, is_even).map(|it| it.expect("it has an answer"));
-    let of = |source: IpAddr| -> Host { SELECTED[sources.iter().position(|it| *it == source).expect("it has Pods")] };
+    let sources =
+        until("each address has two Pods", seen, is_even).map(|it| it.expect("it has an answer"));
+    let of = |source: IpAddr| -> Host {
+        SELECTED[sources
+            .iter()
+            .position(|it| *it == source)
+            .expect("it has Pods")]
+    };
     let [stays, moves] = [first, spare].map(|it| Route::to(of(it), Outside, PARTNER[V4]).connect());
 
     let node = lab.replicas.carriers()[&spare] % 4 + 1;
@@ -128,7 +174,11 @@ pub fn spread_pods_keep_their_address_until_it_is_lost(lab: &mut Lab) {
     let leader = lab.replicas.group.leader();
     lab.replicas.kill(leader);
     lab.revive();
-    until("the new leader has listed the Pods", || lab.replicas.describe().selected_pods, |it| !it.is_empty());
+    until(
+        "the new leader has listed the Pods",
+        || lab.replicas.describe().selected_pods,
+        |it| !it.is_empty(),
+    );
     lab.agent(1).expect_renewals(2);
     expect_each([first; 4]);
     stays.upload(1);
@@ -137,15 +187,29 @@ pub fn spread_pods_keep_their_address_until_it_is_lost(lab: &mut Lab) {
 pub fn a_pod_uses_the_address_in_its_zone_while_there_is_one(lab: &mut Lab) {
     lab.expect_working_links();
     for node in NODES {
-        lab.objects.set_zone(Node(node), Some(if node <= 2 { "west" } else { "east" }));
+        lab.objects
+            .set_zone(Node(node), Some(if node <= 2 { "west" } else { "east" }));
     }
-    let labelled =
-        || lab.replicas.nodes().iter().filter(|it| it.labels.contains_key("topology.kubernetes.io/zone")).count();
+    let labelled = || {
+        lab.replicas
+            .nodes()
+            .iter()
+            .filter(|it| it.labels.contains_key("topology.kubernetes.io/zone"))
+            .count()
+    };
     until("the ledger has the zones", labelled, |it| *it == 4);
     let [first, spare] = two_addresses(lab, "zone");
     let carriers = lab.replicas.carriers();
-    assert_ne!(carriers[&first] <= 2, carriers[&spare] <= 2, "they are in different zones");
-    let [west, east] = if carriers[&first] <= 2 { [first, spare] } else { [spare, first] };
+    assert_ne!(
+        carriers[&first] <= 2,
+        carriers[&spare] <= 2,
+        "they are in different zones"
+    );
+    let [west, east] = if carriers[&first] <= 2 {
+        [first, spare]
+    } else {
+        [spare, first]
+    };
     expect_each([west, west, east, east]);
     lab.objects.confine(&["spare"], Some("nobody"));
     expect_each([first; 4]);

@@ -20,7 +20,12 @@ fn settled_generations(lab: &mut Lab) -> [u32; 4] {
         lab.agent(1).expect_renewals(5);
         (before, NODES.map(generation))
     };
-    until("no Node commits transactions", around_renewals, |(before, after)| before == after).1
+    until(
+        "no Node commits transactions",
+        around_renewals,
+        |(before, after)| before == after,
+    )
+    .1
 }
 
 pub fn a_node_whose_state_does_not_change_commits_none(lab: &mut Lab) {
@@ -41,7 +46,8 @@ pub fn a_node_whose_state_does_not_change_commits_none(lab: &mut Lab) {
 
     // The first placement could be on any Node.
     let pod = Pod(1, 'b');
-    lab.objects.create_egress("second", &[pod.to_string(), "new".to_owned()], SECOND);
+    lab.objects
+        .create_egress("second", &[pod.to_string(), "new".to_owned()], SECOND);
     lab.replicas.move_to("second", &SECOND, 1);
     expect_sources(&[pod], SECOND);
     let before = settled_generations(lab);
@@ -52,8 +58,15 @@ pub fn a_node_whose_state_does_not_change_commits_none(lab: &mut Lab) {
     lab.objects.delete(Kind::Pod, "new");
     lab.agent(3).expect_renewals(4);
     let after = NODES.map(generation);
-    assert!(after[0] != before[0] && after[1] != before[1], "the generations do not show changes: {after:?}");
-    assert_eq!(after[2..], before[2..], "the changes concerned neither node3 nor node4");
+    assert!(
+        after[0] != before[0] && after[1] != before[1],
+        "the generations do not show changes: {after:?}"
+    );
+    assert_eq!(
+        after[2..],
+        before[2..],
+        "the changes concerned neither node3 nor node4"
+    );
 }
 
 /// iptables-nft restarts its dump whenever the generation changes.
@@ -61,16 +74,30 @@ pub fn pod_churn_does_not_starve_iptables_save(lab: &mut Lab) {
     const SERVICES: usize = 5_000;
     const PODS: u32 = 20;
     let names: Vec<String> = (0..PODS).map(|number| format!("churn-{number}")).collect();
-    lab.objects.create_egress("main", &[&names[..], &[Pod(2, 'a').to_string()]].concat(), MAIN);
+    lab.objects.create_egress(
+        "main",
+        &[&names[..], &[Pod(2, 'a').to_string()]].concat(),
+        MAIN,
+    );
     lab.replicas.move_to("main", &MAIN, 2);
     expect_sources(&[Pod(2, 'a')], MAIN);
     let file = format!("{MEMORY}/services");
     std::fs::write(&file, rules_of_kube_proxy(SERVICES)).expect("writes");
-    lab.change(Node(2), &format!("timeout 60 iptables-nft-restore < {file}"), "nft delete table ip nat");
+    lab.change(
+        Node(2),
+        &format!("timeout 60 iptables-nft-restore < {file}"),
+        "nft delete table ip nat",
+    );
     let save = || {
         let began = Instant::now();
-        let saved = Node(2).shell("timeout 70 iptables-nft-save -t nat | grep -c '^:KUBE-SVC-' || true");
-        assert_eq!(saved.trim(), SERVICES.to_string(), "iptables-save has not ended in {:?}", began.elapsed());
+        let saved =
+            Node(2).shell("timeout 70 iptables-nft-save -t nat | grep -c '^:KUBE-SVC-' || true");
+        assert_eq!(
+            saved.trim(),
+            SERVICES.to_string(),
+            "iptables-save has not ended in {:?}",
+            began.elapsed()
+        );
         began.elapsed()
     };
     let alone = save();
@@ -78,39 +105,63 @@ pub fn pod_churn_does_not_starve_iptables_save(lab: &mut Lab) {
     let (flows, created) = (Flows::to_partner(&[Pod(2, 'a')]), AtomicU32::new(0));
     let beside = std::thread::scope(|scope| {
         let saves = scope.spawn(|| {
-            until("the churn has begun", || created.load(Ordering::Relaxed), |it| *it >= PODS);
+            until(
+                "the churn has begun",
+                || created.load(Ordering::Relaxed),
+                |it| *it >= PODS,
+            );
             [save(), save()]
         });
         while !saves.is_finished() {
             let number = created.fetch_add(1, Ordering::Relaxed);
             let name = &names[(number % PODS) as usize];
             lab.objects.delete(Kind::Pod, name);
-            lab.objects.create_pod(name, MANY, &[of_many(number % 1000 + 1)]);
+            lab.objects
+                .create_pod(name, MANY, &[of_many(number % 1000 + 1)]);
             lab.observer.watch(10);
         }
         saves.join().expect("iptables-save ends")
     });
     let created = created.into_inner();
-    println!("iptables-save took {alone:.1?} alone, and {beside:.1?} while {created} Pods came and went");
+    println!(
+        "iptables-save took {alone:.1?} alone, and {beside:.1?} while {created} Pods came and went"
+    );
     Route::of_many((created - 1) % 1000 + 1, Outside.addresses()[V4]).expect_udp_source(MAIN[V4]);
     flows.expect_no_loss();
 }
 
 /// The table `nat` of kube-proxy in iptables mode, for Services with three endpoints each.
 fn rules_of_kube_proxy(services: usize) -> String {
-    let (mut chains, mut rules) = ("*nat\n:KUBE-SERVICES - [0:0]\n:KUBE-MARK-MASQ - [0:0]\n".to_owned(), String::new());
-    let mut add = |chain: &str, text: &str| writeln!(chains, ":{chain} - [0:0]").and(writeln!(rules, "{text}"));
+    let (mut chains, mut rules) = (
+        "*nat\n:KUBE-SERVICES - [0:0]\n:KUBE-MARK-MASQ - [0:0]\n".to_owned(),
+        String::new(),
+    );
+    let mut add = |chain: &str, text: &str| {
+        writeln!(chains, ":{chain} - [0:0]").and(writeln!(rules, "{text}"))
+    };
     for number in 0..services {
-        let (service, host) = (format!("KUBE-SVC-{number}"), format!("{}.{}", number / 250, number % 250));
+        let (service, host) = (
+            format!("KUBE-SVC-{number}"),
+            format!("{}.{}", number / 250, number % 250),
+        );
         let comment = format!("-m comment --comment default/service-{number}");
-        let rule = format!("-A KUBE-SERVICES -d 10.97.{host}/32 -p tcp {comment} -m tcp --dport 80 -j {service}");
+        let rule = format!(
+            "-A KUBE-SERVICES -d 10.97.{host}/32 -p tcp {comment} -m tcp --dport 80 -j {service}"
+        );
         add(&service, &rule).expect("writing to a string cannot fail");
         for third in 1..=3 {
-            let (endpoint, address) = (format!("KUBE-SEP-{number}-{third}"), format!("10.{third}.{host}"));
+            let (endpoint, address) = (
+                format!("KUBE-SEP-{number}-{third}"),
+                format!("10.{third}.{host}"),
+            );
             let three = [
-                format!("-A {service} {comment} -m statistic --mode random --probability 0.3 -j {endpoint}"),
+                format!(
+                    "-A {service} {comment} -m statistic --mode random --probability 0.3 -j {endpoint}"
+                ),
                 format!("-A {endpoint} -s {address}/32 {comment} -j KUBE-MARK-MASQ"),
-                format!("-A {endpoint} -p tcp {comment} -m tcp -j DNAT --to-destination {address}:80"),
+                format!(
+                    "-A {endpoint} -p tcp {comment} -m tcp -j DNAT --to-destination {address}:80"
+                ),
             ];
             add(&endpoint, &three.join("\n")).expect("writing to a string cannot fail");
         }
@@ -126,5 +177,11 @@ pub fn a_long_foreign_one_loses_no_packet(lab: &mut Lab) {
     println!("another program held the commit mutex for {held:.1?}");
     lab.agent(2).expect_renewals(2);
     flows.expect_no_loss();
-    assert_eq!((lab.agent(2).count("lease_lapses", ""), lab.replicas.placements()), (lapses, placed));
+    assert_eq!(
+        (
+            lab.agent(2).count("lease_lapses", ""),
+            lab.replicas.placements()
+        ),
+        (lapses, placed)
+    );
 }

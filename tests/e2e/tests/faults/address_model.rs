@@ -50,10 +50,13 @@ impl State {
     /// The state after a reply names this holder and revision; `None` if the reply contradicts the state.
     fn seen(&self, owner: u32, revision: u64) -> Option<State> {
         match self.holder {
-            Some((holder, Some(since))) if holder == owner && since == revision => Some(self.clone()),
-            Some((holder, None)) if holder == owner && revision > self.latest => {
-                Some(State { holder: Some((owner, Some(revision))), latest: revision })
+            Some((holder, Some(since))) if holder == owner && since == revision => {
+                Some(self.clone())
             }
+            Some((holder, None)) if holder == owner && revision > self.latest => Some(State {
+                holder: Some((owner, Some(revision))),
+                latest: revision,
+            }),
             _ => None,
         }
     }
@@ -65,31 +68,59 @@ impl Model for Address {
     type Reply = Reply;
 
     fn start() -> State {
-        State { holder: None, latest: 0 }
+        State {
+            holder: None,
+            latest: 0,
+        }
     }
 
     fn step(state: &State, call: &Call, reply: Option<&Reply>) -> Option<State> {
-        let free = State { holder: None, latest: state.latest };
+        let free = State {
+            holder: None,
+            latest: state.latest,
+        };
         match (*call, state.holder, reply.copied()) {
-            (Call::Grant(owner), None, None) => Some(State { holder: Some((owner, None)), ..free }),
-            (Call::Grant(owner), None, Some(Reply::Granted { revision, changed: true })) if revision > state.latest => {
-                Some(State { holder: Some((owner, Some(revision))), latest: revision })
-            }
-            (Call::Grant(owner), Some((holder, _)), Some(Reply::Granted { revision, changed: false }))
-                if holder == owner =>
+            (Call::Grant(owner), None, None) => Some(State {
+                holder: Some((owner, None)),
+                ..free
+            }),
+            (
+                Call::Grant(owner),
+                None,
+                Some(Reply::Granted {
+                    revision,
+                    changed: true,
+                }),
+            ) if revision > state.latest => Some(State {
+                holder: Some((owner, Some(revision))),
+                latest: revision,
+            }),
+            (
+                Call::Grant(owner),
+                Some((holder, _)),
+                Some(Reply::Granted {
+                    revision,
+                    changed: false,
+                }),
+            ) if holder == owner => state.seen(owner, revision),
+            (Call::Grant(owner), Some((holder, _)), Some(Reply::HeldBy(by)))
+                if holder == by && by != owner =>
             {
-                state.seen(owner, revision)
-            }
-            (Call::Grant(owner), Some((holder, _)), Some(Reply::HeldBy(by))) if holder == by && by != owner => {
                 Some(state.clone())
             }
-            (Call::Release(owner), Some((holder, _)), None | Some(Reply::Released)) if holder == owner => Some(free),
+            (Call::Release(owner), Some((holder, _)), None | Some(Reply::Released))
+                if holder == owner =>
+            {
+                Some(free)
+            }
             (Call::Release(owner), holder, Some(Reply::NotHeld))
                 if holder.is_none_or(|(holder, _)| holder != owner) =>
             {
                 Some(state.clone())
             }
-            (Call::Read, Some(_), Some(Reply::Holder(Some((by, revision))))) => state.seen(by, revision),
+            (Call::Read, Some(_), Some(Reply::Holder(Some((by, revision))))) => {
+                state.seen(by, revision)
+            }
             // The last case is a call without a reply that has no effect in this state.
             (Call::Read, None, Some(Reply::Holder(None))) | (_, _, None) => Some(state.clone()),
             _ => None,
@@ -101,11 +132,22 @@ impl Model for Address {
 type Recorded = (usize, Call, u64, Option<(Reply, u64)>);
 
 fn history(calls: &[Recorded]) -> Vec<Operation<Call, Reply>> {
-    calls.iter().map(|&(client, call, invoked, reply)| Operation { client, call, invoked, reply }).collect()
+    calls
+        .iter()
+        .map(|&(client, call, invoked, reply)| Operation {
+            client,
+            call,
+            invoked,
+            reply,
+        })
+        .collect()
 }
 
 fn granted(revision: u64) -> Reply {
-    Reply::Granted { revision, changed: true }
+    Reply::Granted {
+        revision,
+        changed: true,
+    }
 }
 
 #[test]
@@ -122,7 +164,10 @@ fn histories_with_an_order_are_accepted() {
             (2, Read, 8, Some((Reply::Holder(Some((2, 9))), 9))),
         ],
         // Two calls overlap, and the later one takes effect first.
-        &[(0, Grant(1), 0, Some((Reply::HeldBy(2), 3))), (1, Grant(2), 1, Some((granted(1), 2)))],
+        &[
+            (0, Grant(1), 0, Some((Reply::HeldBy(2), 3))),
+            (1, Grant(2), 1, Some((granted(1), 2))),
+        ],
         // Two reads overlap a grant. It takes effect between them.
         &[
             (0, Grant(1), 0, Some((granted(1), 5))),
@@ -133,16 +178,41 @@ fn histories_with_an_order_are_accepted() {
         &[
             (0, Grant(1), 0, None),
             (1, Read, 1, Some((Reply::Holder(None), 2))),
-            (0, Grant(1), 3, Some((Reply::Granted { revision: 4, changed: false }, 4))),
+            (
+                0,
+                Grant(1),
+                3,
+                Some((
+                    Reply::Granted {
+                        revision: 4,
+                        changed: false,
+                    },
+                    4,
+                )),
+            ),
             (1, Read, 5, Some((Reply::Holder(Some((1, 4))), 6))),
         ],
         // A grant with an unknown outcome never takes effect.
-        &[(0, Grant(1), 0, None), (1, Read, 1, Some((Reply::Holder(None), 2)))],
+        &[
+            (0, Grant(1), 0, None),
+            (1, Read, 1, Some((Reply::Holder(None), 2))),
+        ],
         // A release with an unknown outcome takes effect after a later grant of the same owner.
         &[
             (0, Grant(1), 0, Some((granted(1), 1))),
             (0, Release(1), 2, None),
-            (0, Grant(1), 3, Some((Reply::Granted { revision: 1, changed: false }, 4))),
+            (
+                0,
+                Grant(1),
+                3,
+                Some((
+                    Reply::Granted {
+                        revision: 1,
+                        changed: false,
+                    },
+                    4,
+                )),
+            ),
             (1, Read, 5, Some((Reply::Holder(None), 6))),
         ],
     ];
@@ -156,9 +226,15 @@ fn histories_without_an_order_are_refused() {
     use Call::{Grant, Read, Release};
     let bad: &[&[Recorded]] = &[
         // An acknowledged grant is lost.
-        &[(0, Grant(1), 0, Some((granted(1), 1))), (1, Read, 2, Some((Reply::Holder(None), 3)))],
+        &[
+            (0, Grant(1), 0, Some((granted(1), 1))),
+            (1, Read, 2, Some((Reply::Holder(None), 3))),
+        ],
         // Two owners hold the address.
-        &[(0, Grant(1), 0, Some((granted(1), 2))), (1, Grant(2), 1, Some((granted(2), 3)))],
+        &[
+            (0, Grant(1), 0, Some((granted(1), 2))),
+            (1, Grant(2), 1, Some((granted(2), 3))),
+        ],
         // A read shows an older state than an earlier read.
         &[
             (0, Grant(1), 0, Some((granted(1), 5))),
@@ -168,7 +244,10 @@ fn histories_without_an_order_are_refused() {
         // A read shows a grant that nobody asked for.
         &[(0, Read, 0, Some((Reply::Holder(Some((1, 1))), 1)))],
         // A read shows a grant that is asked for only later.
-        &[(0, Read, 0, Some((Reply::Holder(Some((1, 1))), 1))), (1, Grant(1), 2, None)],
+        &[
+            (0, Read, 0, Some((Reply::Holder(Some((1, 1))), 1))),
+            (1, Grant(1), 2, None),
+        ],
         // An acknowledged release is undone.
         &[
             (0, Grant(1), 0, Some((granted(1), 1))),
@@ -204,17 +283,40 @@ fn one_wrong_reply_in_a_long_history_is_found() {
     for round in 0..200_u64 {
         let time = round * 10;
         let (owner, other) = (u32::try_from(round % 7).unwrap(), 9);
-        calls.push((0, Call::Grant(owner), time, Some((granted(round + 1), time + 3))));
-        calls.push((1, Call::Grant(other), time + 4, Some((Reply::HeldBy(owner), time + 5))));
-        calls.push((2, Call::Read, time + 1, Some((Reply::Holder(Some((owner, round + 1))), time + 6))));
-        calls.push((0, Call::Release(owner), time + 7, Some((Reply::Released, time + 8))));
+        calls.push((
+            0,
+            Call::Grant(owner),
+            time,
+            Some((granted(round + 1), time + 3)),
+        ));
+        calls.push((
+            1,
+            Call::Grant(other),
+            time + 4,
+            Some((Reply::HeldBy(owner), time + 5)),
+        ));
+        calls.push((
+            2,
+            Call::Read,
+            time + 1,
+            Some((Reply::Holder(Some((owner, round + 1))), time + 6)),
+        ));
+        calls.push((
+            0,
+            Call::Release(owner),
+            time + 7,
+            Some((Reply::Released, time + 8)),
+        ));
     }
     check::<Address>(&history(&calls)).unwrap_or_else(|error| panic!("{error}"));
     for wrong in 0..calls.len() {
         let mut calls = calls.clone();
         let reply = match calls[wrong].1 {
             Call::Grant(9) => Reply::HeldBy(8),
-            Call::Grant(_) => Reply::Granted { revision: 1_000_000, changed: true },
+            Call::Grant(_) => Reply::Granted {
+                revision: 1_000_000,
+                changed: true,
+            },
             Call::Release(_) => Reply::NotHeld,
             Call::Read => Reply::Holder(Some((9, 5_000))),
         };

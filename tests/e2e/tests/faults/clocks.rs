@@ -3,7 +3,8 @@
 use holdfast_api::Client;
 use holdfast_api::v1::command::Action;
 use holdfast_api::v1::{
-    Grant, ListPoolsRequest, Owner, Pool, PutPool, Reference, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec,
+    Grant, ListPoolsRequest, Owner, Pool, PutPool, Reference, ReleaseGrant, ReleaseReservation,
+    Reserve, ReserveSpec,
 };
 use holdfast_e2e::clock::Clock;
 use holdfast_e2e::fault_cluster::FaultCluster;
@@ -14,19 +15,35 @@ use crate::cluster_version::until_raised;
 
 /// Declares a pool whose freed addresses cool down for this long.
 fn cooling_pool(name: &str, cidr: &str, cool_down: &str) -> Action {
-    let Action::PutPool(put) = put_pool(name, cidr) else { unreachable!("it is a pool") };
-    Action::PutPool(PutPool { cool_down: cool_down.to_owned(), ..put })
+    let Action::PutPool(put) = put_pool(name, cidr) else {
+        unreachable!("it is a pool")
+    };
+    Action::PutPool(PutPool {
+        cool_down: cool_down.to_owned(),
+        ..put
+    })
 }
 
 /// A pool as it is now.
 async fn pool(client: &Client, name: &str) -> Pool {
-    let request = ListPoolsRequest { name: name.to_owned(), ..ListPoolsRequest::default() };
-    client.list_pools(request).await.expect("a group that is whole").items.remove(0)
+    let request = ListPoolsRequest {
+        name: name.to_owned(),
+        ..ListPoolsRequest::default()
+    };
+    client
+        .list_pools(request)
+        .await
+        .expect("a group that is whole")
+        .items
+        .remove(0)
 }
 
 /// Declares and deletes a StatefulSet that retains one address of a pool for this long.
 async fn retain(client: &Client, pool: &str, when_deleted: &str) {
-    let id = Some(Reference { namespace: "db".to_owned(), ..named("StatefulSet", pool) });
+    let id = Some(Reference {
+        namespace: "db".to_owned(),
+        ..named("StatefulSet", pool)
+    });
     let spec = ReserveSpec {
         replicas: 1,
         pools: vec![pool.to_owned()],
@@ -35,20 +52,49 @@ async fn retain(client: &Client, pool: &str, when_deleted: &str) {
         when_deleted: when_deleted.to_owned(),
         ..ReserveSpec::default()
     };
-    let reserve = Action::Reserve(Reserve { id: id.clone(), uid: pool.to_owned(), spec: Some(spec) });
+    let reserve = Action::Reserve(Reserve {
+        id: id.clone(),
+        uid: pool.to_owned(),
+        spec: Some(spec),
+    });
     // Only an ordinal that has had a Pod is retained (R6.5).
-    let pod = Reference { namespace: "db".to_owned(), ..named("Pod", &format!("{pool}-0")) };
+    let pod = Reference {
+        namespace: "db".to_owned(),
+        ..named("Pod", &format!("{pool}-0"))
+    };
     let owner = Owner {
         namespace: pod.namespace.clone(),
         name: pod.name.clone(),
         uid: pod.name.clone(),
-        stateful_set: id.clone().map(|id| Reference { ordinal: Some(0), ..id }),
+        stateful_set: id.clone().map(|id| Reference {
+            ordinal: Some(0),
+            ..id
+        }),
         ..Owner::default()
     };
-    let bind = Action::Grant(Grant { owner: Some(owner), pools: vec![pool.to_owned()], ..Grant::default() });
-    let unbind = Action::ReleaseGrant(ReleaseGrant { uid: pod.name.clone(), owner: Some(pod), revision: None });
-    for action in [reserve, bind, unbind, Action::ReleaseReservation(ReleaseReservation { id, uid: pool.to_owned() })] {
-        let answer = client.propose_repeatedly(propose([action])).await.expect("a group that is whole");
+    let bind = Action::Grant(Grant {
+        owner: Some(owner),
+        pools: vec![pool.to_owned()],
+        ..Grant::default()
+    });
+    let unbind = Action::ReleaseGrant(ReleaseGrant {
+        uid: pod.name.clone(),
+        owner: Some(pod),
+        revision: None,
+    });
+    for action in [
+        reserve,
+        bind,
+        unbind,
+        Action::ReleaseReservation(ReleaseReservation {
+            id,
+            uid: pool.to_owned(),
+        }),
+    ] {
+        let answer = client
+            .propose_repeatedly(propose([action]))
+            .await
+            .expect("a group that is whole");
         only(answer).expect("it is not refused");
     }
 }
@@ -57,12 +103,25 @@ async fn retain(client: &Client, pool: &str, when_deleted: &str) {
 async fn time_goes_on(client: &Client, round: &str) {
     retain(client, "retained", "300ms").await;
     for action in [grant(round, "short", None), release(round)] {
-        client.propose_repeatedly(propose([action])).await.expect("a group that is whole");
+        client
+            .propose_repeatedly(propose([action]))
+            .await
+            .expect("a group that is whole");
     }
-    eventually("a short cool-down ends", async || (pool(client, "short").await.cooling == 0).then_some(())).await;
-    eventually("a short retention ends", async || (pool(client, "retained").await.used == 0).then_some(())).await;
+    eventually("a short cool-down ends", async || {
+        (pool(client, "short").await.cooling == 0).then_some(())
+    })
+    .await;
+    eventually("a short retention ends", async || {
+        (pool(client, "retained").await.used == 0).then_some(())
+    })
+    .await;
     let long = pool(client, "long").await;
-    assert_eq!((long.cooling, long.used), (1, 1), "a day has not passed: {round}");
+    assert_eq!(
+        (long.cooling, long.used),
+        (1, 1),
+        "a day has not passed: {round}"
+    );
 }
 
 /// Clocks are set ten years ahead and back, while a replica leads and before one is elected. Nothing ends early, and
@@ -73,7 +132,9 @@ async fn a_clock_ten_years_off_ends_nothing_early_and_hangs_nothing() {
     let set = |number: usize, offset: &str| clocks[number].set(offset);
     let mut group = FaultCluster::new(3, &[]);
     for (number, clock) in clocks.iter().enumerate() {
-        let variables = clock.environment().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let variables = clock
+            .environment()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
         group.replicas[number].environment.extend(variables);
         group.start(number);
     }
@@ -84,10 +145,16 @@ async fn a_clock_ten_years_off_ends_nothing_early_and_hangs_nothing() {
         cooling_pool("long", "10.1.0.0/24", "1d"),
         put_pool("retained", "10.2.0.0/24"),
     ]);
-    client.propose_repeatedly(pools).await.expect("a group that is formed");
+    client
+        .propose_repeatedly(pools)
+        .await
+        .expect("a group that is formed");
     retain(&client, "long", "1d").await;
     for action in [grant("a", "long", None), release("a")] {
-        client.propose_repeatedly(propose([action])).await.expect("a group that is formed");
+        client
+            .propose_repeatedly(propose([action]))
+            .await
+            .expect("a group that is formed");
     }
     time_goes_on(&client, "now").await;
     for offset in ["+10y", "-10y", "+0"] {
@@ -112,14 +179,23 @@ async fn times_are_true_after_a_long_downtime() {
     let (clock, mut group) = (Clock::real(), FaultCluster::new(3, &[]));
     clock.set("-400d");
     for number in 0..3 {
-        let variables = clock.environment().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let variables = clock
+            .environment()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
         group.replicas[number].environment.extend(variables);
         group.start(number);
     }
     group.leader().await;
     let client = group.client();
-    for action in [cooling_pool("long", "10.1.0.0/24", "30d"), grant("then", "long", None), release("then")] {
-        client.propose_repeatedly(propose([action])).await.expect("a group that is formed");
+    for action in [
+        cooling_pool("long", "10.1.0.0/24", "30d"),
+        grant("then", "long", None),
+        release("then"),
+    ] {
+        client
+            .propose_repeatedly(propose([action]))
+            .await
+            .expect("a group that is formed");
     }
     // Two replicas cannot raise the cluster version, and version 1 catches up by one log entry for each hour.
     until_raised(&group).await;
@@ -128,9 +204,20 @@ async fn times_are_true_after_a_long_downtime() {
     let since = jiff::Timestamp::now();
     (0..2).for_each(|number| group.start(number));
     group.leader().await;
-    client.propose_repeatedly(propose([grant("now", "long", None)])).await.expect("a majority runs");
-    let history = group.holdfast(&["history", "--owner", "now", "-o", "json"]).await.expect(0).json();
-    let at: jiff::Timestamp = history["items"][0]["from"]["at"].as_str().expect("a time").parse().expect("RFC 3339");
+    client
+        .propose_repeatedly(propose([grant("now", "long", None)]))
+        .await
+        .expect("a majority runs");
+    let history = group
+        .holdfast(&["history", "--owner", "now", "-o", "json"])
+        .await
+        .expect(0)
+        .json();
+    let at: jiff::Timestamp = history["items"][0]["from"]["at"]
+        .as_str()
+        .expect("a time")
+        .parse()
+        .expect("RFC 3339");
     assert!((since..=jiff::Timestamp::now()).contains(&at), "{at}");
     assert_eq!(pool(&client, "long").await.cooling, 0);
 }

@@ -8,7 +8,14 @@ use holdfast_test_support::eventually;
 pub(crate) async fn until_raised(group: &FaultCluster) {
     eventually("the cluster version is raised", async || {
         let all = group.quiescent().await;
-        all.iter().all(|status| status.rules.as_ref().is_some_and(|it| it.in_force == NEWEST)).then_some(())
+        all.iter()
+            .all(|status| {
+                status
+                    .rules
+                    .as_ref()
+                    .is_some_and(|it| it.in_force == NEWEST)
+            })
+            .then_some(())
     })
     .await;
 }

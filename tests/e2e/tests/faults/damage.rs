@@ -16,10 +16,16 @@ const SMALL: &[&str] = &["--snapshot-entries", "40", "--snapshot-keep-entries", 
 /// Adds this many entries to the log, each with one grant.
 async fn fill(group: &FaultCluster, prefix: &str, entries: usize) {
     let client = group.client();
-    client.propose_repeatedly(propose([put_pool("pods", "10.0.0.0/16")])).await.expect("a group that is formed");
+    client
+        .propose_repeatedly(propose([put_pool("pods", "10.0.0.0/16")]))
+        .await
+        .expect("a group that is formed");
     for number in 0..entries {
         let request = propose([grant(&format!("{prefix}-{number}"), "pods", None)]);
-        client.propose_repeatedly(request).await.expect("a group that is formed");
+        client
+            .propose_repeatedly(request)
+            .await
+            .expect("a group that is formed");
     }
 }
 
@@ -28,7 +34,11 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for item in fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display())) {
         let path = item.expect("an entry").path();
-        if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
+        if path.is_dir() {
+            found.extend(files(&path))
+        } else {
+            found.push(path)
+        }
     }
     found.sort();
     found
@@ -76,8 +86,11 @@ async fn a_log_with_a_byte_flipped_is_refused() {
     let times = if soak() { 200 } else { 8 };
     for round in 0..times {
         // Flip bytes in the last records first, then anywhere before them.
-        let from_end =
-            if round < times / 2 { random.random_range(1..60) } else { random.random_range(60..bytes.len()) };
+        let from_end = if round < times / 2 {
+            random.random_range(1..60)
+        } else {
+            random.random_range(60..bytes.len())
+        };
         let at = bytes.len() - from_end;
         let mut flipped = bytes.clone();
         flipped[at] ^= 1 << random.random_range(0..8);
@@ -86,9 +99,21 @@ async fn a_log_with_a_byte_flipped_is_refused() {
         group.start(1);
         let ended = group.ended(1).await;
         let said = group.log(1)[before..].to_owned();
-        assert!(!ended.success() && ended.code().is_some(), "byte {at} of {}: {ended}: {said}", bytes.len());
-        assert!(said.contains("damaged at byte"), "byte {at} of {}: {said}", bytes.len());
-        assert!(!said.contains("panicked"), "byte {at} of {}: {said}", bytes.len());
+        assert!(
+            !ended.success() && ended.code().is_some(),
+            "byte {at} of {}: {ended}: {said}",
+            bytes.len()
+        );
+        assert!(
+            said.contains("damaged at byte"),
+            "byte {at} of {}: {said}",
+            bytes.len()
+        );
+        assert!(
+            !said.contains("panicked"),
+            "byte {at} of {}: {said}",
+            bytes.len()
+        );
     }
     fs::write(&log, &bytes).expect("writes");
     group.start(1);
@@ -130,7 +155,11 @@ async fn a_store_that_is_lost_or_noise_is_rebuilt() {
         group.start(2);
         let statuses = group.assert_equal_digests().await;
         assert_eq!(statuses.len(), 3, "{damage}");
-        assert!(!group.log(2).contains("panicked"), "{damage}: {}", group.log(2));
+        assert!(
+            !group.log(2).contains("panicked"),
+            "{damage}: {}",
+            group.log(2)
+        );
     }
 }
 
@@ -144,23 +173,39 @@ async fn a_row_that_is_flipped_on_disk_stops_its_replica() {
     let database = group.replicas[1].data.join("ledger/rows-1/db");
     eventually("the rows are on disk", async || {
         let bytes = fs::read(&database).expect("reads");
-        let at: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"flipped")).collect();
-        let file = fs::File::options().write(true).open(&database).expect("opens");
+        let at: Vec<usize> = (0..bytes.len())
+            .filter(|at| bytes[*at..].starts_with(b"flipped"))
+            .collect();
+        let file = fs::File::options()
+            .write(true)
+            .open(&database)
+            .expect("opens");
         for at in &at {
-            file.write_all_at(&[bytes[*at] ^ 1], *at as u64).expect("writes");
+            file.write_all_at(&[bytes[*at] ^ 1], *at as u64)
+                .expect("writes");
         }
         (!at.is_empty()).then_some(())
     })
     .await;
     let (ended, said) = (group.ended(1).await, group.log(1));
-    assert!(ended.code() == Some(1) && said.contains("database files are corrupt"), "{ended}: {said}");
-    let kinds = said.split("affected row kinds: ").nth(1).and_then(|rest| rest.split(';').next());
+    assert!(
+        ended.code() == Some(1) && said.contains("database files are corrupt"),
+        "{ended}: {said}"
+    );
+    let kinds = said
+        .split("affected row kinds: ")
+        .nth(1)
+        .and_then(|rest| rest.split(';').next());
     assert!(kinds.is_some_and(|kinds| kinds.contains("Grant")), "{said}");
     fill(&group, "after", 3).await;
     assert!(group.runs(0) && group.runs(2));
     group.start(1);
     assert_eq!(group.assert_equal_digests().await.len(), 3);
-    assert!(group.log(1).contains("the ledger store was set aside"), "{}", group.log(1));
+    assert!(
+        group.log(1).contains("the ledger store was set aside"),
+        "{}",
+        group.log(1)
+    );
 }
 
 /// A replica refuses a snapshot with a flipped byte, even if it has nothing else to rebuild from.
@@ -169,14 +214,20 @@ async fn a_snapshot_with_a_byte_flipped_is_refused() {
     let mut random = StdRng::seed_from_u64(seed());
     let mut group = FaultCluster::formed(3, SMALL).await;
     fill(&group, "snapshot", 100).await;
-    eventually("the log alone is not enough", async || group.status(2).await.ok()?.purged_index).await;
+    eventually("the log alone is not enough", async || {
+        group.status(2).await.ok()?.purged_index
+    })
+    .await;
     group.quiescent().await;
     group.kill(2);
     let data = group.replicas[2].data.clone();
     let kept = data.with_extension("kept");
     copy(&data, &kept);
     let mut snapshots = files(&kept.join("snapshots"));
-    snapshots.retain(|path| path.extension().is_some_and(|extension| extension == "snapshot"));
+    snapshots.retain(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "snapshot")
+    });
     assert!(!snapshots.is_empty());
     let times = if soak() { 100 } else { 4 };
     for _ in 0..times {
@@ -187,14 +238,25 @@ async fn a_snapshot_with_a_byte_flipped_is_refused() {
             let mut bytes = fs::read(snapshot).expect("reads");
             let at = random.random_range(0..bytes.len());
             bytes[at] ^= 1 << random.random_range(0..8);
-            fs::write(data.join("snapshots").join(snapshot.file_name().expect("a name")), bytes).expect("writes");
+            fs::write(
+                data.join("snapshots")
+                    .join(snapshot.file_name().expect("a name")),
+                bytes,
+            )
+            .expect("writes");
         }
         let before = group.log(2).len();
         group.start(2);
         let ended = group.ended(2).await;
         let said = group.log(2)[before..].to_owned();
-        assert!(said.contains("corrupt snapshot") && !said.contains("panicked"), "{said}");
-        assert!(!ended.success() && said.contains("the log is compacted up to"), "{ended}: {said}");
+        assert!(
+            said.contains("corrupt snapshot") && !said.contains("panicked"),
+            "{said}"
+        );
+        assert!(
+            !ended.success() && said.contains("the log is compacted up to"),
+            "{ended}: {said}"
+        );
     }
     fs::remove_dir_all(&data).expect("removes");
     copy(&kept, &data);

@@ -17,7 +17,10 @@ fn address(number: usize) -> String {
 /// Grants an address in an entry of 100 kB. Returns whether that was acknowledged.
 async fn write(group: &FaultCluster, number: usize) -> bool {
     let nodes = (0..16).map(|node| large_node(number * 16 + node));
-    let given = [put_pool("pods", "10.0.0.0/24"), grant(&format!("vm-{number}"), "pods", Some(&address(number)))];
+    let given = [
+        put_pool("pods", "10.0.0.0/24"),
+        grant(&format!("vm-{number}"), "pods", Some(&address(number))),
+    ];
     let client = group.client().with_timeout(Duration::from_mins(1));
     client.propose(propose(nodes.chain(given))).await.is_ok()
 }
@@ -25,10 +28,17 @@ async fn write(group: &FaultCluster, number: usize) -> bool {
 /// One directory of the replica is on a disk of its own, where the watermark foresees nothing.
 async fn fails_at(directory: &str, is_full: bool) {
     let mut group = FaultCluster::new(1, &[]);
-    let (data, place) = (group.replicas[0].data.clone(), group.replicas[0].data.with_file_name("disk"));
+    let (data, place) = (
+        group.replicas[0].data.clone(),
+        group.replicas[0].data.with_file_name("disk"),
+    );
     let mut disk = Disk::ext4(&place, 32 << 20);
-    fs::create_dir_all(&data).and_then(|()| fs::create_dir(place.join(directory))).expect("creates");
-    fs::File::open(&place).and_then(|root| root.sync_all()).expect("syncs");
+    fs::create_dir_all(&data)
+        .and_then(|()| fs::create_dir(place.join(directory)))
+        .expect("creates");
+    fs::File::open(&place)
+        .and_then(|root| root.sync_all())
+        .expect("syncs");
     std::os::unix::fs::symlink(place.join(directory), data.join(directory)).expect("a link");
     group.form().await;
     assert!(write(&group, 0).await, "{directory}");
@@ -41,7 +51,11 @@ async fn fails_at(directory: &str, is_full: bool) {
 
     if directory == "snapshots" {
         // The log has everything, so the replica goes on without the snapshot.
-        let failed = group.client().with_timeout(Duration::from_mins(1)).snapshot(SnapshotRequest {}).await;
+        let failed = group
+            .client()
+            .with_timeout(Duration::from_mins(1))
+            .snapshot(SnapshotRequest {})
+            .await;
         let why = failed.expect_err("the disk takes nothing").to_string();
         assert!(why.contains("r0 failed to write a snapshot"), "{why}");
         assert!(group.log(0).contains("failed to take a snapshot"));
@@ -51,10 +65,16 @@ async fn fails_at(directory: &str, is_full: bool) {
     } else {
         while write(&group, acknowledged).await {
             acknowledged += 1;
-            assert!(acknowledged < 100, "the replica goes on without its {directory}");
+            assert!(
+                acknowledged < 100,
+                "the replica goes on without its {directory}"
+            );
         }
         assert_eq!(group.ended(0).await.code(), Some(1), "{directory}");
-        assert!(group.log(0).contains("fatal error; stopping this replica"), "{directory}");
+        assert!(
+            group.log(0).contains("fatal error; stopping this replica"),
+            "{directory}"
+        );
     }
     assert!(!is_full || group.log(0).contains(FULL), "{directory}");
 
@@ -66,11 +86,17 @@ async fn fails_at(directory: &str, is_full: bool) {
     group.form().await;
     let client = group.client().with_timeout(Duration::from_mins(1));
     for number in 0..acknowledged {
-        let held = client.list_addresses(holder(&address(number), false)).await.expect("it answers");
+        let held = client
+            .list_addresses(holder(&address(number), false))
+            .await
+            .expect("it answers");
         assert_eq!(held.items.len(), 1, "{directory}: grant {number} is lost");
     }
     assert!(write(&group, acknowledged).await, "{directory}");
-    client.snapshot(SnapshotRequest {}).await.expect("the disk works");
+    client
+        .snapshot(SnapshotRequest {})
+        .await
+        .expect("the disk works");
     group.assert_equal_digests().await;
     group.kill(0);
     drop(disk);

@@ -17,14 +17,25 @@ async fn formed_with_pool() -> FaultCluster {
     let group = FaultCluster::formed(3, &[]).await;
     until_raised(&group).await;
     let pool = propose([put_pool("pods", "10.0.0.0/24")]);
-    group.client().propose_repeatedly(pool).await.expect("a group that is formed");
+    group
+        .client()
+        .propose_repeatedly(pool)
+        .await
+        .expect("a group that is formed");
     group
 }
 
 /// The addresses that an owner holds.
 async fn held_by(client: &Client, owner: &str) -> Vec<String> {
-    let request = ListAddressesRequest { read: None, of: vec![named("Owner", owner)] };
-    let held = client.list_addresses(request).await.expect("a group that is whole").items;
+    let request = ListAddressesRequest {
+        read: None,
+        of: vec![named("Owner", owner)],
+    };
+    let held = client
+        .list_addresses(request)
+        .await
+        .expect("a group that is whole")
+        .items;
     held.into_iter().map(|held| held.address).collect()
 }
 
@@ -37,21 +48,36 @@ async fn a_write_whose_reply_is_lost_is_unknown_and_safe_to_repeat() {
         let proxy = Proxy::to(&group.replicas[number].address).await;
         let client = Client::new([&proxy.address]).expect("a good endpoint");
         // Connect first, so that the cut hits the reply.
-        client.get_settings(GetSettingsRequest::default()).await.expect("through the proxy");
+        client
+            .get_settings(GetSettingsRequest::default())
+            .await
+            .expect("through the proxy");
         proxy.cut_next_reply();
         let lost = client.propose(propose([grant(&owner, "pods", None)])).await;
-        assert!(matches!(lost, Err(ClientError::FateUnknown { .. })), "{lost:?}");
+        assert!(
+            matches!(lost, Err(ClientError::FateUnknown { .. })),
+            "{lost:?}"
+        );
         assert_eq!(proxy.cuts(), 1);
         let held = held_by(&group.client(), &owner).await;
-        let again = client.propose(propose([grant(&owner, "pods", None)])).await.expect("the proxy goes on");
+        let again = client
+            .propose(propose([grant(&owner, "pods", None)]))
+            .await
+            .expect("the proxy goes on");
         let outcome = only(again).expect("it is held");
         assert!(!outcome.changed, "it was done before: {outcome:?}");
         assert_eq!(held, [outcome.granted[0].first.clone()]);
         // The same holds for a release.
         proxy.cut_next_reply();
         let lost = client.propose(propose([release(&owner)])).await;
-        assert!(matches!(lost, Err(ClientError::FateUnknown { .. })), "{lost:?}");
-        let again = client.propose_repeatedly(propose([release(&owner)])).await.expect("the proxy goes on");
+        assert!(
+            matches!(lost, Err(ClientError::FateUnknown { .. })),
+            "{lost:?}"
+        );
+        let again = client
+            .propose_repeatedly(propose([release(&owner)]))
+            .await
+            .expect("the proxy goes on");
         assert!(!only(again).expect("a release is never refused").changed);
         assert_eq!(held_by(&group.client(), &owner).await, Vec::<String>::new());
     }
@@ -82,17 +108,26 @@ async fn a_write_in_flight_when_the_leader_dies_is_unknown_and_safe_to_repeat() 
         .await;
         group.kill(leader);
         let lost = write.await.expect("the client does not panic");
-        assert!(matches!(lost, Err(ClientError::FateUnknown { .. })), "{lost:?}");
+        assert!(
+            matches!(lost, Err(ClientError::FateUnknown { .. })),
+            "{lost:?}"
+        );
         for number in &followers {
             group.signal(*number, Signal::CONT);
         }
         group.leader().await;
         let client = group.client().with_timeout(Duration::from_secs(20));
-        let again = client.propose_repeatedly(propose([grant(&owner, "pods", None)])).await;
+        let again = client
+            .propose_repeatedly(propose([grant(&owner, "pods", None)]))
+            .await;
         let outcome = only(again.expect("two of three run")).expect("there is room");
         group.start(leader);
         group.assert_equal_digests().await;
-        assert_eq!(held_by(&group.client(), &owner).await, [outcome.granted[0].first.clone()], "once");
+        assert_eq!(
+            held_by(&group.client(), &owner).await,
+            [outcome.granted[0].first.clone()],
+            "once"
+        );
     }
 }
 

@@ -11,7 +11,11 @@ use holdfast_test_support::requests::{large_node, propose};
 /// The resident size of a process, in bytes.
 fn resident(pid: u32) -> u64 {
     let statm = fs::read_to_string(format!("/proc/{pid}/statm")).expect("it runs");
-    let pages: u64 = statm.split(' ').nth(1).and_then(|pages| pages.parse().ok()).expect("as proc(5) says");
+    let pages: u64 = statm
+        .split(' ')
+        .nth(1)
+        .and_then(|pages| pages.parse().ok())
+        .expect("as proc(5) says");
     pages * rustix::param::page_size() as u64
 }
 
@@ -25,7 +29,14 @@ async fn a_follower_with_a_hung_disk_stays_small() {
     group.leader().await;
     eventually("another one leads", async || {
         // This fails if `r0` leads already or is not up to date yet.
-        drop(group.client().leader_transfer(LeaderTransferRequest { to: "r0".to_owned() }).await);
+        drop(
+            group
+                .client()
+                .leader_transfer(LeaderTransferRequest {
+                    to: "r0".to_owned(),
+                })
+                .await,
+        );
         (group.leader().await == 0).then_some(())
     })
     .await;
@@ -36,8 +47,13 @@ async fn a_follower_with_a_hung_disk_stays_small() {
     // These entries have about 60 MB. Without a bound, the follower could hold them many times, once for each append
     // that is sent again.
     for batch in 0..100 {
-        let nodes: Vec<_> = (0..100).map(|number| large_node(batch * 100 + number)).collect();
-        client.propose_repeatedly(propose(nodes)).await.expect("two of three go on");
+        let nodes: Vec<_> = (0..100)
+            .map(|number| large_node(batch * 100 + number))
+            .collect();
+        client
+            .propose_repeatedly(propose(nodes))
+            .await
+            .expect("two of three go on");
         largest = largest.max(resident(group.pid(2)));
     }
     disk.go_on();

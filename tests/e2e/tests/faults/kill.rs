@@ -25,9 +25,18 @@ async fn nothing_is_lost_when_the_leader_is_killed() {
     for _ in 0..times {
         // Kill it in the middle of the work, at a different point each time.
         let enough = load.acknowledged() + random.random_range(1..200);
-        eventually("grants are acknowledged", async || (load.acknowledged() >= enough).then_some(())).await;
+        eventually("grants are acknowledged", async || {
+            (load.acknowledged() >= enough).then_some(())
+        })
+        .await;
         let leader = group.leader().await;
-        terms.push(group.status(leader).await.map(|status| status.term).unwrap_or_default());
+        terms.push(
+            group
+                .status(leader)
+                .await
+                .map(|status| status.term)
+                .unwrap_or_default(),
+        );
         group.kill(leader);
         let next = group.leader().await;
         assert_ne!(next, leader);
@@ -38,7 +47,13 @@ async fn nothing_is_lost_when_the_leader_is_killed() {
     let statuses = group.assert_equal_digests().await;
     assert_eq!(statuses.len(), 3);
     let counts = load.check(&group).await;
-    assert!(counts.kept > times && counts.answered > times && counts.reads > 0 && counts.stale_reads > 0, "{counts:?}");
+    assert!(
+        counts.kept > times
+            && counts.answered > times
+            && counts.reads > 0
+            && counts.stale_reads > 0,
+        "{counts:?}"
+    );
     println!(
         "the leader was killed {times} times (terms {:?} to {}): {counts:?}, all histories linearizable, \
          digest {} on all three at index {}",
@@ -65,12 +80,18 @@ async fn without_a_quorum_nothing_is_acknowledged_or_lost() {
             group.kill(*number);
         }
         // Answers that were sent before the second replica died may still arrive.
-        let left = (0..3).find(|number| !pair.contains(number)).expect("one of three");
-        let client = group.client_of(left).with_timeout(std::time::Duration::from_secs(3));
+        let left = (0..3)
+            .find(|number| !pair.contains(number))
+            .expect("one of three");
+        let client = group
+            .client_of(left)
+            .with_timeout(std::time::Duration::from_secs(3));
         let refused = client.get_settings(GetSettingsRequest::default()).await;
         refused.expect_err("a read that claims to be of now needs a quorum");
         let before = load.acknowledged();
-        let refused = client.propose(propose([put_pool("late", "10.9.0.0/24")])).await;
+        let refused = client
+            .propose(propose([put_pool("late", "10.9.0.0/24")]))
+            .await;
         refused.expect_err("a write needs a quorum");
         assert_eq!(load.acknowledged(), before, "acknowledged without a quorum");
         for number in &pair {

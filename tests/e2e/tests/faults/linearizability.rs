@@ -25,7 +25,11 @@ pub(crate) trait Model {
     fn start() -> Self::State;
 
     /// The object after the call; `None` if it cannot give this reply. Without a reply, any answer will do.
-    fn step(state: &Self::State, call: &Self::Call, reply: Option<&Self::Reply>) -> Option<Self::State>;
+    fn step(
+        state: &Self::State,
+        call: &Self::Call,
+        reply: Option<&Self::Reply>,
+    ) -> Option<Self::State>;
 }
 
 /// One call. The times are those of one [`Clock`].
@@ -67,13 +71,23 @@ pub(crate) struct NotLinearizable {
 
 impl fmt::Display for NotLinearizable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let NotLinearizable { ordered, of, state, stuck } = self;
-        write!(f, "{ordered} of {of} calls have an order; then, in {state}, none of these can come next: {stuck:#?}")
+        let NotLinearizable {
+            ordered,
+            of,
+            state,
+            stuck,
+        } = self;
+        write!(
+            f,
+            "{ordered} of {of} calls have an order; then, in {state}, none of these can come next: {stuck:#?}"
+        )
     }
 }
 
 /// Looks for an order of the calls that fits the model and real time.
-pub(crate) fn check<M: Model>(history: &[Operation<M::Call, M::Reply>]) -> Result<(), NotLinearizable> {
+pub(crate) fn check<M: Model>(
+    history: &[Operation<M::Call, M::Reply>],
+) -> Result<(), NotLinearizable> {
     Search::<M>::new(history).run()
 }
 
@@ -102,17 +116,33 @@ impl<'a, M: Model> Search<'a, M> {
             timed.extend(operation.reply.as_ref().map(|(_, time)| (*time, at, true)));
         }
         timed.sort_unstable();
-        let events: Vec<_> = timed.into_iter().map(|(_, at, reply)| (at, reply)).collect();
+        let events: Vec<_> = timed
+            .into_iter()
+            .map(|(_, at, reply)| (at, reply))
+            .collect();
         let mut replies = vec![None; history.len()];
         for (place, (at, _)) in events.iter().enumerate().filter(|(_, (_, reply))| *reply) {
             replies[*at] = Some(place);
         }
         let last = events.len();
-        let next = (1..=last).map(|place| if place == last { END } else { place }).collect();
-        let previous = (0..last).map(|place| place.checked_sub(1).unwrap_or(END)).collect();
+        let next = (1..=last)
+            .map(|place| if place == last { END } else { place })
+            .collect();
+        let previous = (0..last)
+            .map(|place| place.checked_sub(1).unwrap_or(END))
+            .collect();
         let ordered = vec![0; history.len().div_ceil(64)];
         let first = if last == 0 { END } else { 0 };
-        Search { history, events, next, previous, first, replies, ordered, seen: HashSet::new() }
+        Search {
+            history,
+            events,
+            next,
+            previous,
+            first,
+            replies,
+            ordered,
+            seen: HashSet::new(),
+        }
     }
 
     fn run(mut self) -> Result<(), NotLinearizable> {
@@ -140,7 +170,11 @@ impl<'a, M: Model> Search<'a, M> {
                 continue;
             }
             let operation = &self.history[at];
-            let after = M::step(&state, &operation.call, operation.reply.as_ref().map(|(reply, _)| reply));
+            let after = M::step(
+                &state,
+                &operation.call,
+                operation.reply.as_ref().map(|(reply, _)| reply),
+            );
             if let Some(after) = after {
                 self.ordered[at / 64] |= 1 << (at % 64);
                 if self.seen.insert((self.ordered.clone(), after.clone())) {
@@ -199,10 +233,22 @@ impl<'a, M: Model> Search<'a, M> {
         let mut stuck = Vec::new();
         let mut place = self.first;
         while place != END && !self.events[place].1 {
-            let Operation { client, call, invoked, reply } = &self.history[self.events[place].0];
-            stuck.push(format!("client {client} at {invoked}: {call:?}, answered {reply:?}"));
+            let Operation {
+                client,
+                call,
+                invoked,
+                reply,
+            } = &self.history[self.events[place].0];
+            stuck.push(format!(
+                "client {client} at {invoked}: {call:?}, answered {reply:?}"
+            ));
             place = self.next[place];
         }
-        NotLinearizable { ordered, of: self.history.len(), state: format!("{state:?}"), stuck }
+        NotLinearizable {
+            ordered,
+            of: self.history.len(),
+            state: format!("{state:?}"),
+            stuck,
+        }
     }
 }

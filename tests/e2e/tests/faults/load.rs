@@ -9,7 +9,9 @@ use holdfast_api::v1::{ListAddressesRequest, Read};
 use holdfast_api::{Client, ClientError};
 use holdfast_e2e::fault_cluster::FaultCluster;
 use holdfast_test_support::eventually;
-use holdfast_test_support::requests::{grant, holder, named, only, owner, propose, put_pool, release};
+use holdfast_test_support::requests::{
+    grant, holder, named, only, owner, propose, put_pool, release,
+};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -73,19 +75,44 @@ pub(crate) struct Counts {
 impl Load {
     /// Starts `clients` writers and two readers on a cluster that is formed.
     pub(crate) async fn start(group: &FaultCluster, clients: usize, seed: u64) -> Load {
-        let pools = propose([put_pool(CONTENDED, "10.1.0.0/24"), put_pool(KEPT, "10.64.0.0/10")]);
-        group.client().propose_repeatedly(pools).await.expect("a group that is formed");
+        let pools = propose([
+            put_pool(CONTENDED, "10.1.0.0/24"),
+            put_pool(KEPT, "10.64.0.0/10"),
+        ]);
+        group
+            .client()
+            .propose_repeatedly(pools)
+            .await
+            .expect("a group that is formed");
         let shared = Arc::new(Shared::default());
         let mut tasks = JoinSet::new();
         for number in 0..clients {
             let client = group.client().with_timeout(TIMEOUT);
             let random = StdRng::seed_from_u64(seed.wrapping_add(number as u64));
-            tasks.spawn(Writer { shared: shared.clone(), client, number, random, asked: 0 }.run());
+            tasks.spawn(
+                Writer {
+                    shared: shared.clone(),
+                    client,
+                    number,
+                    random,
+                    asked: 0,
+                }
+                .run(),
+            );
         }
         for number in 0..2 {
-            let stale = group.endpoints().iter().map(|at| Client::new([at]).expect("a good endpoint")).collect();
+            let stale = group
+                .endpoints()
+                .iter()
+                .map(|at| Client::new([at]).expect("a good endpoint"))
+                .collect();
             let random = StdRng::seed_from_u64(seed ^ number);
-            tasks.spawn(read(shared.clone(), group.client().with_timeout(TIMEOUT), stale, random));
+            tasks.spawn(read(
+                shared.clone(),
+                group.client().with_timeout(TIMEOUT),
+                stale,
+                random,
+            ));
         }
         Load { shared, tasks }
     }
@@ -99,7 +126,10 @@ impl Load {
     pub(crate) async fn progress(&self) {
         // A client may have asked for the first one earlier.
         let enough = self.acknowledged() + 2;
-        eventually("grants are acknowledged", async || (self.acknowledged() >= enough).then_some(())).await;
+        eventually("grants are acknowledged", async || {
+            (self.acknowledged() >= enough).then_some(())
+        })
+        .await;
     }
 
     /// Stops the clients, and waits until every call has ended.
@@ -122,10 +152,15 @@ impl Load {
         let held = all_grants(group).await;
         let kept = shared.kept.lock().clone();
         for (owner, address, revision) in &kept {
-            assert_eq!(held.get(address), Some(&(owner.clone(), *revision)), "{address} was acknowledged to {owner}");
+            assert_eq!(
+                held.get(address),
+                Some(&(owner.clone(), *revision)),
+                "{address} was acknowledged to {owner}"
+            );
         }
         let lost: std::collections::HashSet<_> = shared.unknown.lock().iter().cloned().collect();
-        let acknowledged: std::collections::HashSet<_> = kept.iter().map(|(owner, ..)| owner).collect();
+        let acknowledged: std::collections::HashSet<_> =
+            kept.iter().map(|(owner, ..)| owner).collect();
         for (owner, _) in held.values() {
             assert!(
                 acknowledged.contains(owner) || lost.contains(owner),
@@ -152,9 +187,19 @@ async fn all_grants(group: &FaultCluster) -> BTreeMap<String, (String, u64)> {
     let mut held = BTreeMap::new();
     let mut page_token = String::new();
     loop {
-        let read = Some(Read { page_size: 10_000, page_token, stale: false });
-        let request = ListAddressesRequest { read, of: vec![named("IPPool", KEPT)] };
-        let part = client.list_addresses(request).await.expect("a group that is whole again");
+        let read = Some(Read {
+            page_size: 10_000,
+            page_token,
+            stale: false,
+        });
+        let request = ListAddressesRequest {
+            read,
+            of: vec![named("IPPool", KEPT)],
+        };
+        let part = client
+            .list_addresses(request)
+            .await
+            .expect("a group that is whole again");
         for grant in part.items {
             let owner = owner(&grant).expect("a named owner").to_owned();
             let before = held.insert(grant.address.clone(), (owner, grant.revision));
@@ -169,7 +214,10 @@ async fn all_grants(group: &FaultCluster) -> BTreeMap<String, (String, u64)> {
 
 /// Asserts that no answer shows an older revision than another answer that came before its call.
 fn check_revisions(answers: &mut [(u64, u64, u64)]) {
-    let mut returned: Vec<_> = answers.iter().map(|&(_, returned, revision)| (returned, revision)).collect();
+    let mut returned: Vec<_> = answers
+        .iter()
+        .map(|&(_, returned, revision)| (returned, revision))
+        .collect();
     returned.sort_unstable();
     answers.sort_unstable();
     let (mut at, mut newest) = (0, 0);
@@ -178,7 +226,10 @@ fn check_revisions(answers: &mut [(u64, u64, u64)]) {
             newest = newest.max(returned[at].1);
             at += 1;
         }
-        assert!(revision >= newest, "an answer shows revision {revision} after another showed {newest}");
+        assert!(
+            revision >= newest,
+            "an answer shows revision {revision} after another showed {newest}"
+        );
     }
 }
 
@@ -217,9 +268,14 @@ impl Writer {
         match answer {
             Ok(answer) => {
                 let outcome = only(answer).expect("there are enough addresses");
-                let [granted] = &outcome.granted[..] else { panic!("one address: {outcome:?}") };
+                let [granted] = &outcome.granted[..] else {
+                    panic!("one address: {outcome:?}")
+                };
                 saw(&self.shared, &granted.first, &owner);
-                self.shared.kept.lock().push((owner, granted.first.clone(), granted.revision));
+                self.shared
+                    .kept
+                    .lock()
+                    .push((owner, granted.first.clone(), granted.revision));
             }
             Err(ClientError::FateUnknown { why }) => {
                 self.shared.why_unknown.lock().push(why);
@@ -241,14 +297,20 @@ impl Writer {
         };
         let invoked = self.shared.clock.now();
         let answer = match call {
-            Call::Grant(_) => self.ask(grant(&name(owner, at), CONTENDED, Some(&address))).await,
+            Call::Grant(_) => {
+                self.ask(grant(&name(owner, at), CONTENDED, Some(&address)))
+                    .await
+            }
             Call::Release(_) => self.ask(release(&name(owner, at))).await,
             Call::Read => self.read(&address).await,
         };
         let returned = self.shared.clock.now();
         let reply = match answer {
             Ok((reply, revision)) => {
-                self.shared.revisions.lock().extend(revision.map(|revision| (invoked, returned, revision)));
+                self.shared
+                    .revisions
+                    .lock()
+                    .extend(revision.map(|revision| (invoked, returned, revision)));
                 Some((reply, returned))
             }
             Err(ClientError::FateUnknown { why }) if call != Call::Read => {
@@ -257,34 +319,65 @@ impl Writer {
             }
             Err(error) => return not_done(&error),
         };
-        let operation = Operation { client: self.number, call, invoked, reply };
-        self.shared.histories.lock().entry(at).or_default().push(operation);
+        let operation = Operation {
+            client: self.number,
+            call,
+            invoked,
+            reply,
+        };
+        self.shared
+            .histories
+            .lock()
+            .entry(at)
+            .or_default()
+            .push(operation);
     }
 
     /// The reply, and the ledger's revision if the answer has it.
-    async fn ask(&self, action: holdfast_api::v1::command::Action) -> Result<(Reply, Option<u64>), ClientError> {
+    async fn ask(
+        &self,
+        action: holdfast_api::v1::command::Action,
+    ) -> Result<(Reply, Option<u64>), ClientError> {
         let answer = only(self.client.propose(propose([action.clone()])).await?);
         Ok(match (answer, action) {
             (Ok(outcome), holdfast_api::v1::command::Action::Grant(_)) => {
-                let [granted] = &outcome.granted[..] else { panic!("one address: {outcome:?}") };
-                let reply = Reply::Granted { revision: granted.revision, changed: outcome.changed };
+                let [granted] = &outcome.granted[..] else {
+                    panic!("one address: {outcome:?}")
+                };
+                let reply = Reply::Granted {
+                    revision: granted.revision,
+                    changed: outcome.changed,
+                };
                 (reply, Some(outcome.revision))
             }
             (Ok(outcome), _) => {
-                let reply = if outcome.changed { Reply::Released } else { Reply::NotHeld };
+                let reply = if outcome.changed {
+                    Reply::Released
+                } else {
+                    Reply::NotHeld
+                };
                 (reply, Some(outcome.revision))
             }
             (Err(refusal), _) => {
                 assert_eq!(refusal.code, "AddressHeld", "{refusal:?}");
-                (Reply::HeldBy(owner_in(&refusal.holder.expect("it says by whom").name)), None)
+                (
+                    Reply::HeldBy(owner_in(&refusal.holder.expect("it says by whom").name)),
+                    None,
+                )
             }
         })
     }
 
     async fn read(&self, address: &str) -> Result<(Reply, Option<u64>), ClientError> {
         let answer = self.client.list_addresses(holder(address, false)).await?;
-        let held = answer.items.first().map(|held| (owner_in(owner(held).expect("a named owner")), held.revision));
-        Ok((Reply::Holder(held), Some(answer.header.expect("each has one").revision)))
+        let held = answer
+            .items
+            .first()
+            .map(|held| (owner_in(owner(held).expect("a named owner")), held.revision));
+        Ok((
+            Reply::Holder(held),
+            Some(answer.header.expect("each has one").revision),
+        ))
     }
 }
 
@@ -295,19 +388,33 @@ fn name(client: u32, address: usize) -> String {
 }
 
 fn owner_in(name: &str) -> u32 {
-    name.split_once('/').and_then(|(client, _)| client.parse().ok()).expect("a name that we made")
+    name.split_once('/')
+        .and_then(|(client, _)| client.parse().ok())
+        .expect("a name that we made")
 }
 
 /// These errors promise that nothing was done, so the call is left out of the history. A broken promise then shows as a
 /// violation.
 fn not_done(error: &ClientError) {
-    assert!(matches!(error, ClientError::Unreachable { .. } | ClientError::Overloaded { .. }), "{error:?}");
+    assert!(
+        matches!(
+            error,
+            ClientError::Unreachable { .. } | ClientError::Overloaded { .. }
+        ),
+        "{error:?}"
+    );
 }
 
 /// Records who holds a kept address. Fails if another owner was seen to hold it.
 fn saw(shared: &Shared, address: &str, owner: &str) {
-    let before = shared.seen.lock().insert(address.to_owned(), owner.to_owned());
-    assert!(before.as_deref().is_none_or(|before| before == owner), "{address} is held by {owner} and {before:?}");
+    let before = shared
+        .seen
+        .lock()
+        .insert(address.to_owned(), owner.to_owned());
+    assert!(
+        before.as_deref().is_none_or(|before| before == owner),
+        "{address} is held by {owner} and {before:?}"
+    );
 }
 
 /// Reads kept addresses all the time: linearizably from any replica, and stale from each.
@@ -315,15 +422,21 @@ async fn read(shared: Arc<Shared>, client: Client, replicas: Vec<Client>, mut ra
     while !shared.stop.load(Ordering::Relaxed) {
         let known = {
             let kept = shared.kept.lock();
-            if kept.is_empty() { None } else { Some(kept[random.random_range(0..kept.len())].clone()) }
+            if kept.is_empty() {
+                None
+            } else {
+                Some(kept[random.random_range(0..kept.len())].clone())
+            }
         };
         let Some((by, address, _)) = known else {
             tokio::task::yield_now().await;
             continue;
         };
         if let Ok(answer) = client.list_addresses(holder(&address, false)).await {
-            let held =
-                answer.items.first().unwrap_or_else(|| panic!("{address} was acknowledged to {by}, and is free"));
+            let held = answer
+                .items
+                .first()
+                .unwrap_or_else(|| panic!("{address} was acknowledged to {by}, and is free"));
             saw(&shared, &address, owner(held).expect("a named owner"));
             shared.reads.fetch_add(1, Ordering::Relaxed);
         }

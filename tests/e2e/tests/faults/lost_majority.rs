@@ -13,18 +13,38 @@ use crate::cluster_version::until_raised;
 use crate::load::Load;
 
 fn recover(data: &Path, args: &[&str]) -> Ran {
-    run(command().arg("recover").arg("--data-dir").arg(data).args(args))
+    run(command()
+        .arg("recover")
+        .arg("--data-dir")
+        .arg(data)
+        .args(args))
 }
 
 /// Adds an empty replica, and gives it a vote.
 async fn add(group: &mut FaultCluster, number: usize) {
-    let (name, address) = (group.replicas[number].name.clone(), group.replicas[number].address.clone());
+    let (name, address) = (
+        group.replicas[number].name.clone(),
+        group.replicas[number].address.clone(),
+    );
     fs::remove_dir_all(&group.replicas[number].data).expect("removes");
     group.start(number);
     eventually("it listens", async || group.status(number).await.ok()).await;
-    group.holdfast(&["member", "add", &name, "--address", &address, "--timeout", "30s"]).await.expect(0);
+    group
+        .holdfast(&[
+            "member",
+            "add",
+            &name,
+            "--address",
+            &address,
+            "--timeout",
+            "30s",
+        ])
+        .await
+        .expect(0);
     eventually("it has caught up", async || {
-        let promoted = group.holdfast(&["member", "promote", &name, "--timeout", "30s"]).await;
+        let promoted = group
+            .holdfast(&["member", "promote", &name, "--timeout", "30s"])
+            .await;
         (promoted.code == 0).then_some(())
     })
     .await;
@@ -33,7 +53,11 @@ async fn add(group: &mut FaultCluster, number: usize) {
 /// Everything that was acknowledged is there afterwards, because the leader survives.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_goes_on_with_the_one_replica_that_is_left() {
-    let mut group = FaultCluster::formed(3, &["--snapshot-entries", "200", "--snapshot-keep-entries", "20"]).await;
+    let mut group = FaultCluster::formed(
+        3,
+        &["--snapshot-entries", "200", "--snapshot-keep-entries", "20"],
+    )
+    .await;
     let mut load = Load::start(&group, 4, seed()).await;
     for _ in 0..20 {
         load.progress().await;
@@ -49,14 +73,27 @@ async fn a_group_goes_on_with_the_one_replica_that_is_left() {
 
     let data = group.replicas[survivor].data.clone();
     let shown = recover(&data, &[]).expect(2);
-    for text in [&*before.cluster_id, "r0, r1, r2", "is lost", "--force-new-group"] {
+    for text in [
+        &*before.cluster_id,
+        "r0, r1, r2",
+        "is lost",
+        "--force-new-group",
+    ] {
         assert!(shown.err.contains(text), "{text}: {shown:#?}");
     }
     // An interrupted restore may be repeated.
     for millis in [5, 15, 40, 80] {
         let mut restoring = command();
-        restoring.arg("recover").arg("--data-dir").arg(&data).arg("--force-new-group");
-        let mut restoring = restoring.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the binary starts");
+        restoring
+            .arg("recover")
+            .arg("--data-dir")
+            .arg(&data)
+            .arg("--force-new-group");
+        let mut restoring = restoring
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("the binary starts");
         tokio::time::sleep(Duration::from_millis(millis)).await;
         restoring.kill().expect("our own child");
         restoring.wait().expect("our own child");
@@ -65,11 +102,22 @@ async fn a_group_goes_on_with_the_one_replica_that_is_left() {
     group.start(survivor);
     assert_eq!(group.leader().await, survivor);
     let after = group.status(survivor).await.expect("it runs");
-    assert!(after.cluster_id != before.cluster_id && after.id != before.id, "{after:?}");
+    assert!(
+        after.cluster_id != before.cluster_id && after.id != before.id,
+        "{after:?}"
+    );
     assert_eq!(after.members.len(), 1, "{after:?}");
-    assert!(after.applied_index > 1_000_000_000 && after.revision > 1_000_000_000, "{after:?}");
-    let watched = group.holdfast(&["watch", "--after", &before.revision.to_string()]).await;
-    assert_eq!(watched.code, 1, "a client of the former group has to read everything again: {watched:#?}");
+    assert!(
+        after.applied_index > 1_000_000_000 && after.revision > 1_000_000_000,
+        "{after:?}"
+    );
+    let watched = group
+        .holdfast(&["watch", "--after", &before.revision.to_string()])
+        .await;
+    assert_eq!(
+        watched.code, 1,
+        "a client of the former group has to read everything again: {watched:#?}"
+    );
 
     // The previous members would be a quorum. They exit, and do not start again.
     for numbers in [&[former, lost][..], &[former]] {
@@ -78,7 +126,10 @@ async fn a_group_goes_on_with_the_one_replica_that_is_left() {
         }
         for number in numbers {
             assert_eq!(group.ended(*number).await.code(), Some(1));
-            assert!(group.log(*number).contains(&format!("was superseded by Raft cluster {}", after.cluster_id)));
+            assert!(group.log(*number).contains(&format!(
+                "was superseded by Raft cluster {}",
+                after.cluster_id
+            )));
         }
     }
 
@@ -87,7 +138,10 @@ async fn a_group_goes_on_with_the_one_replica_that_is_left() {
     assert_eq!(group.assert_equal_digests().await.len(), 3);
     println!("{:?}", load.check(&group).await);
     group.kill(survivor);
-    let given = group.client().propose_repeatedly(propose([grant("after", "kept", None)])).await;
+    let given = group
+        .client()
+        .propose_repeatedly(propose([grant("after", "kept", None)]))
+        .await;
     only(given.expect("two of three run")).expect("there is room");
 }
 
@@ -104,9 +158,21 @@ async fn a_group_begins_with_a_snapshot_file() {
     let path = backup.to_str().expect("text").to_owned();
     // The last replica saves what it has without a quorum.
     (0..2).for_each(|number| group.kill(number));
-    let saved = group.holdfast(&["snapshot", "save", &path, "--stale", "-o", "json"]).await.expect(0).json();
-    assert_eq!(saved["digest"], group.status(2).await.expect("it runs").digest);
-    assert_eq!(holdfast(&["snapshot", "inspect", &path, "-o", "json"]).expect(0).json(), saved);
+    let saved = group
+        .holdfast(&["snapshot", "save", &path, "--stale", "-o", "json"])
+        .await
+        .expect(0)
+        .json();
+    assert_eq!(
+        saved["digest"],
+        group.status(2).await.expect("it runs").digest
+    );
+    assert_eq!(
+        holdfast(&["snapshot", "inspect", &path, "-o", "json"])
+            .expect(0)
+            .json(),
+        saved
+    );
     let (bytes, cut) = (fs::read(&backup).expect("reads"), format!("{path}-cut"));
     fs::write(&cut, &bytes[..bytes.len() - 1]).expect("writes");
     holdfast(&["snapshot", "inspect", &cut]).expect(1);
@@ -114,11 +180,18 @@ async fn a_group_begins_with_a_snapshot_file() {
     let data = group.replicas[0].data.clone();
     let from = ["--from", &path, "--force-new-group"];
     let refused = recover(&data, &from).expect(2);
-    assert!(refused.err.contains("restore into an empty directory"), "{refused:#?}");
+    assert!(
+        refused.err.contains("restore into an empty directory"),
+        "{refused:#?}"
+    );
     fs::remove_dir_all(&data).expect("removes");
     recover(&data, &from).expect(0);
     group.start(0);
-    assert_eq!(group.ended(2).await.code(), Some(1), "a former member that still runs finds the new group");
+    assert_eq!(
+        group.ended(2).await.code(),
+        Some(1),
+        "a former member that still runs finds the new group"
+    );
     group.leader().await;
     add(&mut group, 1).await;
     assert_eq!(group.assert_equal_digests().await.len(), 2);
@@ -126,15 +199,36 @@ async fn a_group_begins_with_a_snapshot_file() {
 
     // A replica with the data of another cluster is not added.
     fs::remove_dir_all(&group.replicas[2].data).expect("removes");
-    recover(&group.replicas[2].data, &[&from[..], &["--name", "r2"]].concat()).expect(0);
+    recover(
+        &group.replicas[2].data,
+        &[&from[..], &["--name", "r2"]].concat(),
+    )
+    .expect(0);
     // If it knew the others' addresses, it would stop by itself.
-    let members = std::mem::replace(&mut group.members, format!("r2={}", group.replicas[2].address));
+    let members = std::mem::replace(
+        &mut group.members,
+        format!("r2={}", group.replicas[2].address),
+    );
     group.start(2);
     group.members = members;
     eventually("it listens", async || group.status(2).await.ok()).await;
     let at = group.endpoints();
-    let refused = group.holdfast(&["member", "add", "r2", "--address", &at[2], "--endpoints", &at[0]]).await.expect(1);
-    assert!(refused.err.contains("holdfast snapshot set-aside"), "{refused:#?}");
+    let refused = group
+        .holdfast(&[
+            "member",
+            "add",
+            "r2",
+            "--address",
+            &at[2],
+            "--endpoints",
+            &at[0],
+        ])
+        .await
+        .expect(1);
+    assert!(
+        refused.err.contains("holdfast snapshot set-aside"),
+        "{refused:#?}"
+    );
 
     // The file knows no member of the cluster that was restored from it before.
     group.kill(0);

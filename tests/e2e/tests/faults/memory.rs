@@ -23,42 +23,85 @@ async fn fifty_thousand_pods_cost_at_most_300_mib() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     // Building 400 MB of JSON values would take most of the test's time.
     let pod = pod().to_string();
-    let store = Store::with_pods(PODS, Box::new(move |number, _| pod.replace(NUMBER, &format!("{number:05}"))));
+    let store = Store::with_pods(
+        PODS,
+        Box::new(move |number, _| pod.replace(NUMBER, &format!("{number:05}"))),
+    );
     let mut serve = command();
-    serve.env("KUBECONFIG", store.serve(&addresses[0], directory.path()).await.expect("the address is free"));
-    serve.args(["serve", "--kubernetes", "--name", "a", "--listen", &addresses[1], "--log-format", "json"]);
+    serve.env(
+        "KUBECONFIG",
+        store
+            .serve(&addresses[0], directory.path())
+            .await
+            .expect("the address is free"),
+    );
+    serve.args([
+        "serve",
+        "--kubernetes",
+        "--name",
+        "a",
+        "--listen",
+        &addresses[1],
+        "--log-format",
+        "json",
+    ]);
     serve.arg("--data-dir").arg(directory.path().join("data"));
-    serve.args(["--initial-members", &format!("a={}", addresses[1]), "--disk-watermark", "0"]);
+    serve.args([
+        "--initial-members",
+        &format!("a={}", addresses[1]),
+        "--disk-watermark",
+        "0",
+    ]);
     let mut replica = tokio::task::block_in_place(|| Process::start(&mut serve));
-    tokio::task::block_in_place(|| replica.line(|line| line.contains("\"starting the Kubernetes bridge as leader\"")));
+    tokio::task::block_in_place(|| {
+        replica.line(|line| line.contains("\"starting the Kubernetes bridge as leader\""))
+    });
     let before = high_water_mark(&replica);
-    let pods = |line: &str| line.contains("\"listed\"") && line.contains("\"Pod\"") && line.contains(&PODS.to_string());
+    let pods = |line: &str| {
+        line.contains("\"listed\"") && line.contains("\"Pod\"") && line.contains(&PODS.to_string())
+    };
     tokio::task::block_in_place(|| replica.line_within(LIST_TIMEOUT, pods));
     let first = high_water_mark(&replica);
     let expired = json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "message": "too old resource version", "reason": "Expired", "code": 410,
     });
-    store.with("pods", |pods| pods.send_event("ERROR", &expired.to_string()));
+    store.with("pods", |pods| {
+        pods.send_event("ERROR", &expired.to_string())
+    });
     tokio::task::block_in_place(|| {
-        replica.line_within(LIST_TIMEOUT, |line| line.contains("\"relisted\"") && line.contains("\"Pod\""))
+        replica.line_within(LIST_TIMEOUT, |line| {
+            line.contains("\"relisted\"") && line.contains("\"Pod\"")
+        })
     });
     let second = high_water_mark(&replica);
     println!("VmHWM: {before} KiB, after the first list {first} KiB, after another {second} KiB");
-    assert!(second - before <= GROWTH_MAX, "it grew by {} KiB", second - before);
+    assert!(
+        second - before <= GROWTH_MAX,
+        "it grew by {} KiB",
+        second - before
+    );
 }
 
 /// The peak resident size so far, in KiB.
 fn high_water_mark(process: &Process) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).expect("it runs");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux has it");
-    line.trim().trim_end_matches(" kB").parse().expect("a number")
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", process.id())).expect("it runs");
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))
+        .expect("Linux has it");
+    line.trim()
+        .trim_end_matches(" kB")
+        .parse()
+        .expect("a number")
 }
 
 /// Environment variables, which make each Pod as large as real ones are.
 fn filler() -> Value {
-    let variables: Vec<Value> =
-        (0..POD_BYTES / 64).map(|at| json!({"name": format!("VARIABLE_{at:04}"), "value": "a".repeat(20)})).collect();
+    let variables: Vec<Value> = (0..POD_BYTES / 64)
+        .map(|at| json!({"name": format!("VARIABLE_{at:04}"), "value": "a".repeat(20)}))
+        .collect();
     json!(variables)
 }
 

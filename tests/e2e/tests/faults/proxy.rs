@@ -21,7 +21,10 @@ impl Proxy {
     pub(crate) async fn to(replica: &str) -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("is bound").to_string();
-        let (cut_next_reply, cuts) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let (cut_next_reply, cuts) = (
+            Arc::new(AtomicBool::new(false)),
+            Arc::new(AtomicUsize::new(0)),
+        );
         let (cut, count, replica) = (cut_next_reply.clone(), cuts.clone(), replica.to_owned());
         let task = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
@@ -30,7 +33,12 @@ impl Proxy {
                 }
             }
         });
-        Proxy { address, cut_next_reply, cuts, task }
+        Proxy {
+            address,
+            cut_next_reply,
+            cuts,
+            task,
+        }
     }
 
     /// Cuts the next link on which a reply arrives. That reply is lost.
@@ -66,10 +74,14 @@ async fn link(client: TcpStream, server: TcpStream, cut: Arc<AtomicBool>, cuts: 
                 cuts.fetch_add(1, Ordering::SeqCst);
                 return;
             }
-            let length = usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
+            let length =
+                usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
             let mut frame = vec![0; length];
             if from_server.read_exact(&mut frame).await.is_err()
-                || to_client.write_all(&[&head[..], &frame].concat()).await.is_err()
+                || to_client
+                    .write_all(&[&head[..], &frame].concat())
+                    .await
+                    .is_err()
             {
                 return;
             }

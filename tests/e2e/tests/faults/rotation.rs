@@ -23,14 +23,19 @@ impl NextAuthority {
         params.distinguished_name.push(DnType::CommonName, "next");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let certificate = params.self_signed(&key).expect("a certificate").pem();
-        NextAuthority { certificate, issuer: Issuer::new(params, key) }
+        NextAuthority {
+            certificate,
+            issuer: Issuer::new(params, key),
+        }
     }
 
     /// Puts a certificate of this authority in the place of the one in a directory.
     fn issue(&self, directory: &Path, organization: &str, hosts: &[&str]) {
         let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(hosts).expect("hosts");
-        params.distinguished_name.push(DnType::OrganizationName, organization);
+        params
+            .distinguished_name
+            .push(DnType::OrganizationName, organization);
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         write(directory, "tls.key", &key.serialize_pem());
@@ -46,8 +51,13 @@ fn write(directory: &Path, name: &str, text: &str) {
 }
 
 fn client(endpoints: &[String], credentials: Arc<Credentials>) -> Client {
-    let access = Access { credentials: Some(credentials), ..Access::default() };
-    Client::with_access(endpoints, &access).expect("endpoints").with_timeout(Duration::from_mins(1))
+    let access = Access {
+        credentials: Some(credentials),
+        ..Access::default()
+    };
+    Client::with_access(endpoints, &access)
+        .expect("endpoints")
+        .with_timeout(Duration::from_mins(1))
 }
 
 /// Waits until every replica accepts, or refuses, the certificates in a directory. It takes a call to find out, because
@@ -55,7 +65,9 @@ fn client(endpoints: &[String], credentials: Arc<Credentials>) -> Client {
 async fn until(endpoints: &[String], directory: &Path, is_accepted: bool) {
     for endpoint in endpoints.chunks(1) {
         eventually("the replica reads its files again", async || {
-            let answer = client(endpoint, credentials(directory, true)).status(v1::StatusRequest {}).await;
+            let answer = client(endpoint, credentials(directory, true))
+                .status(v1::StatusRequest {})
+                .await;
             (answer.is_ok() == is_accepted).then_some(())
         })
         .await;
@@ -64,14 +76,28 @@ async fn until(endpoints: &[String], directory: &Path, is_accepted: bool) {
 
 /// Writes until the sender of the credentials is gone. Each write has a new connection, to each replica in turn, and is
 /// not repeated.
-async fn load(endpoints: Vec<String>, credentials: watch::Receiver<Arc<Credentials>>, written: watch::Sender<usize>) {
+async fn load(
+    endpoints: Vec<String>,
+    credentials: watch::Receiver<Arc<Credentials>>,
+    written: watch::Sender<usize>,
+) {
     for (number, endpoint) in endpoints.chunks(1).cycle().enumerate() {
         if credentials.has_changed().is_err() {
             return;
         }
         let client = client(endpoint, credentials.borrow().clone());
-        let action = if number == 0 { put_pool("p", "10.0.0.0/8") } else { grant(&format!("vm-{number}"), "p", None) };
-        only(client.propose(propose([action])).await.expect("no call fails")).expect("there are addresses");
+        let action = if number == 0 {
+            put_pool("p", "10.0.0.0/8")
+        } else {
+            grant(&format!("vm-{number}"), "p", None)
+        };
+        only(
+            client
+                .propose(propose([action]))
+                .await
+                .expect("no call fails"),
+        )
+        .expect("there are addresses");
         written.send_replace(number + 1);
     }
 }
@@ -81,13 +107,19 @@ async fn an_authority_is_replaced_and_no_call_fails() {
     let mut secured = Secured::start(&["admin=holdfast:admins"]);
     let endpoints = secured.group.endpoints.clone();
     let (replicas, admin) = (secured.directory("replicas"), secured.directory("admin"));
-    let (in_use, written) = (watch::Sender::new(credentials(&admin, true)), watch::Sender::new(0));
+    let (in_use, written) = (
+        watch::Sender::new(credentials(&admin, true)),
+        watch::Sender::new(0),
+    );
     let mut progress = written.subscribe();
     let load = tokio::spawn(load(endpoints.clone(), in_use.subscribe(), written));
     let mut go_on_with = async |directory: &Path| {
         in_use.send_replace(credentials(directory, true));
         let before = *progress.borrow();
-        *progress.wait_for(|written| *written > before + 10).await.expect("no call fails")
+        *progress
+            .wait_for(|written| *written > before + 10)
+            .await
+            .expect("no call fails")
     };
 
     // Everybody learns to trust the next authority.
@@ -111,7 +143,10 @@ async fn an_authority_is_replaced_and_no_call_fails() {
     // The previous CA is no longer trusted.
     write(&replicas, "ca.crt", &next.certificate);
     until(&endpoints, &admin, false).await;
-    println!("{} writes, and none failed", go_on_with(next_admin.path()).await);
+    println!(
+        "{} writes, and none failed",
+        go_on_with(next_admin.path()).await
+    );
     drop(in_use);
     load.await.expect("no call has failed");
 
@@ -119,5 +154,8 @@ async fn an_authority_is_replaced_and_no_call_fails() {
     secured.group.kill(2);
     secured.group.start_replica(2);
     let restarted = client(&endpoints[2..], credentials(next_admin.path(), true));
-    restarted.get_settings(v1::GetSettingsRequest::default()).await.expect("it follows a leader");
+    restarted
+        .get_settings(v1::GetSettingsRequest::default())
+        .await
+        .expect("it follows a leader");
 }

@@ -25,15 +25,28 @@ impl Fixture for Guest {
         let mut lab = Lab::start(directory);
         let kernel = std::env::var_os("HOLDFAST_KERNEL").expect("`cargo xtask kernel` sets it");
         let mut boot = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/vm/boot"));
-        let mut qemu = boot.arg(kernel).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("bash");
+        let mut qemu = boot
+            .arg(kernel)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("bash");
         // Emulation is up to twenty times slower.
         lab.replicas.set_options(&["--egress-lease=6s"]);
         lab.revive();
         for node in NODES {
             lab.objects.create_node(node);
-            lab.objects.patch(Kind::Node, &format!("node{node}"), &json!({"metadata": {"labels": {"guest": "yes"}}}));
+            lab.objects.patch(
+                Kind::Node,
+                &format!("node{node}"),
+                &json!({"metadata": {"labels": {"guest": "yes"}}}),
+            );
         }
-        let mut guest = Guest { lab, answers: BufReader::new(qemu.stdout.take().expect("is piped")), qemu };
+        let mut guest = Guest {
+            lab,
+            answers: BufReader::new(qemu.stdout.take().expect("is piped")),
+            qemu,
+        };
         println!("the guest runs Linux {}", guest.shell("./hosts; uname -r"));
         guest
     }
@@ -44,7 +57,10 @@ impl Fixture for Guest {
         let outcome = catch_unwind(AssertUnwindSafe(|| function(self)));
         if outcome.is_err() {
             self.lab.diagnose(name);
-            println!("{}", self.shell("tail /run/node*/log; ip -all netns exec ip -brief address || true"));
+            println!(
+                "{}",
+                self.shell("tail /run/node*/log; ip -all netns exec ip -brief address || true")
+            );
         }
         for node in NODES {
             self.stop_agent(node, "TERM");
@@ -61,7 +77,8 @@ impl Guest {
     pub fn shell(&mut self, script: &str) -> String {
         write!(self.qemu.stdin.as_ref().expect("is piped"), "{script}\0").expect("the guest runs");
         let mut fields = (&mut self.answers).split(0).map_while(Result::ok);
-        let [output, code] = [(); 2].map(|()| String::from_utf8(fields.next().expect("the guest runs")).expect("text"));
+        let [output, code] = [(); 2]
+            .map(|()| String::from_utf8(fields.next().expect("the guest runs")).expect("text"));
         assert_eq!(code, "0", "{script}\n{output}");
         output
     }

@@ -52,8 +52,15 @@ pub fn documented(heading: &str) -> &'static str {
         include_str!("../../../../docs/operations/members.md"),
         include_str!("../../../../docs/operations/backup-and-restore.md"),
     ];
-    let section = pages.into_iter().find_map(|page| page.split_once(&format!("# {heading}\n"))).expect(heading).1;
-    section.split_once("```bash\n").and_then(|(_, rest)| rest.split("```").next()).expect("a block")
+    let section = pages
+        .into_iter()
+        .find_map(|page| page.split_once(&format!("# {heading}\n")))
+        .expect(heading)
+        .1;
+    section
+        .split_once("```bash\n")
+        .and_then(|(_, rest)| rest.split("```").next())
+        .expect("a block")
 }
 
 /// Runs the section "Verify" of a page, and compares the output.
@@ -69,9 +76,16 @@ pub async fn status(replicas: &Replicas) -> Vec<StatusResponse> {
     eventually("all three replicas are in one group", async || {
         let mut all = Vec::new();
         for ordinal in 0..3 {
-            all.push(replicas.client([ordinal]).status(StatusRequest {}).await.ok()?);
+            all.push(
+                replicas
+                    .client([ordinal])
+                    .status(StatusRequest {})
+                    .await
+                    .ok()?,
+            );
         }
-        let together = |status: &StatusResponse| status.leader.is_some() && status.leader == all[0].leader;
+        let together =
+            |status: &StatusResponse| status.leader.is_some() && status.leader == all[0].leader;
         all.iter().all(together).then_some(all)
     })
     .await
@@ -79,7 +93,11 @@ pub async fn status(replicas: &Replicas) -> Vec<StatusResponse> {
 
 /// The name of the replica that leads.
 async fn leader(replicas: &Replicas) -> String {
-    status(replicas).await.remove(0).leader.expect("there is one")
+    status(replicas)
+        .await
+        .remove(0)
+        .leader
+        .expect("there is one")
 }
 
 pub const CASES: &[Case<Installed>] = &[
@@ -109,16 +127,30 @@ async fn the_example_pods_leave_from_their_egress_ip(replicas: &Replicas) {
 /// The chart sets a rollback window, and the kubelets have a `/var/lib` of their own in memory.
 async fn a_new_cluster_is_on_disk_and_at_the_newest_version(replicas: &Replicas) {
     for node in replicas.cluster.powered() {
-        replicas.cluster.on(node, "test -f /var/lib/holdfast/identity").expect(0);
+        replicas
+            .cluster
+            .on(node, "test -f /var/lib/holdfast/identity")
+            .expect(0);
     }
     for replica in status(replicas).await {
-        assert!(replica.rules.as_ref().is_some_and(|it| it.in_force == it.known), "{replica:?}");
-        assert!(replica.warnings.iter().all(|it| !it.contains("can erase")), "{replica:?}");
+        assert!(
+            replica
+                .rules
+                .as_ref()
+                .is_some_and(|it| it.in_force == it.known),
+            "{replica:?}"
+        );
+        assert!(
+            replica.warnings.iter().all(|it| !it.contains("can erase")),
+            "{replica:?}"
+        );
     }
 }
 
 fn one_replica_runs_on_each_node(replicas: &Replicas) {
-    let nodes: BTreeSet<usize> = (0..3).map(|ordinal| replicas.node_of(&format!("holdfast-{ordinal}"))).collect();
+    let nodes: BTreeSet<usize> = (0..3)
+        .map(|ordinal| replicas.node_of(&format!("holdfast-{ordinal}")))
+        .collect();
     assert_eq!(Vec::from_iter(nodes), replicas.cluster.powered());
 }
 
@@ -126,21 +158,45 @@ fn one_replica_runs_on_each_node(replicas: &Replicas) {
 fn helm_waits_for_the_job(replicas: &Replicas) {
     let upgrade = "helm upgrade holdfast deploy/chart -n holdfast --reuse-values --wait --wait-for-jobs --atomic";
     replicas.cluster.shell(chart().path(), upgrade).expect(0);
-    let succeeded = replicas.kubectl(&["get", "jobs", "--output=jsonpath={.items[*].status.succeeded}"]).expect(0).out;
+    let succeeded = replicas
+        .kubectl(&[
+            "get",
+            "jobs",
+            "--output=jsonpath={.items[*].status.succeeded}",
+        ])
+        .expect(0)
+        .out;
     assert!(succeeded.contains('1'), "{succeeded}");
 }
 
 /// Applies the StatefulSet and the Egress `shop`, and waits until their status shows addresses.
 fn apply_workload(cluster: &Cluster) {
     cluster
-        .kubectl(&["apply", "--server-side", "-f", &format!("{ROOT}/tests/e2e/tests/kubelet/workload.yaml")])
+        .kubectl(&[
+            "apply",
+            "--server-side",
+            "-f",
+            &format!("{ROOT}/tests/e2e/tests/kubelet/workload.yaml"),
+        ])
         .expect(0);
     for (object, decided) in [
         ("reservation/shop", "{.status.phase}=Granted"),
-        ("egress/shop", "{.status.conditions[?(@.type==\"IPAssigned\")].status}=True"),
+        (
+            "egress/shop",
+            "{.status.conditions[?(@.type==\"IPAssigned\")].status}=True",
+        ),
     ] {
-        cluster.kubectl(&["wait", "--for=create", "--timeout=60s", object]).expect(0);
-        cluster.kubectl(&["wait", &format!("--for=jsonpath={decided}"), "--timeout=60s", object]).expect(0);
+        cluster
+            .kubectl(&["wait", "--for=create", "--timeout=60s", object])
+            .expect(0);
+        cluster
+            .kubectl(&[
+                "wait",
+                &format!("--for=jsonpath={decided}"),
+                "--timeout=60s",
+                object,
+            ])
+            .expect(0);
         println!("{}", cluster.kubectl(&["get", object]).expect(0).out);
     }
 }
@@ -148,8 +204,21 @@ fn apply_workload(cluster: &Cluster) {
 fn kubectl_shows_what_the_ledger_decides(replicas: &Replicas) {
     let cluster = &replicas.cluster;
     apply_workload(cluster);
-    let node = cluster.kubectl(&["get", "egress/shop", "--output=jsonpath={.status.egressNode}"]).expect(0).out;
-    assert!(cluster.powered().iter().any(|number| node == format!("node{number}")), "{node}");
+    let node = cluster
+        .kubectl(&[
+            "get",
+            "egress/shop",
+            "--output=jsonpath={.status.egressNode}",
+        ])
+        .expect(0)
+        .out;
+    assert!(
+        cluster
+            .powered()
+            .iter()
+            .any(|number| node == format!("node{number}")),
+        "{node}"
+    );
 }
 
 fn a_kubeconfig_is_enough_to_ask_them(replicas: &Replicas) {
@@ -157,8 +226,18 @@ fn a_kubeconfig_is_enough_to_ask_them(replicas: &Replicas) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let plugin = directory.path().join("kubectl-holdfast");
     std::os::unix::fs::symlink(holdfast_test_support::binary(), plugin).expect("a link");
-    for script in ["holdfast reservation list --kubernetes", "PATH=$PWD:$PATH kubectl holdfast reservation list"] {
-        println!("{}", replicas.cluster.shell(directory.path(), script).expect(0).line("default/shop"));
+    for script in [
+        "holdfast reservation list --kubernetes",
+        "PATH=$PWD:$PATH kubectl holdfast reservation list",
+    ] {
+        println!(
+            "{}",
+            replicas
+                .cluster
+                .shell(directory.path(), script)
+                .expect(0)
+                .line("default/shop")
+        );
     }
 }
 
@@ -176,7 +255,9 @@ async fn a_rolling_restart_loses_no_write(replicas: &Replicas) {
     }
     let load = Load::start(replicas.client(0..3)).await;
     load.progress().await;
-    replicas.kubectl(&["rollout", "restart", "statefulset/holdfast"]).expect(0);
+    replicas
+        .kubectl(&["rollout", "restart", "statefulset/holdfast"])
+        .expect(0);
     replicas.rolled_out();
     load.progress().await;
     println!("{} writes around a rolling restart", load.stop().await);
@@ -184,8 +265,16 @@ async fn a_rolling_restart_loses_no_write(replicas: &Replicas) {
         logs.end();
     }
     // A busy machine may cause further elections, so the terms are not counted here. The simulation counts them.
-    let is_said = |words: &str| former.iter().flat_map(Process::seen).any(|line| line.contains(words));
-    assert!(is_said("\"transferring leadership\""), "no leader has handed its lead over");
+    let is_said = |words: &str| {
+        former
+            .iter()
+            .flat_map(Process::seen)
+            .any(|line| line.contains(words))
+    };
+    assert!(
+        is_said("\"transferring leadership\""),
+        "no leader has handed its lead over"
+    );
 }
 
 async fn a_power_cut_stops_one_replica_alone(replicas: &mut Replicas) {
@@ -202,7 +291,13 @@ async fn a_power_cut_stops_one_replica_alone(replicas: &mut Replicas) {
 }
 
 async fn a_deleted_pod_comes_back_as_the_same_member(replicas: &Replicas) {
-    let ids = async || status(replicas).await.into_iter().map(|replica| replica.id).collect::<Vec<_>>();
+    let ids = async || {
+        status(replicas)
+            .await
+            .into_iter()
+            .map(|replica| replica.id)
+            .collect::<Vec<_>>()
+    };
     let before = ids().await;
     replicas.kubectl(&["delete", "pod", "holdfast-1"]).expect(0);
     replicas.rolled_out();
@@ -217,11 +312,19 @@ async fn deleting_a_dead_node_moves_its_replica(replicas: &mut Replicas) {
     let cluster = &replicas.cluster;
     cluster.kube("wait --for=create --timeout=120s node/node4");
     cluster.kube("wait --for=condition=Ready --timeout=120s node/node4");
-    let has_network = async || (cluster.on(SPARE, &format!("test -e {NETWORK}")).code == 0).then_some(());
+    let has_network =
+        async || (cluster.on(SPARE, &format!("test -e {NETWORK}")).code == 0).then_some(());
     eventually("its agent has installed the network", has_network).await;
     cluster.kube("delete node node3");
     let has_moved = async || {
-        let node = replicas.kubectl(&["get", "pod", "holdfast-2", "--output=jsonpath={.spec.nodeName}"]).out;
+        let node = replicas
+            .kubectl(&[
+                "get",
+                "pod",
+                "holdfast-2",
+                "--output=jsonpath={.spec.nodeName}",
+            ])
+            .out;
         (node == "node4").then_some(())
     };
     eventually("the replica is on the spare Node", has_moved).await;
@@ -229,15 +332,23 @@ async fn deleting_a_dead_node_moves_its_replica(replicas: &mut Replicas) {
     assert_eq!(replicas.node_of("holdfast-2"), SPARE);
     let after = status(replicas).await;
     assert_eq!(after[2].cluster_id, before[2].cluster_id);
-    assert_ne!(after[2].id, before[2].id, "an id whose data is lost is never used again");
+    assert_ne!(
+        after[2].id, before[2].id,
+        "an id whose data is lost is never used again"
+    );
     verify(replicas, "docs/operations/members.md");
 }
 
 async fn pods_have_kept_their_addresses(replicas: &Replicas) {
     for ordinal in 0..3 {
         let address = format!("10.88.100.{}", 10 + ordinal);
-        eventually("the Pod answers", async || is_reachable(&address).then_some(())).await;
-        let shown = async || (replicas.cluster.running(&format!("db-{ordinal}")).await == [&*address]).then_some(());
+        eventually("the Pod answers", async || {
+            is_reachable(&address).then_some(())
+        })
+        .await;
+        let shown = async || {
+            (replicas.cluster.running(&format!("db-{ordinal}")).await == [&*address]).then_some(())
+        };
         eventually("the Pod shows its address", shown).await;
     }
 }
@@ -257,21 +368,38 @@ async fn holdfast_is_uninstalled_and_helm_4_installs_it_again(replicas: &Replica
     );
     cluster.shell(chart().path(), &script).expect(0);
     one_replica_runs_on_each_node(replicas);
-    let status = cluster.shell(&std::env::temp_dir(), "holdfast status --kubernetes -o json").expect(0).json();
-    assert_eq!(status["items"][0]["clusterId"], before, "the volumes have kept the ledger");
+    let status = cluster
+        .shell(
+            &std::env::temp_dir(),
+            "holdfast status --kubernetes -o json",
+        )
+        .expect(0)
+        .json();
+    assert_eq!(
+        status["items"][0]["clusterId"], before,
+        "the volumes have kept the ledger"
+    );
 }
 
 /// Goes back to the Nodes' own network. The Pod `db-0` outlives the network that gave it its address.
 async fn agents_take_away_what_they_installed(cluster: &Cluster) {
     let nodes = cluster.powered();
-    let have =
-        |file: &str| nodes.iter().filter(|node| cluster.on(**node, &format!("test -e {file}")).code == 0).count();
+    let have = |file: &str| {
+        nodes
+            .iter()
+            .filter(|node| cluster.on(**node, &format!("test -e {file}")).code == 0)
+            .count()
+    };
     cluster.kube("delete statefulset/shop --cascade=foreground");
     cluster.kube("scale statefulset/db --replicas=1");
     cluster.kube("--namespace=holdfast set env daemonset/holdfast-agent HOLDFAST_UNINSTALL=true");
-    cluster.kube("--namespace=holdfast delete pods --selector=app.kubernetes.io/name=holdfast-agent");
+    cluster
+        .kube("--namespace=holdfast delete pods --selector=app.kubernetes.io/name=holdfast-agent");
     let left = || (have(NETWORK), have("/opt/cni/bin/holdfast-ipam"));
-    eventually("only the Node with a Pod has the plugin", async || (left() == (0, 1)).then_some(())).await;
+    eventually("only the Node with a Pod has the plugin", async || {
+        (left() == (0, 1)).then_some(())
+    })
+    .await;
     cluster.kube("delete statefulset/db --cascade=foreground");
     eventually("no Node has it", async || (left() == (0, 0)).then_some(())).await;
 }

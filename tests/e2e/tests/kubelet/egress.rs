@@ -31,7 +31,12 @@ pub async fn an_egress_address_outlasts_a_drain_a_power_cut_and_a_reboot(replica
     replicas.cluster.apply(&[senders()]);
     outside.hears_from(NODES).await;
     kube_proxy_serves_a_new_service(replicas, "nftables").await;
-    a_pod_that_was_deleted_by_force_keeps_its_source(replicas, &mut outside, first % NODES.len() + 1).await;
+    a_pod_that_was_deleted_by_force_keeps_its_source(
+        replicas,
+        &mut outside,
+        first % NODES.len() + 1,
+    )
+    .await;
 
     replicas.holdfast(&format!("drain node{first}")).expect(0);
     let second = carrier(&replicas.cluster, Some(first)).await;
@@ -54,8 +59,13 @@ pub async fn an_egress_address_outlasts_a_drain_a_power_cut_and_a_reboot(replica
     let terminate = "agent=$(pgrep -f '^[^ ]*holdfast agent'); kill $agent; tail --pid=$agent -s 0.02 -f /dev/null";
     replicas.cluster.on(third, terminate).expect(0);
     let of_reboot = lose(replicas, &mut outside, third).await;
-    println!("traffic went on {of_power_cut:.1?} after a power cut, and {of_reboot:.1?} after SIGTERM and a power cut");
-    assert!(of_reboot < of_power_cut + SLACK, "a reboot costs more than a power cut");
+    println!(
+        "traffic went on {of_power_cut:.1?} after a power cut, and {of_reboot:.1?} after SIGTERM and a power cut"
+    );
+    assert!(
+        of_reboot < of_power_cut + SLACK,
+        "a reboot costs more than a power cut"
+    );
 
     replicas.cluster.kube("delete deployment/sender");
     replicas.cluster.power_on(third);
@@ -68,7 +78,9 @@ pub async fn known_pods_restart_with_the_gateway_alone(replicas: &mut Replicas) 
     let mut outside = Outside::listen().await;
     replicas.cluster.apply(&pool_and_egress());
     let node = carrier(&replicas.cluster, None).await % NODES.len() + 1;
-    replicas.cluster.apply(&[senders(), pod("unselected", "lan", &format!("node{node}"))]);
+    replicas
+        .cluster
+        .apply(&[senders(), pod("unselected", "lan", &format!("node{node}"))]);
     outside.hears_from(NODES).await;
     let unselected = replicas.cluster.running("unselected").await.remove(0);
     let selected = sender_on(&replicas.cluster, node).await;
@@ -76,37 +88,74 @@ pub async fn known_pods_restart_with_the_gateway_alone(replicas: &mut Replicas) 
     let is_saved = async || (replicas.cluster.on(node, &listed).code == 0).then_some(());
     eventually_within(PATIENCE, PAUSE, "the checkpoint has the Pod", is_saved).await;
 
-    replicas.kubectl(&["scale", "statefulset/holdfast", "--replicas=0"]).expect(0);
+    replicas
+        .kubectl(&["scale", "statefulset/holdfast", "--replicas=0"])
+        .expect(0);
     let pods = ["pod/holdfast-0", "pod/holdfast-1", "pod/holdfast-2"];
-    replicas.kubectl(&[&["wait", "--for=delete", "--timeout=120s"], &pods[..]].concat()).expect(0);
+    replicas
+        .kubectl(&[&["wait", "--for=delete", "--timeout=120s"], &pods[..]].concat())
+        .expect(0);
     replicas.cluster.cut_power(node);
     replicas.cluster.power_on(node);
     for address in [&unselected, &selected] {
-        eventually_within(PATIENCE, PAUSE, "the Pod is back", async || is_reachable(address).then_some(())).await;
+        eventually_within(PATIENCE, PAUSE, "the Pod is back", async || {
+            is_reachable(address).then_some(())
+        })
+        .await;
     }
     let dropped = "nft list chain inet holdfast unplaced | grep 'packets [1-9]'";
     let has_sent = async || (replicas.cluster.on(node, dropped).code == 0).then_some(());
-    eventually_within(PATIENCE, PAUSE, "the selected Pod's packets are dropped", has_sent).await;
+    eventually_within(
+        PATIENCE,
+        PAUSE,
+        "the selected Pod's packets are dropped",
+        has_sent,
+    )
+    .await;
 
-    replicas.kubectl(&["scale", "statefulset/holdfast", "--replicas=3"]).expect(0);
+    replicas
+        .kubectl(&["scale", "statefulset/holdfast", "--replicas=3"])
+        .expect(0);
     replicas.all_ready();
     outside.hears_from(NODES).await;
     replicas.cluster.kube("delete deployment/sender");
 }
 
 /// Its kubelet is stopped, so it runs on, and the next leader has only its attachment.
-async fn a_pod_that_was_deleted_by_force_keeps_its_source(replicas: &Replicas, outside: &mut Outside, node: usize) {
-    replicas.cluster.on(node, "pkill -STOP -x kubelet").expect(0);
+async fn a_pod_that_was_deleted_by_force_keeps_its_source(
+    replicas: &Replicas,
+    outside: &mut Outside,
+    node: usize,
+) {
     replicas
         .cluster
-        .kube(&format!("delete pod --force --selector=app=sender --field-selector=spec.nodeName=node{node}"));
+        .on(node, "pkill -STOP -x kubelet")
+        .expect(0);
+    replicas.cluster.kube(&format!(
+        "delete pod --force --selector=app=sender --field-selector=spec.nodeName=node{node}"
+    ));
     replicas.holdfast("leader transfer").expect(0);
-    let has_listed = async || replicas.holdfast("egress list -o json").out.contains("selectedPods\": 3").then_some(());
-    eventually_within(PATIENCE, PAUSE, "the new leader has listed the Pods", has_listed).await;
+    let has_listed = async || {
+        replicas
+            .holdfast("egress list -o json")
+            .out
+            .contains("selectedPods\": 3")
+            .then_some(())
+    };
+    eventually_within(
+        PATIENCE,
+        PAUSE,
+        "the new leader has listed the Pods",
+        has_listed,
+    )
+    .await;
     for _ in 0..10 {
         outside.hears_from([node]).await;
     }
-    replicas.cluster.on(node, "pkill -CONT -x kubelet").expect(0);
+    replicas
+        .cluster
+        .on(node, "pkill -CONT -x kubelet")
+        .expect(0);
     sender_on(&replicas.cluster, node).await;
 }
 
@@ -115,19 +164,42 @@ async fn lose(replicas: &mut Replicas, outside: &mut Outside, node: usize) -> Du
     replicas.cluster.cut_power(node);
     let began = Instant::now();
     carrier(&replicas.cluster, Some(node)).await;
-    outside.hears_from(NODES.into_iter().filter(|it| *it != node)).await;
+    outside
+        .hears_from(NODES.into_iter().filter(|it| *it != node))
+        .await;
     began.elapsed()
 }
 
 /// Creates another Service for the replicas, and waits until each Node has its rules in this mode, and reaches it.
 async fn kube_proxy_serves_a_new_service(replicas: &Replicas, mode: &str) {
-    let expose = ["expose", "service/holdfast", "--port=7601", &format!("--name={mode}"), "--labels=app=new"];
-    let address = replicas.kubectl(&[&expose[..], &["--output=jsonpath={.spec.clusterIP}"]].concat()).expect(0).out;
-    let rules = if mode == "iptables" { "iptables-save -t nat" } else { "nft list table ip kube-proxy" };
-    let script = format!("{rules} | grep -wF {address}; timeout 2 bash -c 'exec 3<> /dev/tcp/{address}/7601'");
+    let expose = [
+        "expose",
+        "service/holdfast",
+        "--port=7601",
+        &format!("--name={mode}"),
+        "--labels=app=new",
+    ];
+    let address = replicas
+        .kubectl(&[&expose[..], &["--output=jsonpath={.spec.clusterIP}"]].concat())
+        .expect(0)
+        .out;
+    let rules = if mode == "iptables" {
+        "iptables-save -t nat"
+    } else {
+        "nft list table ip kube-proxy"
+    };
+    let script = format!(
+        "{rules} | grep -wF {address}; timeout 2 bash -c 'exec 3<> /dev/tcp/{address}/7601'"
+    );
     for node in NODES {
         let works = async || (replicas.cluster.on(node, &script).code == 0).then_some(());
-        eventually_within(PATIENCE, PAUSE, &format!("node{node} has the Service in {mode} mode"), works).await;
+        eventually_within(
+            PATIENCE,
+            PAUSE,
+            &format!("node{node} has the Service in {mode} mode"),
+            works,
+        )
+        .await;
     }
     replicas.kubectl(&["delete", "service", mode]).expect(0);
 }
@@ -136,16 +208,30 @@ fn turn_the_gateway_on(replicas: &Replicas) {
     let directory = manifests();
     // Three Nodes share this machine, so an agent may not run for seconds.
     let lease = json!({"name": "HOLDFAST_EGRESS_LEASE", "value": "8s"});
-    let patch = json!([{"op": "add", "path": "/spec/template/spec/containers/0/env/-", "value": lease}]);
+    let patch =
+        json!([{"op": "add", "path": "/spec/template/spec/containers/0/env/-", "value": lease}]);
     let kustomization = json!({
         "resources": ["deploy/agent"],
         "components": ["deploy/options/egress-gateway"],
         "patches": [{"target": {"kind": "StatefulSet"}, "patch": patch.to_string()}],
     });
-    std::fs::write(directory.path().join("kustomization.yaml"), kustomization.to_string()).expect("writes");
-    replicas.cluster.shell(directory.path(), "kubectl apply --server-side -k .").expect(0);
+    std::fs::write(
+        directory.path().join("kustomization.yaml"),
+        kustomization.to_string(),
+    )
+    .expect("writes");
+    replicas
+        .cluster
+        .shell(directory.path(), "kubectl apply --server-side -k .")
+        .expect(0);
     // This is faster than one agent after the other.
-    replicas.kubectl(&["delete", "pods", "--selector=app.kubernetes.io/name=holdfast-agent"]).expect(0);
+    replicas
+        .kubectl(&[
+            "delete",
+            "pods",
+            "--selector=app.kubernetes.io/name=holdfast-agent",
+        ])
+        .expect(0);
     replicas.all_ready();
 }
 
@@ -169,7 +255,8 @@ fn senders() -> Value {
     let mut pod = pod("sender", "lan", "");
     let selector = json!({"matchLabels": pod["metadata"]["labels"]});
     let apart = json!([{"topologyKey": "kubernetes.io/hostname", "labelSelector": selector}]);
-    pod["spec"]["affinity"] = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": apart}});
+    pod["spec"]["affinity"] =
+        json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": apart}});
     pod["spec"]["containers"] = json!([{
         "name": "sender",
         "image": "localhost/bash:1",
@@ -184,10 +271,15 @@ fn senders() -> Value {
 /// The IP of the sender on a Node. A Pod sends before the kubelet reports its IP, and an earlier case's sender may
 /// still be terminating.
 async fn sender_on(cluster: &Cluster, node: usize) -> String {
-    let list = format!("get pods --selector=app=sender --field-selector=spec.nodeName=node{node} --output=json");
+    let list = format!(
+        "get pods --selector=app=sender --field-selector=spec.nodeName=node{node} --output=json"
+    );
     eventually_within(PATIENCE, PAUSE, "the sender has an IP", async || {
         let pods: Value = serde_json::from_str(&cluster.kube(&list)).expect("JSON");
-        let pod = pods["items"].as_array()?.iter().find(|pod| pod["metadata"]["deletionTimestamp"].is_null())?;
+        let pod = pods["items"]
+            .as_array()?
+            .iter()
+            .find(|pod| pod["metadata"]["deletionTimestamp"].is_null())?;
         pod["status"]["podIP"].as_str().map(str::to_owned)
     })
     .await
@@ -196,14 +288,24 @@ async fn sender_on(cluster: &Cluster, node: usize) -> String {
 /// Waits until the status names another Node than `former`, and the router finds the address on that Node.
 async fn carrier(cluster: &Cluster, former: Option<usize>) -> usize {
     let router = std::net::UdpSocket::bind("0.0.0.0:0").expect("a socket");
-    eventually_within(PATIENCE, PAUSE, "the router finds the address where the status says", async || {
-        let named = cluster.kube("get egress/out --output=jsonpath={.status.egressNode}");
-        let node = NODES.into_iter().find(|node| named == format!("node{node}") && Some(*node) != former)?;
-        // The router asks for a neighbour only when it has a packet for it.
-        router.send_to(&[], (EGRESS, 9)).ok()?;
-        let known = run(Command::new("ip").args(["neighbour", "show", &EGRESS.to_string()])).out;
-        known.contains(&format!("02:88:00:00:00:0{node}")).then_some(node)
-    })
+    eventually_within(
+        PATIENCE,
+        PAUSE,
+        "the router finds the address where the status says",
+        async || {
+            let named = cluster.kube("get egress/out --output=jsonpath={.status.egressNode}");
+            let node = NODES
+                .into_iter()
+                .find(|node| named == format!("node{node}") && Some(*node) != former)?;
+            // The router asks for a neighbour only when it has a packet for it.
+            router.send_to(&[], (EGRESS, 9)).ok()?;
+            let known =
+                run(Command::new("ip").args(["neighbour", "show", &EGRESS.to_string()])).out;
+            known
+                .contains(&format!("02:88:00:00:00:0{node}"))
+                .then_some(node)
+        },
+    )
     .await
 }
 
@@ -212,8 +314,12 @@ struct Outside(UnboundedReceiver<(IpAddr, String)>);
 
 impl Outside {
     async fn listen() -> Outside {
-        let datagrams = UdpSocket::bind((OUTSIDE, PORT)).await.expect("the port is free");
-        let connections = TcpListener::bind((OUTSIDE, PORT)).await.expect("the port is free");
+        let datagrams = UdpSocket::bind((OUTSIDE, PORT))
+            .await
+            .expect("the port is free");
+        let connections = TcpListener::bind((OUTSIDE, PORT))
+            .await
+            .expect("the port is free");
         let (record, recorded) = unbounded_channel();
         tokio::spawn(async move {
             let mut text = [0; 16];
@@ -223,7 +329,13 @@ impl Outside {
                     connection = connections.accept() => (0, connection.expect("a connection").1),
                     () = record.closed() => return,
                 };
-                if record.send((source.ip(), String::from_utf8_lossy(&text[..length]).into_owned())).is_err() {
+                if record
+                    .send((
+                        source.ip(),
+                        String::from_utf8_lossy(&text[..length]).into_owned(),
+                    ))
+                    .is_err()
+                {
                     return;
                 }
             }
@@ -236,7 +348,10 @@ impl Outside {
         for _ in 0..self.0.len() {
             self.next_text().await;
         }
-        let mut silent: BTreeSet<String> = nodes.into_iter().map(|node| format!("node{node}")).collect();
+        let mut silent: BTreeSet<String> = nodes
+            .into_iter()
+            .map(|node| format!("node{node}"))
+            .collect();
         let hear_all = async {
             while !silent.is_empty() {
                 silent.remove(&self.next_text().await);

@@ -38,6 +38,9 @@ async fn replicas_static_ips_and_egress_ips_work(Ipv6Only(cluster): &Ipv6Only) {
     cluster.shell(chart().path(), script).expect(0);
     let ip = |text: &str| text.parse::<IpAddr>().expect("an IP");
     let pods = cluster.example_ips().await;
-    assert_eq!(pods, ["fd88::100:10", "fd88::100:11", "fd88::100:12"].map(ip));
+    assert_eq!(
+        pods,
+        ["fd88::100:10", "fd88::100:11", "fd88::100:12"].map(ip)
+    );
     Traffic::start(cluster, &pods, ip("fd88::200:10")).expect_no_loss();
 }

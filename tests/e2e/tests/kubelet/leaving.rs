@@ -27,7 +27,10 @@ pub struct Controller(Cluster);
 impl Fixture for Controller {
     fn start(directory: PathBuf) -> Controller {
         let cluster = Cluster::without_nodes(directory).with_ordinary_nodes();
-        helm(&cluster, &format!("install holdfast deploy/chart --create-namespace --wait {NO_GATEWAY}"));
+        helm(
+            &cluster,
+            &format!("install holdfast deploy/chart --create-namespace --wait {NO_GATEWAY}"),
+        );
         Controller(cluster)
     }
 }
@@ -40,16 +43,27 @@ pub const CASES: &[Case<Controller>] = &[
 
 #[track_caller]
 fn helm(cluster: &Cluster, words: &str) {
-    cluster.shell(chart().path(), &format!("helm --namespace holdfast {words}")).expect(0);
+    cluster
+        .shell(
+            chart().path(),
+            &format!("helm --namespace holdfast {words}"),
+        )
+        .expect(0);
 }
 
 /// Turns on both features, and returns the IPs of the example's Pods once they leave from their egress IP.
 async fn start_agents(cluster: &Cluster, more_values: &str) -> Vec<IpAddr> {
     let values = format!("--set storage.local.enabled=true {BOTH_FEATURES} {more_values}");
-    helm(cluster, &format!("upgrade --install holdfast deploy/chart --wait {values}"));
+    helm(
+        cluster,
+        &format!("upgrade --install holdfast deploy/chart --wait {values}"),
+    );
     wait_for_agents(cluster);
     cluster
-        .shell(chart().path(), "kubectl apply -f deploy/agent/example/db.yaml -f deploy/agent/example/egress.yaml")
+        .shell(
+            chart().path(),
+            "kubectl apply -f deploy/agent/example/db.yaml -f deploy/agent/example/egress.yaml",
+        )
         .expect(0);
 
     let ips = cluster.example_ips().await;
@@ -63,20 +77,36 @@ fn wait_for_agents(cluster: &Cluster) {
 
 async fn wait_until_agents_are_gone(cluster: &Cluster) {
     let agents = "--namespace=holdfast get pods --selector=app.kubernetes.io/name=holdfast-agent --output=name";
-    eventually("the agents are gone", async || cluster.kube(agents).is_empty().then_some(())).await;
+    eventually("the agents are gone", async || {
+        cluster.kube(agents).is_empty().then_some(())
+    })
+    .await;
 }
 
 /// How many Nodes have Holdfast's network, and how many its nftables tables.
 fn count_leftovers(cluster: &Cluster) -> (usize, usize) {
-    let count = |test: &str| cluster.powered().into_iter().filter(|node| cluster.on(*node, test).code == 0).count();
-    (count(&format!("test -e {NETWORK}")), count("nft list tables | grep holdfast"))
+    let count = |test: &str| {
+        cluster
+            .powered()
+            .into_iter()
+            .filter(|node| cluster.on(*node, test).code == 0)
+            .count()
+    };
+    (
+        count(&format!("test -e {NETWORK}")),
+        count("nft list tables | grep holdfast"),
+    )
 }
 
 fn reaches_outside(cluster: &Cluster, pod: IpAddr) -> bool {
     let server = UdpSocket::bind("198.51.100.1:0").expect("the router has this address");
-    server.set_read_timeout(Some(Duration::from_secs(3))).expect("it is a socket");
+    server
+        .set_read_timeout(Some(Duration::from_secs(3)))
+        .expect("it is a socket");
     let client = bind_in_pod(cluster, pod);
-    client.set_read_timeout(Some(Duration::from_secs(3))).expect("it is a socket");
+    client
+        .set_read_timeout(Some(Duration::from_secs(3)))
+        .expect("it is a socket");
 
     let echo = || {
         client.send_to(b"?", server.local_addr()?)?;
@@ -101,7 +131,9 @@ async fn expect_working_network(cluster: &Cluster, selected: &[IpAddr], new_pod:
     }
 }
 
-async fn a_rollback_to_a_revision_without_agents_restores_the_network(Controller(cluster): &Controller) {
+async fn a_rollback_to_a_revision_without_agents_restores_the_network(
+    Controller(cluster): &Controller,
+) {
     let selected = start_agents(cluster, "").await;
 
     helm(cluster, "rollback holdfast 1 --wait");
@@ -132,7 +164,9 @@ async fn only_the_removal_of_a_feature_cleans_it_up(Controller(cluster): &Contro
 
     helm(
         cluster,
-        &format!("upgrade holdfast deploy/chart --wait {BOTH_FEATURES} {NO_GATEWAY},agent.egressGateway=false"),
+        &format!(
+            "upgrade holdfast deploy/chart --wait {BOTH_FEATURES} {NO_GATEWAY},agent.egressGateway=false"
+        ),
     );
     wait_for_agents(cluster);
     assert_eq!(count_leftovers(cluster), (3, 0));
@@ -142,7 +176,10 @@ async fn only_the_removal_of_a_feature_cleans_it_up(Controller(cluster): &Contro
     helm(cluster, "uninstall holdfast --wait");
     wait_until_agents_are_gone(cluster).await;
     assert_eq!(count_leftovers(cluster), (0, 3));
-    assert!(reaches_outside(cluster, start_new_pod(cluster, "beside-dropped").await));
+    assert!(reaches_outside(
+        cluster,
+        start_new_pod(cluster, "beside-dropped").await
+    ));
     for ip in selected {
         eventually("its traffic is dropped once the lease ends", async || {
             (!reaches_outside(cluster, ip)).then_some(())

@@ -26,28 +26,49 @@ pub struct Load {
 impl Load {
     /// Starts to write.
     pub async fn start(client: Client) -> Load {
-        client.propose_repeatedly(propose([put_pool(POOL, "10.64.0.0/12")])).await.expect("a group that is formed");
-        let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        client
+            .propose_repeatedly(propose([put_pool(POOL, "10.64.0.0/12")]))
+            .await
+            .expect("a group that is formed");
+        let (stop, written) = (
+            Arc::new(AtomicBool::new(false)),
+            Arc::new(AtomicUsize::new(0)),
+        );
         let name = format!("{:08x}", rand::random::<u32>());
         let writer = tokio::spawn({
-            let (name, stop, written, client) = (name.clone(), stop.clone(), written.clone(), client.clone());
+            let (name, stop, written, client) =
+                (name.clone(), stop.clone(), written.clone(), client.clone());
             async move {
                 while !stop.load(Ordering::Relaxed) {
                     let owner = format!("{name}-{}", written.load(Ordering::Relaxed));
-                    let answer = client.propose_repeatedly(propose([grant(&owner, POOL, None)])).await;
+                    let answer = client
+                        .propose_repeatedly(propose([grant(&owner, POOL, None)]))
+                        .await;
                     only(answer.expect("no write fails")).expect("there are addresses");
                     written.fetch_add(1, Ordering::Relaxed);
                 }
             }
         });
-        Load { name, stop, written, writer, client }
+        Load {
+            name,
+            stop,
+            written,
+            writer,
+            client,
+        }
     }
 
     /// Waits until writes that began after this call are done.
     pub async fn progress(&self) {
-        let (before, deadline) = (self.written.load(Ordering::Relaxed), Instant::now() + PATIENCE);
+        let (before, deadline) = (
+            self.written.load(Ordering::Relaxed),
+            Instant::now() + PATIENCE,
+        );
         while self.written.load(Ordering::Relaxed) < before + 2 {
-            assert!(!self.writer.is_finished() && Instant::now() < deadline, "nothing is written");
+            assert!(
+                !self.writer.is_finished() && Instant::now() < deadline,
+                "nothing is written"
+            );
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -60,9 +81,20 @@ impl Load {
         let mut owners = std::collections::HashSet::new();
         let mut page_token = String::new();
         loop {
-            let read = Some(Read { page_size: 10_000, page_token, stale: false });
-            let request = ListAddressesRequest { read, of: vec![named("IPPool", POOL)] };
-            let part = self.client.list_addresses(request).await.expect("a group that is formed");
+            let read = Some(Read {
+                page_size: 10_000,
+                page_token,
+                stale: false,
+            });
+            let request = ListAddressesRequest {
+                read,
+                of: vec![named("IPPool", POOL)],
+            };
+            let part = self
+                .client
+                .list_addresses(request)
+                .await
+                .expect("a group that is formed");
             owners.extend(part.items.iter().filter_map(owner).map(str::to_owned));
             page_token = part.next_page_token;
             if page_token.is_empty() {
@@ -70,7 +102,10 @@ impl Load {
             }
         }
         for number in 0..written {
-            assert!(owners.contains(&format!("{}-{number}", self.name)), "write {number} is lost");
+            assert!(
+                owners.contains(&format!("{}-{number}", self.name)),
+                "write {number} is lost"
+            );
         }
         written
     }

@@ -40,7 +40,8 @@ pub const WITH_LOCAL_STORAGE: &[Case<LocalStorage>] = &[
 ];
 
 /// The manifests, with a StorageClass of Node-local volumes.
-pub const WITH_STORAGE_CLASS: &[Case<Replicas>] = &[case!(async all_nodes_are_replaced_and_no_volume_is_deleted)];
+pub const WITH_STORAGE_CLASS: &[Case<Replicas>] =
+    &[case!(async all_nodes_are_replaced_and_no_volume_is_deleted)];
 
 async fn all_nodes_are_replaced_in_turn_under_traffic(LocalStorage(replicas): &mut LocalStorage) {
     let ips = replicas.cluster.example_ips().await;
@@ -55,7 +56,10 @@ async fn all_nodes_are_replaced_in_turn_under_traffic(LocalStorage(replicas): &m
     }
 
     println!("{} writes while all Nodes were replaced", load.stop().await);
-    replicas.cluster.on(1, "test -f /var/lib/holdfast/replaced-*/identity").expect(0);
+    replicas
+        .cluster
+        .on(1, "test -f /var/lib/holdfast/replaced-*/identity")
+        .expect(0);
     expect_events_for_each_replica(replicas);
     let upgrade = "helm upgrade holdfast deploy/chart -n holdfast --reuse-values --wait && helm rollback holdfast -n holdfast --wait";
     replicas.cluster.shell(chart().path(), upgrade).expect(0);
@@ -66,9 +70,9 @@ async fn all_nodes_are_replaced_and_no_volume_is_deleted(replicas: &mut Replicas
     let load = Load::start(replicas.client(0..3)).await;
     let first_volumes = replicas.cluster.kube("get pv --output=name");
     for volume in first_volumes.lines() {
-        replicas
-            .cluster
-            .kube(&format!(r#"patch {volume} --patch={{"spec":{{"persistentVolumeReclaimPolicy":"Delete"}}}}"#));
+        replicas.cluster.kube(&format!(
+            r#"patch {volume} --patch={{"spec":{{"persistentVolumeReclaimPolicy":"Delete"}}}}"#
+        ));
     }
 
     for old in NODES {
@@ -81,7 +85,10 @@ async fn all_nodes_are_replaced_and_no_volume_is_deleted(replicas: &mut Replicas
     expect_events_for_each_replica(replicas);
     for volume in first_volumes.lines() {
         let state = "--output=jsonpath={.status.phase}/{.spec.persistentVolumeReclaimPolicy}";
-        assert_eq!(replicas.cluster.kube(&format!("get {volume} {state}")), "Released/Retain");
+        assert_eq!(
+            replicas.cluster.kube(&format!("get {volume} {state}")),
+            "Released/Retain"
+        );
     }
 }
 
@@ -89,64 +96,104 @@ async fn all_nodes_are_replaced_and_no_volume_is_deleted(replicas: &mut Replicas
 async fn replace_node(replicas: &mut Replicas, old: usize, new: usize) {
     join_node(&mut replicas.cluster, new).await;
     let claims = list_claim_uids(replicas);
-    replicas.cluster.kube(&format!("drain node{old} --ignore-daemonsets --delete-emptydir-data --timeout=120s"));
+    replicas.cluster.kube(&format!(
+        "drain node{old} --ignore-daemonsets --delete-emptydir-data --timeout=120s"
+    ));
     replicas.cluster.cut_power(old);
     if old == 1 {
         tokio::time::sleep(BEYOND_GRACE + Duration::from_secs(10)).await;
-        assert_eq!(list_claim_uids(replicas), claims, "a Node that is cordoned and NotReady may return");
+        assert_eq!(
+            list_claim_uids(replicas),
+            claims,
+            "a Node that is cordoned and NotReady may return"
+        );
     }
 
     replicas.cluster.kube(&format!("delete node node{old}"));
     let deleted = Instant::now();
-    let budget = "--namespace=holdfast get pdb/holdfast --output=jsonpath={.status.disruptionsAllowed}";
-    eventually("the next drain is possible", async || (replicas.cluster.kube(budget) == "1").then_some(())).await;
+    let budget =
+        "--namespace=holdfast get pdb/holdfast --output=jsonpath={.status.disruptionsAllowed}";
+    eventually("the next drain is possible", async || {
+        (replicas.cluster.kube(budget) == "1").then_some(())
+    })
+    .await;
 
-    println!("node{old} was replaced {:?} after its deletion", deleted.elapsed());
+    println!(
+        "node{old} was replaced {:?} after its deletion",
+        deleted.elapsed()
+    );
     assert!(deleted.elapsed() < NEXT_DRAIN_MAX);
 }
 
 async fn join_node(cluster: &mut Cluster, number: usize) {
     cluster.power_on(number);
-    cluster.kube(&format!("wait --for=create --timeout=120s node/node{number}"));
-    cluster.kube(&format!("wait --for=condition=Ready --timeout=180s node/node{number}"));
+    cluster.kube(&format!(
+        "wait --for=create --timeout=120s node/node{number}"
+    ));
+    cluster.kube(&format!(
+        "wait --for=condition=Ready --timeout=180s node/node{number}"
+    ));
 
-    let has_network = async || (cluster.on(number, "ls /etc/cni/net.d/*.holdfast.conflist").code == 0).then_some(());
+    let has_network = async || {
+        (cluster
+            .on(number, "ls /etc/cni/net.d/*.holdfast.conflist")
+            .code
+            == 0)
+            .then_some(())
+    };
     eventually("its agent has installed the network", has_network).await;
 }
 
 fn list_claim_uids(replicas: &Replicas) -> String {
-    replicas.cluster.kube("--namespace=holdfast get pvc --output=jsonpath={.items[*].metadata.uid}")
+    replicas
+        .cluster
+        .kube("--namespace=holdfast get pvc --output=jsonpath={.items[*].metadata.uid}")
 }
 
 async fn expect_workload(cluster: &Cluster, ips: &[IpAddr]) {
     assert_eq!(cluster.example_ips().await, ips);
     for ip in ips {
-        eventually("the Pod answers", async || is_reachable(&ip.to_string()).then_some(())).await;
+        eventually("the Pod answers", async || {
+            is_reachable(&ip.to_string()).then_some(())
+        })
+        .await;
     }
 }
 
 fn expect_events_for_each_replica(replicas: &Replicas) {
     for reason in ["VolumeReplaced", "MemberReplaced"] {
-        let events =
-            replicas.cluster.kube(&format!("--namespace=holdfast get events --field-selector=reason={reason}"));
+        let events = replicas.cluster.kube(&format!(
+            "--namespace=holdfast get events --field-selector=reason={reason}"
+        ));
         println!("{events}");
-        assert!((0..3).all(|ordinal| events.contains(&format!(" holdfast-{ordinal}"))), "{reason}");
+        assert!(
+            (0..3).all(|ordinal| events.contains(&format!(" holdfast-{ordinal}"))),
+            "{reason}"
+        );
     }
 }
 
 async fn list_member_ids(replicas: &Replicas) -> Vec<String> {
-    status(replicas).await.into_iter().map(|replica| replica.id).collect()
+    status(replicas)
+        .await
+        .into_iter()
+        .map(|replica| replica.id)
+        .collect()
 }
 
 async fn a_deleted_claim_returns_to_its_data(LocalStorage(replicas): &mut LocalStorage) {
     let before = list_member_ids(replicas).await;
 
-    replicas.kubectl(&["delete", "pvc/data-holdfast-2", "pod/holdfast-2"]).expect(0);
+    replicas
+        .kubectl(&["delete", "pvc/data-holdfast-2", "pod/holdfast-2"])
+        .expect(0);
 
     assert_eq!(list_member_ids(replicas).await, before);
 }
 
-async fn a_reimaged_node_without_a_firmware_uuid_says_why_it_is_rejected(LocalStorage(replicas): &mut LocalStorage) {
+async fn a_reimaged_node_without_a_firmware_uuid_says_why_it_is_rejected(
+    LocalStorage(replicas): &mut LocalStorage,
+) {
     let number = replicas.node_of("holdfast-2");
     let node = format!("node{number}");
     let before = list_member_ids(replicas).await;
@@ -158,14 +205,29 @@ async fn a_reimaged_node_without_a_firmware_uuid_says_why_it_is_rejected(LocalSt
     replicas.cluster.power_on(number);
 
     // These Nodes have no firmware UUID, or all have that of the machine that runs the test.
-    let events = format!("get events --field-selector=reason=NodeMisconfigured,involvedObject.name={node}");
+    let events =
+        format!("get events --field-selector=reason=NodeMisconfigured,involvedObject.name={node}");
     let is_reported = async || {
         let listed = replicas.holdfast("node list").out;
-        [listed, replicas.cluster.kube(&events)].iter().all(|it| it.contains("firmware UUID")).then_some(())
+        [listed, replicas.cluster.kube(&events)]
+            .iter()
+            .all(|it| it.contains("firmware UUID"))
+            .then_some(())
     };
     eventually("the list and an Event say why", is_reported).await;
-    let has_network = async || (replicas.cluster.on(number, &format!("test -e {NETWORK}")).code == 0).then_some(());
-    eventually("new Pods wait for Holdfast, and get no IP of the default network", has_network).await;
+    let has_network = async || {
+        (replicas
+            .cluster
+            .on(number, &format!("test -e {NETWORK}"))
+            .code
+            == 0)
+            .then_some(())
+    };
+    eventually(
+        "new Pods wait for Holdfast, and get no IP of the default network",
+        has_network,
+    )
+    .await;
 
     let is_replaced = async || (list_member_ids(replicas).await[2] != before[2]).then_some(());
     eventually("its replica is a member again", is_replaced).await;
@@ -182,6 +244,16 @@ async fn one_command_reinstalls_over_the_moved_volumes(LocalStorage(replicas): &
     );
     replicas.cluster.shell(chart().path(), &script).expect(0);
 
-    let status = replicas.cluster.shell(&std::env::temp_dir(), "holdfast status --kubernetes -o json").expect(0).json();
-    assert_eq!(status["items"][0]["clusterId"], before, "the volumes have kept the ledger");
+    let status = replicas
+        .cluster
+        .shell(
+            &std::env::temp_dir(),
+            "holdfast status --kubernetes -o json",
+        )
+        .expect(0)
+        .json();
+    assert_eq!(
+        status["items"][0]["clusterId"], before,
+        "the volumes have kept the ledger"
+    );
 }

@@ -29,7 +29,9 @@ async fn at_next_rules() -> Mixed {
 fn names(data: &Path) -> Vec<String> {
     let list = |dir: &Path| -> Vec<String> {
         let items = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
-        items.map(|item| item.expect("an entry").path().display().to_string()).collect()
+        items
+            .map(|item| item.expect("an entry").path().display().to_string())
+            .collect()
     };
     let mut names = list(data);
     names.extend(list(&data.join("snapshots")));
@@ -42,9 +44,15 @@ fn names(data: &Path) -> Vec<String> {
 async fn assert_refused(mixed: &mut Mixed, number: usize, before: usize) -> String {
     let ended = mixed.group.ended(number).await;
     let said = mixed.group.log(number)[before..].to_owned();
-    let parts =
-        [&format!("supports cluster version {PRESENT}"), &format!("is at cluster version {NEXT}"), "run a newer build"];
-    assert!(!ended.success() && parts.iter().all(|text| said.contains(text)), "{ended}: {said}");
+    let parts = [
+        &format!("supports cluster version {PRESENT}"),
+        &format!("is at cluster version {NEXT}"),
+        "run a newer build",
+    ];
+    assert!(
+        !ended.success() && parts.iter().all(|text| said.contains(text)),
+        "{ended}: {said}"
+    );
     assert!(!said.contains("panicked"), "{said}");
     said
 }
@@ -75,7 +83,11 @@ async fn a_build_that_does_not_know_the_rules_leaves_the_data_alone() {
     refused(&mut mixed, down, &format!("the data in {}", data.display())).await;
 
     // The store is lost, and the newest snapshot is at the newer cluster version.
-    let taken = mixed.group.client_of(down).snapshot(SnapshotRequest {}).await;
+    let taken = mixed
+        .group
+        .client_of(down)
+        .snapshot(SnapshotRequest {})
+        .await;
     taken.expect("a replica that runs takes one");
     mixed.stop(down).await;
     fs::remove_dir_all(data.join("ledger")).expect("removes");
@@ -91,11 +103,16 @@ async fn an_old_build_stops_at_an_entry_that_raises_the_rules() {
     mixed.assert_equal(PRESENT).await;
     // No leader proposes a cluster version that a member does not support. Here the members act as if they were
     // downgraded right after they had reported their supported versions.
-    let leader = mixed.end_leader_by(Action::RaiseRules(RaiseRules { to: NEXT })).await;
+    let leader = mixed
+        .end_leader_by(Action::RaiseRules(RaiseRules { to: NEXT }))
+        .await;
     assert_refused(&mut mixed, leader, 0).await;
     // The next leader has the entry, too, and ends when it applies it. The last replica cannot lead alone.
     let others = [(leader + 1) % 3, (leader + 2) % 3];
-    let next_leader = eventually("another ends", async || others.into_iter().find(|one| !mixed.group.runs(*one))).await;
+    let next_leader = eventually("another ends", async || {
+        others.into_iter().find(|one| !mixed.group.runs(*one))
+    })
+    .await;
     assert_refused(&mut mixed, next_leader, 0).await;
     // At least the first leader has the entry in its log, so this build refuses to start on it.
     let before = mixed.group.log(leader).len();
@@ -123,23 +140,45 @@ async fn a_replica_that_does_not_know_the_rules_does_not_join() {
     mixed.group.start(lost);
     eventually("it says that it is to be replaced", async || {
         let status = mixed.group.status(lost).await.ok()?;
-        status.warnings.iter().any(|text| text.contains("holdfast member replace")).then_some(())
+        status
+            .warnings
+            .iter()
+            .any(|text| text.contains("holdfast member replace"))
+            .then_some(())
     })
     .await;
     let name = mixed.group.replicas[lost].name.clone();
     let others: Vec<_> = (0..3).filter(|number| *number != lost).collect();
-    let others = Client::new(others.iter().map(|number| &mixed.group.replicas[*number].address));
-    let others = others.expect("good endpoints").with_timeout(std::time::Duration::from_secs(30));
-    let replace = MemberReplaceRequest { name: name.clone(), address: String::new() };
-    let refused = others.member_replace(replace.clone()).await.expect_err("its build is too old");
-    let text = format!("{name} supports cluster version {PRESENT}, but the cluster is at version {NEXT}");
-    assert!(matches!(&refused, ClientError::Refused { .. }) && refused.to_string().contains(&text), "{refused:?}");
+    let others = Client::new(
+        others
+            .iter()
+            .map(|number| &mixed.group.replicas[*number].address),
+    );
+    let others = others
+        .expect("good endpoints")
+        .with_timeout(std::time::Duration::from_secs(30));
+    let replace = MemberReplaceRequest {
+        name: name.clone(),
+        address: String::new(),
+    };
+    let refused = others
+        .member_replace(replace.clone())
+        .await
+        .expect_err("its build is too old");
+    let text =
+        format!("{name} supports cluster version {PRESENT}, but the cluster is at version {NEXT}");
+    assert!(
+        matches!(&refused, ClientError::Refused { .. }) && refused.to_string().contains(&text),
+        "{refused:?}"
+    );
 
     mixed.group.kill(lost);
     mixed.group.replicas[lost].program = next;
     mixed.group.start(lost);
-    eventually("it is put in its former self's place", async || others.member_replace(replace.clone()).await.ok())
-        .await;
+    eventually("it is put in its former self's place", async || {
+        others.member_replace(replace.clone()).await.ok()
+    })
+    .await;
     mixed.give(NEXT).await;
     mixed.assert_equal(NEXT).await;
 }

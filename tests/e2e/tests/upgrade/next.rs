@@ -51,13 +51,26 @@ impl Mixed {
 
     /// The same with replicas of any build. Its cluster version may not be raised yet.
     pub(crate) async fn of_build(size: usize, binary: &Path) -> Mixed {
-        let mut group =
-            FaultCluster::with_founders(3, size, &["--snapshot-entries", "30", "--snapshot-keep-entries", "5"]);
-        group.replicas.iter_mut().for_each(|replica| binary.clone_into(&mut replica.program));
+        let mut group = FaultCluster::with_founders(
+            3,
+            size,
+            &["--snapshot-entries", "30", "--snapshot-keep-entries", "5"],
+        );
+        group
+            .replicas
+            .iter_mut()
+            .for_each(|replica| binary.clone_into(&mut replica.program));
         (0..3).for_each(|number| group.start(number));
         group.leader().await;
-        let pools = propose([put_pool("first", "10.1.0.0/16"), put_pool("last", "10.2.0.0/16")]);
-        group.client().propose_repeatedly(pools).await.expect("a group that is formed");
+        let pools = propose([
+            put_pool("first", "10.1.0.0/16"),
+            put_pool("last", "10.2.0.0/16"),
+        ]);
+        group
+            .client()
+            .propose_repeatedly(pools)
+            .await
+            .expect("a group that is formed");
         Mixed { group, owners: 0 }
     }
 
@@ -95,15 +108,24 @@ impl Mixed {
     pub(crate) async fn give(&mut self, in_force: Rules) {
         for _ in 0..10 {
             self.owners += 1;
-            let command::Action::Grant(mut both) = grant(&format!("owner-{}", self.owners), "first", None) else {
+            let command::Action::Grant(mut both) =
+                grant(&format!("owner-{}", self.owners), "first", None)
+            else {
                 unreachable!("a grant");
             };
             both.pools.push("last".to_owned());
-            let given = self.group.client().propose_repeatedly(propose([command::Action::Grant(both)])).await;
+            let given = self
+                .group
+                .client()
+                .propose_repeatedly(propose([command::Action::Grant(both)]))
+                .await;
             let outcome = only(given.expect("two of three run")).expect("there is room");
             let address = &outcome.granted[0].first;
             let expected = if in_force < NEXT { "10.1." } else { "10.2." };
-            assert!(address.starts_with(expected), "{address} by rules {in_force}");
+            assert!(
+                address.starts_with(expected),
+                "{address} by rules {in_force}"
+            );
         }
     }
 
@@ -119,7 +141,14 @@ impl Mixed {
     pub(crate) async fn raised(&self, in_force: Rules) {
         eventually("the rules are raised", async || {
             let all = self.group.quiescent().await;
-            all.iter().all(|status| status.rules.as_ref().is_some_and(|it| it.in_force == in_force)).then_some(())
+            all.iter()
+                .all(|status| {
+                    status
+                        .rules
+                        .as_ref()
+                        .is_some_and(|it| it.in_force == in_force)
+                })
+                .then_some(())
         })
         .await;
     }
@@ -128,10 +157,18 @@ impl Mixed {
     /// in effect.
     pub(crate) async fn held_back_by(&self, expected: &[String]) {
         let what = format!("held back by {expected:?}");
-        let down = |name: &str| self.group.replicas.iter().any(|it| it.name == name && !it.is_started());
+        let down = |name: &str| {
+            self.group
+                .replicas
+                .iter()
+                .any(|it| it.name == name && !it.is_started())
+        };
         eventually(&what, async || {
             let status = self.group.status(self.group.leader().await).await.ok()?;
-            let asked = status.members.iter().all(|it| it.rules.is_some() != down(&it.name));
+            let asked = status
+                .members
+                .iter()
+                .all(|it| it.rules.is_some() != down(&it.name));
             let by = status.rules?.held_back;
             let right = by.len() == expected.len() && expected.iter().all(|one| by.contains(one));
             (asked && right).then_some(())
@@ -154,16 +191,32 @@ impl Mixed {
             let read = Action::deserialize(value::U32Deserializer::<value::Error>::new(*number));
             read.is_err_and(|error| error.to_string().contains("variant index"))
         };
-        let remark = ((0..=255).find(is_unknown).expect("fewer commands"), "the next rules are there");
-        self.send_bytes(&(1_u64, Source::Api, None::<u64>, remark)).await
+        let remark = (
+            (0..=255).find(is_unknown).expect("fewer commands"),
+            "the next rules are there",
+        );
+        self.send_bytes(&(1_u64, Source::Api, None::<u64>, remark))
+            .await
     }
 
     /// Sets the hold, or ends it with 0.
     pub(crate) async fn hold(&self, rules_hold: Rules) {
-        let settings = Some(Settings { rules_hold: Some(rules_hold), ..Settings::default() });
-        let put = PutSettings { settings, force: false };
+        let settings = Some(Settings {
+            rules_hold: Some(rules_hold),
+            ..Settings::default()
+        });
+        let put = PutSettings {
+            settings,
+            force: false,
+        };
         let set = propose([command::Action::PutSettings(put)]);
-        let outcome = only(self.group.client().propose_repeatedly(set).await.expect("a group that is formed"));
+        let outcome = only(
+            self.group
+                .client()
+                .propose_repeatedly(set)
+                .await
+                .expect("a group that is formed"),
+        );
         assert!(outcome.expect("a good setting").changed);
     }
 
@@ -179,27 +232,49 @@ impl Mixed {
         .await;
         let outcomes: Vec<Result<Outcome, Rejection>> =
             codec::decode(Kind::Outcomes, &applied.outcomes).expect("outcomes");
-        <[_; 1]>::try_from(outcomes).expect("one outcome").into_iter().next().expect("one")
+        <[_; 1]>::try_from(outcomes)
+            .expect("one outcome")
+            .into_iter()
+            .next()
+            .expect("one")
     }
 
     /// Proposes raw bytes once to one replica, and returns its answer, if any.
     async fn post(&self, number: usize, commands: &impl Serialize) -> Option<pb::ProposeResponse> {
-        let commands = codec::encode(Kind::PeerRequest, commands).expect("they are short").into();
+        let commands = codec::encode(Kind::PeerRequest, commands)
+            .expect("they are short")
+            .into();
         let status = self.group.status(number).await.ok()?;
-        let [cluster, target] =
-            [&status.cluster_id, &status.id].map(|id| u64::from_str_radix(id, 16).expect("a number"));
-        let mut peer = PeerClient::connect(format!("http://{}", self.group.replicas[number].address)).await.ok()?;
+        let [cluster, target] = [&status.cluster_id, &status.id]
+            .map(|id| u64::from_str_radix(id, 16).expect("a number"));
+        let mut peer =
+            PeerClient::connect(format!("http://{}", self.group.replicas[number].address))
+                .await
+                .ok()?;
         let route = Some(pb::Route { cluster, target });
-        let request = pb::ProposeRequest { route, commands, term: status.term, deadline_ms: u64::MAX };
-        peer.propose(request).await.ok().map(tonic::Response::into_inner)
+        let request = pb::ProposeRequest {
+            route,
+            commands,
+            term: status.term,
+            deadline_ms: u64::MAX,
+        };
+        peer.propose(request)
+            .await
+            .ok()
+            .map(tonic::Response::into_inner)
     }
 
     /// Proposes a command that ends the leader, and returns the leader's number.
     pub(crate) async fn end_leader_by(&mut self, action: Action) -> usize {
         let leader = self.group.leader().await;
-        let answer = self.post(leader, &(1_u64, Source::Api, None::<u64>, action)).await;
+        let answer = self
+            .post(leader, &(1_u64, Source::Api, None::<u64>, action))
+            .await;
         let applied = answer.and_then(|answer| answer.result);
-        assert!(!matches!(applied, Some(pb::propose_response::Result::Applied(_))), "{applied:?}");
+        assert!(
+            !matches!(applied, Some(pb::propose_response::Result::Applied(_))),
+            "{applied:?}"
+        );
         leader
     }
 }

@@ -12,7 +12,10 @@ use crate::next::{Mixed, PRESENT, present_build};
 fn both_clients_work(mixed: &Mixed, release: Release) {
     for binary in [release.binary(), present_build()] {
         let holdfast = |args: &[&str]| {
-            run(command_of(&binary).args(args).env("HOLDFAST_ENDPOINTS", mixed.group.endpoints().join(","))).expect(0)
+            run(command_of(&binary)
+                .args(args)
+                .env("HOLDFAST_ENDPOINTS", mixed.group.endpoints().join(",")))
+            .expect(0)
         };
         holdfast(&["apply", "-f", examples().to_str().expect("text")]);
         holdfast(&["rebalance", "--max-moves=2"]);
@@ -38,28 +41,48 @@ async fn roll(mixed: &mut Mixed, release: Release, to: &Path, ends_at: Rules) {
     mixed.assert_equal(ends_at).await;
     for number in 0..3 {
         let log = mixed.group.log(number);
-        assert!(!log.contains("damaged") && !log.contains("set aside"), "{log}");
+        assert!(
+            !log.contains("damaged") && !log.contains("set aside"),
+            "{log}"
+        );
     }
 }
 
 async fn catch_up_by_snapshot(mixed: &mut Mixed, release: Release, leader: usize, follower: usize) {
     // 0.1.0 logs the first text, and later builds the second.
-    let texts = ["the ledger was replaced by a snapshot", "installed a snapshot"];
+    let texts = [
+        "the ledger was replaced by a snapshot",
+        "installed a snapshot",
+    ];
     let installed = |mixed: &Mixed| {
         let log = mixed.group.log(follower);
-        texts.iter().map(|text| log.matches(*text).count()).sum::<usize>()
+        texts
+            .iter()
+            .map(|text| log.matches(*text).count())
+            .sum::<usize>()
     };
     let before = installed(mixed);
     mixed.stop(follower).await;
-    let missed = mixed.group.status(leader).await.expect("it runs").last_log_index;
-    eventually("the leader has purged what the follower lacks", async || {
-        mixed.give(release.version).await;
-        (mixed.group.status(leader).await.ok()?.purged_index > Some(missed + 1)).then_some(())
-    })
+    let missed = mixed
+        .group
+        .status(leader)
+        .await
+        .expect("it runs")
+        .last_log_index;
+    eventually(
+        "the leader has purged what the follower lacks",
+        async || {
+            mixed.give(release.version).await;
+            (mixed.group.status(leader).await.ok()?.purged_index > Some(missed + 1)).then_some(())
+        },
+    )
     .await;
     mixed.let_lead(leader).await;
     mixed.group.start(follower);
-    eventually("it installs a snapshot", async || (installed(mixed) > before).then_some(())).await;
+    eventually("it installs a snapshot", async || {
+        (installed(mixed) > before).then_some(())
+    })
+    .await;
 }
 
 async fn upgrade_from(release: Release) {
@@ -77,8 +100,12 @@ async fn roll_back_to(release: Release) {
     for number in 0..3 {
         mixed.restart(number, present_build()).await;
     }
-    let hold =
-        (release.version < PRESENT).then(|| format!("an operator holds the cluster version at {}", release.version));
+    let hold = (release.version < PRESENT).then(|| {
+        format!(
+            "an operator holds the cluster version at {}",
+            release.version
+        )
+    });
     mixed.held_back_by(hold.as_slice()).await;
 
     roll(&mut mixed, release, &release.binary(), release.version).await;
@@ -91,23 +118,43 @@ async fn back_up_with(release: Release) {
     let directory = tempfile::tempdir().expect("a directory");
     let endpoints = mixed.group.endpoints().join(",");
     let holdfast = |binary: &Path, line: &str| {
-        run(command_of(binary).args(line.split(' ')).env("HOLDFAST_ENDPOINTS", &endpoints).current_dir(&directory))
+        run(command_of(binary)
+            .args(line.split(' '))
+            .env("HOLDFAST_ENDPOINTS", &endpoints)
+            .current_dir(&directory))
     };
 
-    let saved = holdfast(&release.binary(), "snapshot save old -o json").expect(0).json();
-    let plain = holdfast(&present_build(), "snapshot save new -o json").expect(0).json();
-    let inspected = holdfast(&present_build(), "snapshot inspect old -o json").expect(0).json();
+    let saved = holdfast(&release.binary(), "snapshot save old -o json")
+        .expect(0)
+        .json();
+    let plain = holdfast(&present_build(), "snapshot save new -o json")
+        .expect(0)
+        .json();
+    let inspected = holdfast(&present_build(), "snapshot inspect old -o json")
+        .expect(0)
+        .json();
     assert_eq!(inspected["rules"], PRESENT);
-    assert_eq!((&saved["rows"], &inspected["rows"]), (&plain["rows"], &plain["rows"]));
+    assert_eq!(
+        (&saved["rows"], &inspected["rows"]),
+        (&plain["rows"], &plain["rows"])
+    );
     holdfast(&present_build(), "snapshot restore old --data-dir restored").expect(0);
 
-    let by_release = holdfast(&release.binary(), "snapshot restore old --data-dir by-release");
+    let by_release = holdfast(
+        &release.binary(),
+        "snapshot restore old --data-dir by-release",
+    );
     let by_release = by_release.expect(i32::from(release.version < PRESENT));
 
     // These CLIs get the snapshot in an envelope, whose header has cluster version 0.
     if release.version <= Release::THIRD.version {
         assert_eq!(saved["rules"], 0);
-        assert!(by_release.err.contains("this backup needs Holdfast 0.4.0 or later"), "{by_release:#?}");
+        assert!(
+            by_release
+                .err
+                .contains("this backup needs Holdfast 0.4.0 or later"),
+            "{by_release:#?}"
+        );
     } else {
         assert_eq!(saved["rules"], PRESENT);
     }

@@ -23,10 +23,17 @@ async fn upgrade(leader_first: bool) {
             mixed.let_lead(lead).await;
             mixed.give(PRESENT).await;
             mixed.assert_equal(PRESENT).await;
-            let by: Vec<_> = ahead.iter().map(|number| mixed.member(*number, Some(PRESENT))).collect();
+            let by: Vec<_> = ahead
+                .iter()
+                .map(|number| mixed.member(*number, Some(PRESENT)))
+                .collect();
             mixed.held_back_by(&by).await;
             if lead == done[0] {
-                let refused = Rejection::NotYet { what: "Remark".into(), needs: NEXT, in_force: PRESENT };
+                let refused = Rejection::NotYet {
+                    what: "Remark".into(),
+                    needs: NEXT,
+                    in_force: PRESENT,
+                };
                 assert_eq!(mixed.remark().await, Err(refused));
                 mixed.assert_equal(PRESENT).await;
             }
@@ -69,9 +76,15 @@ async fn a_learner_holds_the_rules_back() {
     let next = next_build();
     let mut mixed = Mixed::founded(4).await;
     mixed.group.start(3);
-    let (name, address) = (mixed.group.replicas[3].name.clone(), mixed.group.replicas[3].address.clone());
+    let (name, address) = (
+        mixed.group.replicas[3].name.clone(),
+        mixed.group.replicas[3].address.clone(),
+    );
     eventually("the learner is added", async || {
-        let add = MemberAddRequest { name: name.clone(), address: address.clone() };
+        let add = MemberAddRequest {
+            name: name.clone(),
+            address: address.clone(),
+        };
         mixed.group.client().member_add(add).await.ok()
     })
     .await;
@@ -101,7 +114,11 @@ async fn an_operator_holds_the_rules() {
     // Each leader hears that all members support a newer cluster version, and does not activate it.
     for number in 0..3 {
         mixed.let_lead(number).await;
-        mixed.held_back_by(&[format!("an operator holds the cluster version at {PRESENT}")]).await;
+        mixed
+            .held_back_by(&[format!(
+                "an operator holds the cluster version at {PRESENT}"
+            )])
+            .await;
         mixed.give(PRESENT).await;
     }
     mixed.assert_equal(PRESENT).await;
@@ -122,7 +139,8 @@ async fn an_operator_holds_the_rules() {
 async fn the_rollback_window_delays_the_cluster_version() {
     async fn restart_all(mixed: &mut Mixed, window: &str) {
         for number in 0..3 {
-            mixed.group.replicas[number].environment = vec![("HOLDFAST_ROLLBACK_WINDOW".into(), window.into())];
+            mixed.group.replicas[number].environment =
+                vec![("HOLDFAST_ROLLBACK_WINDOW".into(), window.into())];
             mixed.restart(number, next_build()).await;
         }
     }
@@ -130,7 +148,11 @@ async fn the_rollback_window_delays_the_cluster_version() {
     for is_requested in [false, true] {
         let mut mixed = Mixed::formed().await;
         restart_all(&mut mixed, "1h").await;
-        mixed.held_back_by(&["the previous release can be restored for 0h59m more (--rollback-window)".into()]).await;
+        mixed
+            .held_back_by(&[
+                "the previous release can be restored for 0h59m more (--rollback-window)".into(),
+            ])
+            .await;
         mixed.restart(0, present_build()).await;
         mixed.give(PRESENT).await;
         mixed.assert_equal(PRESENT).await;

@@ -18,7 +18,12 @@ use holdfast_test_support::{binary, command, run};
 use serde_json::json;
 
 /// Without this, a new Raft cluster waits for the Lease of the previous one to expire.
-const FREE_LEASE: [&str; 4] = ["delete", "lease/holdfast", "--namespace=kube-system", "--ignore-not-found"];
+const FREE_LEASE: [&str; 4] = [
+    "delete",
+    "lease/holdfast",
+    "--namespace=kube-system",
+    "--ignore-not-found",
+];
 
 fn main() -> ExitCode {
     let gateway: &[Case<Lab>] = &[
@@ -50,8 +55,18 @@ fn hold(release: Release) -> String {
 fn mixes(release: Release) -> impl Iterator<Item = (PathBuf, PathBuf)> {
     let build = move |is_new| if is_new { binary() } else { release.binary() };
     let (old, new) = (false, true);
-    let steps = [(old, old), (new, old), (new, new), (new, old), (old, old), (old, new), (new, new)];
-    steps.into_iter().map(move |(replicas, agents)| (build(replicas), build(agents)))
+    let steps = [
+        (old, old),
+        (new, old),
+        (new, new),
+        (new, old),
+        (old, old),
+        (old, new),
+        (new, new),
+    ];
+    steps
+        .into_iter()
+        .map(move |(replicas, agents)| (build(replicas), build(agents)))
 }
 
 async fn pods_of_the_last_release_keep_their_addresses(runtime: &mut Runtime) {
@@ -76,7 +91,10 @@ async fn start_pods_in_every_mix(runtime: &mut Runtime, release: Release) {
     fs::remove_dir_all(runtime.cluster.directory.join("standalone")).expect("removes");
     runtime.cluster.kubectl(&FREE_LEASE).expect(0);
     runtime.restart_replica(&release.binary(), &["--kubernetes=standalone"]);
-    run(command().args(hold(release).split(' ')).args(["--endpoints", GROUP])).expect(0);
+    run(command()
+        .args(hold(release).split(' '))
+        .args(["--endpoints", GROUP]))
+    .expect(0);
     let mut sandboxes: Vec<(String, String)> = Vec::new();
     for (pod, (replica, agent)) in mixes(release).enumerate() {
         // While the replica is down, the agent answers from the journal of its predecessor. So far, the plugin is also
@@ -92,9 +110,19 @@ async fn start_pods_in_every_mix(runtime: &mut Runtime, release: Release) {
         runtime.plugins = agent.with_file_name("");
         let container = format!("sandbox{pod}");
         let address = runtime.add(pod, &container).expect("the pool has room");
-        assert!(sandboxes.iter().all(|(_, other)| *other != address), "{address} twice: {sandboxes:?}");
+        assert!(
+            sandboxes.iter().all(|(_, other)| *other != address),
+            "{address} twice: {sandboxes:?}"
+        );
         sandboxes.push((container, address));
-        runtime.settles_at(&sandboxes.iter().map(|(container, it)| (&**container, &**it)).collect::<Vec<_>>()).await;
+        runtime
+            .settles_at(
+                &sandboxes
+                    .iter()
+                    .map(|(container, it)| (&**container, &**it))
+                    .collect::<Vec<_>>(),
+            )
+            .await;
     }
 }
 
@@ -115,7 +143,10 @@ fn the_second_release_works_in_every_mix(lab: &mut Lab) {
 
 fn the_first_release_works_in_every_mix(lab: &mut Lab) {
     keep_and_fail_over_in_every_mix(lab, Release::FIRST);
-    assert!(lab.replicas.witnesses().is_empty(), "cluster version 1 has no witnesses");
+    assert!(
+        lab.replicas.witnesses().is_empty(),
+        "cluster version 1 has no witnesses"
+    );
     only_new_agents_are_witnesses(lab);
     an_old_agent_drops_the_traffic_of_pods_with_destinations(lab);
 }
@@ -164,7 +195,11 @@ fn agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab: &mut Lab, rele
     lab.replicas.expect_realised(&MAIN, |carrier| carrier == 1);
     flows.expect_answers();
     println!("  the restore cost {:?}", flows.longest_gap());
-    assert!(flows.longest_gap() < 2 * LEASE, "the restore cost {:?}", flows.longest_gap());
+    assert!(
+        flows.longest_gap() < 2 * LEASE,
+        "the restore cost {:?}",
+        flows.longest_gap()
+    );
     drop(flows);
     lab.observer.take();
     lab.replicas.lose_data();
@@ -177,8 +212,13 @@ fn an_old_agent_drops_the_traffic_of_pods_with_destinations(lab: &mut Lab) {
     lab.replicas.move_to("main", &MAIN, 1);
     let _flows = Flows::to_partner(&SELECTED);
     let annotations = json!({"holdfast.dev/destinations": "203.0.113.0/24,2001:db8::/64"});
-    lab.objects.patch(Kind::Egress, "main", &json!({"metadata": {"annotations": annotations}}));
-    lab.objects.expect_denied("main", &["Node node4 is too old"]);
+    lab.objects.patch(
+        Kind::Egress,
+        "main",
+        &json!({"metadata": {"annotations": annotations}}),
+    );
+    lab.objects
+        .expect_denied("main", &["Node node4 is too old"]);
     Route::new(SELECTED[3], Host::Outside, V4).expect_dropped();
     expect_sources(&SELECTED[..3], MAIN);
     replace_agent(lab, 4, &binary());

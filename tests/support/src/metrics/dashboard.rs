@@ -10,15 +10,30 @@ const SIDE: usize = 8;
 /// The expressions of a metric's panel, each with its legend.
 pub fn queries(section: &Section, metric: &Metric) -> Vec<(String, String)> {
     let pod = section.per_pod.then_some("pod");
-    let by: Vec<&str> = pod.into_iter().chain(metric.labels.keys().map(String::as_str)).collect();
-    let legend = by.iter().map(|label| format!("{{{{{label}}}}}")).collect::<Vec<_>>().join(" ");
+    let by: Vec<&str> = pod
+        .into_iter()
+        .chain(metric.labels.keys().map(String::as_str))
+        .collect();
+    let legend = by
+        .iter()
+        .map(|label| format!("{{{{{label}}}}}"))
+        .collect::<Vec<_>>()
+        .join(" ");
     let mut value = format!("{}{{namespace=\"$namespace\"}}", metric.series());
     if metric.kind() != "gauge" {
         value = format!("rate({value}[$__rate_interval])");
     }
     if metric.histogram {
-        let buckets = format!("sum by ({}) ({value})", [&by[..], &["le"]].concat().join(", "));
-        let percentile = |p| (format!("histogram_quantile(0.{p}, {buckets})"), format!("p{p} {legend}").trim().into());
+        let buckets = format!(
+            "sum by ({}) ({value})",
+            [&by[..], &["le"]].concat().join(", ")
+        );
+        let percentile = |p| {
+            (
+                format!("histogram_quantile(0.{p}, {buckets})"),
+                format!("p{p} {legend}").trim().into(),
+            )
+        };
         vec![percentile(50), percentile(99)]
     } else if by.is_empty() {
         vec![(format!("max({value})"), "cluster".to_owned())]
@@ -41,7 +56,8 @@ fn panel(section: &Section, metric: &Metric, (x, y): (usize, usize)) -> Value {
         _ => "short",
     };
     let targets = queries(section, metric).into_iter().zip('A'..);
-    let targets = targets.map(|((expr, legend), id)| json!({"expr": expr, "legendFormat": legend, "refId": id}));
+    let targets = targets
+        .map(|((expr, legend), id)| json!({"expr": expr, "legendFormat": legend, "refId": id}));
     json!({
         "type": "timeseries",
         "title": metric.panel,
@@ -56,10 +72,19 @@ fn panel(section: &Section, metric: &Metric, (x, y): (usize, usize)) -> Value {
 /// The title and the description of a dashboard.
 fn heading(name: &str) -> (&'static str, &'static str) {
     match name {
-        "replicas" => ("Controller", "Raft leadership, proposals, disks and backups."),
+        "replicas" => (
+            "Controller",
+            "Raft leadership, proposals, disks and backups.",
+        ),
         "addresses" => ("IP allocation", "Pool usage and egress IP placement."),
-        "kubernetes" => ("Kubernetes bridge", "Watches, work queues, status updates and rate limits."),
-        "nodes" => ("Node agents", "CNI IPAM, egress leases, SNAT and conntrack."),
+        "kubernetes" => (
+            "Kubernetes bridge",
+            "Watches, work queues, status updates and rate limits.",
+        ),
+        "nodes" => (
+            "Node agents",
+            "CNI IPAM, egress leases, SNAT and conntrack.",
+        ),
         _ => panic!("the dashboard {name} has no title"),
     }
 }
@@ -68,13 +93,21 @@ fn heading(name: &str) -> (&'static str, &'static str) {
 pub fn dashboard(name: &str) -> String {
     let (mut panels, mut y) = (Vec::new(), 0);
     for section in LIST.iter().filter(|section| section.dashboard == name) {
-        let shown: Vec<&Metric> = section.metrics.iter().filter(|metric| metric.panel.is_some()).collect();
+        let shown: Vec<&Metric> = section
+            .metrics
+            .iter()
+            .filter(|metric| metric.panel.is_some())
+            .collect();
         if !shown.is_empty() {
             panels.push(json!({"type": "row", "title": section.title, "gridPos": {"x": 0, "y": y, "w": 24, "h": 1}}));
             y += 1;
         }
         for line in shown.chunks(24 / SIDE) {
-            panels.extend(line.iter().enumerate().map(|(at, metric)| panel(section, metric, (at * SIDE, y))));
+            panels.extend(
+                line.iter()
+                    .enumerate()
+                    .map(|(at, metric)| panel(section, metric, (at * SIDE, y))),
+            );
             y += SIDE;
         }
     }

@@ -26,7 +26,17 @@ spec:
       rules:
 ";
 
-fn rule(Alert { name, severity, expr, after, summary, remedy, .. }: &Alert) -> String {
+fn rule(
+    Alert {
+        name,
+        severity,
+        expr,
+        after,
+        summary,
+        remedy,
+        ..
+    }: &Alert,
+) -> String {
     let (summary, remedy) = (json!(summary), json!(remedy));
     format!(
         "        - alert: {name}
@@ -52,28 +62,54 @@ fn who_has(source: Source) -> &'static str {
         Source::Tls => "Exported by replicas with `--cert-file`.",
         Source::Archive => "Exported by replicas with `--archive`.",
         Source::Bridge => "Exported by replicas with `--kubernetes`. Only the leader updates them.",
-        Source::Gateway => "Exported by replicas with `--egress-gateway`. Only the leader updates them.",
+        Source::Gateway => {
+            "Exported by replicas with `--egress-gateway`. Only the leader updates them."
+        }
         Source::Agent => "Exported by every agent.",
         Source::GatewayAgent => "Exported by agents with `--egress-gateway`.",
     }
 }
 
 fn metric_row(metric: &Metric) -> String {
-    let labels = metric.labels.iter().map(|(label, values)| match values[..] {
-        [] => format!("`{label}`"),
-        _ => format!("`{label}` ({})", values.join(", ")),
-    });
-    format!("| `{}` | {} | {} | {} |", metric.name(), metric.kind(), labels.collect::<Vec<_>>().join(", "), metric.help)
+    let labels = metric
+        .labels
+        .iter()
+        .map(|(label, values)| match values[..] {
+            [] => format!("`{label}`"),
+            _ => format!("`{label}` ({})", values.join(", ")),
+        });
+    format!(
+        "| `{}` | {} | {} | {} |",
+        metric.name(),
+        metric.kind(),
+        labels.collect::<Vec<_>>().join(", "),
+        metric.help
+    )
 }
 
-fn alert_row(Alert { name, severity, expr, after, .. }: &Alert) -> String {
-    format!("| [{name}](../operations/runbooks.md#{}) | {severity} | `{expr}` | {after} |", name.to_lowercase())
+fn alert_row(
+    Alert {
+        name,
+        severity,
+        expr,
+        after,
+        ..
+    }: &Alert,
+) -> String {
+    format!(
+        "| [{name}](../operations/runbooks.md#{}) | {severity} | `{expr}` | {after} |",
+        name.to_lowercase()
+    )
 }
 
 fn page() -> String {
     let mut lines = vec![PAGE.to_owned()];
     for section in LIST.iter() {
-        lines.push(format!("\n## {}\n\n{}", section.title, who_has(section.source)));
+        lines.push(format!(
+            "\n## {}\n\n{}",
+            section.title,
+            who_has(section.source)
+        ));
         lines.push("\n| Metric | Type | Labels | Description |\n|---|---|---|---|".to_owned());
         lines.extend(section.metrics.iter().map(metric_row));
         lines.push("\n| Alert | Severity | Expression | For |\n|---|---|---|---|".to_owned());
@@ -89,7 +125,11 @@ pub fn files() -> Vec<(String, String)> {
         ("deploy/options/prometheus/alerts.yaml".to_owned(), rules()),
     ];
     let dashboards: BTreeSet<&String> = LIST.iter().map(|section| &section.dashboard).collect();
-    files.extend(dashboards.into_iter().map(|name| (format!("deploy/grafana/{name}.json"), dashboard(name))));
+    files.extend(
+        dashboards
+            .into_iter()
+            .map(|name| (format!("deploy/grafana/{name}.json"), dashboard(name))),
+    );
     files
 }
 
@@ -104,5 +144,10 @@ fn page_rules_and_dashboards_are_as_the_list_says() {
 fn each_alert_has_a_runbook_and_each_runbook_an_alert() {
     let page = include_str!("../../../../docs/operations/runbooks.md");
     let runbooks = page.lines().filter_map(|line| line.strip_prefix("### "));
-    assert_eq!(runbooks.collect::<Vec<_>>(), list::alerts().map(|alert| alert.name.as_str()).collect::<Vec<_>>());
+    assert_eq!(
+        runbooks.collect::<Vec<_>>(),
+        list::alerts()
+            .map(|alert| alert.name.as_str())
+            .collect::<Vec<_>>()
+    );
 }

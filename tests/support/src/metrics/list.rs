@@ -92,7 +92,9 @@ impl Metric {
     }
 
     pub fn unit(&self) -> Option<&'static str> {
-        ["seconds", "bytes", "ratio"].into_iter().find(|unit| self.family().ends_with(unit))
+        ["seconds", "bytes", "ratio"]
+            .into_iter()
+            .find(|unit| self.family().ends_with(unit))
     }
 
     /// Whether its series have this label.
@@ -102,6 +104,10 @@ impl Metric {
 
     /// Whether they may have it with this value.
     pub fn allows(&self, label: &str, value: &str) -> bool {
-        self.has(label) && self.labels.get(label).is_none_or(|all| all.is_empty() || all.iter().any(|it| it == value))
+        self.has(label)
+            && self
+                .labels
+                .get(label)
+                .is_none_or(|all| all.is_empty() || all.iter().any(|it| it == value))
     }
 }

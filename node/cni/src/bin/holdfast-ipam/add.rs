@@ -15,42 +15,68 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(200);
 /// Returns the CNI result.
 pub fn handle_add(call: &Call, mut ipam: Ipam, directory: &Directory) -> Result<Value, Error> {
     if let Some(file) = &ipam.resolv_conf {
-        let unread = |error| Code::Io.because(format!("ipam.resolvConf: {}: {error}", file.display()));
-        ipam.dns.add(&std::fs::read_to_string(file).map_err(unread)?);
+        let unread =
+            |error| Code::Io.because(format!("ipam.resolvConf: {}: {error}", file.display()));
+        ipam.dns
+            .add(&std::fs::read_to_string(file).map_err(unread)?);
     }
-    let addresses = call_agent(directory, &build_request(call, ipam.pools.clone())?).map_err(|error| {
-        let (socket, todo) = (directory.socket(), "check that the holdfast-agent Pod is running on this Node");
-        Code::TryAgainLater.because(format!("cannot reach the Holdfast agent at {}: {error}; {todo}", socket.display()))
-    })??;
+    let addresses =
+        call_agent(directory, &build_request(call, ipam.pools.clone())?).map_err(|error| {
+            let (socket, todo) = (
+                directory.socket(),
+                "check that the holdfast-agent Pod is running on this Node",
+            );
+            Code::TryAgainLater.because(format!(
+                "cannot reach the Holdfast agent at {}: {error}; {todo}",
+                socket.display()
+            ))
+        })??;
     // Pods of one network can have different families, and a main plugin fails at a route without a next hop.
-    ipam.routes.retain(|route| addresses.iter().any(|it| it.gateway.is_ipv4() == route.dst.addr().is_ipv4()));
+    ipam.routes.retain(|route| {
+        addresses
+            .iter()
+            .any(|it| it.gateway.is_ipv4() == route.dst.addr().is_ipv4())
+    });
     let to_item = |it: &Address| match ipam.select_gateway(&call.config, it) {
         Some(gateway) => json!({"address": it.address, "gateway": gateway}),
         None => json!({"address": it.address}),
     };
-    Ok(json!({"ips": addresses.iter().map(to_item).collect::<Value>(), "routes": ipam.routes, "dns": ipam.dns}))
+    Ok(
+        json!({"ips": addresses.iter().map(to_item).collect::<Value>(), "routes": ipam.routes, "dns": ipam.dns}),
+    )
 }
 
 fn build_request(call: &Call, pools: Vec<String>) -> Result<Add, Error> {
     let arguments = std::env::var("CNI_ARGS").unwrap_or_default();
     let argument = |key: &str| {
         let mut pairs = arguments.split(';').filter_map(|pair| pair.split_once('='));
-        pairs.find(|(name, value)| *name == key && !value.is_empty()).map(|(_, value)| value)
+        pairs
+            .find(|(name, value)| *name == key && !value.is_empty())
+            .map(|(_, value)| value)
     };
     let required = |key: &str| {
         let missing = || {
-            Code::InvalidVariable
-                .because(format!("CNI_ARGS has no {key}: holdfast-ipam allocates IPs only to Kubernetes Pods"))
+            Code::InvalidVariable.because(format!(
+                "CNI_ARGS has no {key}: holdfast-ipam allocates IPs only to Kubernetes Pods"
+            ))
         };
         argument(key).map(str::to_owned).ok_or_else(missing)
     };
     let mut requested = Vec::new();
     for text in argument("IP").into_iter().flat_map(|list| list.split(',')) {
-        requested.push(parse_address(Code::InvalidVariable, "IP in CNI_ARGS", text)?);
+        requested.push(parse_address(
+            Code::InvalidVariable,
+            "IP in CNI_ARGS",
+            text,
+        )?);
     }
     for path in [&["runtimeConfig", "ips"][..], &["args", "cni", "ips"]] {
         for text in call.field::<Option<Vec<String>>>(path)?.unwrap_or_default() {
-            requested.push(parse_address(Code::InvalidConfiguration, &path.join("."), &text)?);
+            requested.push(parse_address(
+                Code::InvalidConfiguration,
+                &path.join("."),
+                &text,
+            )?);
         }
     }
     requested.sort_unstable();
@@ -71,8 +97,16 @@ fn build_request(call: &Call, pools: Vec<String>) -> Result<Add, Error> {
 
 /// A prefix length is ignored, because the pool determines it.
 fn parse_address(code: Code, field: &str, text: &str) -> Result<IpAddr, Error> {
-    let address = text.parse().or_else(|_| text.parse::<IpNet>().map(|net| net.addr()));
-    address.map_err(|_| code.not_allowed(field, format!("{text:?}"), "an IP address, with or without a prefix length"))
+    let address = text
+        .parse()
+        .or_else(|_| text.parse::<IpNet>().map(|net| net.addr()));
+    address.map_err(|_| {
+        code.not_allowed(
+            field,
+            format!("{text:?}"),
+            "an IP address, with or without a prefix length",
+        )
+    })
 }
 
 /// The socket stays open until the answer. The agent stops waiting for the controller when it closes.
@@ -80,5 +114,7 @@ fn call_agent(directory: &Directory, add: &Add) -> io::Result<Result<Vec<Address
     let mut agent = UnixStream::connect(directory.socket())?;
     agent.set_read_timeout(Some(AGENT_TIMEOUT))?;
     agent.write_all(format!("{}\n", json!(add)).as_bytes())?;
-    Ok(serde_json::from_reader(BufReader::new(agent.take(MESSAGE_MAX)))?)
+    Ok(serde_json::from_reader(BufReader::new(
+        agent.take(MESSAGE_MAX),
+    ))?)
 }

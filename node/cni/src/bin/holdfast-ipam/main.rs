@@ -50,12 +50,24 @@ fn handle_del(directory: &Directory) -> Result<(), Error> {
 fn handle_check(call: &Call, directory: &Directory) -> Result<(), Error> {
     let id = Call::attachment()?;
     let shown = call.previous_addresses(id.interface())?;
-    let has_ended = directory.has_ended(&id).map_err(directory_error(directory))?;
-    let record = directory.record(&id).map_err(directory_error(directory))?.filter(|_| !has_ended);
-    let record = record.ok_or_else(|| Code::UnknownContainer.because(format!("no IP is allocated to {id}")))?;
-    match record.addresses.iter().find(|given| !shown.contains(&given.address)) {
-        Some(given) => Err(Code::OtherAddresses
-            .because(format!("prevResult is missing {}, which is allocated to {id}", given.address))),
+    let has_ended = directory
+        .has_ended(&id)
+        .map_err(directory_error(directory))?;
+    let record = directory
+        .record(&id)
+        .map_err(directory_error(directory))?
+        .filter(|_| !has_ended);
+    let record = record
+        .ok_or_else(|| Code::UnknownContainer.because(format!("no IP is allocated to {id}")))?;
+    match record
+        .addresses
+        .iter()
+        .find(|given| !shown.contains(&given.address))
+    {
+        Some(given) => Err(Code::OtherAddresses.because(format!(
+            "prevResult is missing {}, which is allocated to {id}",
+            given.address
+        ))),
         None => Ok(()),
     }
 }
@@ -71,11 +83,21 @@ fn handle_gc(call: &Call, directory: &Directory, called: SystemTime) -> Result<(
         container: String,
         ifname: String,
     }
-    let valid = call.field::<Option<Vec<Valid>>>(&[VALID_ATTACHMENTS_KEY])?.unwrap_or_default();
+    let valid = call
+        .field::<Option<Vec<Valid>>>(&[VALID_ATTACHMENTS_KEY])?
+        .unwrap_or_default();
     let network: String = call.field(&["name"])?;
     let mut result = Ok(());
-    for Record { add, began, unseen_netns, .. } in directory.records().map_err(directory_error(directory))? {
-        let is_valid = valid.iter().any(|it| it.container == add.id.container() && it.ifname == add.id.interface());
+    for Record {
+        add,
+        began,
+        unseen_netns,
+        ..
+    } in directory.records().map_err(directory_error(directory))?
+    {
+        let is_valid = valid
+            .iter()
+            .any(|it| it.container == add.id.container() && it.ifname == add.id.interface());
         let is_gone = || has_namespace(unseen_netns.as_ref().unwrap_or(&add.netns)) == Some(false);
         if add.network == network && began < called && !is_valid && is_gone() {
             result = result.and(directory.end(&add.id));
@@ -92,5 +114,7 @@ fn handle_status(directory: &Directory) -> Result<(), Error> {
     }
     let why = std::fs::read_to_string(directory.refusal())
         .unwrap_or_else(|_| "the agent has not contacted the controller yet".to_owned());
-    Err(Code::NotAvailable.because(format!("the Holdfast controller has not accepted this Node: {why}")))
+    Err(Code::NotAvailable.because(format!(
+        "the Holdfast controller has not accepted this Node: {why}"
+    )))
 }

@@ -39,11 +39,18 @@ impl World {
     /// Reads the objects. The ledger is left empty.
     pub async fn of(api: &Api) -> World {
         let named = |objects: Vec<Value>| -> BTreeMap<String, Value> {
-            objects.into_iter().map(|object| (name_of(&object).to_owned(), object)).collect()
+            objects
+                .into_iter()
+                .map(|object| (name_of(&object).to_owned(), object))
+                .collect()
         };
         let spaced = |objects: Vec<Value>| {
-            let key = |object: &Value| (namespace_of(object).to_owned(), name_of(object).to_owned());
-            objects.into_iter().map(|object| (key(&object), object)).collect()
+            let key =
+                |object: &Value| (namespace_of(object).to_owned(), name_of(object).to_owned());
+            objects
+                .into_iter()
+                .map(|object| (key(&object), object))
+                .collect()
         };
         World {
             namespaces: named(api.list(Kind::Namespace).await),
@@ -64,17 +71,29 @@ impl World {
 
     /// The pools that annotations name. If they name none, the pools of the object's Namespace.
     fn drawn_from(&self, object: &Value, says: &Value) -> Vec<String> {
-        let annotation = |at: &Value| at.pointer("/metadata/annotations/ipam.antrea.io~1ippools").cloned();
+        let annotation = |at: &Value| {
+            at.pointer("/metadata/annotations/ipam.antrea.io~1ippools")
+                .cloned()
+        };
         let named = annotation(says);
         let named = named.or_else(|| annotation(self.namespaces.get(namespace_of(object))?));
         let named = named.as_ref().and_then(Value::as_str).unwrap_or_default();
-        named.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+        named
+            .split(',')
+            .map(str::trim)
+            .filter(|name| !name.is_empty())
+            .map(str::to_owned)
+            .collect()
     }
 
     /// The addresses of a pool's effective ranges. If the current spec is not in effect, they are those of an older
     /// one.
     fn in_force(&self, external: bool, name: &str) -> Vec<IpAddr> {
-        let pool = if external { &self.externals[name] } else { &self.pools[name] };
+        let pool = if external {
+            &self.externals[name]
+        } else {
+            &self.pools[name]
+        };
         if condition(pool, "Ready").0 != "False" {
             return usable(pool, external);
         }
@@ -84,7 +103,11 @@ impl World {
     /// Whether a Pod exists and has not ended.
     pub fn lives(&self, namespace: &str, name: &str) -> bool {
         let pod = self.pods.get(&(namespace.to_owned(), name.to_owned()));
-        pod.is_some_and(|pod| !["Succeeded", "Failed"].iter().any(|phase| pod["status"]["phase"] == *phase))
+        pod.is_some_and(|pod| {
+            !["Succeeded", "Failed"]
+                .iter()
+                .any(|phase| pod["status"]["phase"] == *phase)
+        })
     }
 }
 
@@ -93,7 +116,9 @@ impl Rows {
     fn in_force(&self, external: bool, name: &str) -> Vec<IpAddr> {
         let row = self.pools.get(&(external, name.to_owned()));
         let ranges = row.into_iter().flat_map(|row| &row.ranges);
-        ranges.flat_map(|range| addresses(range.first(), range.last())).collect()
+        ranges
+            .flat_map(|range| addresses(range.first(), range.last()))
+            .collect()
     }
 }
 
@@ -118,41 +143,73 @@ impl Findings {
     }
 
     /// Notes a finding unless both are equal.
-    #[expect(clippy::needless_pass_by_value, reason = "a check is easier to read without references")]
-    fn same<T: PartialEq + std::fmt::Debug>(&mut self, is: T, wanted: T, what: impl FnOnce() -> String) {
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "a check is easier to read without references"
+    )]
+    fn same<T: PartialEq + std::fmt::Debug>(
+        &mut self,
+        is: T,
+        wanted: T,
+        what: impl FnOnce() -> String,
+    ) {
         if is != wanted {
-            self.0.push(format!("{}: {is:?}, must be {wanted:?}", what()));
+            self.0
+                .push(format!("{}: {is:?}, must be {wanted:?}", what()));
         }
     }
 }
 
 /// The status, reason and message of a condition. They are empty if the object does not have it.
 fn condition<'a>(object: &'a Value, kind: &str) -> (&'a str, &'a str, &'a str) {
-    let conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    let conditions = object["status"]["conditions"]
+        .as_array()
+        .into_iter()
+        .flatten();
     let text = |condition: &'a Value, field: &str| condition[field].as_str().unwrap_or_default();
-    let found = conditions.into_iter().find(|condition| condition["type"] == kind);
-    found.map_or(("", "", ""), |it| (text(it, "status"), text(it, "reason"), text(it, "message")))
+    let found = conditions
+        .into_iter()
+        .find(|condition| condition["type"] == kind);
+    found.map_or(("", "", ""), |it| {
+        (text(it, "status"), text(it, "reason"), text(it, "message"))
+    })
 }
 
 /// The addresses that a pool's spec gives, in order.
 pub fn usable(pool: &Value, external: bool) -> Vec<IpAddr> {
     let spec = &pool["spec"];
     let subnet = &spec["subnetInfo"];
-    let gateway: Option<IpAddr> = subnet["gateway"].as_str().and_then(|text| text.parse().ok());
+    let gateway: Option<IpAddr> = subnet["gateway"]
+        .as_str()
+        .and_then(|text| text.parse().ok());
     let mut usable = Vec::new();
     for range in spec["ipRanges"].as_array().into_iter().flatten() {
         let Some(cidr) = range["cidr"].as_str() else {
-            let end = |name: &str| range[name].as_str().expect("an end").parse::<IpAddr>().expect("an address");
+            let end = |name: &str| {
+                range[name]
+                    .as_str()
+                    .expect("an end")
+                    .parse::<IpAddr>()
+                    .expect("an address")
+            };
             usable.extend(addresses(end("start"), end("end")));
             continue;
         };
         let (network, length) = cidr.split_once('/').expect("a CIDR");
-        let (network, length): (IpAddr, u32) =
-            (network.parse().expect("an address"), length.parse().expect("a length"));
+        let (network, length): (IpAddr, u32) = (
+            network.parse().expect("an address"),
+            length.parse().expect("a length"),
+        );
         let bits = if network.is_ipv4() { 32 } else { 128 };
         let size = 1_u128 << (bits - length);
         let first = number(network) / size * size;
-        let at = |number: u128| if network.is_ipv4() { v4(number) } else { IpAddr::V6(number.into()) };
+        let at = |number: u128| {
+            if network.is_ipv4() {
+                v4(number)
+            } else {
+                IpAddr::V6(number.into())
+            }
+        };
         let mut inside: Vec<_> = (first..first + size).map(at).collect();
         if size > 2 {
             inside.remove(0);
@@ -169,7 +226,13 @@ pub fn usable(pool: &Value, external: bool) -> Vec<IpAddr> {
 
 /// The addresses from one to another.
 fn addresses(first: IpAddr, last: IpAddr) -> Vec<IpAddr> {
-    let at = |number: u128| if first.is_ipv4() { v4(number) } else { IpAddr::V6(number.into()) };
+    let at = |number: u128| {
+        if first.is_ipv4() {
+            v4(number)
+        } else {
+            IpAddr::V6(number.into())
+        }
+    };
     (number(first)..=number(last)).map(at).collect()
 }
 

@@ -14,26 +14,49 @@ pub(super) fn check(world: &World, findings: &mut Findings) {
     for (name, pool) in &world.pools {
         entries(world, name, pool, findings);
     }
-    let all = world.pools.iter().map(|it| (false, it)).chain(world.externals.iter().map(|it| (true, it)));
+    let all = world
+        .pools
+        .iter()
+        .map(|it| (false, it))
+        .chain(world.externals.iter().map(|it| (true, it)));
     for (external, (name, pool)) in all {
         numbers(world, (external, name), pool, findings);
     }
     allocated_once(world, findings);
     for (external, name) in world.rows.pools.keys() {
-        let there = if *external { world.externals.contains_key(name) } else { world.pools.contains_key(name) };
-        findings.must(there, || format!("the ledger has a pool {name} that is gone"));
+        let there = if *external {
+            world.externals.contains_key(name)
+        } else {
+            world.pools.contains_key(name)
+        };
+        findings.must(there, || {
+            format!("the ledger has a pool {name} that is gone")
+        });
     }
 }
 
 /// The entries of `status.ipAddresses`.
 pub(super) fn entries_of(pool: &Value) -> impl Iterator<Item = (IpAddr, &Value)> {
-    let entries = pool["status"]["ipAddresses"].as_array().into_iter().flatten();
-    entries.map(|entry| (entry["ipAddress"].as_str().and_then(|it| it.parse().ok()).expect("an address"), entry))
+    let entries = pool["status"]["ipAddresses"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    entries.map(|entry| {
+        (
+            entry["ipAddress"]
+                .as_str()
+                .and_then(|it| it.parse().ok())
+                .expect("an address"),
+            entry,
+        )
+    })
 }
 
 fn entries(world: &World, name: &str, pool: &Value, findings: &mut Findings) {
     let order: Vec<_> = entries_of(pool).map(|(address, _)| address).collect();
-    findings.must(order.is_sorted_by(|a, b| a < b), || format!("{name}: entries out of order: {order:?}"));
+    findings.must(order.is_sorted_by(|a, b| a < b), || {
+        format!("{name}: entries out of order: {order:?}")
+    });
     let written: BTreeMap<_, _> = entries_of(pool).collect();
     let mut granted = world.rows.grants_of(PoolKind::IpPool, name);
     // Addresses that a deleted pool of the same name left behind are not shown.
@@ -46,18 +69,27 @@ fn entries(world: &World, name: &str, pool: &Value, findings: &mut Findings) {
         format!("{name}: entries that nobody holds: {extra:?}; held, and not written: {missing:?}")
     });
     for (address, entry) in &written {
-        let Some(held) = granted.get(address) else { continue };
+        let Some(held) = granted.get(address) else {
+            continue;
+        };
         let set = &entry["owner"]["statefulSet"];
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let is = if set.is_null() {
             None
         } else {
-            Some((text(&set["namespace"]), text(&set["name"]), set["index"].as_u64()))
+            Some((
+                text(&set["namespace"]),
+                text(&set["name"]),
+                set["index"].as_u64(),
+            ))
         };
         let must = match held {
-            Held::Ordinal { namespace, name, ordinal, .. } => {
-                Some((namespace.clone(), name.clone(), Some(u64::from(*ordinal))))
-            }
+            Held::Ordinal {
+                namespace,
+                name,
+                ordinal,
+                ..
+            } => Some((namespace.clone(), name.clone(), Some(u64::from(*ordinal)))),
             _ => None,
         };
         findings.same(is, must, || format!("{name} {address}: owner"));
@@ -69,20 +101,36 @@ fn keys_of<T>(map: &BTreeMap<IpAddr, T>) -> BTreeSet<IpAddr> {
 }
 
 fn numbers(world: &World, (external, name): (bool, &str), pool: &Value, findings: &mut Findings) {
-    let about = format!("{} {name}", if external { "ExternalIPPool" } else { "IPPool" });
+    let about = format!(
+        "{} {name}",
+        if external { "ExternalIPPool" } else { "IPPool" }
+    );
     let status = &pool["status"];
-    findings.same(status["holdfast"]["cluster"].as_str(), Some(world.rows.cluster.as_str()), || {
-        format!("{about}: cluster")
-    });
+    findings.same(
+        status["holdfast"]["cluster"].as_str(),
+        Some(world.rows.cluster.as_str()),
+        || format!("{about}: cluster"),
+    );
     let generation = &pool["metadata"]["generation"];
     for condition in status["conditions"].as_array().into_iter().flatten() {
-        findings.same(&condition["observedGeneration"], generation, || format!("{about}: observedGeneration"));
+        findings.same(&condition["observedGeneration"], generation, || {
+            format!("{about}: observedGeneration")
+        });
     }
     let (ready, _, why) = condition(pool, "Ready");
     let usable: BTreeSet<_> = usable(pool, external).into_iter().collect();
-    let kind = if external { PoolKind::ExternalIpPool } else { PoolKind::IpPool };
+    let kind = if external {
+        PoolKind::ExternalIpPool
+    } else {
+        PoolKind::IpPool
+    };
     let granted = world.rows.grants_of(kind, name);
-    let fits = fits(world, (external, name), &usable, &granted.keys().copied().collect());
+    let fits = fits(
+        world,
+        (external, name),
+        &usable,
+        &granted.keys().copied().collect(),
+    );
     if fits {
         findings.same(ready, "True", || format!("{about}: Ready ({why})"));
     } else {
@@ -90,23 +138,47 @@ fn numbers(world: &World, (external, name): (bool, &str), pool: &Value, findings
         findings.same(ready, "False", || format!("{about}: Ready"));
         return;
     }
-    let used = granted.keys().chain(&world.rows.kept).filter(|address| usable.contains(address)).count() as u64;
+    let used = granted
+        .keys()
+        .chain(&world.rows.kept)
+        .filter(|address| usable.contains(address))
+        .count() as u64;
     let total = usable.len() as u64;
-    findings.same(status["usage"]["total"].as_u64(), Some(total), || format!("{about}: total"));
-    findings.same(status["usage"]["used"].as_u64(), Some(used), || format!("{about}: used"));
-    findings.same(status["usage"]["free"].as_u64(), Some(total - used), || format!("{about}: free"));
+    findings.same(status["usage"]["total"].as_u64(), Some(total), || {
+        format!("{about}: total")
+    });
+    findings.same(status["usage"]["used"].as_u64(), Some(used), || {
+        format!("{about}: used")
+    });
+    findings.same(status["usage"]["free"].as_u64(), Some(total - used), || {
+        format!("{about}: free")
+    });
     let exhausted = if used == total { "True" } else { "False" };
-    findings.same(condition(pool, "Exhausted").0, exhausted, || format!("{about}: Exhausted"));
+    findings.same(condition(pool, "Exhausted").0, exhausted, || {
+        format!("{about}: Exhausted")
+    });
 }
 
 /// Whether a pool's spec can be in effect: no other pool has one of its addresses, and it has all addresses that are
 /// held. (Pools overlap in tests only if one of them was changed later.)
-fn fits(world: &World, (external, name): (bool, &str), own: &BTreeSet<IpAddr>, granted: &BTreeSet<IpAddr>) -> bool {
-    let all = world.pools.iter().map(|it| (false, it)).chain(world.externals.iter().map(|it| (true, it)));
+fn fits(
+    world: &World,
+    (external, name): (bool, &str),
+    own: &BTreeSet<IpAddr>,
+    granted: &BTreeSet<IpAddr>,
+) -> bool {
+    let all = world
+        .pools
+        .iter()
+        .map(|it| (false, it))
+        .chain(world.externals.iter().map(|it| (true, it)));
     let mut others = all.filter(|(kind, (other, _))| (*kind, other.as_str()) != (external, name));
     let overlaps = others.any(|(kind, (_, other))| {
         let other_is_first = condition(other, "Ready").0 == "True";
-        other_is_first && usable(other, kind).iter().any(|address| own.contains(address))
+        other_is_first
+            && usable(other, kind)
+                .iter()
+                .any(|address| own.contains(address))
     });
     let retired = world.rows.retired.contains(&(external, name.to_owned()));
     // A chosen address can be replaced, and one that was asked for cannot.
@@ -117,7 +189,9 @@ fn fits(world: &World, (external, name): (bool, &str), own: &BTreeSet<IpAddr>, g
     // Addresses outside of the ranges in effect belong to a deleted pool of the same name, and do not count.
     let in_force = world.rows.in_force(external, name);
     let own_still = |address: &IpAddr| !retired || in_force.contains(address);
-    let left_out = granted.iter().any(|address| !own.contains(address) && own_still(address) && asked(address));
+    let left_out = granted
+        .iter()
+        .any(|address| !own.contains(address) && own_still(address) && asked(address));
     !overlaps && !left_out
 }
 
@@ -130,28 +204,52 @@ fn allocated_once(world: &World, findings: &mut Findings) {
     let mut of_ordinals = BTreeMap::<(Ordinal, bool), Vec<(IpAddr, &Value)>>::new();
     for (address, entry) in world.pools.values().flat_map(entries_of) {
         let set = &entry["owner"]["statefulSet"];
-        if let (Some(namespace), Some(name), Some(index)) =
-            (set["namespace"].as_str(), set["name"].as_str(), set["index"].as_u64())
-        {
-            let ordinal = (namespace.to_owned(), name.to_owned(), u32::try_from(index).expect("an ordinal"));
-            of_ordinals.entry((ordinal, address.is_ipv4())).or_default().push((address, entry));
+        if let (Some(namespace), Some(name), Some(index)) = (
+            set["namespace"].as_str(),
+            set["name"].as_str(),
+            set["index"].as_u64(),
+        ) {
+            let ordinal = (
+                namespace.to_owned(),
+                name.to_owned(),
+                u32::try_from(index).expect("an ordinal"),
+            );
+            of_ordinals
+                .entry((ordinal, address.is_ipv4()))
+                .or_default()
+                .push((address, entry));
         }
     }
     for ((ordinal, v4), entries) in of_ordinals {
         let (namespace, pod) = (&ordinal.0, format!("{}-{}", ordinal.1, ordinal.2));
         let is_shown = |address: IpAddr| entries.iter().any(|(shown, _)| *shown == address);
-        let bound = world.rows.ordinals.get(&ordinal).filter(|row| row.pod.is_some());
+        let bound = world
+            .rows
+            .ordinals
+            .get(&ordinal)
+            .filter(|row| row.pod.is_some());
         if world.lives(namespace, &pod) {
             let object = &world.pods[&(namespace.clone(), pod.clone())];
-            let needs_one = !world.drawn_from(object, object).is_empty() || addresses_of(object).any(is_shown);
-            findings.must(bound.is_some() || !needs_one, || format!("{namespace}/{pod}: lives, and is not bound"));
+            let needs_one =
+                !world.drawn_from(object, object).is_empty() || addresses_of(object).any(is_shown);
+            findings.must(bound.is_some() || !needs_one, || {
+                format!("{namespace}/{pod}: lives, and is not bound")
+            });
         } else {
-            findings.must(bound.is_none(), || format!("{namespace}/{pod}: has ended, and is still bound"));
+            findings.must(bound.is_none(), || {
+                format!("{namespace}/{pod}: has ended, and is still bound")
+            });
         }
-        let allocated = entries.iter().filter(|(_, entry)| entry["phase"] == "Allocated");
+        let allocated = entries
+            .iter()
+            .filter(|(_, entry)| entry["phase"] == "Allocated");
         let allocated: Vec<IpAddr> = allocated.map(|(address, _)| *address).collect();
-        let used = bound.and_then(|row| used_by_pod(world, &ordinal, row, v4)).filter(|address| is_shown(*address));
-        findings.same(allocated.as_slice(), used.as_slice(), || format!("{namespace}/{pod}: allocated"));
+        let used = bound
+            .and_then(|row| used_by_pod(world, &ordinal, row, v4))
+            .filter(|address| is_shown(*address));
+        findings.same(allocated.as_slice(), used.as_slice(), || {
+            format!("{namespace}/{pod}: allocated")
+        });
         for (address, entry) in entries {
             let is = &entry["owner"]["pod"];
             let named = (is["namespace"].as_str(), is["name"].as_str());
@@ -171,13 +269,26 @@ fn used_by_pod(world: &World, of: &Ordinal, row: &OrdinalRow, v4: bool) -> Optio
     let pools = &row.pod.as_ref()?.pools;
     let is_named = |grant: &GrantRow| pools.iter().any(|pool| **pool == *grant.pool);
     let held = |former: bool| {
-        let holder = Held::Ordinal { namespace: of.0.clone(), name: of.1.clone(), ordinal: of.2, former };
-        world.rows.grants.iter().filter(move |(address, grant)| address.is_ipv4() == v4 && grant.held == holder)
+        let holder = Held::Ordinal {
+            namespace: of.0.clone(),
+            name: of.1.clone(),
+            ordinal: of.2,
+            former,
+        };
+        world
+            .rows
+            .grants
+            .iter()
+            .filter(move |(address, grant)| address.is_ipv4() == v4 && grant.held == holder)
     };
     held(true)
         .filter(|(_, grant)| is_named(grant) && grant.revision > row.stamp.revision)
         .min_by_key(|(_, grant)| grant.revision)
-        .or_else(|| held(false).chain(held(true)).find(|(_, grant)| is_named(grant)))
+        .or_else(|| {
+            held(false)
+                .chain(held(true))
+                .find(|(_, grant)| is_named(grant))
+        })
         .or_else(|| held(false).next())
         .map(|(address, _)| *address)
 }

@@ -16,7 +16,12 @@ const PAGES: [&str; 5] = [
     include_str!("../../../../../docs/operations/security.md"),
 ];
 /// The directories that the pages name.
-const DIRECTORIES: [&str; 4] = ["/etc/holdfast", "/var/lib/holdfast", "/mnt/archive", "/mnt/backup"];
+const DIRECTORIES: [&str; 4] = [
+    "/etc/holdfast",
+    "/var/lib/holdfast",
+    "/mnt/archive",
+    "/mnt/backup",
+];
 
 /// The machines, and the blocks of the pages that were not run yet. Dropping it kills the replicas.
 pub struct Machines {
@@ -28,8 +33,15 @@ pub struct Machines {
 fn blocks() -> Vec<(&'static str, &'static str)> {
     let mut found = Vec::new();
     for section in PAGES.into_iter().flat_map(|page| page.split("\n##")) {
-        let heading = section.lines().next().unwrap_or_default().trim_start_matches(['#', ' ']);
-        let scripts = section.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+        let heading = section
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .trim_start_matches(['#', ' ']);
+        let scripts = section
+            .split("```sh\n")
+            .skip(1)
+            .filter_map(|rest| rest.split("```").next());
         found.extend(scripts.map(|script| (heading, script)));
     }
     found
@@ -48,7 +60,10 @@ pub fn metrics(host: u8) -> String {
 impl Machines {
     pub fn new() -> Machines {
         let left = blocks().into_iter().map(|(_, script)| script).collect();
-        let machines = Machines { root: tempfile::tempdir().expect("a directory"), left };
+        let machines = Machines {
+            root: tempfile::tempdir().expect("a directory"),
+            left,
+        };
         for directory in DIRECTORIES {
             fs::create_dir_all(machines.path(directory)).expect("creates");
         }
@@ -63,7 +78,11 @@ impl Machines {
 
     /// The command that runs a block under a heading of the page.
     pub fn step(&mut self, heading: &str, number: usize) -> Command {
-        let (_, script) = blocks().into_iter().filter(|(of, _)| *of == heading).nth(number).expect(heading);
+        let (_, script) = blocks()
+            .into_iter()
+            .filter(|(of, _)| *of == heading)
+            .nth(number)
+            .expect(heading);
         self.left.retain(|left| *left != script);
         self.shell(script)
     }
@@ -89,11 +108,25 @@ impl Machines {
         for directory in DIRECTORIES {
             script = script.replace(directory, self.path(directory).to_str().expect("text"));
         }
-        let (root, here) = (self.root.path(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults/operations"));
-        let path = format!("{}:{here}:{}", root.display(), std::env::var("PATH").unwrap_or_default());
+        let (root, here) = (
+            self.root.path(),
+            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults/operations"),
+        );
+        let path = format!(
+            "{}:{here}:{}",
+            root.display(),
+            std::env::var("PATH").unwrap_or_default()
+        );
         let mut shell = Command::new("timeout");
-        shell.args(["5m", "bash", "-euc", &script]).current_dir(root).env_clear();
-        shell.env("PATH", path).env("MACHINE", root).envs([PATIENCE]).envs(SLOW_ELECTIONS);
+        shell
+            .args(["5m", "bash", "-euc", &script])
+            .current_dir(root)
+            .env_clear();
+        shell
+            .env("PATH", path)
+            .env("MACHINE", root)
+            .envs([PATIENCE])
+            .envs(SLOW_ELECTIONS);
         shell
     }
 }

@@ -26,7 +26,9 @@ spec: {ipRanges: [{cidr: 192.0.2.0/24}], subnetInfo: {gateway: 192.0.2.1, prefix
 
 /// Runs a command until it succeeds, since a leader may change at any time.
 fn insist(machines: &Machines, command: &str) {
-    machines.run(&format!("until {command}; do sleep 0.1; done")).expect(0);
+    machines
+        .run(&format!("until {command}; do sleep 0.1; done"))
+        .expect(0);
 }
 
 fn grants(machines: &Machines) -> Value {
@@ -35,18 +37,43 @@ fn grants(machines: &Machines) -> Value {
 
 /// Flips one bit of a row of replica `c`, with checksums and a digest that fit, as a fault of its memory would.
 async fn a_flipped_row_is_found(machines: &mut Machines) {
-    machines.run("holdfast node get flipped --endpoints 10.0.0.3:7601; systemctl stop holdfast@c").expect(0);
-    let store = Store::open(&machines.path("/var/lib/holdfast/c/ledger"), Options::default()).expect("it opens").store;
-    let action = Action::Drain(Drain { node: "flipped".into(), force: true });
-    let commands = vec![Command { source: Source::Api, only_in_term: None, action }];
+    machines
+        .run("holdfast node get flipped --endpoints 10.0.0.3:7601; systemctl stop holdfast@c")
+        .expect(0);
+    let store = Store::open(
+        &machines.path("/var/lib/holdfast/c/ledger"),
+        Options::default(),
+    )
+    .expect("it opens")
+    .store;
+    let action = Action::Drain(Drain {
+        node: "flipped".into(),
+        force: true,
+    });
+    let commands = vec![Command {
+        source: Source::Api,
+        only_in_term: None,
+        action,
+    }];
     let position = store.position().expect("it has applied entries");
-    store.apply(&Entry { index: 1, term: 1, proposed_at: 0, commands }, &position).expect("it is written");
+    store
+        .apply(
+            &Entry {
+                index: 1,
+                term: 1,
+                proposed_at: 0,
+                commands,
+            },
+            &position,
+        )
+        .expect("it is written");
     store.flush().expect("it is written");
     drop(store);
     machines.run("systemctl start holdfast@c").expect(0);
     let row = "first Node(\"flipped\")";
     let checked = eventually("the check names the row", async || {
-        Some(run(&mut machines.step("Data corruption", 0))).filter(|checked| checked.err.contains(row))
+        Some(run(&mut machines.step("Data corruption", 0)))
+            .filter(|checked| checked.err.contains(row))
     });
     checked.await.expect(1);
     let said = marker(machines, "c/diverged").await;
@@ -57,7 +84,10 @@ async fn a_flipped_row_is_found(machines: &mut Machines) {
 /// Waits for a file below the data directories, and reads it.
 async fn marker(machines: &Machines, file: &str) -> String {
     let path = machines.path("/var/lib/holdfast").join(file);
-    eventually("the replica is stopped", async || fs::read_to_string(&path).ok()).await
+    eventually("the replica is stopped", async || {
+        fs::read_to_string(&path).ok()
+    })
+    .await
 }
 
 /// Restores `c` where it should be replaced, which stops the other two.
@@ -71,19 +101,32 @@ async fn a_mistaken_restore_is_undone(machines: &mut Machines) {
     marker(machines, "a/superseded").await;
     marker(machines, "b/superseded").await;
     machines.follow("Undo a restore");
-    insist(machines, "! holdfast check 2> said && grep 'c was not compared' said");
+    insist(
+        machines,
+        "! holdfast check 2> said && grep 'c was not compared' said",
+    );
 }
 
 fn certificates_are_rotated(machines: &mut Machines) {
-    machines.run("cp -r /etc/holdfast/certs/admin former").expect(0);
+    machines
+        .run("cp -r /etc/holdfast/certs/admin former")
+        .expect(0);
     let clock = Clock::real();
     for (offset, number) in [("-3h", 1), ("-90m", 0), ("+0", 0)] {
         clock.set(offset);
-        run(machines.step("Rotate certificates on machines", number).envs(clock.environment())).expect(0);
+        run(machines
+            .step("Rotate certificates on machines", number)
+            .envs(clock.environment()))
+        .expect(0);
     }
     for host in 1..=3 {
         let ask = format!("holdfast status --endpoints 10.0.0.{host}:7601");
-        insist(machines, &format!("{ask} && ! {ask} --client-certificate former/tls.crt --client-key former/tls.key"));
+        insist(
+            machines,
+            &format!(
+                "{ask} && ! {ask} --client-certificate former/tls.crt --client-key former/tls.key"
+            ),
+        );
     }
 }
 
@@ -93,7 +136,10 @@ async fn every_procedure_works_as_it_is_written() {
     let disk = Disk::in_memory(&machines.path("/var/lib/holdfast"), 400 << 20);
     machines.follow("Install on machines");
     fs::write(machines.path("/all.yaml"), MANIFESTS).expect("writes");
-    insist(&machines, "holdfast apply -f all.yaml && holdfast grant saved --pool vms");
+    insist(
+        &machines,
+        "holdfast apply -f all.yaml && holdfast grant saved --pool vms",
+    );
     let saved = grants(&machines);
     machines.follow("Back up on machines");
     machines.follow("Upgrade on machines");
@@ -106,25 +152,47 @@ async fn every_procedure_works_as_it_is_written() {
     certificates_are_rotated(&mut machines);
 
     disk.leave(240 << 20);
-    fs::rename(disk.filler(), machines.path("/var/lib/holdfast/a/ledger.bad-0-damaged")).expect("renames");
-    insist(&machines, "holdfast grant saved --pool vms 2>&1 | grep 'too few replicas have free disk space'");
+    fs::rename(
+        disk.filler(),
+        machines.path("/var/lib/holdfast/a/ledger.bad-0-damaged"),
+    )
+    .expect("renames");
+    insist(
+        &machines,
+        "holdfast grant saved --pool vms 2>&1 | grep 'too few replicas have free disk space'",
+    );
     let is_full = |host| metrics(host).contains("holdfast_disks_full 1");
-    eventually("the leader reports it", async || (1..=3).any(is_full).then_some(())).await;
+    eventually("the leader reports it", async || {
+        (1..=3).any(is_full).then_some(())
+    })
+    .await;
     machines.follow("Disk full");
     insist(&machines, "holdfast grant archived --pool vms");
     let archived = grants(&machines);
-    assert_eq!(archived["items"].as_array().map(Vec::len), Some(3), "{archived}");
+    assert_eq!(
+        archived["items"].as_array().map(Vec::len),
+        Some(3),
+        "{archived}"
+    );
     let index = archived["header"]["index"].as_u64().expect("an index");
     until_archived(&machines.path("/mnt/archive/holdfast"), ".log", index).await;
 
-    machines.run("systemctl kill holdfast@a holdfast@b holdfast@c").expect(0);
+    machines
+        .run("systemctl kill holdfast@a holdfast@b holdfast@c")
+        .expect(0);
     machines.follow("From the archive");
     machines.follow("Add the other members");
     assert_eq!(grants(&machines)["items"], archived["items"]);
-    machines.run("systemctl kill holdfast@a holdfast@b holdfast@c").expect(0);
+    machines
+        .run("systemctl kill holdfast@a holdfast@b holdfast@c")
+        .expect(0);
     machines.follow("From a survivor");
     assert_eq!(grants(&machines)["items"], archived["items"]);
     machines.follow("From a file");
     assert_eq!(grants(&machines)["items"], saved["items"]);
-    assert!(machines.left.is_empty(), "these were not run: {:#?}", machines.left);
+    assert!(
+        machines.left.is_empty(),
+        "these were not run: {:#?}",
+        machines.left
+    );
 }

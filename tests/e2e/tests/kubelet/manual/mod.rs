@@ -50,7 +50,8 @@ impl Fixture for Reader {
         // `cargo install` leaves `target` behind, and the install page links the kubectl plugin.
         let checkout = checkout();
         std::fs::create_dir(checkout.path().join("target")).expect("a directory");
-        std::os::unix::fs::symlink(binary(), cluster.directory.join("bin/kubectl-holdfast")).expect("a link");
+        std::os::unix::fs::symlink(binary(), cluster.directory.join("bin/kubectl-holdfast"))
+            .expect("a link");
 
         let reader = Reader { cluster, checkout };
         readme::install(&reader);
@@ -86,7 +87,12 @@ impl Reader {
 
 fn start_web_server(address: &str) {
     let server = TcpListener::bind(address).expect("the LAN is new");
-    std::thread::spawn(move || server.incoming().flatten().for_each(|client| drop(reply_with_source(&client))));
+    std::thread::spawn(move || {
+        server
+            .incoming()
+            .flatten()
+            .for_each(|client| drop(reply_with_source(&client)))
+    });
 }
 
 fn reply_with_source(mut client: &TcpStream) -> std::io::Result<()> {
@@ -97,16 +103,28 @@ fn reply_with_source(mut client: &TcpStream) -> std::io::Result<()> {
         }
     }
 
-    write!(client, "HTTP/1.0 200 OK\r\n\r\n{}\n", client.peer_addr()?.ip())
+    write!(
+        client,
+        "HTTP/1.0 200 OK\r\n\r\n{}\n",
+        client.peer_addr()?.ip()
+    )
 }
 
 fn the_quick_start(reader: &Reader) {
     const INSTALL: &str = "Install it in a cluster";
     let page = Page::read("docs/quick-start.md");
-    let list_commands = |page: Page| page.steps.into_iter().map(|step| step.command).collect::<Vec<_>>();
+    let list_commands = |page: Page| {
+        page.steps
+            .into_iter()
+            .map(|step| step.command)
+            .collect::<Vec<_>>()
+    };
 
     let installed = list_commands(Page::read("README.md").section(readme::INSTALL));
-    assert!(installed.starts_with(&list_commands(page.section(INSTALL))), "only the README's install is run");
+    assert!(
+        installed.starts_with(&list_commands(page.section(INSTALL))),
+        "only the README's install is run"
+    );
 
     reader.follow(&page);
 }
@@ -114,11 +132,17 @@ fn the_quick_start(reader: &Reader) {
 fn the_pages_on_multus_networks(reader: &Reader) {
     // The pages' prerequisites: Multus as the Nodes' first network, and a second interface on the LAN.
     reader.cluster.install_multus();
-    reader.run_on_all_nodes(&format!("cp /run/networks/multus/pods.conflist {MULTUS_NETWORK}"));
+    reader.run_on_all_nodes(&format!(
+        "cp /run/networks/multus/pods.conflist {MULTUS_NETWORK}"
+    ));
     reader.run_on_all_nodes("ip link add eth1 link pods up type macvlan mode bridge");
 
     let mut terminal = reader.open_terminal();
-    for page in ["docs/multus.md", "docs/operator-pods.md", "docs/virtual-machines.md"] {
+    for page in [
+        "docs/multus.md",
+        "docs/operator-pods.md",
+        "docs/virtual-machines.md",
+    ] {
         terminal.follow(&Page::read(page));
     }
 
