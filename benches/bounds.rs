@@ -63,14 +63,18 @@ impl Bench {
     /// Applies empty entries until nothing is left to do at this time. Returns how many, the longest time, and their
     /// sum.
     fn drain(&mut self) -> (usize, Duration, Duration) {
-        let (mut entries, mut longest, mut all) = (0, Duration::ZERO, Duration::ZERO);
+        let mut entries = 0;
+        let mut longest = Duration::ZERO;
+        let mut all = Duration::ZERO;
         while self
             .ledger
             .next_deadline()
             .is_some_and(|due| due <= self.time)
         {
             let (took, _) = self.apply(Vec::new());
-            (entries, longest, all) = (entries + 1, longest.max(took), all + took);
+            entries = entries + 1;
+            longest = longest.max(took);
+            all = all + took;
         }
         (entries, longest, all)
     }
@@ -92,7 +96,8 @@ fn pool(
         kind: PoolKind::IpPool,
         name: name.into(),
     };
-    let (node_selector, tenants) = (Selector::default(), Tenants::default());
+    let node_selector = Selector::default();
+    let tenants = Tenants::default();
     Action::PutPool(PutPool {
         pool,
         uid: "u".into(),
@@ -539,10 +544,12 @@ fn many_of_one_pool() {
         entries: (0..10_000).map(seen).collect(),
         gone: vec![],
     });
-    let (mut entries, mut longest) = (0, Duration::ZERO);
+    let mut entries = 0;
+    let mut longest = Duration::ZERO;
     loop {
         let (took, applied) = bench.apply(vec![observe.clone()]);
-        (entries, longest) = (entries + 1, longest.max(took));
+        entries = entries + 1;
+        longest = longest.max(took);
         if applied.changes.is_empty() {
             break;
         }

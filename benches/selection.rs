@@ -54,7 +54,9 @@ fn put_pod(selection: &mut Selection, shape: Shape, n: u32, app: u32) {
 
 fn put_egress(selection: &mut Selection, shape: Shape, n: u32, app: u32) {
     let selector = |key: &str, value: u32| {
-        let (key, value, mut selector) = (Name::from(key), name(key, value), Selector::default());
+        let value = name(key, value);
+        let key = Name::from(key);
+        let mut selector = Selector::default();
         if shape == Shape::OwnLabelsAndExpressions {
             selector.match_expressions.push(Requirement {
                 key,
@@ -71,7 +73,8 @@ fn put_egress(selection: &mut Selection, shape: Shape, n: u32, app: u32) {
         revision: 0,
         name: name("egress", n),
     };
-    let (namespaces, pods) = (selector("stage", 0), selector("app", app));
+    let namespaces = selector("stage", 0);
+    let pods = selector("app", app);
     let rule = Rule {
         created,
         is_accepted: true,
@@ -121,13 +124,15 @@ fn main() {
         Shape::OwnLabels,
         Shape::OwnLabelsAndExpressions,
     ] {
-        let (before, start) = (resident_mib(), Instant::now());
+        let before = resident_mib();
+        let start = Instant::now();
         let mut selection = Selection::default();
         (0..EGRESSES).for_each(|n| put_egress(&mut selection, shape, n, n));
         (0..NAMESPACES).for_each(|n| put_namespace(&mut selection, n, 0));
         (0..PODS).for_each(|n| put_pod(&mut selection, shape, n, n % EGRESSES));
         let update = selection.take_changes();
-        let (whole, mib) = (start.elapsed(), resident_mib().saturating_sub(before));
+        let whole = start.elapsed();
+        let mib = resident_mib().saturating_sub(before);
         assert_eq!(
             update
                 .iter()

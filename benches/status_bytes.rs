@@ -231,20 +231,20 @@ async fn change_pods(harness: &Harness, namespace: &str, options: &Options) -> C
     // Each deletion leads to another Pod.
     let mut ticks = interval(Duration::from_secs(2) / options.changes.max(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
-    let (mut peak, mut sampled) = (0, Instant::now());
-    let (pods, mut deletions) = (harness.api.of(Kind::Pod, namespace), JoinSet::new());
+    let mut peak = 0;
+    let mut sampled = Instant::now();
+    let pods = harness.api.of(Kind::Pod, namespace);
+    let mut deletions = JoinSet::new();
     for number in 0.. {
         ticks.tick().await;
         if Instant::now() >= end {
             break;
         }
-        let (pods, pod) = (
-            pods.clone(),
-            format!(
-                "set-{}-{}",
-                number % POOLS,
-                number / POOLS % options.addresses
-            ),
+        let pods = pods.clone();
+        let pod = format!(
+            "set-{}-{}",
+            number % POOLS,
+            number / POOLS % options.addresses
         );
         deletions.spawn(async move {
             pods.delete(&pod, &DeleteParams::default()).await.is_ok() && Instant::now() < end
@@ -280,7 +280,8 @@ async fn change_pods(harness: &Harness, namespace: &str, options: &Options) -> C
 /// Creates a StatefulSet now and then. Returns how long each took until its pool showed its address. One that
 /// fails counts as [`LIMIT`].
 async fn reserve(api: Api, namespace: String, span: Duration) -> Vec<Duration> {
-    let (end, mut waits) = (Instant::now() + span, Vec::new());
+    let end = Instant::now() + span;
+    let mut waits = Vec::new();
     let mut sets = interval(BETWEEN_SETS);
     sets.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while waits.is_empty() || Instant::now() < end {

@@ -101,7 +101,8 @@ fn apply_jitter(millis: u32, jitter: f64) -> Duration {
 
 #[test]
 fn only_a_grant_begins_and_ends_idleness() {
-    let (now, second) = (Instant::now(), Duration::from_secs(1));
+    let now = Instant::now();
+    let second = Duration::from_secs(1);
     let order = |lease, idle_ms| v1::NodeOrder {
         lease,
         idle_ms,

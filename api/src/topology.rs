@@ -72,13 +72,11 @@ impl Parts {
         for part in std::mem::take(&mut order.topology_parts) {
             self.parts.resize_with(PARTS, Default::default);
             if let Some(slot) = self.parts.get_mut(part.index as usize) {
-                (*slot, self.are_joined) = (
-                    (
-                        part.digest,
-                        part.topology.unwrap_or_default().encode_to_vec(),
-                    ),
-                    false,
+                *slot = (
+                    part.digest,
+                    part.topology.unwrap_or_default().encode_to_vec(),
                 );
+                self.are_joined = false;
             }
         }
         if std::mem::take(&mut order.topology_complete)

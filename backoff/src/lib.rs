@@ -35,7 +35,8 @@ fn delays_double_up_to_the_maximum() {
         jitter: 0.5,
     };
     for (failures, most) in [(0, 1), (1, 2), (2, 4), (3, 6), (u32::MAX, 6)] {
-        let (delay, most) = (backoff.delay_after(failures), Duration::from_secs(most));
+        let delay = backoff.delay_after(failures);
+        let most = Duration::from_secs(most);
         assert!(
             delay <= most && delay >= most / 2,
             "after {failures}: {delay:?}"

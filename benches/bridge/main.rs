@@ -394,7 +394,8 @@ async fn reservations(count: usize, steps: bool) -> Run {
     let watching_all = tokio::spawn(async move { all(&mut told, count, whole).await });
     let ledger = Client::new(&harness.group.endpoints).expect("there are endpoints");
     let reserving = steps.then(|| tokio::spawn(reserved(ledger, count)));
-    let (mut created, mut answered) = (BTreeMap::new(), BTreeMap::new());
+    let mut created = BTreeMap::new();
+    let mut answered = BTreeMap::new();
     for at in 0..count {
         let name = format!("set-{at:04}");
         created.insert(name.clone(), Instant::now());

@@ -36,10 +36,8 @@ const GOAL: Duration = Duration::from_millis(250);
 pub async fn measure() {
     let mut harness = harness().await;
     let node = place(&harness).await;
-    let (large, small) = (
-        harness.namespace("large").await,
-        harness.namespace("small").await,
-    );
+    let large = harness.namespace("large").await;
+    let small = harness.namespace("small").await;
     create(&harness, &large, &small).await;
     let mut egress = Placed::watch(&harness, node).await;
     print(
@@ -252,11 +250,10 @@ async fn create(harness: &Harness, large: &str, small: &str) {
 
 /// A Pod of a StatefulSet, as its controller creates it.
 fn member(set: &Value, ordinal: u32, at: usize) -> Value {
-    let (namespace, name) = (&set["metadata"]["namespace"], &set["metadata"]["name"]);
-    let (namespace, name) = (
-        namespace.as_str().expect("text"),
-        name.as_str().expect("text"),
-    );
+    let namespace = &set["metadata"]["namespace"];
+    let name = &set["metadata"]["name"];
+    let namespace = namespace.as_str().expect("text");
+    let name = name.as_str().expect("text");
     let pod = format!("{name}-{ordinal}");
     let owner = json!({
         "apiVersion": "apps/v1", "kind": "StatefulSet", "name": name, "uid": set["metadata"]["uid"],

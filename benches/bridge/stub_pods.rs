@@ -30,10 +30,8 @@ pub fn put(plane: &ControlPlane, pods: &[Value]) {
 
 /// Removes all Pods of a Namespace.
 pub fn remove(plane: &ControlPlane, namespace: &str) {
-    let (first, end) = (
-        format!("/registry/pods/{namespace}/"),
-        format!("/registry/pods/{namespace}0"),
-    );
+    let first = format!("/registry/pods/{namespace}/");
+    let end = format!("/registry/pods/{namespace}0");
     plane.ask_etcd(
         "kv/deleterange",
         &json!({"key": base64(&first), "range_end": base64(&end)}),

@@ -43,7 +43,8 @@ pub async fn measure(rows: &Rows, thousands: u32, rounds: u32) {
     let group = &mut large.group;
     fill(group, thousands * 1_000 / REPLICAS).await;
 
-    let (mut of_large, mut of_empty) = (Vec::new(), Vec::new());
+    let mut of_large = Vec::new();
+    let mut of_empty = Vec::new();
     for round in 0..rounds {
         let (longest, lasted) = longest_grant(group, round, ROUND).await;
         of_large.push(longest.as_secs_f64() * 1e3);
@@ -149,10 +150,8 @@ async fn longest_grant(group: &FaultCluster, round: u32, length: Duration) -> (D
     tokio::time::sleep(WARM_UP).await;
     warming.stop().await;
 
-    let (asking, began) = (
-        Asking::start(vec![client], 2 * round + 1, PAUSE),
-        Instant::now(),
-    );
+    let asking = Asking::start(vec![client], 2 * round + 1, PAUSE);
+    let began = Instant::now();
     for replica in 0..group.replicas.len() {
         let client = group.client_of(replica).with_timeout(PATIENCE);
         client

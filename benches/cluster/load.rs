@@ -62,8 +62,10 @@ impl Load {
             .map(|number| tokio::spawn(write_until(connect(), number, begin..end, self.pause)));
         let clients: Vec<_> = clients.collect();
         tokio::time::sleep_until(begin.into()).await;
-        let (before, servers_before) = (cpu_nanos(processes, leader), cpu_seconds(processes));
-        let (mut latencies, mut failed) = (histogram(), 0);
+        let before = cpu_nanos(processes, leader);
+        let servers_before = cpu_seconds(processes);
+        let mut latencies = histogram();
+        let mut failed = 0;
         for client in clients {
             let (own, own_failed) = client.await.expect("a client");
             latencies.add(own).expect("all have the same bounds");
@@ -79,7 +81,8 @@ impl Load {
             });
         let [p50_ms, p99_ms] =
             [0.5, 0.99].map(|quantile| latencies.value_at_quantile(quantile) as f64 / 1e3);
-        let (per_second, cpu_us) = (writes / self.time.as_secs_f64(), cpu_us.collect());
+        let per_second = writes / self.time.as_secs_f64();
+        let cpu_us = cpu_us.collect();
         Measured {
             per_second,
             p50_ms,
@@ -100,7 +103,8 @@ async fn write_until(
     time: Range<Instant>,
     pause: Duration,
 ) -> (Histogram<u64>, u64) {
-    let (mut latencies, mut failed) = (histogram(), 0);
+    let mut latencies = histogram();
+    let mut failed = 0;
     for call in (0..u64::MAX).take_while(|_| Instant::now() < time.end) {
         let asked = Instant::now();
         if !writer.write(format!("vm-{number}-{call}")).await {
@@ -137,7 +141,8 @@ impl Asking {
             tokio::spawn(async move {
                 let mut longest = Duration::ZERO;
                 for call in (0..u64::MAX).take_while(|_| !stop.load(Ordering::Relaxed)) {
-                    let (asked, owner) = (Instant::now(), format!("vm-{round}-{number}-{call}"));
+                    let asked = Instant::now();
+                    let owner = format!("vm-{round}-{number}-{call}");
                     let answer = client
                         .propose_repeatedly(propose([grant(&owner, POOL, None)]))
                         .await;

@@ -140,13 +140,12 @@ async fn writes(options: &Options, clients: usize) {
     };
     let ours = medians(&groups[0].1);
     for (name, runs) in &groups {
-        let ([rate, p50, p99], failed) = (
-            medians(runs),
-            runs.iter().map(|run| run.failed).sum::<u64>(),
-        );
+        let [rate, p50, p99] = medians(runs);
+        let failed = runs.iter().map(|run| run.failed).sum::<u64>();
         let elections = runs.iter().map(|run| run.elections).sum::<Option<u64>>();
         let elections = elections.map_or_else(|| "-".to_owned(), |elections| elections.to_string());
-        let (by_rate, by_p50) = (ours[0] / rate, ours[1] / p50);
+        let by_rate = ours[0] / rate;
+        let by_p50 = ours[1] / p50;
         println!(
             "{rate:8.0} {by_rate:6.2} {p50:8.2} {by_p50:6.2} {p99:8.2} {failed:7} {elections:>10}  {name}"
         );

@@ -91,7 +91,8 @@ impl Replicas {
 
     /// Measures grants.
     pub async fn measure(self, load: Load) -> Measured {
-        let (group, leader) = (&self.group, self.group.leader().await);
+        let group = &self.group;
+        let leader = self.group.leader().await;
         let term = group.status(leader).await.expect("it runs").term;
         let measured = load
             .run(|| group.client_of(leader), self.processes(), leader)
@@ -122,7 +123,8 @@ impl Replicas {
 
     /// Measures calls that do nothing. No write can be faster.
     pub async fn measure_nothing(self, load: Load) -> Measured {
-        let (group, leader) = (&self.group, self.group.leader().await);
+        let group = &self.group;
+        let leader = self.group.leader().await;
         let connect = || {
             Checking(BareClient::new(
                 &group.replicas[leader].address,

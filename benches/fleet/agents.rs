@@ -40,8 +40,8 @@ impl Agents {
                 .stdout(Stdio::piped())
                 .stderr(File::create(&log)?)
                 .spawn()?;
-            let (output, (lines, answers)) =
-                (child.stdout.take().context("it is piped")?, channel());
+            let output = child.stdout.take().context("it is piped")?;
+            let (lines, answers) = channel();
             std::thread::spawn(move || {
                 BufReader::new(output)
                     .lines()
@@ -113,6 +113,7 @@ impl Drop for Process {
         drop(self.child.stdin.take());
         // Its output ends when it exits.
         while self.answers.recv_timeout(ANSWER).is_ok() {}
-        drop((self.child.kill(), self.child.wait()));
+        self.child.kill().ok();
+        self.child.wait().ok();
     }
 }

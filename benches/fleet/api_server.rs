@@ -65,10 +65,8 @@ async fn replace_pods(store: Arc<Store>, shape: Shape) {
     let mut ticks = tokio::time::interval(POD_LIFETIME / shape.nodes);
     for replaced in 0.. {
         ticks.tick().await;
-        let (number, generation) = (
-            first_replaced_pod(shape) + replaced % shape.nodes,
-            replaced / shape.nodes,
-        );
+        let number = first_replaced_pod(shape) + replaced % shape.nodes;
+        let generation = replaced / shape.nodes;
         store.with("pods", |it| {
             for (kind, generation) in [("DELETED", generation), ("ADDED", generation + 1)] {
                 it.send_event(

@@ -91,7 +91,8 @@ pub struct Cluster {
 impl Cluster {
     /// Starts everything, and waits until each Pod has its route and the cluster is at rest.
     pub fn start(plan: Plan) -> Result<Cluster> {
-        let (began, shape) = (Instant::now(), plan.shape);
+        let began = Instant::now();
+        let shape = plan.shape;
         let directory =
             Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("fleet/{}", shape.nodes));
         if directory.exists() {
@@ -106,7 +107,8 @@ impl Cluster {
         );
 
         let mut endpoints = free_addresses(3 + plan.processes as usize);
-        let (tunnels, issuer) = (endpoints.split_off(3), Issuer::new()?);
+        let tunnels = endpoints.split_off(3);
+        let issuer = Issuer::new()?;
         let api = ApiServer::start(shape, issuer.key_set(), &directory)?;
         let mut replicas = Replicas::start(&directory, &endpoints, &api.kubeconfig, &plan.options)?;
         // So the gateways join first, and become the witnesses. Other agents share their thread with a thousand.
@@ -162,15 +164,15 @@ impl Cluster {
             "at rest for {length:?}; the leader has PID {}",
             self.replicas.pid(leader)
         ));
-        let (before, cpu, began) = (self.harm()?, self.replicas.cpu_times()?, Instant::now());
+        let before = self.harm()?;
+        let cpu = self.replicas.cpu_times()?;
+        let began = Instant::now();
         let mut resident_mib = 0.0_f64;
         loop {
             sleep(PROGRESS.min(length.saturating_sub(began.elapsed())));
-            let (harm, used, elapsed) = (
-                self.harm()?.since(before),
-                self.replicas.cpu_times()?,
-                began.elapsed(),
-            );
+            let harm = self.harm()?.since(before);
+            let used = self.replicas.cpu_times()?;
+            let elapsed = began.elapsed();
             let cores =
                 [0, 1, 2].map(|at| used[at].saturating_sub(cpu[at]).div_duration_f64(elapsed));
             resident_mib = resident_mib.max(self.replicas.resident_mib(leader)?);
@@ -196,7 +198,8 @@ impl Cluster {
     pub fn lose_nodes(&mut self, times: u32) -> Result<Option<Duration>> {
         let mut took = Vec::new();
         for round in 0..times {
-            let ((hosted, node), before) = (self.summary()?.busiest, self.harm()?);
+            let (hosted, node) = self.summary()?.busiest;
+            let before = self.harm()?;
             // The rounds meet different phases of the Node's heartbeats.
             sleep(Duration::from_millis(500) * round / times);
             let cut = SystemTime::now();
@@ -228,7 +231,8 @@ impl Cluster {
 
     /// Kills the leader, and watches until the next one has listed the cluster and come to rest. Then restarts it.
     pub fn kill_leader(&mut self, busy_loops: usize) -> Result<Failover> {
-        let (leader, before) = (self.replicas.leader()?, self.harm()?);
+        let leader = self.replicas.leader()?;
+        let before = self.harm()?;
         let _busy: Vec<_> = (0..busy_loops).map(|_| BusyLoop::start()).collect();
         let killed = SystemTime::now();
         self.replicas.kill(leader)?;
@@ -268,15 +272,14 @@ impl Cluster {
     }
 
     fn settle(&mut self) -> Result<()> {
-        let (nodes, quiet, since) = (
-            self.plan.shape.nodes,
-            self.plan.quiet,
-            SystemTime::UNIX_EPOCH,
-        );
+        let nodes = self.plan.shape.nodes;
+        let quiet = self.plan.quiet;
+        let since = SystemTime::UNIX_EPOCH;
         self.until("all Pods have their routes", since, |all| {
             all.routed == nodes && all.hosted == nodes
         })?;
-        let (store, routed) = (self.api.store.clone(), Instant::now());
+        let store = self.api.store.clone();
+        let routed = Instant::now();
         self.until("at rest", since, |_| {
             store.written(objects::EGRESSES).max(routed).elapsed() >= quiet
         })
@@ -304,7 +307,8 @@ impl Cluster {
         since: SystemTime,
         is_met: impl Fn(&Summary) -> bool,
     ) -> Result<Summary> {
-        let (began, mut said) = (Instant::now(), Instant::now());
+        let began = Instant::now();
+        let mut said = Instant::now();
         loop {
             self.replicas.check()?;
             let all = self.agents.summary(since)?;

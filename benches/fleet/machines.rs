@@ -58,7 +58,8 @@ pub struct Share {
 impl Share {
     /// The gateway Nodes have the first processes to themselves, because a real agent has a thread for its lease.
     fn process_of(&self, node: u32) -> usize {
-        let (first, number) = (self.gateways.min(GATEWAY_PROCESSES) as usize, node as usize);
+        let first = self.gateways.min(GATEWAY_PROCESSES) as usize;
+        let number = node as usize;
         if node < self.gateways {
             number % first
         } else {
@@ -244,7 +245,8 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
         off: Mutex::default(),
     });
     let issuer = Issuer::of(share.key.clone())?;
-    let (mut handles, mut agents) = (BTreeMap::new(), JoinSet::new());
+    let mut handles = BTreeMap::new();
+    let mut agents = JoinSet::new();
     for node in (0..share.nodes).filter(|node| share.process_of(*node) == share.number) {
         let run_dir = directory.join(node_name(node));
         std::fs::create_dir(&run_dir)?;
@@ -260,14 +262,12 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
             ..Access::default()
         };
         let (inbox, received) = mpsc::unbounded_channel();
-        let (handle, tunnel) = (
-            Handle {
-                inbox,
-                power: watch::Sender::new(true),
-                observed: Rc::default(),
-            },
-            tunnel.clone(),
-        );
+        let handle = Handle {
+            inbox,
+            power: watch::Sender::new(true),
+            observed: Rc::default(),
+        };
+        let tunnel = tunnel.clone();
         let own_inbox = handle.inbox.clone();
         let machine = Machine {
             agent: AgentId {
@@ -296,7 +296,8 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
         handles.insert(node, handle);
     }
 
-    let (mut requests, mut datagram) = (BufReader::new(tokio::io::stdin()).lines(), [0; 1_500]);
+    let mut requests = BufReader::new(tokio::io::stdin()).lines();
+    let mut datagram = [0; 1_500];
     loop {
         tokio::select! {
             Some(ended) = agents.join_next() => bail!("an agent has ended: {ended:?}"),
@@ -377,10 +378,8 @@ fn connect_from(node: u32) -> Connect {
     ));
     Connect::new(move |address| {
         Box::pin(async move {
-            let (socket, address) = (
-                TcpSocket::new_v4()?,
-                address.parse::<SocketAddr>().map_err(io::Error::other)?,
-            );
+            let socket = TcpSocket::new_v4()?;
+            let address = address.parse::<SocketAddr>().map_err(io::Error::other)?;
             socket.bind(source)?;
             let stream = socket.connect(address).await?;
             stream.set_nodelay(true)?;

@@ -115,12 +115,12 @@ fn main() -> Result<()> {
         return machines::run(&serde_json::from_str::<machines::Share>(&share)?);
     }
     let options = Options::parse();
-    let (nodes, watch) = (options.nodes, Duration::from_secs(options.seconds));
-    let (plan, tenth) = (
-        options.plan(nodes, options.gateways)?,
-        (nodes / 10).max(SMALLEST),
-    );
-    let (mut smallest_loss, mut tenth_rest) = (None, None);
+    let nodes = options.nodes;
+    let watch = Duration::from_secs(options.seconds);
+    let plan = options.plan(nodes, options.gateways)?;
+    let tenth = (nodes / 10).max(SMALLEST);
+    let mut smallest_loss = None;
+    let mut tenth_rest = None;
     if !options.alone {
         smallest_loss =
             Cluster::start(options.plan(SMALLEST, None)?)?.lose_nodes(options.losses)?;
@@ -131,7 +131,8 @@ fn main() -> Result<()> {
             Some(Cluster::start(options.plan(tenth, gateways)?)?.rest(watch.min(REFERENCE_WATCH))?);
     }
 
-    let (mut cluster, size) = (Cluster::start(plan)?, grouped(nodes));
+    let mut cluster = Cluster::start(plan)?;
+    let size = grouped(nodes);
     let rest = cluster.rest(watch)?;
     let pods = grouped(nodes * PODS_PER_NODE);
     options.row(
@@ -145,10 +146,8 @@ fn main() -> Result<()> {
         &rest.harm.to_string(),
     )?;
     if let Some(small) = tenth_rest {
-        let (cpu, memory) = (
-            rest.cores / small.cores,
-            rest.resident_mib / small.resident_mib,
-        );
+        let cpu = rest.cores / small.cores;
+        let memory = rest.resident_mib / small.resident_mib;
         options.row(
             &format!(
                 "The leader's CPU and memory with {size} agents ÷ with {}",

@@ -69,7 +69,8 @@ impl Shape {
 
     /// A Ready Node in one of three zones.
     pub fn node(self, number: u32) -> Value {
-        let (name, pods) = (node_name(number), format!("{}/24", pod_address(number, 0)));
+        let name = node_name(number);
+        let pods = format!("{}/24", pod_address(number, 0));
         let condition = |kind: &str, status: &str| {
             let now = jiff::Timestamp::now().to_string();
             json!({"type": kind, "status": status, "lastTransitionTime": CREATED, "lastHeartbeatTime": now})
@@ -97,7 +98,8 @@ impl Shape {
     /// A running Pod of a Deployment, as JSON of about 4 KiB. Building it as a [`Value`] would take longer than the
     /// controller takes to read it. Each `generation` replaces the one before.
     pub fn pod(self, number: u32, generation: u32, version: usize) -> String {
-        let (app, node) = (number / PODS_PER_NODE, number % self.nodes);
+        let app = number / PODS_PER_NODE;
+        let node = number % self.nodes;
         let Pod {
             namespace,
             name,
@@ -107,7 +109,9 @@ impl Shape {
             node,
             2 + number / self.nodes + generation % 2 * PODS_PER_NODE,
         );
-        let (host, node, [spec, status]) = (node_address(node), node_name(node), &*COMMON_FIELDS);
+        let host = node_address(node);
+        let node = node_name(node);
+        let [spec, status] = &*COMMON_FIELDS;
         format!(
             r#"{{"metadata":{{"name":"{name}","namespace":"{namespace}",
 "uid":"{uid}","resourceVersion":"{version}","creationTimestamp":"{CREATED}",
@@ -166,10 +170,8 @@ static COMMON_FIELDS: LazyLock<[String; 2]> = LazyLock::new(|| {
 
 /// An Egress that selects the Pods of one Deployment.
 pub fn egress(number: u32) -> Value {
-    let (app, team) = (
-        format!("app-{number}"),
-        format!("team-{}", number / EGRESSES_PER_NAMESPACE),
-    );
+    let app = format!("app-{number}");
+    let team = format!("team-{}", number / EGRESSES_PER_NAMESPACE);
     let applied_to = json!({
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": team}},
         "podSelector": {"matchLabels": {"app": app}},

@@ -38,7 +38,8 @@ impl Replicas {
         let (host, _) = endpoints[0]
             .split_once(':')
             .context("an endpoint is host:port")?;
-        let (certificates, roles) = (directory.join("certificates"), directory.join("roles.yaml"));
+        let certificates = directory.join("certificates");
+        let roles = directory.join("roles.yaml");
         let made = run(command()
             .args(["certs", "--replica", &format!("replicas={host}"), "--dir"])
             .arg(&certificates));
@@ -226,7 +227,8 @@ fn log_file(directory: &Path, name: &str) -> PathBuf {
 impl Drop for Replicas {
     fn drop(&mut self) {
         for process in &mut self.processes {
-            drop((process.kill(), process.wait()));
+            process.kill().ok();
+            process.wait().ok();
         }
     }
 }

@@ -92,11 +92,9 @@ pub fn run_under_load(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
 
 /// The same for a Cilium policy. Its IP is on the Node of the Egress, so each cut measures both.
 pub fn run_with_cilium(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
-    let (cuts, cilium, address) = (
-        if is_quick { 3 } else { 11 },
-        Cilium::start(lab),
-        SECOND[V4],
-    );
+    let cuts = if is_quick { 3 } else { 11 };
+    let cilium = Cilium::start(lab);
+    let address = SECOND[V4];
     let annotations =
         json!({"holdfast.dev/external-ip-pool": "four", "holdfast.dev/egress-ip": address});
     let gateway = json!({"nodeSelector": {"matchLabels": {"no": "node"}}});
@@ -171,7 +169,8 @@ fn begin_on(lab: &mut Lab, node: u8) -> (Flows, SystemTime) {
 fn cut_power(lab: &mut Lab, node: u8) -> (Instant, Duration) {
     lab.expect_witnesses(&NODES);
     let (_flows, began) = begin_on(lab, node);
-    let (cut_at, cut) = (Instant::now(), Cut::off_the_lan(node));
+    let cut_at = Instant::now();
+    let cut = Cut::off_the_lan(node);
     lab.agent(node).kill();
     let gap = lab.observer.expect_gap(node, began);
     cut.mend();
@@ -200,8 +199,10 @@ fn watch(lab: &mut Lab, length: Duration) -> (u32, u64) {
         lab.replicas.move_to("main", &[address], node);
     }
     let flows = Flows::to_partner(&SELECTED);
-    let (began, before, mut placed, mut failovers) =
-        (Instant::now(), lapses(lab), lab.replicas.placements(), 0);
+    let began = Instant::now();
+    let before = lapses(lab);
+    let mut placed = lab.replicas.placements();
+    let mut failovers = 0;
     let busy = [(); BUSY_LOOPS].map(|()| BusyLoop::start());
     while began.elapsed() < length {
         lab.observer.watch_for(LEASE);

@@ -165,7 +165,8 @@ fn connect(listener: &TcpListener, source: IpAddr) -> (TcpStream, TcpStream) {
 fn gigabits((pod, source): Client, listeners: &[TcpListener]) -> f64 {
     const BLOCK: u32 = 128 << 10;
     let (mut client, mut server) = pod.enter(|| connect(&listeners[0], source));
-    let (began, mut blocks) = (Instant::now(), 0u32);
+    let began = Instant::now();
+    let mut blocks = 0u32;
     std::thread::scope(|scope| {
         scope.spawn(move || {
             let block = vec![0; BLOCK as usize];
@@ -184,7 +185,8 @@ fn gigabits((pod, source): Client, listeners: &[TcpListener]) -> f64 {
 /// One connection after the other, each a handshake and a reset.
 fn connections((pod, source): Client, listeners: &[TcpListener]) -> f64 {
     pod.enter(|| {
-        let (began, mut count) = (Instant::now(), 0u32);
+        let began = Instant::now();
+        let mut count = 0u32;
         for listener in listeners
             .iter()
             .cycle()

@@ -185,10 +185,8 @@ async fn time_claims(cluster: &Cluster) {
         cluster.kube("wait --for=jsonpath={.status.ips[0]} --timeout=120s ipamclaims --all");
         let mut uids = Vec::new();
         for kind in ["plain", "claim"] {
-            let (name, select) = (
-                format!("{kind}-{round}"),
-                |(call, claim): (usize, &String)| json!({"name": "vms", "interface": format!("net{call}"), "ipam-claim-reference": (kind == "claim").then_some(claim)}),
-            );
+            let name = format!("{kind}-{round}");
+            let select = |(call, claim): (usize, &String)| json!({"name": "vms", "interface": format!("net{call}"), "ipam-claim-reference": (kind == "claim").then_some(claim)});
             let mut launcher = pod(&name, "lan", "node1");
             launcher["metadata"]["annotations"]["k8s.v1.cni.cncf.io/networks"] = (1..)
                 .zip(&claims)
@@ -389,7 +387,8 @@ async fn start_pods(
 /// Each Node has one Pod, whose sandbox it recreates as fast as it can.
 async fn simulate(replicas: &Replicas, nodes: usize) {
     const LASTS: Duration = Duration::from_secs(10);
-    let (cluster, client) = (&replicas.cluster, replicas.client(0..3));
+    let cluster = &replicas.cluster;
+    let client = replicas.client(0..3);
     let names: Vec<String> = (0..nodes)
         .map(|number| format!("simulated-{number:05}"))
         .collect();
@@ -453,14 +452,12 @@ async fn attach_until(until: Instant, client: &Client, name: &str, uid: &str) ->
             pod_uid: uid.into(),
             netns: String::new(),
         });
-        let (request, began) = (
-            v1::AttachRequest {
-                agent: agent(),
-                sandbox,
-                ..Default::default()
-            },
-            Instant::now(),
-        );
+        let request = v1::AttachRequest {
+            agent: agent(),
+            sandbox,
+            ..Default::default()
+        };
+        let began = Instant::now();
         assert_eq!(
             client.attach(request).await.expect("it answers").waits_for,
             ""

@@ -157,7 +157,8 @@ fn apply(criterion: &mut Criterion) {
 fn scattered(criterion: &mut Criterion) {
     const OWNERS: u64 = 200_000;
     let dir = tempfile::tempdir().unwrap();
-    let (mut made, mut next) = (None, 0);
+    let mut made = None;
+    let mut next = 0;
     criterion.bench_function(
         "store/apply/32 scattered releases and grants an entry",
         |bencher| {
@@ -461,11 +462,12 @@ fn large(dir: &Path) -> Granting {
 fn kinds(round: u64) -> Vec<(&'static str, Vec<Action>)> {
     let egress = |n: u64| format!("egress-{n}").into();
     let node = |n: u64| format!("node-{n}").into();
-    let (kind, seen) = (PoolKind::IpPool, |n: u8| Observed {
+    let kind = PoolKind::IpPool;
+    let seen = |n: u8| Observed {
         address: IpAddr::from([10, 200, 0, n]),
         owner: "other".into(),
         ordinal: None,
-    });
+    };
     let observe = |entries, gone| {
         Action::Observe(Observe {
             pool: "fresh".into(),

@@ -83,10 +83,8 @@ Exit codes:
 ///
 /// Clap has no headings for subcommands, so the list is part of the help template.
 pub fn with_grouped_help(command: Command, examples: &'static str) -> Command {
-    let (header, literal) = (
-        *command.get_styles().get_header(),
-        *command.get_styles().get_literal(),
-    );
+    let header = *command.get_styles().get_header();
+    let literal = *command.get_styles().get_literal();
     let width = command
         .get_subcommands()
         .map(|it| it.get_name().len())
@@ -100,10 +98,8 @@ pub fn with_grouped_help(command: Command, examples: &'static str) -> Command {
             .filter_map(|name| command.find_subcommand(name))
             .filter(|it| !it.is_hide_set())
         {
-            let (name, about) = (
-                subcommand.get_name(),
-                subcommand.get_about().cloned().unwrap_or_default(),
-            );
+            let name = subcommand.get_name();
+            let about = subcommand.get_about().cloned().unwrap_or_default();
             _ = writeln!(template, "  {literal}{name:width$}{literal:#}  {about}");
         }
     }

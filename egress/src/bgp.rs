@@ -198,13 +198,11 @@ impl Bgp {
                     it.ipv6
                 }
             };
-            let (up, all) = (
-                peers
-                    .iter()
-                    .filter(|it| is_established(it) && has_family(it))
-                    .count(),
-                peers.len(),
-            );
+            let up = peers
+                .iter()
+                .filter(|it| is_established(it) && has_family(it))
+                .count();
+            let all = peers.len();
             _ = write!(
                 path.verdict,
                 " The IP is routed: {up} of the Node's {all} BGP sessions can advertise it."

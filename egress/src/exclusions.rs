@@ -71,7 +71,9 @@ fn select_excluded_nodes<'a>(
     loads: &mut BTreeMap<&'a Name, usize>,
     now: Instant,
 ) -> Vec<&'a Name> {
-    let (mut faulty, mut cordoned, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    let mut faulty = Vec::new();
+    let mut cordoned = Vec::new();
+    let mut others = Vec::new();
     for (node, host) in placements
         .nodes
         .iter()
@@ -136,7 +138,8 @@ fn select_excluded_nodes<'a>(
             capacity.saturating_sub(loads.get(node).copied().unwrap_or(0)),
         )
     };
-    let (needed, slots) = (needed.count(), others.iter().flat_map(room));
+    let needed = needed.count();
+    let slots = others.iter().flat_map(room);
     let slots: Vec<_> = slots.take(needed).collect();
     if slots.len() == needed {
         // The next pool must not count the same capacity.

@@ -108,7 +108,8 @@ impl Explainer<'_> {
         is_dropped: bool,
         destination: Option<IpAddr>,
     ) -> v1::EgressPath {
-        let (node, egress_node) = (&pod.node, route.egress_node.as_str());
+        let node = &pod.node;
+        let egress_node = route.egress_node.as_str();
         let egress = (!route.egress.is_empty()).then(|| Name::from(route.egress.as_str()));
         let exempt = destination.and_then(|to| self.find_exemption(node, address, to));
         let rule = match self.has_rule(node, address) {
@@ -218,7 +219,8 @@ impl Explainer<'_> {
                             .map(|it| format!("{}-{}", it.start(), it.end()))
                             .unwrap_or_default()
                     });
-                (path.source, path.egress_node) = (route.source, route.egress_node);
+                path.source = route.source;
+                path.egress_node = route.egress_node;
             }
         }
         path

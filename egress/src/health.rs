@@ -362,7 +362,9 @@ fn describe_lan_conflict(lan: &Lan) -> String {
 
 #[test]
 fn a_pool_is_routed_nowhere_once_two_nodes_have_it_on_their_lan() {
-    let (mut health, now, pools) = (Health::default(), Instant::now(), vec!["p".to_owned()]);
+    let mut health = Health::default();
+    let now = Instant::now();
+    let pools = vec!["p".to_owned()];
     let on_lan = v1::NodeHealth {
         lan_pools: pools.clone(),
         ..Default::default()
@@ -442,7 +444,8 @@ fn a_node_is_warned_of_its_own_faults_and_of_the_pools_that_select_it() {
 #[test]
 fn one_peer_that_ignores_probes_isolates_no_node() {
     let isolated = |peers: &[&str]| {
-        let (mut health, start) = (Health::default(), Instant::now());
+        let mut health = Health::default();
+        let start = Instant::now();
         let unreached: Vec<String> = peers.iter().map(ToString::to_string).collect();
         for now in (0..=8).map(|second| start + Duration::from_secs(second)) {
             let report = v1::NodeHealth {

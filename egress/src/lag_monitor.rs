@@ -26,7 +26,8 @@ struct LagProbe {
 
 impl LagProbe {
     fn spawn(runtime: Handle, previous_delay: Duration) -> LagProbe {
-        let (spawned, (sender, delay)) = (Instant::now(), oneshot::channel());
+        let spawned = Instant::now();
+        let (sender, delay) = oneshot::channel();
         runtime.spawn(async move { sender.send(spawned.elapsed()) });
         LagProbe {
             runtime,
@@ -49,7 +50,8 @@ impl LagProbe {
 
 impl LagMonitor {
     pub fn watch_current_runtime(&self) {
-        let (runtime, mut all) = (Handle::current(), self.0.lock());
+        let runtime = Handle::current();
+        let mut all = self.0.lock();
         all.entry(runtime.id())
             .or_insert_with(|| LagProbe::spawn(runtime, Duration::ZERO));
     }
@@ -79,13 +81,12 @@ impl LagMonitor {
 
 #[test]
 fn a_runtime_lags_while_it_does_not_run() {
-    let (pulses, runtime) = (
-        LagMonitor::default(),
-        tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build(),
-    );
-    let (runtime, stall) = (runtime.expect("it starts"), Duration::from_mins(1));
+    let pulses = LagMonitor::default();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.expect("it starts");
+    let stall = Duration::from_mins(1);
     runtime.block_on(async { pulses.watch_current_runtime() });
     assert!(pulses.max_lag(Instant::now() + stall) >= stall);
     runtime.block_on(async { tokio::time::sleep(PERIOD).await });

@@ -299,7 +299,8 @@ fn read_egress_ip(
     row: &EgressRow,
     item: &EgressItemRow,
 ) -> Option<Item> {
-    let (tables, egress) = (ledger.tables(), row.created.name.clone());
+    let tables = ledger.tables();
+    let egress = row.created.name.clone();
     let address = if item.pool.is_some() {
         item.granted()
     } else {

@@ -205,13 +205,12 @@ fn a_node_without_the_connections_of_the_last_host_uses_the_other_shared_ports()
 fn no_two_pods_share_a_port_and_1024_fit() {
     use holdfast_api::gateway::SourcePorts;
     use rand::{RngExt, SeedableRng};
-    let (mut random, mut blocks) = (rand::rngs::StdRng::seed_from_u64(1), PortBlocks::default());
+    let mut random = rand::rngs::StdRng::seed_from_u64(1);
+    let mut blocks = PortBlocks::default();
     let pod = |number: u32| IpAddr::from(number.to_be_bytes());
     for step in 0..5_000 {
-        let (pod, block) = (
-            pod(random.random_range(0..300)),
-            random.random_range(0..3_000),
-        );
+        let pod = pod(random.random_range(0..300));
+        let block = random.random_range(0..3_000);
         blocks.release_block(pod);
         if step % 3 != 0 && !blocks.claim_block(pod, block) {
             blocks.allocate_block(pod);

@@ -108,14 +108,13 @@ impl Renewer {
 
 #[test]
 fn a_heartbeat_that_is_queued_late_or_by_a_deposed_leader_gets_no_grant() {
-    let (lease, start) = (Duration::from_secs(3), Instant::now());
-    let (mut renewer, report) = (
-        Renewer::new(lease),
-        v1::NodeReport {
-            lease: 7,
-            ..Default::default()
-        },
-    );
+    let lease = Duration::from_secs(3);
+    let start = Instant::now();
+    let mut renewer = Renewer::new(lease);
+    let report = v1::NodeReport {
+        lease: 7,
+        ..Default::default()
+    };
     assert!(renewer.begin_renewal(1, &report, start).is_none());
     renewer.handle_output(
         1,

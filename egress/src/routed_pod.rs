@@ -74,17 +74,16 @@ impl RoutedPod {
             let mut way = v1::DestinationRoute::default();
             way.egress.extend(egress.map(Name::as_str));
             if let Some(exit) = egress.and_then(|it| self.find_path(it)?.exit.as_ref()) {
-                (way.source, way.egress_node) = (exit.address.to_string(), exit.node.to_string());
+                way.source = exit.address.to_string();
+                way.egress_node = exit.node.to_string();
                 way.realised = exit.is_hosted;
                 if exit.shared_block != 0
                     && !balancer
                         .port_preserving_nodes
                         .contains(&self.selection.node)
                 {
-                    (way.port_block, way.shared_block) = (
-                        balancer.port_block(exit.address, address),
-                        exit.shared_block,
-                    );
+                    way.port_block = balancer.port_block(exit.address, address);
+                    way.shared_block = exit.shared_block;
                 }
             }
             way

@@ -279,7 +279,8 @@ impl Routes {
         let Some(pod) = self.pods.get_mut(&address) else {
             return;
         };
-        let (mut sources, mut halved) = (pod.source_ips(), Vec::new());
+        let mut sources = pod.source_ips();
+        let mut halved = Vec::new();
         for path in pod.paths.iter_mut().filter(|it| it.source.is_none()) {
             let Some((source, block)) = self
                 .previous_sources
@@ -313,7 +314,8 @@ impl Routes {
             selection: pod.selection.clone(),
             paths,
         };
-        let (had, has) = (pod.source_ips(), next.source_ips());
+        let had = pod.source_ips();
+        let has = next.source_ips();
         self.update_indexes(address, false);
         self.pods.insert(address, next);
         self.update_indexes(address, true);
@@ -467,7 +469,8 @@ impl Routes {
                 self.dirty_pods.extend(self.pods_by_egress.get(egress));
             }
         }
-        (self.balancer.balances, self.balancer.zones) = (balances, zones);
+        self.balancer.balances = balances;
+        self.balancer.zones = zones;
     }
 
     /// Records that a Node has programmed the routes of all orders up to `number`.
@@ -532,10 +535,8 @@ impl Routes {
 
     /// Adds the Node's unsent routes to an order.
     pub fn fill_order(&mut self, node: &Name, order: &mut v1::NodeOrder) {
-        let (unsent, mut digests) = (
-            self.unsent.insert(node.clone(), BTreeSet::new()),
-            self.digests.remove(node),
-        );
+        let unsent = self.unsent.insert(node.clone(), BTreeSet::new());
+        let mut digests = self.digests.remove(node);
         let is_complete = unsent.is_none() && self.is_listed;
         let mut addresses = unsent.unwrap_or_else(|| self.pods_by_node.get(node));
         addresses.extend(

@@ -262,7 +262,8 @@ impl AddressStates {
                 .get(&*node)
                 .and_then(|agent| agent.carried.get(address));
             let (packets, bytes) = carried.map(|it| (it.packets, it.bytes)).unwrap_or_default();
-            let (egress, address) = (egress.to_string(), address.to_string());
+            let egress = egress.to_string();
+            let address = address.to_string();
             let warnings = it
                 .faults
                 .iter()

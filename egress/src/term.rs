@@ -61,8 +61,8 @@ impl Term {
 
     /// Runs until it is dropped. It outlasts a lost quorum, after which the replica may lead the same term again.
     pub async fn run(self, events: mpsc::Receiver<Event>) {
-        let ((requests, queued), (outputs, unsent)) =
-            (mpsc::channel(QUEUE_MAX), mpsc::unbounded_channel());
+        let (requests, queued) = mpsc::channel(QUEUE_MAX);
+        let (outputs, unsent) = mpsc::unbounded_channel();
         let term = self.clone();
         let coordinator = spawn_blocking(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -208,9 +208,11 @@ impl Term {
     ) {
         let Term { node, gateway, .. } = self;
         let _exclusive = gateway.coordinator_lock.lock().await;
-        let (mut updates, mut revisions, mut proposals) =
-            (gateway.view.subscribe(), node.subscribe(), JoinSet::new());
-        let (mut revision, mut ticks) = (*revisions.borrow(), interval(TICK));
+        let mut updates = gateway.view.subscribe();
+        let mut revisions = node.subscribe();
+        let mut proposals = JoinSet::new();
+        let mut revision = *revisions.borrow();
+        let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut coordinator = self.start_coordinator();
         while !requests.is_closed() {
@@ -277,7 +279,8 @@ impl Term {
     }
 
     fn start_coordinator(&self) -> Coordinator {
-        let (options, metrics) = (self.gateway.options, self.gateway.metrics.clone());
+        let options = self.gateway.options;
+        let metrics = self.gateway.metrics.clone();
         let cluster_id = self.node.cluster().map_or(0, |id| id.0);
         let small = if simulates_large_cluster() {
             0
@@ -321,7 +324,8 @@ impl Term {
         match output {
             Output::Stream(stream, output) => drop(streams.send((stream, output))),
             Output::Propose(rows, action) => {
-                let (node, term) = (self.node.clone(), self.number);
+                let node = self.node.clone();
+                let term = self.number;
                 proposals.spawn(async move { (rows, propose(&node, term, *action).await) });
             }
             Output::Status(states) => self.gateway.view.publish(self.number, states),

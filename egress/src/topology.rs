@@ -65,7 +65,8 @@ impl Topology {
 
     pub fn fill_order(&self, sent: &mut SentTopology, portion: Portion, order: &mut v1::NodeOrder) {
         if portion == Portion::Whole {
-            (order.topology, sent.version) = (Some(self.whole.clone()), self.version);
+            order.topology = Some(self.whole.clone());
+            sent.version = self.version;
             return;
         }
         sent.digests.resize(PARTS, 0);
@@ -81,7 +82,8 @@ impl Topology {
             *digest = part.digest;
             order.topology_parts.push(part.clone());
         }
-        (order.topology_complete, sent.version) = (true, self.version);
+        order.topology_complete = true;
+        sent.version = self.version;
     }
 }
 
@@ -117,8 +119,10 @@ mod tests {
         whole: v1::Topology,
         portion: Portion,
     ) -> (usize, Option<v1::Topology>) {
-        let (mut leader, mut sent, mut parts, mut joined) =
-            (Topology::default(), SentTopology::default(), 0, None);
+        let mut leader = Topology::default();
+        let mut sent = SentTopology::default();
+        let mut parts = 0;
+        let mut joined = None;
         sent.handle_report(&agent.digests());
         assert!(leader.set(whole));
         while leader.has_unsent(&sent) {

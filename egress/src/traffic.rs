@@ -110,7 +110,8 @@ impl Traffic {
                 .get_key_value(&address.parse().ok()?)
                 .map(|(ip, host)| (*ip, *host))
         };
-        let (mut receivers, mut stalled_at_host) = (HashMap::new(), HashSet::new());
+        let mut receivers = HashMap::new();
+        let mut stalled_at_host = HashSet::new();
         for (node, report) in &self.reports {
             let foreign = report
                 .misdirected

@@ -184,7 +184,8 @@ impl WitnessSets {
         let differs = |field: fn(&v1::WitnessReport) -> u64| {
             it.report.as_ref().map(field) != report.as_ref().map(field)
         };
-        let (has_vouched, has_moved_on) = (differs(|it| it.vouches), differs(|it| it.generation));
+        let has_vouched = differs(|it| it.vouches);
+        let has_moved_on = differs(|it| it.generation);
         it.quiet_since = if has_vouched { now } else { it.quiet_since };
         it.generation_since = if has_moved_on {
             now
@@ -202,7 +203,8 @@ impl WitnessSets {
             .take_if(|(number, _)| received >= *number)
             .map(|(_, at)| at)
             .or(it.answered_roll_call);
-        (it.report, it.last_heartbeat) = (report, now);
+        it.report = report;
+        it.last_heartbeat = now;
     }
 
     /// Adds the sets that an agent has from before this cluster.
@@ -222,7 +224,8 @@ impl WitnessSets {
                     continue;
                 }
                 self.sets.push(set.clone());
-                (self.changed_at, self.has_unconfirmed_set) = (now, true);
+                self.changed_at = now;
+                self.has_unconfirmed_set = true;
             }
             self.reporters
                 .entry(set.generation)
@@ -444,7 +447,9 @@ impl WitnessSets {
 
     pub fn commit_proposal(&mut self, now: Instant) {
         if let Some(sets) = self.proposed.take() {
-            (self.sets, self.are_own, self.changed_at) = (sets, true, now);
+            self.sets = sets;
+            self.are_own = true;
+            self.changed_at = now;
             self.witness_reports
                 .values_mut()
                 .for_each(|it| it.has_config = false);

@@ -12,7 +12,8 @@ use xxhash_rust::xxh3::xxh3_128;
 /// The file with right checksums in its blocks and a right trailer, which a fuzzer would not find: raft/FORMATS.md.
 fn sealed(file: &[u8]) -> Option<Vec<u8>> {
     let (magic, mut rest) = file.split_at_checked(12)?;
-    let (mut sealed, mut records) = (magic.to_vec(), 0_u64);
+    let mut sealed = magic.to_vec();
+    let mut records = 0_u64;
     while let Some((head, body)) = rest
         .split_first_chunk::<9>()
         .filter(|(head, _)| head[0] != b'T')

@@ -114,14 +114,12 @@ impl PodView {
         name: &Name,
         network: &Name,
     ) -> Result<Name, Unserved> {
-        let (objects, key) = (
-            self.objects()?,
-            Key {
-                kind: Kind::IpamClaim,
-                namespace: namespace.clone(),
-                name: name.clone(),
-            },
-        );
+        let objects = self.objects()?;
+        let key = Key {
+            kind: Kind::IpamClaim,
+            namespace: namespace.clone(),
+            name: name.clone(),
+        };
         let live = objects.cache.get(&key);
         match live.as_ref().map(|live| (&live.object, &live.uid)) {
             Some((Ok(Object::IpamClaim(claim)), uid)) if claim.spec.network == *network => {

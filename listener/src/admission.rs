@@ -59,7 +59,8 @@ impl Admission {
 
     /// At the limit, this closes another anonymous connection.
     pub fn admit_anonymous(self: &Arc<Admission>, from: IpAddr, socket: Arc<dyn Close>) -> Ticket {
-        let (mut state, limit) = (self.state.lock(), self.limits.anonymous);
+        let mut state = self.state.lock();
+        let limit = self.limits.anonymous;
         if state.anonymous.len() >= limit
             && let Some(from) = state.anonymous.close_oldest_of_largest()
             && state.anonymous_full.should_log()
@@ -88,7 +89,8 @@ impl Admission {
 
     /// Closes the anonymous connections that have timed out. Returns the earliest time at which the next one can.
     pub fn close_expired(&self) -> Instant {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         while let Some((id, accepted)) = state.anonymous.oldest() {
             if accepted + self.limits.timeout > now {
                 return accepted + self.limits.timeout;
@@ -111,10 +113,8 @@ impl Ticket {
     ///
     /// Beyond the limit, the client with the most connections loses its newest, which may be this one.
     pub fn authenticate(&self, client: impl FnOnce() -> String) -> bool {
-        let (mut state, limit) = (
-            self.admission.state.lock(),
-            self.admission.limits.authenticated,
-        );
+        let mut state = self.admission.state.lock();
+        let limit = self.admission.limits.authenticated;
         if let Some((_, connection)) = state.anonymous.remove(self.id) {
             state.authenticated.insert(self.id, client(), connection);
         }

@@ -65,7 +65,8 @@ impl Port {
 
 /// The indexes of the sockets that are still open.
 fn open(sockets: &mut [Socket<DuplexStream>]) -> Vec<usize> {
-    let (cx, all) = (&mut Context::from_waker(Waker::noop()), 0..sockets.len());
+    let cx = &mut Context::from_waker(Waker::noop());
+    let all = 0..sockets.len();
     let is_open = |at: &usize| {
         matches!(
             std::pin::Pin::new(&mut sockets[*at]).poll_flush(cx),
@@ -93,7 +94,8 @@ async fn a_flood_from_one_address_closes_only_its_own_oldest_connections() {
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_from_many_addresses_does_not_single_out_a_client_with_two_connections() {
-    let (mut port, mut all) = (Port::new(), Vec::new());
+    let mut port = Port::new();
+    let mut all = Vec::new();
     for host in (1..30).chain([200, 200]).chain(30..40) {
         all.push(port.connect(host, None).await);
     }
@@ -102,7 +104,8 @@ async fn a_flood_from_many_addresses_does_not_single_out_a_client_with_two_conne
 
 #[tokio::test(start_paused = true)]
 async fn only_anonymous_connections_time_out() {
-    let (mut port, began) = (Port::new(), Instant::now());
+    let mut port = Port::new();
+    let began = Instant::now();
     let mut known = [
         port.connect(1, Some("agent")).await,
         port.connect(1, None).await,
@@ -129,7 +132,8 @@ async fn only_anonymous_connections_time_out() {
 
 #[tokio::test(start_paused = true)]
 async fn one_client_may_have_all_connections_until_another_needs_one() {
-    let (mut port, mut all) = (Port::new(), Vec::new());
+    let mut port = Port::new();
+    let mut all = Vec::new();
     for client in ["greedy"; 25].into_iter().chain(["agent"]) {
         all.push(port.connect(1, Some(client)).await);
     }

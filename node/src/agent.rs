@@ -86,16 +86,15 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
         metrics_listen,
     } = options;
     holdfast_listener::raise_open_files();
-    let (machine, boot) = (
-        DirectoryLock::acquire(&data_dir, "machine")?,
-        DirectoryLock::acquire(&run_dir, "boot")?,
-    );
+    let machine = DirectoryLock::acquire(&data_dir, "machine")?;
+    let boot = DirectoryLock::acquire(&run_dir, "boot")?;
     let agent = AgentId {
         node,
         machine: machine.id.clone() + &read_product_uuid(),
         boot: boot.id.clone(),
     };
-    let (node, directory) = (agent.node.clone(), Directory(data_dir));
+    let node = agent.node.clone();
+    let directory = Directory(data_dir);
     let controller = Arc::new(Controller::new(replicas, agent)?);
     let cold_start = || ColdStart::open(node.clone(), directory.clone());
     if let Some(options) = gateway.take_if(|_| installation.task == Task::Uninstall) {
@@ -119,7 +118,8 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
         journal.clone(),
         gateway.as_ref().map(|_| Arc::default()),
     ));
-    let (socket, bell) = (journal.directory.socket(), journal.directory.bell());
+    let socket = journal.directory.socket();
+    let bell = journal.directory.bell();
     files::remove_if_exists(&socket).and(files::remove_if_exists(&bell))?;
     let socket = UnixListener::bind(&socket).map_err(with_path(&socket))?;
     let bell = UnixDatagram::bind(&bell).map_err(with_path(&bell))?;

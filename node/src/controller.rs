@@ -54,7 +54,8 @@ impl Replicas {
         token: Option<String>,
         handshake: Duration,
     ) -> io::Result<Arc<Client>> {
-        let (ping_after, handshake_timeout) = (Some(PING_AFTER), Some(handshake));
+        let ping_after = Some(PING_AFTER);
+        let handshake_timeout = Some(handshake);
         let access = Access {
             token,
             ping_after,
@@ -259,10 +260,8 @@ impl Controller {
             pod_uid,
             netns,
         });
-        let (agent, asked) = (
-            Some(self.agent.clone()),
-            requested.iter().map(ToString::to_string).collect(),
-        );
+        let agent = Some(self.agent.clone());
+        let asked = requested.iter().map(ToString::to_string).collect();
         v1::AttachRequest {
             agent,
             sandbox,

@@ -15,10 +15,8 @@ pub fn write_atomically(path: &Path, content: &[u8], mode: u32) -> io::Result<()
     if fs::read(path).is_ok_and(|present| present == content) {
         return Ok(());
     }
-    let (folder, new) = (
-        path.parent().unwrap_or(path),
-        path.with_file_name(".holdfast-new"),
-    );
+    let folder = path.parent().unwrap_or(path);
+    let new = path.with_file_name(".holdfast-new");
     let write = || {
         fs::create_dir_all(folder)?;
         let mut file = File::create(&new)?;

@@ -89,10 +89,8 @@ async fn handle_readyz(State(health): State<Arc<Health>>) -> (StatusCode, String
 
 async fn handle_metrics(State(health): State<Arc<Health>>) -> impl IntoResponse {
     let mut registry = Registry::with_prefix("holdfast_agent");
-    let (counts, spooled) = (
-        health.journal.counts(),
-        health.journal.directory.ended().unwrap_or_default().len(),
-    );
+    let counts = health.journal.counts();
+    let spooled = health.journal.directory.ended().unwrap_or_default().len();
     for (name, help, value) in [
         (
             "session",

@@ -240,10 +240,8 @@ impl Journal {
 
     /// Makes new records durable, so that their Pods can restart after a power cut without the controller.
     pub fn sync(&self) -> io::Result<()> {
-        let (unsynced, folder) = (
-            std::mem::take(&mut self.state.lock().unsynced),
-            self.directory.journal(),
-        );
+        let unsynced = std::mem::take(&mut self.state.lock().unsynced);
+        let folder = self.directory.journal();
         for id in &unsynced {
             File::open(folder.join(id.to_string()))?.sync_all()?;
         }
@@ -265,10 +263,8 @@ impl Journal {
 
     /// No Pod waits for a sync here. Only a power cut loses the record, and that ends its sandbox too.
     fn write_record(&self, state: &mut State, record: Record) -> io::Result<()> {
-        let (new, file) = (
-            self.directory.journal().join(".new"),
-            record.add.id.to_string(),
-        );
+        let new = self.directory.journal().join(".new");
+        let file = record.add.id.to_string();
         fs::write(&new, serde_json::to_vec(&record)?).map_err(with_path(&new))?;
         fs::rename(&new, self.directory.journal().join(file)).map_err(with_path(&new))?;
         state.unsynced.insert(record.add.id.clone());

@@ -54,10 +54,8 @@ pub struct Bridge {
 impl Bridge {
     /// Creates a bridge to the API server of the current kubeconfig, or of the in-cluster config.
     pub async fn find(options: Options, gateway: Option<GatewayOptions>) -> Result<Bridge, Error> {
-        let (threads, client) = (
-            Threads::start("bridge", THREADS)?,
-            Kubeconfig::default().client().await?,
-        );
+        let threads = Threads::start("bridge", THREADS)?;
+        let client = Kubeconfig::default().client().await?;
         let token_client = Kubeconfig::default().client().await?;
         let gateway = gateway.map(|options| Arc::new(Gateway::new(options)));
         let options = Options {

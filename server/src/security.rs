@@ -101,7 +101,8 @@ impl SecurityConfig {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let (config, security) = (self.clone(), security.clone());
+            let config = self.clone();
+            let security = security.clone();
             // A panic ends only this reload.
             drop(tokio::task::spawn_blocking(move || config.refresh_once(&security)).await);
         }
@@ -141,7 +142,8 @@ impl SecurityConfig {
 pub fn tls_peer_connector(security: &Security, below: Connect) -> Connect {
     let security = security.clone();
     Connect::new(move |address| {
-        let (security, below) = (security.clone(), below.clone());
+        let security = security.clone();
+        let below = below.clone();
         Box::pin(async move {
             let stream = below.open(address.clone()).await?;
             let stream = security

@@ -131,7 +131,8 @@ async fn trace_request(request: Request, next: Next) -> Response {
 
 /// Starts the span of an RPC, if it is traced.
 fn start_span(request: &Request) -> Option<opentelemetry::Context> {
-    let (path, headers) = (request.uri().path(), request.headers());
+    let path = request.uri().path();
+    let headers = request.headers();
     if !headers.contains_key(TRACEPARENT_HEADER)
         && !TRACED_PREFIXES.iter().any(|start| path.starts_with(start))
     {

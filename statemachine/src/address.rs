@@ -199,12 +199,14 @@ impl Range {
     /// The short display form: `10.2.2.100-104`, `fd00::64-68`, `10.2.2.250-10.2.3.4`, `10.2.2.7`. The end is
     /// abbreviated if only its last group differs from the start.
     pub fn brief(self) -> String {
-        let (first, last) = (self.first.to_string(), self.last.to_string());
+        let first = self.first.to_string();
+        let last = self.last.to_string();
         if first == last {
             return first;
         }
         let head = |text: &str| text.rfind(['.', ':']).map_or(0, |at| at + 1);
-        let (at, of_last) = (head(&first), head(&last));
+        let at = head(&first);
+        let of_last = head(&last);
         if first[..at] == last[..of_last] && at < first.len() {
             format!("{first}-{}", &last[of_last..])
         } else {

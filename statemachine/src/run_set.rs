@@ -304,7 +304,8 @@ impl Child {
         let (Some(first), Some(span)) = (self.node.first(), self.node.span()) else {
             return false;
         };
-        (self.first, self.span) = (first, span);
+        self.first = first;
+        self.span = span;
         true
     }
 }

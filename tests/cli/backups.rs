@@ -13,10 +13,8 @@ use holdfast_test_support::{LocalCluster, Process, Ran, binary, command, command
 
 #[test]
 fn a_backup_arrives_where_it_is_sent_or_the_command_fails() {
-    let (group, directory) = (
-        LocalCluster::start(1, &[]),
-        tempfile::tempdir().expect("a directory"),
-    );
+    let group = LocalCluster::start(1, &[]);
+    let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);
     let holdfast = |line: &str| {
         let mut holdfast = command();
@@ -85,7 +83,8 @@ fn a_backup_arrives_where_it_is_sent_or_the_command_fails() {
 #[test]
 fn the_advice_for_a_missing_log_keeps_the_data_of_an_only_member() {
     let mut group = LocalCluster::start(1, &[]);
-    let (data, elsewhere) = (group.data(0), group.data(1));
+    let data = group.data(0);
+    let elsewhere = group.data(1);
     let unmount = |group: &mut LocalCluster| {
         assert!(
             group
@@ -152,14 +151,10 @@ fn restore(file: &Path, data_dir: &Path, name: &str) -> Ran {
 
 #[test]
 fn a_mistyped_path_deletes_and_moves_nothing() {
-    let (mut group, directory) = (
-        LocalCluster::start(1, &[]),
-        tempfile::tempdir().expect("a directory"),
-    );
-    let (backup, leftover) = (
-        directory.path().join("backup"),
-        directory.path().join(".holdfast-partial-killed"),
-    );
+    let mut group = LocalCluster::start(1, &[]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let backup = directory.path().join("backup");
+    let leftover = directory.path().join(".holdfast-partial-killed");
     fs::write(&leftover, "a part").expect("writes");
     group
         .holdfast(&["snapshot", "save", backup.to_str().expect("text")])
@@ -225,10 +220,8 @@ fn a_mistyped_path_deletes_and_moves_nothing() {
 
 #[test]
 fn if_all_replicas_were_restored_the_first_to_start_serves() {
-    let (mut group, directory) = (
-        LocalCluster::start(3, &[]),
-        tempfile::tempdir().expect("a directory"),
-    );
+    let mut group = LocalCluster::start(3, &[]);
+    let directory = tempfile::tempdir().expect("a directory");
     let backup = directory.path().join("backup");
     group
         .holdfast(&["snapshot", "save", backup.to_str().expect("text")])

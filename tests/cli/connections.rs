@@ -33,8 +33,10 @@ async fn flood(address: &str) -> Vec<TcpStream> {
 
 #[tokio::test]
 async fn a_replica_serves_its_clients_among_idle_connections() {
-    let (directory, addresses) = (tempfile::tempdir().expect("a directory"), free_addresses(2));
-    let (listen, metrics) = (&addresses[0], &addresses[1]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let addresses = free_addresses(2);
+    let listen = &addresses[0];
+    let metrics = &addresses[1];
     let holdfast =
         |line: String| run(command().args(line.split(' ')).current_dir(&directory)).expect(0);
     let (host, _) = listen.split_once(':').expect("host:port");
@@ -52,17 +54,16 @@ async fn a_replica_serves_its_clients_among_idle_connections() {
         "--endpoints {listen} --certificate-authority viewer/ca.crt --client-certificate viewer/tls.crt \
          --client-key viewer/tls.key"
     );
-    let _idle = (flood(listen).await, flood(metrics).await);
+    let _idle_clients = flood(listen).await;
+    let _idle_scrapers = flood(metrics).await;
     holdfast(format!("pool list {viewer}"));
 
     let files = CredentialFiles {
         authorities: directory.path().join("a/ca.crt"),
         own: None,
     };
-    let (anonymous, mut secured) = (
-        Credentials::read(files).expect("they were made"),
-        Vec::new(),
-    );
+    let anonymous = Credentials::read(files).expect("they were made");
+    let mut secured = Vec::new();
     for _ in 0..FLOOD {
         let stream = tokio::net::TcpStream::connect(listen)
             .await
@@ -87,8 +88,11 @@ async fn a_replica_serves_its_clients_among_idle_connections() {
 
 #[tokio::test]
 async fn an_agent_serves_its_plugin_and_its_probes_among_idle_connections() {
-    let (directory, addresses) = (tempfile::tempdir().expect("a directory"), free_addresses(2));
-    let (nobody, metrics, here) = (&addresses[0], &addresses[1], directory.path().display());
+    let directory = tempfile::tempdir().expect("a directory");
+    let addresses = free_addresses(2);
+    let nobody = &addresses[0];
+    let metrics = &addresses[1];
+    let here = directory.path().display();
     let mut agent = with_few_files(
         directory.path(),
         &format!(

@@ -143,7 +143,9 @@ fn check(text: &str, is_in_sentence: bool) -> Result<(), String> {
 
 #[test]
 fn every_command_in_a_page_or_a_message_parses() {
-    let (mut files, mut count, mut wrong) = (Vec::new(), 0, Vec::new());
+    let mut files = Vec::new();
+    let mut count = 0;
+    let mut wrong = Vec::new();
     list_files(Path::new(ROOT), &mut files);
     for file in files {
         let text = std::fs::read_to_string(&file).expect("text");

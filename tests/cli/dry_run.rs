@@ -119,7 +119,8 @@ fn equals_the_real_run(dev: &Dev, line: &str, text: &str) {
         line.extend(["-f", files.path().to_str().expect("text")]);
     }
     let dry = dev.holdfast(&[&line[..], &["--dry-run"]].concat());
-    let (foreseen, before) = (dry.json(), revision(dev));
+    let foreseen = dry.json();
+    let before = revision(dev);
     assert_eq!(
         (&foreseen["dryRun"], &foreseen["header"]["revision"]),
         (&true.into(), &before.into())
@@ -130,7 +131,8 @@ fn equals_the_real_run(dev: &Dev, line: &str, text: &str) {
         (real.code, &real.err, &real.json()["results"])
     );
     let changes = foreseen["changes"].as_array().expect("a list");
-    let (after, limit) = (before.to_string(), changes.len().to_string());
+    let after = before.to_string();
+    let limit = changes.len().to_string();
     let watched = dev
         .holdfast(&["watch", "-o", "json", "--after", &after, "--limit", &limit])
         .expect(0)

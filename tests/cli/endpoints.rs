@@ -10,7 +10,8 @@ use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose as Usage, Issuer,
 
 #[tokio::test(flavor = "multi_thread")]
 async fn endpoints_of_two_clusters_are_refused_even_if_one_comes_late() {
-    let (mut one, mut other) = (LocalCluster::start(1, &[]), LocalCluster::start(1, &[]));
+    let mut one = LocalCluster::start(1, &[]);
+    let mut other = LocalCluster::start(1, &[]);
     let endpoints = [one.endpoints[0].clone(), other.endpoints[0].clone()];
     for line in [
         "status",
@@ -95,10 +96,8 @@ fn issue(directory: &Path, name: &str, change: impl FnOnce(&mut CertificateParam
         &read("tls.crt"),
         KeyPair::from_pem(&read("tls.key")).expect("a key"),
     );
-    let (mut params, key) = (
-        CertificateParams::default(),
-        KeyPair::generate().expect("a key"),
-    );
+    let mut params = CertificateParams::default();
+    let key = KeyPair::generate().expect("a key");
     params
         .distinguished_name
         .push(DnType::OrganizationName, "holdfast:replicas");

@@ -17,10 +17,8 @@ fn assert_text(text: &str) {
 #[test]
 fn control_characters_in_manifests_are_escaped() {
     const ODD: &str = "x\u{1b}[31m\u{9b}\u{202e}\r\nforged";
-    let (directory, nobody) = (
-        tempfile::tempdir().expect("a directory"),
-        free_addresses(1).remove(0),
-    );
+    let directory = tempfile::tempdir().expect("a directory");
+    let nobody = free_addresses(1).remove(0);
     let object = |kind: &str, metadata: Value| json!({"apiVersion": "v1", "kind": kind, "metadata": metadata});
     for manifest in [
         object("ConfigMap", json!({"name": ODD})),
@@ -45,8 +43,10 @@ fn control_characters_in_manifests_are_escaped() {
 async fn a_name_in_the_ledger_is_escaped_in_text_and_preserved_in_json() {
     // The API refuses control characters, but this one only reverses the text after it.
     const ODD: &str = "a\u{202e}b";
-    let (directory, addresses) = (tempfile::tempdir().expect("a directory"), free_addresses(2));
-    let (listen, metrics) = (&addresses[0], &addresses[1]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let addresses = free_addresses(2);
+    let listen = &addresses[0];
+    let metrics = &addresses[1];
     let mut serve = command();
     serve.args([
         "serve",

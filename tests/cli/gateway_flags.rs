@@ -4,10 +4,8 @@ use holdfast_test_support::{Process, command, free_addresses};
 
 #[test]
 fn a_replica_refuses_a_gateway_that_cannot_work() {
-    let (data, listen) = (
-        tempfile::tempdir().expect("a temporary directory"),
-        free_addresses(1).remove(0),
-    );
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let listen = free_addresses(1).remove(0);
     for (options, named) in [
         ("--kubernetes=antrea", "antrea"),
         ("", "kubernetes"),

@@ -111,13 +111,15 @@ fn egress(annotations: &Value, addresses: &[String], rest: &Value) -> Declaratio
 
 /// The objects that have `size` of what a row limits.
 fn declare_sized(row: &str, size: usize) -> Vec<Declaration> {
-    let (none, number) = (json!({}), u32::try_from(size).expect("a limit"));
+    let none = json!({});
+    let number = u32::try_from(size).expect("a limit");
     let set_template = |spec: &mut Value, key: &str, items: &[String]| {
         spec["template"]["metadata"]["annotations"][key] = items.join(",").into();
     };
     let one = match row {
         "Replicas of a StatefulSet" => stateful_set(&none, |spec, it| {
-            (spec["replicas"], it.replicas) = (size.into(), number)
+            spec["replicas"] = size.into();
+            it.replicas = number;
         }),
         "Pools in `ipam.antrea.io/ippools`" => stateful_set(&none, |spec, it| {
             it.pools = repeat(size, |at| format!("p{at}"));

@@ -18,7 +18,8 @@ fn no_key_and_no_token_is_logged_at_any_level() {
         "certs --dir . --replica all={host}"
     )))
     .expect(0);
-    let (token, key) = (read("cluster-token/token"), read("all/tls.key"));
+    let token = read("cluster-token/token");
+    let key = read("all/tls.key");
     let mut replicas = [0, 1].map(|at| {
         Process::start(&mut holdfast(&format!(
             "serve --name r{at} --data-dir r{at} --listen {} --initial-members r0={},r1={} --cluster-token {token} \

@@ -37,10 +37,8 @@ fn dev_exits_with_1_and_names_the_error() {
 #[test]
 fn apply_changes_nothing_if_one_file_of_several_is_wrong() {
     let dev = Dev::start(&examples());
-    let (good, bad) = (
-        manifests(POOL),
-        manifests("apiVersion: v1\nkind: Node\nmetadata: {name: 5}\n"),
-    );
+    let good = manifests(POOL);
+    let bad = manifests("apiVersion: v1\nkind: Node\nmetadata: {name: 5}\n");
     let paths = [good.path(), bad.path()].map(|path| path.to_str().expect("text"));
     let ran = dev
         .holdfast(&["apply", "-f", paths[0], "-f", paths[1]])
@@ -111,10 +109,8 @@ fn other_kinds_are_skipped_with_a_line_and_standard_input_is_read() {
     std::io::Write::write_all(&mut child.stdin.take().expect("is piped"), text.as_bytes())
         .expect("is read");
     let output = child.wait_with_output().expect("ends");
-    let (out, err) = (
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-    );
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{out}{err}");
     assert!(out.contains("IPPool fresh created"), "{out}");
     assert!(err.contains("Service s (v1) skipped"), "{err}");
@@ -123,10 +119,8 @@ fn other_kinds_are_skipped_with_a_line_and_standard_input_is_read() {
 #[test]
 fn a_misspelt_kind_deletes_nothing() {
     let dev = Dev::start(&examples());
-    let (good, misspelt) = (
-        manifests(POOL),
-        manifests(&POOL.replace("IPPool", "IpPool")),
-    );
+    let good = manifests(POOL);
+    let misspelt = manifests(&POOL.replace("IPPool", "IpPool"));
     let [good, misspelt] = [&good, &misspelt].map(|files| files.path().to_str().expect("text"));
     dev.holdfast(&["apply", "-f", good]).expect(0);
     for more in [&["--prune"][..], &["--prune", "--lenient"]] {

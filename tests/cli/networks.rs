@@ -82,10 +82,8 @@ fn a_claim_is_in_the_dry_run_and_outlasts_its_network() {
         .to_string()
         .into();
     let claim = |ips: &[&str]| {
-        let (spec, status) = (
-            json!({"network": "vms", "interface": ""}),
-            json!({"ips": ips}),
-        );
+        let spec = json!({"network": "vms", "interface": ""});
+        let status = json!({"ips": ips});
         json!({"apiVersion": "k8s.cni.cncf.io/v1alpha1", "kind": "IPAMClaim", "metadata": {"name": "vm"}, "spec": spec, "status": status})
     };
     let apply = |flag: &str, items: &[Value]| {
@@ -193,7 +191,8 @@ fn an_interface_keeps_its_block_and_the_default_network_gets_one() {
 fn a_mistake_in_a_network_prunes_no_block() {
     let empty = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(empty.path());
-    let (annotations, files) = (json!({NETWORKS: "a"}), cluster(&json!({NETWORKS: "a"})));
+    let annotations = json!({NETWORKS: "a"});
+    let files = cluster(&json!({NETWORKS: "a"}));
     let file = files
         .path()
         .read_dir()
@@ -202,10 +201,8 @@ fn a_mistake_in_a_network_prunes_no_block() {
         .next()
         .expect("a file")
         .path();
-    let (text, _) = (
-        std::fs::read_to_string(file).expect("reads"),
-        applied(&dev, &annotations),
-    );
+    let text = std::fs::read_to_string(file).expect("reads");
+    applied(&dev, &annotations);
     for (right, wrong) in [
         ("NetworkAttachmentDefinition", "NetworkAttachmentDefinitoin"),
         ("k8s.cni.cncf.io/v1", "k8s.cni.cncf.io/v2"),

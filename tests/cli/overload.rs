@@ -19,10 +19,8 @@ async fn patience(connect: Connect) -> u64 {
     let directory = tempfile::tempdir().expect("a directory");
     let authority = rcgen::generate_simple_self_signed([]).expect("a certificate");
     std::fs::write(directory.path().join("ca.crt"), authority.cert.pem()).expect("writes");
-    let (credentials, handshake_timeout) = (
-        Some(credentials(directory.path(), false)),
-        Some(Duration::from_secs(10)),
-    );
+    let credentials = Some(credentials(directory.path(), false));
+    let handshake_timeout = Some(Duration::from_secs(10));
     let client = client(&Access {
         credentials,
         connect,

@@ -112,7 +112,8 @@ impl Cluster {
     }
 
     fn serve(&self, stream: &TcpStream) -> std::io::Result<()> {
-        let (mut reader, mut head) = (BufReader::new(stream), String::new());
+        let mut reader = BufReader::new(stream);
+        let mut head = String::new();
         while reader.read_line(&mut head)? > "\r\n".len() {}
         let Some(path) = head.split(' ').nth(1) else {
             return Ok(());

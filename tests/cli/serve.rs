@@ -211,7 +211,8 @@ fn an_invalid_configuration_names_its_key() {
 #[test]
 fn a_restore_replaces_data_only_when_it_succeeds_and_deletes_none() {
     let mut group = LocalCluster::start(1, &[]);
-    let (data, files) = (group.data(0), tempfile::tempdir().expect("a directory"));
+    let data = group.data(0);
+    let files = tempfile::tempdir().expect("a directory");
     let [backup, truncated] = ["backup", "truncated"].map(|name| files.path().join(name));
     let policy = |group: &LocalCluster| group.holdfast(&["settings", "get"]).expect(0).out;
     group.leader();

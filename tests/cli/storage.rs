@@ -10,10 +10,8 @@ use holdfast_test_support::{
 
 #[test]
 fn data_on_tmpfs_is_not_created_if_it_must_persist_and_else_causes_a_warning() {
-    let (memory, address) = (
-        tempfile::tempdir_in("/dev/shm").expect("Linux has it"),
-        free_addresses(1).remove(0),
-    );
+    let memory = tempfile::tempdir_in("/dev/shm").expect("Linux has it");
+    let address = free_addresses(1).remove(0);
     let holdfast = |words: &str| -> Command {
         let mut holdfast = command();
         holdfast

@@ -185,7 +185,8 @@ fn a_wrong_value_is_named_and_nothing_is_created() {
             .env("HOLDFAST_ENDPOINTS", &nobody)
             .env("KUBECONFIG", "/dev/null");
         let mut process = Process::start(holdfast.current_dir(&directory));
-        let (code, output) = (process.end(), process.output().join("\n"));
+        let code = process.end();
+        let output = process.output().join("\n");
         assert!(
             code == 2 && output.contains(said),
             "{line}: exit {code}: {output}"

@@ -177,10 +177,9 @@ fn apply(cluster: &LocalCluster, objects: &[Value]) -> bool {
             .json()["header"]["revision"]
             .clone()
     };
-    let (files, before) = (
-        manifests(&json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string()),
-        revision(),
-    );
+    let files =
+        manifests(&json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string());
+    let before = revision();
     cluster
         .holdfast(&["apply", "-f", files.path().to_str().expect("text")])
         .expect(0);
@@ -214,12 +213,10 @@ fn includes(whole: &Value, part: &Value) -> bool {
 }
 
 fn check_annotations_and_fields(cluster: &LocalCluster, objects: &[Value]) {
-    let (exported, listed) = (
-        list(cluster, &["export"]),
-        ["pool", "egress"]
-            .map(|it| list(cluster, &[it, "list"]))
-            .concat(),
-    );
+    let exported = list(cluster, &["export"]);
+    let listed = ["pool", "egress"]
+        .map(|it| list(cluster, &[it, "list"]))
+        .concat();
     for object in objects {
         let mut written = object["metadata"]["annotations"]
             .as_object()
@@ -241,10 +238,8 @@ fn check_annotations_and_fields(cluster: &LocalCluster, objects: &[Value]) {
 }
 
 fn check_counts(cluster: &LocalCluster) {
-    let (exported, held) = (
-        list(cluster, &["export"]),
-        list(cluster, &["grant", "list"]),
-    );
+    let exported = list(cluster, &["export"]);
+    let held = list(cluster, &["grant", "list"]);
     let table = cluster.holdfast(&["pool", "list"]).expect(0).out;
     for pool in list(cluster, &["pool", "list"]) {
         let [kind, name] = ["kind", "name"].map(|field| pool[field].as_str().expect("text"));
@@ -313,10 +308,8 @@ fn check_counts(cluster: &LocalCluster) {
 }
 
 fn check_claims(cluster: &LocalCluster, claims: &[Value]) {
-    let (held, reservations) = (
-        list(cluster, &["grant", "list"]),
-        list(cluster, &["reservation", "list"]),
-    );
+    let held = list(cluster, &["grant", "list"]);
+    let reservations = list(cluster, &["reservation", "list"]);
     for claim in claims.iter().filter(|it| it["kind"] == "IPAMClaim") {
         let name = claim["metadata"]["name"].as_str().expect("text");
         let own = held
@@ -333,10 +326,8 @@ fn check_claims(cluster: &LocalCluster, claims: &[Value]) {
             !addresses.is_empty(),
             "{reservation}"
         );
-        let (explained, history) = (
-            list(cluster, &["explain", "ipamclaim", name]),
-            list(cluster, &["history", "--ipam-claim", name]),
-        );
+        let explained = list(cluster, &["explain", "ipamclaim", name]);
+        let history = list(cluster, &["history", "--ipam-claim", name]);
         for address in &addresses {
             assert!(
                 explained[0]["text"]
@@ -372,7 +363,8 @@ proptest! {
         check_counts(&cluster);
         check_claims(&cluster, &others);
 
-        let (exported, pools) = (list(&cluster, &["export"]), list(&cluster, &["pool", "list"]));
+        let exported = list(&cluster, &["export"]);
+        let pools = list(&cluster, &["pool", "list"]);
         for target in [&cluster, &copy] {
             apply(target, &[&exported[..], &others].concat());
             let declare = |it: &Value| [it["metadata"].clone(), it["spec"].clone()];

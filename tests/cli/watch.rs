@@ -4,7 +4,8 @@ use holdfast_test_support::{Dev, Process, examples};
 use serde_json::Value;
 
 fn changes(dev: &Dev, after: u64, limit: u64) -> Vec<Value> {
-    let (after, limit) = (after.to_string(), limit.to_string());
+    let after = after.to_string();
+    let limit = limit.to_string();
     let ran = dev
         .holdfast(&["watch", "--after", &after, "--limit", &limit, "-o", "json"])
         .expect(0);

@@ -83,7 +83,8 @@ fn rows(table: &str) -> Vec<Vec<String>> {
 fn it_is_refused_and_left_unchanged() {
     let (_directory, data) = unpacked();
     for missing in ["nothing", "snapshots", "ledger"] {
-        let (from, to) = (data.join(missing), data.with_file_name(missing));
+        let from = data.join(missing);
+        let to = data.with_file_name(missing);
         let is_moved = fs::rename(&from, &to).is_ok();
         let before = files(&data);
         let mut recover = command();
@@ -134,7 +135,8 @@ fn check_migrated_data(data: &Path) {
     let answers = fs::read_to_string(recorded("answers.txt")).expect("it is recorded");
     for answer in answers.split("$ holdfast ").skip(1) {
         let (words, table) = answer.split_once('\n').expect("a command and its output");
-        let (now, then) = (rows(&ask(words)), rows(table));
+        let now = rows(&ask(words));
+        let then = rows(table);
         assert_eq!(now.len(), then.len(), "{words}: {now:?}");
         for (now, then) in now.iter().zip(&then) {
             // Tables have gained columns, a cool-down has ended since, and reasons are worded differently.

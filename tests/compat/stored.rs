@@ -231,10 +231,8 @@ async fn expect_answers_from_journal(stored: &Stored) {
             "requested": [],
         });
         let connect = async || UnixStream::connect(stored.path("agent/add.sock")).ok();
-        let (mut socket, mut answer) = (
-            eventually("the agent listens", connect).await,
-            String::new(),
-        );
+        let mut socket = eventually("the agent listens", connect).await;
+        let mut answer = String::new();
         writeln!(socket, "{add}")
             .and_then(|()| socket.read_to_string(&mut answer))
             .expect("it answers");

@@ -72,7 +72,9 @@ fn protobuf(lines: &mut Lines) {
         .filter(|it| it.package_name().starts_with("holdfast"))
     {
         lines.extend(message.fields().map(|field| {
-            let (name, number, json) = (field.full_name(), field.number(), field.json_name());
+            let name = field.full_name();
+            let number = field.number();
+            let json = field.json_name();
             format!(
                 "field {name} = {number} {:?} {:?} {json}",
                 field.cardinality(),
@@ -92,10 +94,8 @@ fn protobuf(lines: &mut Lines) {
     for service in pool.services() {
         lines.extend(service.methods().map(|it| {
             let stream = |streams| if streams { "stream " } else { "" };
-            let (input, output) = (
-                stream(it.is_client_streaming()),
-                stream(it.is_server_streaming()),
-            );
+            let input = stream(it.is_client_streaming());
+            let output = stream(it.is_server_streaming());
             format!(
                 "rpc {}({input}{}) {output}{}",
                 it.full_name(),

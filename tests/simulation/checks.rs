@@ -101,7 +101,8 @@ fn ages(calls: &Calls) -> Result<(), String> {
         if let Some((at, index, name)) = highest[..answered].last()
             && read.applied < *index
         {
-            let (applied, up_to_date) = (read.applied, read.up_to_date);
+            let applied = read.applied;
+            let up_to_date = read.up_to_date;
             return Err(format!(
                 "a read said to show all that was acknowledged by {up_to_date:?} shows entry {applied}, and {name} was \
                  acknowledged at {at:?} in entry {index}"

@@ -114,8 +114,9 @@ impl Disk {
 
     /// Lets trouble come after so many more steps of this kind.
     pub fn cause(&mut self, trouble: Trouble, steps: u32, counted: Steps) {
-        (self.next_trouble, self.last_trouble, self.counted) =
-            (Some((steps, trouble)), None, counted);
+        self.next_trouble = Some((steps, trouble));
+        self.last_trouble = None;
+        self.counted = counted;
     }
 
     /// Whether a write failed that a replica cannot do without.
@@ -184,7 +185,8 @@ impl Disk {
         self.steps += 1;
         match self.next_trouble {
             Some((0, trouble)) => {
-                (self.next_trouble, self.last_trouble) = (None, Some(trouble));
+                self.next_trouble = None;
+                self.last_trouble = Some(trouble);
                 match trouble {
                     Trouble::Dies(death) => {
                         self.die(death, random);
@@ -336,7 +338,8 @@ fn copy(from: &Path, to: &Path) {
         return;
     };
     for item in items.flatten() {
-        let (path, target) = (item.path(), to.join(item.file_name()));
+        let path = item.path();
+        let target = to.join(item.file_name());
         if item.file_type().is_ok_and(|kind| kind.is_dir()) {
             copy(&path, &target);
         } else {

@@ -167,7 +167,8 @@ impl Crash {
 
 /// Does each piece of work once, on as many threads as there are processors, and returns the results.
 fn all<T: Copy + Send + Sync, R: Send>(work: &[T], each: impl Fn(T) -> R + Sync) -> Vec<(T, R)> {
-    let (next, done) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let done = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {

@@ -124,14 +124,13 @@ impl World {
         config.log_writes = LogWrites::Awaited {
             leader_delay: self.leader_delay,
         };
-        let (network, names, index, machine) = (
-            self.network.clone(),
-            self.names.clone(),
-            host.index,
-            host.machine,
-        );
+        let network = self.network.clone();
+        let names = self.names.clone();
+        let index = host.index;
+        let machine = host.machine;
         config.connect = Connect::new(move |to| {
-            let (network, names) = (network.clone(), names.clone());
+            let network = network.clone();
+            let names = names.clone();
             async move {
                 let to = names
                     .iter()
@@ -193,8 +192,9 @@ impl Host {
                 .on_thread_unpark(move || machine.follow_runtime());
             builder.build().expect("the runtime starts")
         });
-        let (config, view, history) =
-            (world.config(self), self.view.clone(), world.history.clone());
+        let config = world.config(self);
+        let view = self.view.clone();
+        let history = world.history.clone();
         let incoming = world.network.listen(self.index);
         let has_self_repair = world.has_self_repair;
         let disk_owner = self.disk_owner.clone();
@@ -279,7 +279,8 @@ impl Host {
         let (Some(runtime), Some(node)) = (&self.runtime, node) else {
             return;
         };
-        let (view, doing) = (self.view.clone(), self.machine.enter(|| what(node)));
+        let view = self.view.clone();
+        let doing = self.machine.enter(|| what(node));
         self.machine.enter(|| {
             runtime.spawn(async move {
                 let done = doing.await;
@@ -342,7 +343,10 @@ impl Drop for Host {
     fn drop(&mut self) {
         let view = std::mem::take(&mut *self.view());
         let runtime = self.runtime.take();
-        self.machine.enter(|| drop((view, runtime)));
+        self.machine.enter(|| {
+            drop(view);
+            drop(runtime);
+        });
         machine::forget(&self.dir);
     }
 }
@@ -361,9 +365,10 @@ async fn watch(node: Node, view: Arc<Mutex<View>>) {
         let status = node.status().await;
         {
             let mut view = view.lock();
-            (view.term, view.is_leader) = (status.term, status.role == Role::Leader);
-            (view.purged, view.last_log) =
-                (status.purged.unwrap_or(0), status.last_log.unwrap_or(0));
+            view.term = status.term;
+            view.is_leader = status.role == Role::Leader;
+            view.purged = status.purged.unwrap_or(0);
+            view.last_log = status.last_log.unwrap_or(0);
             view.members = status
                 .members
                 .iter()

@@ -264,7 +264,8 @@ impl Inner {
                 writer: None,
             }))
         };
-        let (out, back) = (pipe(call.from, call.to), pipe(call.to, call.from));
+        let out = pipe(call.from, call.to);
+        let back = pipe(call.to, call.from);
         let end = |machine, incoming: &Arc<_>, outgoing: &Arc<_>| Stream {
             machine,
             network: network.clone(),

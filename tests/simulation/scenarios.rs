@@ -28,7 +28,8 @@ fn the_installation_of_a_snapshot_may_end_at_any_step() {
     } else {
         3
     };
-    let (next, steps) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let steps = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
@@ -258,7 +259,8 @@ fn a_long_snapshot_in_an_idle_group_does_not_depose_the_leader() {
         let (leader, follower) = schedule.follower_that_needs_a_snapshot()?;
         schedule.stop_clients();
         schedule.pass(Duration::from_secs(4))?;
-        let (term, wanted) = (schedule.term(), schedule.applied(leader));
+        let term = schedule.term();
+        let wanted = schedule.applied(leader);
         schedule.set_all_links(
             follower,
             Link {
@@ -370,7 +372,8 @@ fn the_leader_knows_how_far_a_slow_follower_is() {
             },
         );
         schedule.pass(Duration::from_secs(5))?;
-        let (name, wanted) = (schedule.name(follower), schedule.applied(leader));
+        let name = schedule.name(follower);
+        let wanted = schedule.applied(leader);
         schedule.run_on(leader, move |node| async move {
             for _ in 0..200 {
                 let members = node.members().await;
@@ -423,7 +426,8 @@ fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
 fn a_repeated_promotion_is_complete_when_it_is_answered() {
     crate::run(4, |schedule: &mut Schedule| {
         let (leader, follower) = schedule.formed()?;
-        let (name, third) = (schedule.name(follower), 3 - leader - follower);
+        let name = schedule.name(follower);
+        let third = 3 - leader - follower;
         schedule.lose(follower);
         schedule.set_all_links(
             leader,
@@ -557,7 +561,8 @@ fn a_transfer_of_leadership_fails_no_call() {
         let (mut leader, mut successor) = schedule.formed()?;
         schedule.pass(Duration::from_secs(2))?;
         for _ in 0..10 {
-            let (term, began) = (schedule.term(), schedule.now());
+            let term = schedule.term();
+            let began = schedule.now();
             schedule.transfer_leadership(leader, successor);
             schedule.until("the successor leads", |schedule| schedule.leads(successor))?;
             let elected = schedule.now();
@@ -574,7 +579,7 @@ fn a_transfer_of_leadership_fails_no_call() {
             if elected.saturating_sub(began) > Duration::from_millis(200) {
                 return Err(format!("nobody led from {began:?} to {elected:?}"));
             }
-            (leader, successor) = (successor, leader);
+            std::mem::swap(&mut leader, &mut successor);
         }
         schedule.check()
     });

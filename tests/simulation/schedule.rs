@@ -152,12 +152,13 @@ impl Schedule {
         for host in &self.hosts {
             let view = host.view();
             let node = view.client.as_ref().map(|client| &client.node);
-            let (applied, phase) = (
-                node.map(Node::applied_index),
-                node.map(|node| node.phase().borrow().clone()),
-            );
-            let (name, is_on) = (&host.name, host.is_on());
-            let (term, leads, ended) = (view.term, view.is_leader, &view.ended);
+            let applied = node.map(Node::applied_index);
+            let phase = node.map(|node| node.phase().borrow().clone());
+            let name = &host.name;
+            let is_on = host.is_on();
+            let term = view.term;
+            let leads = view.is_leader;
+            let ended = &view.ended;
             write!(
                 text,
                 "\n  {name}: on {is_on}, term {term}, leads {leads}, applied {applied:?}, {phase:?}, ended {ended:?}"
@@ -207,7 +208,9 @@ impl Schedule {
     }
 
     fn note_turned_off(&mut self, host: usize, again: Duration) {
-        (self.stopping[host], self.paused[host], self.full[host]) = (None, None, None);
+        self.stopping[host] = None;
+        self.paused[host] = None;
+        self.full[host] = None;
         self.starts[host] = Some(again);
         if self.replaced_by == Some(host) {
             self.replaced_by = None;
@@ -622,7 +625,8 @@ impl Schedule {
     pub fn check(&mut self) -> Result<(), String> {
         // Calls that have begun still end.
         self.world.history.calls().closed = true;
-        let (quiet, give_up) = (self.now + Duration::from_secs(4), self.now + RECOVERY);
+        let quiet = self.now + Duration::from_secs(4);
+        let give_up = self.now + RECOVERY;
         loop {
             self.step()?;
             let applied: Vec<_> = self

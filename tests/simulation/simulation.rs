@@ -128,8 +128,10 @@ fn self_repair_loses_no_write_while_disks_are_wiped_and_return() {
 }
 
 fn run_seeds(run: fn(Schedule) -> Report) {
-    let (first, count) = (number("HOLDFAST_SEED", 1), number("HOLDFAST_SCHEDULES", 3));
-    let (next, done) = (AtomicU64::new(first), AtomicUsize::new(0));
+    let first = number("HOLDFAST_SEED", 1);
+    let count = number("HOLDFAST_SCHEDULES", 3);
+    let next = AtomicU64::new(first);
+    let done = AtomicUsize::new(0);
     let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {

@@ -164,7 +164,8 @@ impl Client {
     pub async fn write(&self, name: String, bytes: usize, patience: Duration) -> Fate {
         {
             let mut calls = self.history.calls();
-            let (began, began_at) = (calls.event(), calls.now);
+            let began = calls.event();
+            let began_at = calls.now;
             let write = Write {
                 began,
                 began_at,
@@ -175,7 +176,8 @@ impl Client {
             calls.writes.insert(name.clone(), write);
         }
         let labels = BTreeMap::from([("weight".into(), "x".repeat(bytes).into())]);
-        let (node, kubelet) = (name.as_str().into(), Kubelet::Ready);
+        let node = name.as_str().into();
+        let kubelet = Kubelet::Ready;
         let put = PutNode {
             name: node,
             uid: "1".into(),
@@ -209,9 +211,11 @@ impl Client {
             return Fate::Unknown;
         }
         let mut calls = self.history.calls();
-        let (event, now) = (calls.event(), calls.now);
+        let event = calls.event();
+        let now = calls.now;
         if let Some(write) = calls.writes.get_mut(&name) {
-            (write.answer, write.answered_at) = (Some((event, fate.clone())), Some(now));
+            write.answer = Some((event, fate.clone()));
+            write.answered_at = Some(now);
         }
         fate
     }

@@ -54,10 +54,8 @@ impl Dist {
         );
         prerequisites::check(&[READELF])?;
         tools::install(sh, &[Tool::Packaging])?;
-        let (tools, work) = (
-            tools::cache_dir()?.join("packaging"),
-            build::target_dir().join("artifacts.new"),
-        );
+        let tools = tools::cache_dir()?.join("packaging");
+        let work = build::target_dir().join("artifacts.new");
         sh.remove_path(artifacts_dir())?;
         sh.remove_path(&work)?;
         let out = sh.create_dir(work.join("out"))?;
@@ -80,10 +78,8 @@ impl Dist {
         cmd!(sh, "tar --create --gzip --sort=name --owner=0 --group=0 --file {tarball} --directory {work} {platform}")
             .run()?;
 
-        let (binary, image) = (
-            staged.join("holdfast"),
-            out.join(format!("{platform}.oci.tar")),
-        );
+        let binary = staged.join("holdfast");
+        let image = out.join(format!("{platform}.oci.tar"));
         // The build host's CA bundle may include a proxy's or a company's CA.
         cmd!(
             sh,

@@ -36,7 +36,8 @@ fn references_as_links(sh: &Shell, pages: &str) -> Result<String> {
         sh,
         "git grep -I --line-number --only-matching --extended-regexp {REFERENCE} -- {sources...}"
     );
-    let (mut links, mut missing) = (Vec::new(), Vec::new());
+    let mut links = Vec::new();
+    let mut missing = Vec::new();
     for line in found.read()?.lines() {
         let (_, reference) = line
             .rsplit_once(':')

@@ -291,7 +291,8 @@ impl Tier {
 
     /// Fails unless the arguments select a test of a prepared tier.
     pub fn require_match(&self, sh: &Shell, args: &[String]) -> Result<()> {
-        let (name, filter) = (self.name, args.join(" "));
+        let name = self.name;
+        let filter = args.join(" ");
         ensure!(
             self.has_match(sh, args)?,
             "no test matches `{filter}`: `cargo xtask {name} --list` lists the tests"

@@ -192,10 +192,8 @@ pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
             // This script packs their images.
             include_str!("../../deploy/image").hash(&mut hasher);
         }
-        let (stamp, version) = (
-            stamps.join(format!("{tool:?}")),
-            hasher.finish().to_string(),
-        );
+        let stamp = stamps.join(format!("{tool:?}"));
+        let version = hasher.finish().to_string();
         if fs::read_to_string(&stamp).is_ok_and(|installed| installed == version) {
             continue;
         }
@@ -224,7 +222,8 @@ fn install_from_conda(
         which("micromamba").is_some(),
         "micromamba is missing: install it (https://mamba.readthedocs.io)"
     );
-    let (prefix, packages) = (work.join("conda"), packages.split(' '));
+    let prefix = work.join("conda");
+    let packages = packages.split(' ');
     cmd!(
         sh,
         "micromamba create --yes --quiet --prefix {prefix} --override-channels --channel conda-forge {packages...}"

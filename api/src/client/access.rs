@@ -36,7 +36,8 @@ pub struct Access {
 
 impl fmt::Debug for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (tls, token) = (self.credentials.is_some(), self.token.is_some());
+        let tls = self.credentials.is_some();
+        let token = self.token.is_some();
         f.debug_struct("Access")
             .field("tls", &tls)
             .field("token", &token)
@@ -68,7 +69,8 @@ impl Access {
             self.connect_timeout.unwrap_or(CONNECT_TIMEOUT)
         });
         Connect::new(move |address| {
-            let (credentials, below) = (credentials.clone(), below.clone());
+            let credentials = credentials.clone();
+            let below = below.clone();
             Box::pin(async move {
                 let stream = timeout(tcp_timeout, below.open(address.clone())).await??;
                 let stream = credentials.secure(stream, &address, None).await?;

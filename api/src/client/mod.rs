@@ -399,7 +399,8 @@ impl Client {
         F: Future<Output = Result<Response<R>, Status>>,
     {
         let deadline = Instant::now() + self.timeout;
-        let (mut maybe_done, mut tried) = (None, Vec::new());
+        let mut maybe_done = None;
+        let mut tried = Vec::new();
         for round in 0.. {
             let mut may_succeed =
                 matches!(repeat, RetryPolicy::Idempotent | RetryPolicy::Background);

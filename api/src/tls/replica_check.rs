@@ -40,10 +40,8 @@ pub(super) fn find_certificate_faults(
     else {
         return Vec::new();
     };
-    let (roots, provider) = (
-        Arc::new(pem.authorities.clone()),
-        Arc::new(ring::default_provider()),
-    );
+    let roots = Arc::new(pem.authorities.clone());
+    let provider = Arc::new(ring::default_provider());
     let now = UnixTime::now();
     let of_clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
         .build()

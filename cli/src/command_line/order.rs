@@ -9,8 +9,8 @@ use clap::{Arg, Command};
 /// Clap would refuse `--endpoints A pool list`, and would take the `list` of `grant --endpoints A list` for an owner.
 pub fn move_subcommands_first(root: &Command, words: Vec<OsString>) -> Vec<OsString> {
     let mut words = words.into_iter().peekable();
-    let (mut names, mut flags): (Vec<OsString>, Vec<OsString>) =
-        (words.next().into_iter().collect(), Vec::new());
+    let mut names: Vec<OsString> = words.next().into_iter().collect();
+    let mut flags: Vec<OsString> = Vec::new();
     let mut command = root;
     while let Some(word) = words
         .peek()

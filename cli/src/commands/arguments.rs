@@ -332,7 +332,8 @@ impl ReadOptions {
             Option<v1::Read>,
         ) -> Result<(Option<v1::Header>, Vec<T>, String), ClientError>,
     ) -> Result<(v1::Header, Vec<T>), ClientError> {
-        let (mut first, mut all) = (None, Vec::new());
+        let mut first = None;
+        let mut all = Vec::new();
         let mut read = self.to_message();
         loop {
             let (header, items, next) = page(Some(read.clone())).await?;

@@ -403,8 +403,9 @@ pub async fn run_check(arguments: &ClientArguments) -> Result<(), Failure> {
             "REPLICA", "ENDPOINT", "INDEX", "REVISION", "DIGEST", "FINDINGS",
         ],
         |endpoint, it| {
-            let (index, revision, findings) =
-                (it.index, it.revision, collect_findings(it, all()).len());
+            let index = it.index;
+            let revision = it.revision;
+            let findings = collect_findings(it, all()).len();
             let numbers = [
                 index.to_string(),
                 revision.to_string(),

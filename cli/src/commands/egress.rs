@@ -306,12 +306,10 @@ mod tests {
 
     #[test]
     fn an_address_with_a_node_shows_why_its_traffic_does_not_pass() {
-        let (name, address, node, why_not) = (
-            "web".into(),
-            "::1".into(),
-            "a".into(),
-            "the tunnel is down".into(),
-        );
+        let name = "web".into();
+        let address = "::1".into();
+        let node = "a".into();
+        let why_not = "the tunnel is down".into();
         let addresses = vec![v1::RealisedAddress {
             egress: name,
             address,

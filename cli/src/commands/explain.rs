@@ -86,7 +86,8 @@ pub async fn fetch(
     kind: &str,
     reading: ReadOptions,
 ) -> Result<v1::ExplainResponse, ClientError> {
-    let (what, kind) = (what.to_owned(), kind.to_owned());
+    let what = what.to_owned();
+    let kind = kind.to_owned();
     client
         .explain(v1::ExplainRequest {
             read: Some(reading.to_message()),
@@ -145,7 +146,8 @@ fn join_pod_egress(
     let Some((pod, egress)) = egress else {
         return items;
     };
-    let (name, egress) = (pod.to_string(), Some(egress));
+    let name = pod.to_string();
+    let egress = Some(egress);
     if let Some(item) = items
         .iter_mut()
         .find(|it| it.ledger.kind == POD && it.ledger.name == name)
@@ -245,7 +247,8 @@ pub async fn fetch_and_print(
             .filter(|it| may_be_hosted(it))
             .for_each(|it| add_hosting_state(it, &described.addresses));
     }
-    let (header, items) = (header.unwrap_or_default(), join_pod_egress(found, egress));
+    let header = header.unwrap_or_default();
+    let items = join_pod_egress(found, egress);
     reading.print_staleness(&header);
     if !arguments.is_table_output() {
         return output::print_value(arguments.output, &Items::new(&header, &items));

@@ -226,10 +226,8 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
         at,
     };
     let answer = arguments.client().await?.history(request).await?;
-    let (header, truncated) = (
-        answer.header.unwrap_or_default(),
-        !answer.next_page_token.is_empty(),
-    );
+    let header = answer.header.unwrap_or_default();
+    let truncated = !answer.next_page_token.is_empty();
     if args.at.is_some() && answer.coverage.is_none() {
         return Err(Failure::Refused(format!(
             "--at: replica {} is too old for it: upgrade it",
@@ -238,10 +236,8 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
     }
     args.reading.print_staleness(&header);
     if !arguments.is_table_output() {
-        let (items, coverage) = (
-            Items::new(&header, &answer.items),
-            answer.coverage.as_ref().map(Json::from_message),
-        );
+        let items = Items::new(&header, &answer.items);
+        let coverage = answer.coverage.as_ref().map(Json::from_message);
         return output::print_value(
             arguments.output,
             &Answer {

@@ -129,7 +129,8 @@ impl Input {
             if it.spec.replicas <= most {
                 continue;
             }
-            let (namespace, name) = (it.id.namespace.to_string(), it.id.name.to_string());
+            let namespace = it.id.namespace.to_string();
+            let name = it.id.name.to_string();
             let recorded = client
                 .list_reservations(v1::ListReservationsRequest {
                     read: None,
@@ -212,10 +213,8 @@ fn empty_ledger() -> Ledger {
 /// Checks that the Raft log, the gRPC API and the ledger would accept a command.
 fn validate_command(ledger: &mut Ledger, command: &Command) -> Result<(), FieldProblem> {
     let action = &command.action;
-    let (bytes, most) = (
-        encoded_log_size(&std::slice::from_ref(command)),
-        Limits::default().entry_bytes,
-    );
+    let bytes = encoded_log_size(&std::slice::from_ref(command));
+    let most = Limits::default().entry_bytes;
     if bytes > most {
         return Err(field_problem(
             action,

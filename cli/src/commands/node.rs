@@ -90,7 +90,8 @@ impl ListView for v1::Node {
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        let (carried, capacity) = (self.carried.to_string(), self.capacity.to_string());
+        let carried = self.carried.to_string();
+        let capacity = self.capacity.to_string();
         let agent = if self.agent { "yes" } else { "no" }.to_owned();
         vec![vec![
             self.name.clone(),
@@ -318,7 +319,8 @@ impl ListView for v1::Attachment {
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        let (addresses, container) = (self.addresses.join(","), short_id(&self.container));
+        let addresses = self.addresses.join(",");
+        let container = short_id(&self.container);
         vec![vec![
             self.pod.clone(),
             self.interface.clone(),
@@ -500,8 +502,11 @@ mod tests {
     fn a_node_shows_its_session_or_that_it_has_none() {
         let nodes = || join_problems(["a", "b"].map(|name| node(name, false)).to_vec(), None);
         let cells = |node: &NodeWithSession| node.rows()[0][6..12].join("|");
-        let (node, state, trouble) = ("a".into(), "active".into(), "no route".into());
-        let (witness, warnings) = (true, vec!["one".into(), "two".into()]);
+        let node = "a".into();
+        let state = "active".into();
+        let trouble = "no route".into();
+        let witness = true;
+        let warnings = vec!["one".into(), "two".into()];
         let peer = |state: &str| v1::BgpPeerStatus {
             state: state.into(),
             ..Default::default()

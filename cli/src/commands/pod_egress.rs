@@ -54,14 +54,12 @@ pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
             "From {}{destination}: {}",
             path.pod_address, path.verdict
         ));
-        let (name, destinations) = (
-            if has_destinations {
-                path.egress.as_str()
-            } else {
-                ""
-            },
-            path.destinations.join(", "),
-        );
+        let name = if has_destinations {
+            path.egress.as_str()
+        } else {
+            ""
+        };
+        let destinations = path.destinations.join(", ");
         let exempt = if path.exempt.is_empty() && to.is_some() {
             "no"
         } else {
@@ -140,11 +138,9 @@ From 10.0.0.2 to 192.0.2.1: It is SNATed.
 
     #[test]
     fn an_exempt_destination_shows_the_reason_and_no_empty_fields() {
-        let (pod_address, verdict, exempt) = (
-            "::2".into(),
-            "It is not SNATed.".into(),
-            "it is a Node".into(),
-        );
+        let pod_address = "::2".into();
+        let verdict = "It is not SNATed.".into();
+        let exempt = "it is a Node".into();
         let path = v1::EgressPath {
             pod_address,
             verdict,
@@ -160,10 +156,8 @@ From 10.0.0.2 to 192.0.2.1: It is SNATed.
 
     #[test]
     fn a_path_to_particular_destinations_names_them_and_its_egress() {
-        let (egress, destinations) = (
-            "bank".into(),
-            vec!["192.0.2.0/24".into(), "198.18.0.0/15".into()],
-        );
+        let egress = "bank".into();
+        let destinations = vec!["192.0.2.0/24".into(), "198.18.0.0/15".into()];
         let shown = format_pod_egress(
             &selected(vec![v1::EgressPath {
                 egress,
@@ -188,10 +182,8 @@ From 10.0.0.2 to 192.0.2.1: It is SNATed.
 
     #[test]
     fn a_missing_gateway_warns_only_with_a_destination_and_an_error_always_does() {
-        let (pod, to) = (
-            "shop/web".parse().expect("a name"),
-            "192.0.2.1".parse().ok(),
-        );
+        let pod = "shop/web".parse().expect("a name");
+        let to = "192.0.2.1".parse().ok();
         let failed = |code| {
             Err(ClientError::Other {
                 code,

@@ -187,7 +187,8 @@ impl From<Check> for Item {
 /// Runs `preflight`.
 pub async fn run(args: PreflightArgs) -> Result<(), Failure> {
     let client = args.cluster_of.client().await?;
-    let (mode, plan) = (args.kubernetes.into(), args.install.into());
+    let mode = args.kubernetes.into();
+    let plan = args.install.into();
     let checks = Box::pin(preflight::predict(
         &client,
         mode,

@@ -142,13 +142,15 @@ pub fn encoded_log_size(value: &impl Serialize) -> usize {
 /// Splits commands into proposals within the bounds, each of one kind of command.
 fn split_into_batches(actions: &[Action]) -> Vec<&[Action]> {
     let mut batches = Vec::new();
-    let (mut start, mut bytes) = (0, 0);
+    let mut start = 0;
+    let mut bytes = 0;
     for (at, action) in actions.iter().enumerate() {
         let size = encoded_log_size(action);
         let other = std::mem::discriminant(action) != std::mem::discriminant(&actions[start]);
         if other || at - start == COMMANDS_MAX || bytes + size > BYTES_MAX {
             batches.push(&actions[start..at]);
-            (start, bytes) = (at, 0);
+            start = at;
+            bytes = 0;
         }
         bytes += size;
     }
@@ -236,11 +238,9 @@ fn print_dry_run(
     }
     let (header, changes) = end_dry_run(run);
     if format != Format::Table {
-        let (header, results, changes) = (
-            Json::from_message(&header),
-            Json::from_messages(results),
-            Json::from_messages(&changes),
-        );
+        let header = Json::from_message(&header);
+        let results = Json::from_messages(results);
+        let changes = Json::from_messages(&changes);
         return output::print_value(
             format,
             &Report {

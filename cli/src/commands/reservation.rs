@@ -181,7 +181,8 @@ pub async fn run(arguments: &ClientArguments, verb: ReservationVerb) -> Result<(
             list_view::fetch_and_print(arguments, options, fetch).await
         }
         ReservationVerb::Get { name, reading } => {
-            let (name, client) = (name.resolve()?, arguments.client().await?);
+            let name = name.resolve()?;
+            let client = arguments.client().await?;
             let mut found = (v1::Header::default(), Vec::new());
             for one in find_network_reservations(&client, &name, reading).await? {
                 let (header, parts) = fetch(&client, &one.namespace, &one.name, reading).await?;

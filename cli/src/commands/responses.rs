@@ -64,7 +64,9 @@ impl<T: Message + Name> Responses<T> {
             answer
         };
         let answers = join_all(clients.iter().map(one)).await;
-        let (mut answered, mut unreachable, mut last) = (Vec::new(), Vec::new(), None);
+        let mut answered = Vec::new();
+        let mut unreachable = Vec::new();
+        let mut last = None;
         for ((endpoint, _), answer) in clients.into_iter().zip(answers) {
             match answer {
                 Ok(answer) => answered.push((endpoint, answer)),

@@ -214,10 +214,8 @@ pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), 
             read: Some(reading.to_message()),
         })
         .await?;
-    let (header, settings) = (
-        answer.header.unwrap_or_default(),
-        answer.settings.unwrap_or_default(),
-    );
+    let header = answer.header.unwrap_or_default();
+    let settings = answer.settings.unwrap_or_default();
     reading.print_staleness(&header);
     if arguments.is_table_output() {
         return output::print_lines(settings_table(&settings));

@@ -88,7 +88,8 @@ pub fn line(change: &v1::Change) -> String {
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, args: WatchArgs) -> Result<(), Failure> {
     let mut left = args.limit.unwrap_or(u64::MAX);
-    let (client, request) = (arguments.client().await?, args.into_request());
+    let client = arguments.client().await?;
+    let request = args.into_request();
     let of = request.of.clone();
     let mut watch = client.watch(request);
     // The watch does not wait for this, so that it misses no change.

@@ -90,7 +90,8 @@ fn session(node: &str) -> v1::NodeSession {
 
 #[test]
 fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
-    let (metrics, mut registry) = (Metrics::default(), Registry::default());
+    let metrics = Metrics::default();
+    let mut registry = Registry::default();
     metrics.register(&mut registry);
     let expect_count = |count: u8| {
         let mut text = String::new();
@@ -102,7 +103,8 @@ fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
             );
         }
     };
-    let (mut bgp, placements) = (bgp_with_report(metrics.clone()), placements());
+    let mut bgp = bgp_with_report(metrics.clone());
+    let placements = placements();
     bgp.prune_lost_nodes(&placements, |_| true);
     expect_count(1);
     let mut sessions = [session("new"), session("old")];
@@ -115,7 +117,8 @@ fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
         [sessions[0].bgp_peers.len(), sessions[1].bgp_peers.len()],
         [2, 0]
     );
-    let (source, egress_node) = ("192.0.2.1".to_owned(), "new".to_owned());
+    let source = "192.0.2.1".to_owned();
+    let egress_node = "new".to_owned();
     let paths = vec![v1::EgressPath {
         source,
         egress_node,
@@ -142,11 +145,9 @@ fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
 
 #[test]
 fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
-    let (mut bgp, mut placements, now) = (
-        bgp_with_report(Metrics::default()),
-        placements(),
-        Instant::now(),
-    );
+    let mut bgp = bgp_with_report(Metrics::default());
+    let mut placements = placements();
+    let now = Instant::now();
     let needs = |bgp: &Bgp| {
         bgp.routed_pools()
             .map(|pool| (pool.clone(), Feature::RoutedIps))
@@ -180,7 +181,8 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
         [(Name::from("old"), BTreeSet::from([Name::from("routed")]))]
     );
 
-    let (mut states, mut sessions) = ([AddressState::Unplaced], [session("old")]);
+    let mut states = [AddressState::Unplaced];
+    let mut sessions = [session("old")];
     needs(&bgp).annotate_states(&placements, &agents, &mut states);
     needs(&bgp).annotate_sessions(&placements, &agents, &mut sessions);
     let why = "no Node is eligible: pool routed needs routed IPs (BGP): upgrade the agent on old";

@@ -40,7 +40,8 @@ impl Coordinator {
     }
 
     fn update_route_sources(&mut self, states: &[AddressState]) {
-        let (mut sources, mut previous) = (Sources::new(), std::mem::take(&mut self.shared_ports));
+        let mut sources = Sources::new();
+        let mut previous = std::mem::take(&mut self.shared_ports);
         for (it, state) in self.placements.addresses.iter().zip(states) {
             let shared = self
                 .shared_ports

@@ -123,10 +123,8 @@ impl Coordinator {
         seed: [u8; 32],
         now: Instant,
     ) -> Coordinator {
-        let (placements, witnesses) = (
-            Placements::from_ledger(ledger, None),
-            WitnessSets::new(cluster_id, ledger.witnesses(), now),
-        );
+        let placements = Placements::from_ledger(ledger, None);
+        let witnesses = WitnessSets::new(cluster_id, ledger.witnesses(), now);
         let recorded = ledger
             .sessions()
             .map(|(node, it)| (node.clone(), it.clone()));
@@ -247,8 +245,9 @@ impl Coordinator {
             self.due.insert(node);
         }
         if update.cluster.is_some() {
-            (self.cluster, self.ledger_copy, self.is_round_due) =
-                (update.cluster, LedgerCopy::Stale, true);
+            self.cluster = update.cluster;
+            self.ledger_copy = LedgerCopy::Stale;
+            self.is_round_due = true;
         }
     }
 
@@ -258,10 +257,8 @@ impl Coordinator {
 
     /// Only copies, because Raft entries cannot be applied while the ledger is borrowed.
     pub fn read_ledger(&mut self, ledger: &Ledger) {
-        (self.placements, self.ledger_copy) = (
-            Placements::from_ledger(ledger, self.cluster.as_ref()),
-            LedgerCopy::JustRead,
-        );
+        self.placements = Placements::from_ledger(ledger, self.cluster.as_ref());
+        self.ledger_copy = LedgerCopy::JustRead;
     }
 
     /// Processes the batch of inputs and any expired timers.
@@ -301,7 +298,8 @@ impl Coordinator {
 
     fn apply_ledger_changes(&mut self) {
         if self.ledger_copy == LedgerCopy::JustRead {
-            (self.ledger_copy, self.has_changed) = (LedgerCopy::Current, true);
+            self.ledger_copy = LedgerCopy::Current;
+            self.has_changed = true;
             self.routes.update_balancing(&self.placements);
             self.check_calico_addresses();
             self.sessions

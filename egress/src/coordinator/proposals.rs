@@ -37,7 +37,8 @@ impl Coordinator {
         if self.pending_proposals.contains(&Rows::Sessions) {
             return;
         }
-        let (liveness, sessions) = (self.desired_liveness(now), self.sessions.prepare_proposal());
+        let liveness = self.desired_liveness(now);
+        let sessions = self.sessions.prepare_proposal();
         if std::mem::replace(&mut self.liveness, liveness) != liveness || !sessions.is_empty() {
             self.propose_action(
                 Rows::Sessions,
@@ -60,7 +61,8 @@ impl Coordinator {
         let Sessions {
             agents, witnesses, ..
         } = &mut self.sessions;
-        let (lease, key) = (to_millis(self.options.lease), self.random.random());
+        let lease = to_millis(self.options.lease);
+        let key = self.random.random();
         let blank = WitnessSet {
             generation: wall_clock,
             lease,

@@ -134,10 +134,8 @@ impl Coordinator {
         );
         self.outputs
             .extend(replaced.map(|it| Output::Stream(it.id, StreamOutput::Close)));
-        let (lease_ms, restart_lease_ms) = (
-            to_millis(lease),
-            Some(to_millis(self.options.restart_lease)),
-        );
+        let lease_ms = to_millis(lease);
+        let restart_lease_ms = Some(to_millis(self.options.restart_lease));
         StreamOutput::Welcome(v1::Welcome {
             lease_ms,
             restart_lease_ms,
@@ -356,7 +354,8 @@ impl Coordinator {
         order: Option<&v1::NodeOrder>,
         now: Instant,
     ) -> Option<StreamOutput> {
-        let (stream, agent) = (self.streams.get_mut(node)?, self.sessions.agents.get(node)?);
+        let stream = self.streams.get_mut(node)?;
+        let agent = self.sessions.agents.get(node)?;
         let Some(until) = agent
             .renewable_until(self.options.lease, now)
             .filter(|_| self.sessions.watchlist.contains(node))

@@ -139,7 +139,8 @@ fn a_pod_keeps_its_address_if_its_node_reports_after_a_new_leader_has_chosen() {
 
 #[test]
 fn pods_are_spread_evenly_and_only_those_of_a_lost_address_move() {
-    let (mut routes, egress) = (Routes::default(), Name::from("e"));
+    let mut routes = Routes::default();
+    let egress = Name::from("e");
     for number in 0..6 {
         routes.set_pod(pod_ip(number), Some(pod("a", Some("e"), None)));
     }
@@ -181,7 +182,8 @@ fn pods_are_spread_evenly_and_only_those_of_a_lost_address_move() {
 
 #[test]
 fn a_pod_that_needs_an_address_gets_one_that_passes_traffic() {
-    let (mut routes, egress) = (Routes::default(), Name::from("e"));
+    let mut routes = Routes::default();
+    let egress = Name::from("e");
     let pending = |number: u8, node: &str| Exit {
         is_hosted: false,
         ..exit(number, node)
@@ -285,7 +287,8 @@ impl World {
     fn deliver(&mut self, routes: &mut Routes) -> usize {
         let mut repeated = 0;
         for node in NODES {
-            let (order, has) = (order(routes, node), self.agents.entry(node).or_default());
+            let order = order(routes, node);
+            let has = self.agents.entry(node).or_default();
             has.retain(|address, _| !order.all_routes && !order.ended_routes.contains(address));
             for route in order.routes {
                 repeated +=
@@ -326,7 +329,8 @@ impl World {
     }
 
     fn check(&self, before: &BTreeMap<(IpAddr, Name), (IpAddr, u32)>) {
-        let (used, mut count) = (self.used(), 0);
+        let used = self.used();
+        let mut count = 0;
         for (address, pod) in &self.pods {
             let mut nodes = BTreeSet::from([&*pod.node]);
             for egress in pod
@@ -336,7 +340,8 @@ impl World {
                 .chain(&pod.egress)
             {
                 let key = (*address, egress.clone());
-                let (then, now) = (before.get(&key), used.get(&key));
+                let then = before.get(&key);
+                let now = used.get(&key);
                 let allowed = self.allowed(&pod.node, egress, then.map(|it| it.0));
                 let exit = allowed
                     .iter()
@@ -404,12 +409,15 @@ impl World {
 fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows() {
     for seed in 0..100 {
         println!("seed {seed}");
-        let (mut random, mut world) = (StdRng::seed_from_u64(seed), World::default());
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut world = World::default();
         let mut below = |end: u8| random.random_range(0..end);
         let mut routes = world.elect(true);
         for _ in 0..100 {
-            let (before, step) = (world.used(), below(10));
-            let (node, at) = (NODES[usize::from(below(4))], below(3));
+            let before = world.used();
+            let step = below(10);
+            let node = NODES[usize::from(below(4))];
+            let at = below(3);
             let egress = EGRESSES[usize::from(at)].0;
             match step {
                 0..4 => {
@@ -423,10 +431,8 @@ fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows
                     world.pods.extend(now.map(|it| (address, it)));
                 }
                 4..8 => {
-                    let (exits, now) = (
-                        world.sources.entry(egress.into()).or_default(),
-                        exit(10 * at + below(3), node),
-                    );
+                    let exits = world.sources.entry(egress.into()).or_default();
+                    let now = exit(10 * at + below(3), node);
                     exits.retain(|it| it.address != now.address);
                     exits.extend((step > 4).then_some(Exit {
                         is_hosted: step > 5,

@@ -235,7 +235,8 @@ mod tests {
             )
         };
         let one = |(last, set, index): &(u8, &str, u32)| {
-            let (ordinal, pod) = (of(set, *index), Some(pod(set, *index)));
+            let ordinal = of(set, *index);
+            let pod = Some(pod(set, *index));
             (
                 ip(*last),
                 ReservedAddress {
@@ -350,7 +351,8 @@ mod tests {
     #[test]
     fn a_released_entry_is_another_owners_as_long_as_a_pod_uses_it() {
         let mut pool = Pool::new();
-        let (both, none) = (held(&[(2, "s", 0), (3, "s", 1)]), held(&[]));
+        let both = held(&[(2, "s", 0), (3, "s", 1)]);
+        let none = held(&[]);
         let entries = [own(2, "s", 0), allocated(3, "s", 1)];
         assert_eq!(pool.read(&entries, &both), [Ownership::Ours; 2]);
         assert_eq!(
@@ -438,7 +440,8 @@ mod tests {
     #[test]
     fn a_list_that_was_restored_to_an_older_state_is_read_as_if_it_were_the_first() {
         let mut pool = Pool::new();
-        let (ours, none) = (held(&[(2, "s", 0)]), held(&[]));
+        let ours = held(&[(2, "s", 0)]);
+        let none = held(&[]);
         pool.read(&[], &ours);
         pool.list
             .record_pending_write(&pool.version(), &missing(2, "s", 0));

@@ -142,7 +142,8 @@ impl Antrea {
         if view.is_observed {
             return Next::UpToDate;
         }
-        let (now, memory) = (Instant::now(), &mut pass.state.extra);
+        let now = Instant::now();
+        let memory = &mut pass.state.extra;
         if let Some(at) = memory
             .observed_at
             .map(|at| at + OBSERVE_INTERVAL)
@@ -187,7 +188,8 @@ fn report_unlisted(
     revision: Revision,
     unlisted: BTreeMap<StatefulSetId, UnlistedCause>,
 ) {
-    let (context, pool) = (&pass.context, &pass.key);
+    let context = &pass.context;
+    let pool = &pass.key;
     let lack = |unlisted: UnlistedCause| MissingReason {
         why: unlisted.format_message(pool),
         is_persistent: unlisted.is_persistent(),

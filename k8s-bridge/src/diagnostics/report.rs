@@ -168,7 +168,8 @@ impl Report {
 
     /// Records a failed write of an object. The write is retried.
     pub fn object_failed(&self, object: &Key, why: &impl ToString) {
-        let (at, why) = (Timestamp::now(), why.to_string());
+        let at = Timestamp::now();
+        let why = why.to_string();
         self.change(|state| {
             state.last_error = Some((at, format!("{object}: {why}")));
             state.failures.add(object, at, why);
@@ -250,7 +251,8 @@ impl Report {
             let Some(lane) = state.lanes.get_mut(&lane) else {
                 return;
             };
-            (lane.unwritten, lane.held_back) = (unwritten, held_back);
+            lane.unwritten = unwritten;
+            lane.held_back = held_back;
             let lanes = state.lanes.values();
             (state.unwritten, state.behind_since) =
                 Backlog::sum(lanes.clone().map(|lane| lane.unwritten));
@@ -337,13 +339,11 @@ mod tests {
         report.enter_lane(Lane::Addresses, Phase::Working);
         assert_eq!(report.state().phase, Phase::Working);
         let now = Instant::now();
-        let (none, two) = (
-            Backlog::default(),
-            Backlog {
-                objects: 2,
-                since: Some(now),
-            },
-        );
+        let none = Backlog::default();
+        let two = Backlog {
+            objects: 2,
+            since: Some(now),
+        };
         let three = Backlog {
             objects: 3,
             since: Some(now + std::time::Duration::from_secs(1)),

@@ -47,8 +47,8 @@ pub struct DuplicateMonitor {
 
 impl DuplicateMonitor {
     pub async fn run(self) {
-        let (mut since, mut last_scan) =
-            (BTreeMap::<Duplicate, Timestamp>::new(), Timestamp::now());
+        let mut since = BTreeMap::<Duplicate, Timestamp>::new();
+        let mut last_scan = Timestamp::now();
         loop {
             tokio::time::sleep(SCAN_INTERVAL).await;
             let now = Timestamp::now();
@@ -57,7 +57,8 @@ impl DuplicateMonitor {
                 (it, due)
             };
             since = self.find_duplicates().map(with_time).collect();
-            let (mut by_pool, mut count) = (BTreeMap::new(), 0);
+            let mut by_pool = BTreeMap::new();
+            let mut count = 0;
             for ((address, scope, pods), since) in since.iter().filter(|(_, since)| **since <= now)
             {
                 let note = format!(

@@ -63,7 +63,8 @@ impl Reported {
 impl NodeProblems {
     /// Resets the state for a new leader session.
     pub(crate) fn start_session(&self, objects: &Arc<Objects>, feedback: &Arc<Feedback>) {
-        let (objects, feedback) = (Arc::downgrade(objects), Arc::downgrade(feedback));
+        let objects = Arc::downgrade(objects);
+        let feedback = Arc::downgrade(feedback);
         *self.0.lock() = State {
             objects,
             feedback,
@@ -77,7 +78,8 @@ impl NodeProblems {
         if problems.is_empty() && !state.nodes.contains_key(node) {
             return;
         }
-        let (objects, feedback) = (state.objects.upgrade(), state.feedback.upgrade());
+        let objects = state.objects.upgrade();
+        let feedback = state.feedback.upgrade();
         let emitted = state.nodes.remove(node).and_then(|it| it.emitted);
         let mut reported = Reported {
             problems,
@@ -135,7 +137,8 @@ mod tests {
 
     #[test]
     fn a_problem_is_listed_until_it_is_solved_or_heartbeats_stop() {
-        let (all, start) = (NodeProblems::default(), Instant::now());
+        let all = NodeProblems::default();
+        let start = Instant::now();
         for node in ["a", "b"] {
             all.report(&node.into(), vec!["no uplink".to_owned()], start);
         }
@@ -162,10 +165,8 @@ mod tests {
             (1_000, "b", false),
             (1_812, "b", true),
         ] {
-            (reported.problems, reported.at) = (
-                vec![problem.to_owned()],
-                start + Duration::from_secs(second),
-            );
+            reported.problems = vec![problem.to_owned()];
+            reported.at = start + Duration::from_secs(second);
             assert_eq!(reported.take_due(), is_due, "at {second} s");
         }
     }

@@ -12,7 +12,8 @@ const INTERVAL_MAX: SignedDuration = SignedDuration::from_mins(40);
 ///
 /// It depends on no leader state, so every leader repeats at the same times.
 pub fn last_repetition_due(since: Timestamp, now: Timestamp) -> Option<Timestamp> {
-    let (mut due, mut pause) = (since.checked_add(FIRST_INTERVAL).ok()?, FIRST_INTERVAL * 2);
+    let mut due = since.checked_add(FIRST_INTERVAL).ok()?;
+    let mut pause = FIRST_INTERVAL * 2;
     if now < due {
         return None;
     }

@@ -115,7 +115,8 @@ impl Series {
             .find(|(_, it)| it.count_written_at + COUNT_UPDATE_INTERVAL <= now)?;
         let identity = identity.clone();
         let written = self.written.get_mut(&identity)?;
-        (written.written_count, written.count_written_at) = (written.count, now);
+        written.written_count = written.count;
+        written.count_written_at = now;
         Some(written.clone())
     }
 

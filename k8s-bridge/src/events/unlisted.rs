@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_grant_after_the_last_comparison_is_not_known_yet() {
-        let (unlisted, pool) = (Unlisted::default(), Name::from("p"));
+        let unlisted = Unlisted::default();
+        let pool = Name::from("p");
         let set = |name: &str| StatefulSetId {
             namespace: "db".into(),
             name: name.into(),

@@ -125,7 +125,8 @@ struct Writer {
 
 impl Writer {
     fn new(objects: Arc<Objects>, report: Arc<Report>) -> Writer {
-        let (rate_limit, repetition_rate_limit) = (RateLimit::new(20, 200), RateLimit::new(10, 1));
+        let rate_limit = RateLimit::new(20, 200);
+        let repetition_rate_limit = RateLimit::new(10, 1);
         Writer {
             objects,
             report,

@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn each_egress_changes_once_in_an_interval_and_ends_with_its_last_count() {
-        let (mut limit, begin) = (CountRateLimit::default(), Instant::now());
+        let mut limit = CountRateLimit::default();
+        let begin = Instant::now();
         let mut pass = |seconds, counts: &[(&str, u32)]| {
             let counts = counts
                 .iter()

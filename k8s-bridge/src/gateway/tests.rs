@@ -37,7 +37,8 @@ struct Fixture {
 impl Fixture {
     fn new() -> Fixture {
         let view = Arc::<GatewayView>::default();
-        let (updates, watch_events) = (view.subscribe(), unbounded_channel().0);
+        let updates = view.subscribe();
+        let watch_events = unbounded_channel().0;
         let api = Api::new();
         let findings = findings(&api);
         let mut fixture = Fixture {
@@ -193,10 +194,8 @@ async fn a_pod_is_selected_by_the_live_or_the_accepted_egress() {
     fixture.show::<Pods>(pod("a", &["10.0.0.2"]));
     fixture.send(WatchEvent::Listed(Kind::Pod));
     assert_eq!(fixture.pod_updates().await, "whole, 10.0.0.2 a unselected");
-    let (web, team) = (
-        json!({"matchLabels": {"app": "web"}}),
-        json!({"matchLabels": {"team": "a"}}),
-    );
+    let web = json!({"matchLabels": {"app": "web"}});
+    let team = json!({"matchLabels": {"team": "a"}});
     for (applied_to, expected) in [
         (json!({"podSelector": web}), "out"),
         (json!({}), "unselected"),
@@ -517,7 +516,8 @@ async fn a_pod_is_explained_while_the_pods_are_listed() {
     assert_eq!(fixture.view.explain_pod("other", "a").await, Ok(None));
     let named = |name: &str, applied_to: Value| {
         let mut it = egress(&applied_to);
-        (it["metadata"]["name"], it["metadata"]["uid"]) = (name.into(), name.into());
+        it["metadata"]["name"] = name.into();
+        it["metadata"]["uid"] = name.into();
         it
     };
     let db = json!({"matchLabels": {"app": "db"}});
@@ -577,7 +577,8 @@ async fn a_pod_is_explained_while_the_pods_are_listed() {
 /// An Egress for all Pods, with these annotations.
 fn annotated(name: &str, annotations: &Value) -> Value {
     let mut it = egress(&json!({"podSelector": {}}));
-    (it["metadata"]["name"], it["metadata"]["uid"]) = (name.into(), name.into());
+    it["metadata"]["name"] = name.into();
+    it["metadata"]["uid"] = name.into();
     it["metadata"]["annotations"] = annotations.clone();
     it
 }

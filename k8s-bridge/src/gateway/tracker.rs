@@ -87,11 +87,12 @@ impl Tracker {
         client: Client,
         mut watch_events: mpsc::UnboundedReceiver<WatchEvent>,
     ) {
-        let (mut revision, mut subscribed) =
-            (self.ledger.revision(), self.view.watch_new_subscribers());
+        let mut revision = self.ledger.revision();
+        let mut subscribed = self.view.watch_new_subscribers();
         let mut services = poll_service_cidrs(client).boxed();
         // Without waiting for the first attempt, each new leader would briefly withdraw the Service CIDRs.
-        let (mut services_were_tried, mut has_sent) = (false, false);
+        let mut services_were_tried = false;
+        let mut has_sent = false;
         let (explainer, mut requests) = mpsc::channel(REQUESTS_MAX);
         let began = self.read_ledger().await;
         let mut after = began;
@@ -190,7 +191,8 @@ impl Tracker {
     }
 
     fn send_update(&mut self) {
-        let (pods, awaited) = (self.selection.take_changes(), self.selection.take_awaited());
+        let pods = self.selection.take_changes();
+        let awaited = self.selection.take_awaited();
         let change = Update {
             whole: false,
             pods,

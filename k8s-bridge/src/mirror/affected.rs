@@ -462,13 +462,11 @@ mod tests {
             namespace: "db".into(),
             name: "pg".into(),
         };
-        let (address, pool) = (
-            [10, 0, 0, 2].into(),
-            PoolId {
-                kind: PoolKind::IpPool,
-                name: "p".into(),
-            },
-        );
+        let address = [10, 0, 0, 2].into();
+        let pool = PoolId {
+            kind: PoolKind::IpPool,
+            name: "p".into(),
+        };
         let object = ObjectId::Reservation(id.clone());
         let ordinal = Holder::Ordinal {
             id: id.clone(),

@@ -49,7 +49,8 @@ impl Feed {
         queues: Arc<WorkQueues>,
         feedback: Arc<Feedback>,
     ) -> Feed {
-        let (entry, reasons) = (Vec::new(), StaleReasons::default());
+        let entry = Vec::new();
+        let reasons = StaleReasons::default();
         Feed {
             ledger,
             objects,

@@ -16,7 +16,8 @@ pub async fn write_claim_status(ledger: &TermLedger, pass: &mut Pass<Option<Valu
     let Some(live) = pass.newest_version() else {
         return Next::Gone;
     };
-    let (objects, key) = (pass.context.objects.clone(), pass.key.clone());
+    let objects = pass.context.objects.clone();
+    let key = pass.key.clone();
     let Ok(object) = &live.object else {
         return Next::UpToDate;
     };
@@ -39,10 +40,8 @@ pub async fn write_claim_status(ledger: &TermLedger, pass: &mut Pass<Option<Valu
         .as_ref()
         .filter(|_| is_as_written)
         .unwrap_or(&live.status);
-    let (id, refusal) = (
-        StatefulSetId::for_claim(&key.namespace, &key.name),
-        pass.context.feedback.refusal(&key),
-    );
+    let id = StatefulSetId::for_claim(&key.namespace, &key.name);
+    let refusal = pass.context.feedback.refusal(&key);
     let is_reconciled = pass
         .context
         .queues
@@ -74,7 +73,8 @@ pub async fn write_claim_status(ledger: &TermLedger, pass: &mut Pass<Option<Valu
         Ok(written) => {
             pass.record_status_write(json_bytes(&wanted), began);
             pass.state.answered(written.clone());
-            (pass.state.written, pass.state.extra) = (Some(written), Some(wanted));
+            pass.state.written = Some(written);
+            pass.state.extra = Some(wanted);
             Next::UpToDate
         }
         Err(failure) => pass.handle_failure(failure).await.unwrap_or(Next::Status),

@@ -52,7 +52,8 @@ impl Context {
         status_rate: u64,
         pace_tenants: bool,
     ) -> Context {
-        let (spec_budget, status_budget) = (RateLimit::new(200, 400), RateLimit::new(200, 400));
+        let spec_budget = RateLimit::new(200, 400);
+        let status_budget = RateLimit::new(200, 400);
         let byte_budget = ByteRateLimit::new(status_rate);
         let pods_budget = pace_tenants.then(|| PodRateLimit::new(status_rate));
         Context {

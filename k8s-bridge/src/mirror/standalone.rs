@@ -42,7 +42,9 @@ impl Standalone {
     }
 
     fn has_status_from_later_leader(&self, live: &Live, wanted: &WantedStatus) -> bool {
-        let (there, managers, cluster) = (&live.status, &live.managers, self.ledger.cluster());
+        let there = &live.status;
+        let managers = &live.managers;
+        let cluster = self.ledger.cluster();
         wanted
             .index
             .is_some_and(|at| is_newer(there, managers, cluster, at))

@@ -235,7 +235,8 @@ fn wanted_egress_status(
     live: &Live,
     realised: Option<&Realisations>,
 ) -> Option<WantedStatus> {
-    let (cluster, term) = (ledger.cluster(), ledger.term());
+    let cluster = ledger.cluster();
+    let term = ledger.term();
     let (row, rest, mut status) = ledger.read(|ledger| {
         let row = ledger
             .tables()

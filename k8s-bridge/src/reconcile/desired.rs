@@ -71,7 +71,8 @@ impl Reconciler {
             if at % YIELD_EVERY == YIELD_EVERY - 1 {
                 tokio::task::yield_now().await;
             }
-            let (count_before, looked_at) = (desired.len(), key.clone());
+            let count_before = desired.len();
+            let looked_at = key.clone();
             match self.objects.cache.get(&key) {
                 Some(live) if self.is_cache_stale(&key, &live) => unproven.push(key),
                 Some(live) => {

@@ -199,7 +199,8 @@ impl Reconciler {
             }
         }
         if !items.is_empty() {
-            let (namespace, name) = (pod.metadata.namespace(), &pod.metadata.name);
+            let namespace = pod.metadata.namespace();
+            let name = &pod.metadata.name;
             let held = self
                 .ledger
                 .read(|ledger| ledger.granted_to_pod(&namespace, name, &live.uid).len());

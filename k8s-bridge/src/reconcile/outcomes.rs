@@ -135,7 +135,8 @@ impl Reconciler {
     }
 
     pub(super) fn record_refusal(&self, key: &Key, live: &Live, refusal: Refusal) {
-        let (now, message) = (Timestamp::now(), refusal.message.clone());
+        let now = Timestamp::now();
+        let message = refusal.message.clone();
         // A new leader finds every refusal of its predecessors again. It does not know when each began, but most
         // refused objects were invalid from their creation.
         let is_found_again = !self.feedback.report.is_working();

@@ -51,7 +51,8 @@ impl Reconciler {
         // the kinds before it. Deletions are proposed by themselves, because a ledger whose disks are nearly full
         // refuses an entry that takes addresses, and still accepts one that only deletes.
         while let Some(first) = desired.next() {
-            let (is_deletion, kind) = (first.live.is_none(), first.key.kind);
+            let is_deletion = first.live.is_none();
+            let kind = first.key.kind;
             let mut step = vec![first];
             while let Some(next) =
                 desired.next_if(|next| (next.live.is_none(), next.key.kind) == (is_deletion, kind))

@@ -275,7 +275,8 @@ mod tests {
     fn an_object_waits_for_all_of_its_namespaces() {
         let checks = PodChecks::default();
         checks.request_lookup(&pool("a"), at_risk(&["x", "y"], &[0]));
-        let (x, y) = (checks.take_due().expect("x"), checks.take_due().expect("y"));
+        let x = checks.take_due().expect("x");
+        let y = checks.take_due().expect("y");
         let unknown = LookupErrors::from([(set("x"), "no answer".to_owned())]);
         assert_eq!(checks.finish_check(x, &unknown), FinishedLookups::default());
         assert!(!checks.consume_result(&pool("a"), &at_risk(&["x"], &[0])));

@@ -29,7 +29,8 @@ impl Reconciler {
     /// again once the others are applied.
     pub(super) async fn propose(&self, mut desired: Vec<Desired>) -> Result<(), Deposed> {
         loop {
-            let (mut refused, mut unfinished) = (Vec::new(), Vec::new());
+            let mut refused = Vec::new();
+            let mut unfinished = Vec::new();
             let mut is_any_proposed = false;
             let mut left = desired.into_iter();
             while left.len() > 0 {

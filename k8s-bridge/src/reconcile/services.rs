@@ -327,7 +327,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_address_is_held_until_its_service_has_none() {
-        let (api, ledger) = (Api::new(), InMemory::new());
+        let api = Api::new();
+        let ledger = InMemory::new();
         let pool = PutPool {
             pool: PoolId {
                 kind: PoolKind::ExternalIpPool,

@@ -40,7 +40,8 @@ struct Fixture {
 impl Fixture {
     /// The ledger and the cache know an IPPool.
     fn new() -> Fixture {
-        let (api, ledger) = (Api::new(), InMemory::new());
+        let api = Api::new();
+        let ledger = InMemory::new();
         let report = Arc::new(Report::default());
         let (recorder, events) = Recorder::new(report.clone());
         let reconciler = Reconciler::new(
@@ -356,10 +357,8 @@ async fn a_pod_of_a_newer_template_does_not_keep_the_address_of_the_older_one() 
         fixture
             .api
             .put("/api/v1/namespaces/db/pods/pg-0", |it| *it = again.clone());
-        let (pod, set) = (
-            fixture.show::<Pods>(&again),
-            fixture.show::<StatefulSets>(&set("10.0.0.16")),
-        );
+        let pod = fixture.show::<Pods>(&again);
+        let set = fixture.show::<StatefulSets>(&set("10.0.0.16"));
         fixture
             .reconciler
             .reconcile_keys(vec![pod.clone(), set.clone()])
@@ -400,7 +399,8 @@ async fn an_address_that_another_ordinals_pod_runs_with_is_not_freed() {
         pod["status"] = json!({"phase": "Running", "podIPs": [{"ip": runs_with}]});
         pod
     };
-    let (former, exchanged) = ("10.0.0.15,10.0.0.16", "10.0.0.16,10.0.0.15");
+    let former = "10.0.0.15,10.0.0.16";
+    let exchanged = "10.0.0.16,10.0.0.15";
     fixture.declare::<StatefulSets>(&set(2, former));
     fixture.declare::<Pods>(&pod(0, "a", former, "10.0.0.15"));
     fixture.declare::<Pods>(&pod(1, "b", former, "10.0.0.16"));

@@ -78,7 +78,9 @@ mod tests {
 
     /// Writes a status of 1 MiB for a Namespace as often as it may for so long. Returns how often.
     fn written(budget: &PodRateLimit, begin: Instant, seconds: u64, namespaces: &[&str]) -> usize {
-        let (end, mut now, mut count) = (begin + Duration::from_secs(seconds), begin, 0);
+        let end = begin + Duration::from_secs(seconds);
+        let mut now = begin;
+        let mut count = 0;
         let namespaces: BTreeSet<Name> = namespaces.iter().map(|name| Name::from(*name)).collect();
         loop {
             now = budget.available_at(now, MIB, &namespaces);

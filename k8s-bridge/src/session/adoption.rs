@@ -334,7 +334,8 @@ impl Adoption {
             others,
             left_out,
         } = claims.collect_from_pools();
-        let (mut running, mut external) = (Vec::new(), Vec::new());
+        let mut running = Vec::new();
+        let mut external = Vec::new();
         if self.mode == Mode::Standalone {
             // A restored ledger may refuse the entry of a Pod, so every Pod makes its own claim there.
             let is_restored = claims.is_restored();
@@ -595,7 +596,8 @@ impl Adoption {
 
     /// Proposes until there is an outcome, and reports its conflicts. Returns the rejection, if any.
     async fn propose_with_retry(&self, action: Action) -> Result<Option<String>, Deposed> {
-        let (action, mut failures) = (self.with_exclusions(action), 0);
+        let action = self.with_exclusions(action);
+        let mut failures = 0;
         loop {
             match self.ledger.propose(vec![action.clone()]).await {
                 Ok(outcomes) => {

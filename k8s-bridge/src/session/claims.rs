@@ -226,7 +226,8 @@ impl Claims<'_> {
                 return Err(EntryError::NoStatefulSet(id));
             }
             let (pod, pools) = pod.unzip();
-            let (uid, pools) = (uid.unwrap_or_default(), pools.unwrap_or_default());
+            let uid = uid.unwrap_or_default();
+            let pools = pools.unwrap_or_default();
             return Ok((
                 address,
                 AdoptedBy::Ordinal {

@@ -136,9 +136,11 @@ impl GroupLease {
 
     /// A client that sends writes only while this Raft cluster holds the Lease. Reads pass.
     pub fn guard(self: &Arc<Self>, client: &Client) -> Client {
-        let (lease, inner) = (self.clone(), client.clone());
+        let lease = self.clone();
+        let inner = client.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
-            let (lease, client) = (lease.clone(), inner.clone());
+            let lease = lease.clone();
+            let client = inner.clone();
             async move {
                 lease.restores.record_request(request.uri());
                 if *request.method() != Method::GET {
@@ -281,7 +283,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_expired_lease_is_taken_over() {
         let server = fake_api::Api::new();
-        let (first, second) = (lease(&server, "first"), lease(&server, "second"));
+        let first = lease(&server, "first");
+        let second = lease(&server, "second");
         assert_eq!(holder(&first).await, None);
         assert_eq!(holder(&second).await.as_deref(), Some("first"));
         sleep(DURATION / 2).await;
@@ -306,7 +309,8 @@ mod tests {
     async fn a_new_leader_of_the_same_cluster_keeps_the_lease() {
         let server = fake_api::Api::new();
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/{NAME}");
-        let (previous, next) = (lease(&server, "one"), lease(&server, "one"));
+        let previous = lease(&server, "one");
+        let next = lease(&server, "one");
         assert_eq!((holder(&previous).await, holder(&next).await), (None, None));
         let spec = server.get(&path)["spec"].clone();
         assert_eq!(

@@ -140,7 +140,8 @@ impl LeaderSession {
             .filter(|list| Lane::of(list.kind) == Lane::Placement)
             .cloned()
             .collect();
-        let (policies, gateway) = (reconciler.clone(), findings.clone());
+        let policies = reconciler.clone();
+        let gateway = findings.clone();
         tasks.spawn(async move {
             if wait_for_lists(placement).await {
                 policies.run_cilium_policies(gateway).await;
@@ -192,11 +193,9 @@ impl LeaderSession {
         reconciler: &Arc<Reconciler>,
         options: &Options,
     ) -> Vec<LaneSession> {
-        let (objects, queues, feedback) = (
-            self.objects.clone(),
-            self.queues.clone(),
-            self.feedback.clone(),
-        );
+        let objects = self.objects.clone();
+        let queues = self.queues.clone();
+        let feedback = self.feedback.clone();
         let context = Arc::new(Context::new(
             objects,
             queues,
@@ -242,11 +241,9 @@ impl LeaderSession {
             grace: options.node_grace,
             stable: options.node_stable,
         };
-        let (objects, queues, feedback) = (
-            self.objects.clone(),
-            self.queues.clone(),
-            self.feedback.clone(),
-        );
+        let objects = self.objects.clone();
+        let queues = self.queues.clone();
+        let feedback = self.feedback.clone();
         Reconciler::new(self.ledger.clone(), objects, queues, feedback, readiness)
     }
 
@@ -261,7 +258,8 @@ impl LeaderSession {
 
     /// Writes Reservations once the StatefulSets are listed. No Pod or Egress waits for them.
     fn run_reservation_writer(&self, lists: &[InitialList]) -> impl Future<Output = ()> + use<> {
-        let (ledger, objects) = (self.ledger.clone(), self.objects.clone());
+        let ledger = self.ledger.clone();
+        let objects = self.objects.clone();
         let reservations =
             Reservations::new(ledger, objects, self.queues.clone(), self.feedback.clone());
         let addresses = lists
@@ -286,11 +284,9 @@ impl LeaderSession {
     }
 
     fn build_duplicate_monitor(&self) -> DuplicateMonitor {
-        let (objects, queues, feedback) = (
-            self.objects.clone(),
-            self.queues.clone(),
-            self.feedback.clone(),
-        );
+        let objects = self.objects.clone();
+        let queues = self.queues.clone();
+        let feedback = self.feedback.clone();
         DuplicateMonitor {
             ledger: self.ledger.clone(),
             objects,
@@ -383,7 +379,8 @@ impl LeaderSession {
                 spawn_informer::<Nodes>(&informer, tasks),
                 spawn_informer::<Egresses>(&informer, tasks),
             ]);
-            let (ledger, optional) = (self.ledger.clone(), informer.clone());
+            let ledger = self.ledger.clone();
+            let optional = informer.clone();
             tasks.spawn(async move {
                 let claims = optional.clone().watch_optional_kind::<IpamClaims>();
                 tokio::join!(claims, optional.watch_optional_kind::<CiliumPolicies>());

@@ -40,7 +40,8 @@ impl Claims<'_> {
                 continue;
             };
             for address in reserve.spec.fixed {
-                let (id, uid) = (reserve.id.clone(), reserve.uid.clone());
+                let id = reserve.id.clone();
+                let uid = reserve.uid.clone();
                 let by = AdoptedBy::Ordinal {
                     id,
                     uid,
@@ -91,10 +92,8 @@ impl Claims<'_> {
     /// replace the IPs of the present claims when the adoption ends.
     pub fn release_outdated_ipam_claims(&self) -> Vec<Action> {
         let release = |(key, live): (Key, Arc<Live>)| {
-            let (id, uid) = (
-                StatefulSetId::for_claim(&key.namespace, &key.name),
-                self.ledger.recorded_uid(&key.object()?)?,
-            );
+            let id = StatefulSetId::for_claim(&key.namespace, &key.name);
+            let uid = self.ledger.recorded_uid(&key.object()?)?;
             let held = self.ledger.read(|ledger| ledger.claim_addresses(&id));
             let has_other_address = !is_claim_unallocated(&live.status)
                 && list_claim_addresses(&live)

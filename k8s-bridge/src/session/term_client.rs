@@ -69,9 +69,11 @@ mod tests {
         }
 
         fn client(&self) -> Client {
-            let (connects, requests) = (self.connects.clone(), self.requests.clone());
+            let connects = self.connects.clone();
+            let requests = self.requests.clone();
             let service = tower::service_fn(move |_: Request<Body>| {
-                let (connects, requests) = (connects.clone(), requests.clone());
+                let connects = connects.clone();
+                let requests = requests.clone();
                 async move {
                     requests.send_modify(|(waiting, _)| *waiting += 1);
                     connects.subscribe().wait_for(|connects| *connects).await?;
@@ -102,7 +104,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_replica_that_does_not_lead_reads_and_does_not_write() {
-        let (server, ledger) = (Server::new(), InMemory::new());
+        let server = Server::new();
+        let ledger = InMemory::new();
         let client = term_client(&server.client(), ledger.clone(), 1);
         for method in [
             Method::GET,
@@ -132,7 +135,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_that_waits_for_its_connection_is_not_sent_after_the_term() {
-        let (server, ledger) = (Server::new(), InMemory::new());
+        let server = Server::new();
+        let ledger = InMemory::new();
         let client = term_client(&server.client(), ledger.clone(), 1);
         server.connects.send_replace(false);
         let write = tokio::spawn(async move { send(&client, Method::PUT).await });

@@ -133,7 +133,8 @@ impl Informer {
         let namespace = client.default_namespace().to_owned();
         let report = self.report.clone();
         let send = move |request: Request<Body>| {
-            let (client, report) = (client.clone(), report.clone());
+            let client = client.clone();
+            let report = report.clone();
             async move {
                 let is_watch = request
                     .uri()

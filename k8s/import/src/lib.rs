@@ -63,7 +63,8 @@ async fn list_objects(client: &Client, request: &Request) -> Result<Vec<Object>,
 /// allocate from them. Returns the plan as it was executed.
 pub async fn apply(client: &Client, request: &Request, first: &Plan) -> Result<Plan, String> {
     for pool in &first.pools {
-        let (api, patch) = (Watched::<IpPools>::api(client.clone()), Patch::Apply(pool));
+        let api = Watched::<IpPools>::api(client.clone());
+        let patch = Patch::Apply(pool);
         let applied = with_timeout(api.patch(
             name_of(pool),
             &PatchParams::apply("holdfast-import"),

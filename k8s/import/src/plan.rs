@@ -82,7 +82,8 @@ impl Plan {
             .network
             .as_ref()
             .map(|(namespace, name)| format!("{namespace}/{name}"));
-        let (mut plan, mut flat_path) = (Plan::default(), Value::Null);
+        let mut plan = Plan::default();
+        let mut flat_path = Value::Null;
         let previous = if let Some(named) = &named {
             let about = format!("NetworkAttachmentDefinition {named}");
             let network = networks
@@ -219,7 +220,8 @@ impl Plan {
         let mut config = network.config().unwrap_or_default();
         let version = &config["cniVersion"];
         let version_conflict = VERSIONS.iter().all(|it| version != it).then(|| {
-            let (version, supported) = (version.as_str().unwrap_or_default(), VERSIONS.join(", "));
+            let version = version.as_str().unwrap_or_default();
+            let supported = VERSIONS.join(", ");
             format!(
                 "cniVersion is {version:?}, but holdfast-ipam supports {supported}: set it to 0.3.1, and then replace \
                  the network's Pods, so that they show their IPs"
@@ -265,7 +267,8 @@ impl Plan {
             if translate::pod_is_gone(pod) {
                 continue;
             }
-            let (about, shown) = (object.reference().to_string(), pod.reported_addresses());
+            let about = object.reference().to_string();
+            let shown = pod.reported_addresses();
             let selections = list_selections(pod);
             let joined = selections
                 .iter()
@@ -354,7 +357,8 @@ impl Plan {
             .iter()
             .filter(|it| it.kind() == Kind::Namespace && used.contains(&it.metadata().name))
         {
-            let (name, key) = (&object.metadata().name, annotations::POOLS);
+            let name = &object.metadata().name;
+            let key = annotations::POOLS;
             match object.metadata().annotations.get(key) {
                 Some(other) if *other != names => {
                     self.conflicts.push(format!(

@@ -55,10 +55,8 @@ impl PreviousIpam {
         gateways: &[IpAddr],
         flat_file: Option<&Map<String, Value>>,
     ) -> Result<PreviousIpam, IpamError> {
-        let (mut ipam, mut section) = (
-            PreviousIpam::default(),
-            Section::new("ipam".into(), plugin["ipam"].clone())?,
-        );
+        let mut ipam = PreviousIpam::default();
+        let mut section = Section::new("ipam".into(), plugin["ipam"].clone())?;
         // A Pod gets one address of each set.
         let (sets, has_gateway) = match section.take("type") {
             kind if kind == "whereabouts" => (
@@ -254,7 +252,8 @@ impl PreviousIpam {
             }
         }
         for subnet in &self.subnets {
-            let (network, gateway) = (subnet.network, subnet.pool_gateway());
+            let network = subnet.network;
+            let gateway = subnet.pool_gateway();
             if ipam.select_gateway(
                 plugin,
                 &Address {

@@ -117,10 +117,8 @@ pub fn take_host_local_range(section: &mut Section) -> Result<Option<Subnet>, In
             .take_parsed(key, "an address of the subnet", parse)?
             .unwrap_or(default))
     };
-    let (start, end) = (
-        take_bound("rangeStart", hosts.first())?,
-        take_bound("rangeEnd", hosts.last())?,
-    );
+    let start = take_bound("rangeStart", hosts.first())?;
+    let end = take_bound("rangeEnd", hosts.last())?;
     let range = Range::new(start, end).and_then(|it| it.intersection(hosts));
     let range = range.ok_or_else(|| {
         section.reject("rangeEnd", json!(end), "a host address from rangeStart on")

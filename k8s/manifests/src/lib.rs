@@ -361,7 +361,8 @@ impl Reader {
         }
         let reference = object.reference();
         if let Some(first) = self.seen.get(&reference) {
-            let (first, second) = (Box::new(first.clone()), Box::new(place));
+            let first = Box::new(first.clone());
+            let second = Box::new(place);
             return self.reject(Problem::Duplicate {
                 object: reference,
                 first,

@@ -50,10 +50,8 @@ fn build_schema(kind: Kind) -> Value {
             schema
         }
         Kind::IpamClaim => {
-            let (mut schema, text) = (
-                schema_of::<Namespace>(),
-                serde_json::json!({"type": "string"}),
-            );
+            let mut schema = schema_of::<Namespace>();
+            let text = serde_json::json!({"type": "string"});
             let object =
                 |properties| serde_json::json!({"type": "object", "properties": properties});
             schema["properties"]["spec"] =

@@ -6,7 +6,8 @@ const CHART: &str = "Chart.yaml";
 
 /// The command that renders the manifests, if this file is an input of kustomize or Helm.
 pub(super) fn render_command(file: &Path) -> Option<String> {
-    let (name, directory) = (file.file_name()?.to_str()?, file.parent()?);
+    let name = file.file_name()?.to_str()?;
+    let directory = file.parent()?;
     if matches!(
         name,
         "kustomization.yaml" | "kustomization.yml" | "Kustomization"

@@ -85,7 +85,8 @@ impl Key {
 
     /// The object's ID in the ledger. `None` for the kinds that the ledger does not record one by one.
     pub fn object(&self) -> Option<ObjectId> {
-        let (namespace, name) = (self.namespace.clone(), self.name.clone());
+        let namespace = self.namespace.clone();
+        let name = self.name.clone();
         Some(match self.kind {
             Kind::Namespace | Kind::Network | Kind::CiliumPolicy => return None,
             Kind::IpamClaim => ObjectId::Reservation(StatefulSetId::for_claim(&namespace, &name)),

@@ -54,7 +54,8 @@ fn a_target_is_a_newer_pod_of_the_same_instance_with_its_own_migration() {
         migration: migration.map(Name::from),
         created: Timestamp::from_second(created).ok(),
     };
-    let (first, migrated) = (launcher("vmi", None, 1), launcher("vmi", Some("m1"), 2));
+    let first = launcher("vmi", None, 1);
+    let migrated = launcher("vmi", Some("m1"), 2);
     assert!(migrated.is_migration_target_of(&first));
     assert!(launcher("vmi", Some("m2"), 3).is_migration_target_of(&migrated));
     for other in [

@@ -201,10 +201,8 @@ impl AntreaConfig {
             .map(|at| at.0.as_second())
             .max();
         let read = || {
-            let (controller, agents) = (
-                component("antrea-controller.conf")?,
-                component("antrea-agent.conf")?,
-            );
+            let controller = component("antrea-controller.conf")?;
+            let agents = component("antrea-agent.conf")?;
             Ok(AntreaConfig {
                 controller,
                 agents,

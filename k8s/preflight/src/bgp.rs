@@ -38,10 +38,8 @@ pub async fn check(client: &Client, plan: &Plan) -> Vec<Check> {
 }
 
 async fn check_crd(client: &Client, installs_crds: bool) -> Finding {
-    let (about, api) = (
-        format!("definition {DEFINITION}"),
-        Api::<CustomResourceDefinition>::all(client.clone()),
-    );
+    let about = format!("definition {DEFINITION}");
+    let api = Api::<CustomResourceDefinition>::all(client.clone());
     let read = async {
         or_absent::<CustomResourceDefinition, _>(api.get(DEFINITION).await, &(), DEFINITION)
     };

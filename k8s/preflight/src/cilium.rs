@@ -64,10 +64,8 @@ pub async fn check_gateway(client: &Client) -> Check {
         let todo = "install Cilium, or use Holdfast's own gateway: leave out agent.egressCilium";
         return Finding::failed(ABOUT, "there is no ConfigMap cilium-config", todo).into();
     };
-    let (missing, source) = (
-        list_missing_values(data),
-        format!("{}/cilium-config", config.namespace().unwrap_or_default()),
-    );
+    let missing = list_missing_values(data);
+    let source = format!("{}/cilium-config", config.namespace().unwrap_or_default());
     if missing.is_empty() {
         return Finding::passed(ABOUT, format!("it is on (ConfigMap {source})")).into();
     }

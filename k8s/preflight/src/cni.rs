@@ -30,7 +30,8 @@ pub async fn check(client: &Client, required: bool) -> Vec<Check> {
         Box::pin(check_calico(client)),
         check_kube_router(client)
     );
-    let (mut checks, mut settings) = (Vec::new(), Vec::new());
+    let mut checks = Vec::new();
+    let mut settings = Vec::new();
     for result in <[_; 3]>::from(found) {
         match result {
             Ok(cni) => {
@@ -94,7 +95,8 @@ async fn check_cilium(client: &Client) -> Result<Requirements, RequestError> {
     let configs = cilium::list_configs(client).await?;
     let bypass = configs.iter().find_map(|config| {
         let (modes, values): (Vec<_>, Vec<_>) = cilium_bypasses(config.data.as_ref()?).unzip();
-        let (modes, namespace) = (modes.join(" and "), config.namespace().unwrap_or_default());
+        let modes = modes.join(" and ");
+        let namespace = config.namespace().unwrap_or_default();
         let found =
             format!("Cilium would bypass the Egress gateway with {modes} (ConfigMap {namespace}/cilium-config)");
         let todo = format!(
@@ -277,7 +279,8 @@ async fn check_kube_router(client: &Client) -> Result<Requirements, RequestError
 
 #[test]
 fn cilium_routes_with_ebpf_only_if_nothing_needs_netfilter() {
-    let (kpr, masquerade) = ("kube-proxy-replacement=true", "enable-bpf-masquerade=true");
+    let kpr = "kube-proxy-replacement=true";
+    let masquerade = "enable-bpf-masquerade=true";
     let cases: [(&[&str], &str); 7] = [
         (&[], ""),
         (&[kpr], ""),

@@ -81,13 +81,11 @@ fn check_standalone_crd(
         .filter(|it| *it != VERSION)
         .collect();
     if !others.is_empty() {
-        let (found, plural) = (
-            format!(
-                "objects may still be stored in version {}",
-                others.join(", ")
-            ),
-            plural(name),
+        let found = format!(
+            "objects may still be stored in version {}",
+            others.join(", ")
         );
+        let plural = plural(name);
         let status = format!(r#"{{"status":{{"storedVersions":["{VERSION}"]}}}}"#);
         let todo = format!(
             "kubectl get {plural}.{VERSION}.crd.antrea.io -o json | kubectl replace -f -\n\

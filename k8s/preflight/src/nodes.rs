@@ -188,7 +188,8 @@ fn check_runtimes(nodes: &[NodeSummary], plan: &Plan) -> Check {
                 .is_some_and(|it| is_older(it, first))
         })
     };
-    let (without_1_0, without_1_1) = (before(CONTAINERD_CNI_1_0), before(CONTAINERD_CNI_1_1));
+    let without_1_0 = before(CONTAINERD_CNI_1_0);
+    let without_1_1 = before(CONTAINERD_CNI_1_1);
     if !without_1_0.is_empty() {
         let (major, minor) = CONTAINERD_CNI_1_0;
         let found = format!(
@@ -274,7 +275,9 @@ fn parse_version(version: &str) -> Option<(u32, u32)> {
         .trim_start_matches('v')
         .split(|it: char| !it.is_ascii_digit())
         .map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+    let major = numbers.next()?.ok()?;
+    let minor = numbers.next()?.ok()?;
+    Some((major, minor))
 }
 
 fn join_truncated(items: &[String]) -> String {

@@ -161,7 +161,8 @@ fn the_required_permissions_come_from_the_manifests() {
             .map(format_permission)
             .collect::<Vec<_>>()
     };
-    let (standalone, antrea) = (texts(Mode::Standalone), texts(Mode::Antrea));
+    let standalone = texts(Mode::Standalone);
+    let antrea = texts(Mode::Antrea);
     for right in [
         "update ippools/status",
         "create leases holdfast",

@@ -66,10 +66,11 @@ impl Precedence {
                 cidrs.entry(*cidr).or_default().excluded_by.push(at);
             }
         }
-        let (mut winning, mut overlaps) = (BTreeSet::<&Name>::new(), BTreeSet::new());
+        let mut winning = BTreeSet::<&Name>::new();
+        let mut overlaps = BTreeSet::new();
         let families = default_routes().map(|root| {
-            let (mut default, mut by_destination) =
-                (None, BTreeMap::<Option<Name>, Vec<IpNet>>::new());
+            let mut default = None;
+            let mut by_destination = BTreeMap::<Option<Name>, Vec<IpNet>>::new();
             // A CIDR sorts right before those inside it, so this stack holds the CIDRs that enclose the current one.
             let mut enclosing: Vec<(&IpNet, &Mentions, Option<&Name>)> = Vec::new();
             for (cidr, mentions) in cidrs.iter().filter(|(cidr, _)| root.contains(*cidr)) {

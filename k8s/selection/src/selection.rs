@@ -289,7 +289,8 @@ impl Selection {
             default,
             by_destination,
         } = self.groups.precedence(group)?.winners(address);
-        let (egress, by_destination) = (default.clone(), by_destination.clone());
+        let egress = default.clone();
+        let by_destination = by_destination.clone();
         Some(PodAddress {
             node: pod.node.clone(),
             uid: share_runtime_uid(uid),

@@ -99,7 +99,8 @@ pub fn realised_status(
     term: u64,
 ) -> EgressStatus {
     let is_static = row.items.iter().all(|item| item.pool.is_none());
-    let (mut shown, mut why) = (Vec::new(), Vec::new());
+    let mut shown = Vec::new();
+    let mut why = Vec::new();
     let mut impaired = 0;
     for ip in row.items.iter().filter_map(|item| {
         if is_static {

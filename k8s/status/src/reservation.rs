@@ -178,7 +178,8 @@ impl ReservationStatus {
                 .position(|it| *it == phase)
                 .unwrap_or(2)
         };
-        let (ours, theirs) = (rank(self.phase), rank(other.phase));
+        let ours = rank(self.phase);
+        let theirs = rank(other.phase);
         if theirs > ours {
             self.conditions = other.conditions;
         }
@@ -355,7 +356,8 @@ fn find_retained_ordinals(
     let wanted = spec.map_or(0..0, |spec| {
         spec.start..spec.start.saturating_add(spec.replicas)
     });
-    let (ordinals, at) = (ledger.tables().ordinals(), |ordinal| (id.clone(), ordinal));
+    let ordinals = ledger.tables().ordinals();
+    let at = |ordinal| (id.clone(), ordinal);
     let rows = ordinals
         .range(at(0)..at(wanted.start))
         .chain(ordinals.range(at(wanted.end)..=at(u32::MAX)));

@@ -189,7 +189,8 @@ mod tests {
 
     impl Signer {
         fn new(id: &'static str) -> Signer {
-            let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+            let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+            let random = SystemRandom::new();
             let private = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("a key");
             Signer {
                 id,
@@ -291,7 +292,8 @@ mod tests {
         let fixture = Fixture::new(&signer);
         let tokens = fixture.start();
         tokens.refresh_once().await.expect("the API server answers");
-        let (genuine, forged) = (signer.token(), Signer::new("a").token());
+        let genuine = signer.token();
+        let forged = Signer::new("a").token();
         for _ in 0..2 {
             assert_eq!(check(&tokens, &genuine), accepted());
             assert_eq!(
@@ -352,8 +354,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_unknown_key_is_fetched_at_a_bounded_rate_and_a_withdrawn_one_is_distrusted() {
-        let (former, next) = (Signer::new("a"), Signer::new("b"));
-        let (old, new) = (former.token(), next.token());
+        let former = Signer::new("a");
+        let next = Signer::new("b");
+        let old = former.token();
+        let new = next.token();
         let fixture = Fixture::new(&former);
         let tokens = Arc::new(fixture.start());
         let refreshed = tokens.clone();

@@ -241,7 +241,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_review_is_cached_for_its_ttl_and_during_an_outage_until_the_token_expires() {
         let server = Arc::new(Server::default());
-        let (tokens, token) = (server.tokens(), token(3_600));
+        let tokens = server.tokens();
+        let token = token(3_600);
         server.say(Some(alice(AUDIENCE)));
         let user = TokenUser {
             name: "alice".to_owned(),
@@ -307,7 +308,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_new_token_evicts_the_oldest() {
         let server = Arc::new(Server::default());
-        let (tokens, token) = (server.tokens(), token(3_600));
+        let tokens = server.tokens();
+        let token = token(3_600);
         server.say(Some(alice(AUDIENCE)));
         for number in 0..=CACHED_MAX {
             tokens

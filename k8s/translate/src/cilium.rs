@@ -44,9 +44,8 @@ pub(super) fn check_policy(
     policy: &CiliumPolicy,
     diagnostics: &mut Diagnostics,
 ) -> Option<CiliumRequest> {
-    let (all, field) = (&policy.metadata.annotations, |key| {
-        annotations::field_path("metadata", key)
-    });
+    let all = &policy.metadata.annotations;
+    let field = |key| annotations::field_path("metadata", key);
     let Some(pool) = all.get(EXTERNAL_IP_POOL).map(|pool| pool.trim()) else {
         if all.contains_key(EGRESS_IP) {
             let text = format!(

@@ -25,7 +25,9 @@ pub fn parse(text: &str) -> Option<Millis> {
     if text == "0" {
         return Some(0);
     }
-    let (mut rest, mut units, mut total) = (text, UNITS.into_iter(), 0);
+    let mut rest = text;
+    let mut units = UNITS.into_iter();
+    let mut total = 0;
     loop {
         let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
         let (name, after) = after.split_at(

@@ -27,7 +27,8 @@ const ITEMS_MAX: usize = 16;
 ///
 /// An address without a pool is static: somebody else puts it on a Node.
 pub(super) fn translate_egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgress {
-    let (metadata, spec) = (&egress.metadata, &egress.spec);
+    let metadata = &egress.metadata;
+    let spec = &egress.spec;
     let plural = !spec.egress_ips.is_empty() || !spec.external_ip_pools.is_empty();
     let items = if plural {
         plural_items(spec, diagnostics)
@@ -36,7 +37,8 @@ pub(super) fn translate_egress(egress: &Egress, diagnostics: &mut Diagnostics) -
     };
     parse_selectors(&spec.applied_to, diagnostics);
     check_static_node(egress, &items, diagnostics);
-    let (applied_to, bandwidth) = (spec.applied_to.clone(), spec.bandwidth.clone());
+    let applied_to = spec.applied_to.clone();
+    let bandwidth = spec.bandwidth.clone();
     let steering = parse_steering(&metadata.annotations, diagnostics);
     let static_node = metadata.annotations.get(annotations::STATIC_NODE).cloned();
     let rest = OpaqueFields {
@@ -158,7 +160,8 @@ fn plural_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressI
             );
         }
     }
-    let (ips, pools) = (&spec.egress_ips, &spec.external_ip_pools);
+    let ips = &spec.egress_ips;
+    let pools = &spec.external_ip_pools;
     if pools.is_empty() {
         let items = ips.iter().enumerate().map(|(i, text)| EgressItem {
             pool: None,

@@ -170,14 +170,11 @@ impl Plan {
         let Object::StatefulSet(set) = object else {
             return false;
         };
-        let (id, uid) = (
-            stateful_set::stateful_set_id(&set.metadata),
-            uid(object.kind(), &set.metadata),
-        );
-        let (layout, count) = (
-            LazyCell::new(|| stateful_set::stateful_set_network_layout(object, namespace, lookup)),
-            self.declared.len(),
-        );
+        let id = stateful_set::stateful_set_id(&set.metadata);
+        let uid = uid(object.kind(), &set.metadata);
+        let layout =
+            LazyCell::new(|| stateful_set::stateful_set_network_layout(object, namespace, lookup));
+        let count = self.declared.len();
         let on_networks = lookup
             .reserved
             .range(id.on_network("")..)

@@ -200,7 +200,8 @@ impl Layout {
             }
         }
         if without_pools.len() > 1 && annotated.len() > 1 {
-            let (networks, pools) = (without_pools.join(", "), annotated.join(","));
+            let networks = without_pools.join(", ");
+            let pools = annotated.join(",");
             let text = format!(
                 "the networks {networks} name no pools, so each draws from {pools} in this order; to give each its own \
                  pool, set ipam.pools in its configuration"

@@ -39,7 +39,8 @@ pub(super) fn translate_node(node: &Node, diagnostics: &mut Diagnostics) -> PutN
         used
     });
     // The ledger has no use for the router ID, but this reports a mistake in it.
-    let (key, used) = (annotations::ROUTER_ID, "the default router ID");
+    let key = annotations::ROUTER_ID;
+    let used = "the default router ID";
     diagnostics.parse_or_fallback(
         &metadata.annotations,
         key,

@@ -207,7 +207,8 @@ pub fn pod_request_with_networks(
     within: &Namespace,
     lookup: &dyn ObjectLookup,
 ) -> Result<PodRequest, Vec<FieldProblem>> {
-    let (metadata, mut diagnostics) = (pod.metadata(), Diagnostics::new(pod.reference()));
+    let metadata = pod.metadata();
+    let mut diagnostics = Diagnostics::new(pod.reference());
     let own = diagnostics.parse_or_last_accepted(
         "metadata",
         &metadata.annotations,
@@ -216,7 +217,9 @@ pub fn pod_request_with_networks(
         None,
     );
     let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(Some(within), None));
-    let (mut ordinal, mut reservations, mut lacking) = (None, Vec::new(), None);
+    let mut ordinal = None;
+    let mut reservations = Vec::new();
+    let mut lacking = None;
     if let Some((set, number)) =
         find_ordinal(metadata).or_else(|| find_ordinal_of_orphan(metadata, lookup))
     {
@@ -247,10 +250,8 @@ pub fn pod_request_with_networks(
         )
     };
     let addresses = ordinal.is_none().then(fixed).flatten().unwrap_or_default();
-    let (claims, launcher) = (
-        list_pod_claims(metadata, lookup, &mut diagnostics),
-        Launcher::from_pod(metadata),
-    );
+    let claims = list_pod_claims(metadata, lookup, &mut diagnostics);
+    let launcher = Launcher::from_pod(metadata);
     diagnostics.finish(None)?;
     let namespace_labels = namespace::labels(&metadata.namespace(), Some(within));
     Ok(PodRequest {

@@ -169,7 +169,8 @@ pub(super) fn parse_exclusions(
         .iter()
         .find(|it| known.iter().all(|range| range.intersection(**it).is_none()))
     {
-        let (field, stray) = (annotations::field_path("metadata", key), stray.brief());
+        let field = annotations::field_path("metadata", key);
+        let stray = stray.brief();
         diagnostics.warn(
             EventReason::AnnotationIgnored,
             format!("{field}: {stray} has no effect: it is outside spec.ipRanges"),
@@ -185,10 +186,8 @@ pub fn check_range_count(object: &Object) -> Option<FieldProblem> {
         Object::ExternalIpPool(pool) => pool.spec.ip_ranges.len(),
         _ => return None,
     };
-    let (value, allowed) = (
-        format!("{count} ranges"),
-        format!("at most {RANGES_MAX} ranges"),
-    );
+    let value = format!("{count} ranges");
+    let allowed = format!("at most {RANGES_MAX} ranges");
     (count > RANGES_MAX as usize)
         .then(|| FieldProblem::invalid_text(&object.reference(), "spec.ipRanges", &value, allowed))
 }

@@ -241,7 +241,8 @@ impl Diagnostics {
             if written.key.is_empty() {
                 self.reject_field(format!("{at}.key"), "", "a label key");
             }
-            let (key, values) = (written.key.clone(), written.values.clone());
+            let key = written.key.clone();
+            let values = written.values.clone();
             match_expressions.push(Requirement {
                 key,
                 operator,

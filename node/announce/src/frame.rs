@@ -123,7 +123,8 @@ pub fn claim(frame: &[u8]) -> Option<(IpAddr, [u8; 6])> {
 }
 
 fn build_arp_request(mac: [u8; 6], sender: [u8; 4], target: [u8; 4]) -> io::Result<Vec<u8>> {
-    let (mut frame, request) = (Vec::new(), ArpOperation::REQUEST);
+    let mut frame = Vec::new();
+    let request = ArpOperation::REQUEST;
     let arp = ArpPacket::new(
         ArpHardwareId::ETHERNET,
         EtherType::IPV4,
@@ -144,7 +145,8 @@ fn build_icmpv6_multicast(
     (kind, flags): (u8, [u8; 4]),
     body: &[u8],
 ) -> io::Result<Vec<u8>> {
-    let (mut frame, mut group) = (Vec::new(), [0x33; 6]);
+    let mut frame = Vec::new();
+    let mut group = [0x33; 6];
     group[2..].copy_from_slice(&to.octets()[12..]);
     let builder = PacketBuilder::ethernet2(mac, group)
         .ipv6(from.octets(), to.octets(), 255)

@@ -35,7 +35,8 @@ fn main() -> ExitCode {
 }
 
 fn handle_add(call: &Call) -> Result<Value, Error> {
-    let (interface, netns) = (variable("CNI_IFNAME")?, variable("CNI_NETNS")?);
+    let interface = variable("CNI_IFNAME")?;
+    let netns = variable("CNI_NETNS")?;
     let addresses: Vec<IpAddr> = call
         .previous_addresses(&interface)?
         .iter()

@@ -78,7 +78,8 @@ impl Call {
                 "the network configuration is not valid JSON: {error}"
             ))
         })?;
-        let (asked, known) = (&config["cniVersion"], &VERSIONS[since..]);
+        let asked = &config["cniVersion"];
+        let known = &VERSIONS[since..];
         let version = known
             .iter()
             .find(|version| asked == *version)

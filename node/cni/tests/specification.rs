@@ -145,7 +145,8 @@ fn each_version_has_its_form_of_the_result() {
         let (_, result) = Node::new().add(config, POD, json!({"Ok": ips()}));
         let mut ips = ips();
         if version.starts_with('0') {
-            (ips[0]["version"], ips[1]["version"]) = ("4".into(), "6".into());
+            ips[0]["version"] = "4".into();
+            ips[1]["version"] = "6".into();
         }
         assert_eq!(
             result,
@@ -277,7 +278,8 @@ fn errors_have_the_code_of_the_specification_and_name_what_is_wrong() {
 
 #[test]
 fn check_del_and_status_need_no_agent() {
-    let (node, wrong) = (Node::new(), json!({"ipam": {"misspelt": 1}}));
+    let node = Node::new();
+    let wrong = json!({"ipam": {"misspelt": 1}});
     let check =
         |ips: Value| node.call("CHECK", json!({"prevResult": {"ips": ips}}), &[])["code"].as_u64();
     node.record("c", "pods", SystemTime::now(), "");
@@ -330,7 +332,8 @@ fn del_succeeds_with_any_configuration() {
 
 #[test]
 fn gc_ends_only_older_unlisted_attachments_of_its_network() {
-    let (node, before) = (Node::new(), SystemTime::UNIX_EPOCH);
+    let node = Node::new();
+    let before = SystemTime::UNIX_EPOCH;
     let gone = node.path("gone");
     node.record("listed", "pods", before, &gone);
     node.record("stale", "pods", before, &gone);
@@ -356,7 +359,8 @@ fn gc_never_ends_an_attachment_whose_namespace_may_exist() {
         json!({VALID: []}),
         json!({"ipam": {"misspelt": 1}}),
     ] {
-        let (node, before) = (Node::new(), SystemTime::UNIX_EPOCH);
+        let node = Node::new();
+        let before = SystemTime::UNIX_EPOCH;
         std::os::unix::fs::symlink("/proc/self/ns/net", node.path("there")).expect("a link");
         node.record("running", "pods", before, &node.path("there"));
         node.record("unknown", "pods", before, "");

@@ -166,7 +166,8 @@ pub fn validate_open(peering: &Peering, open: &BgpOpenMessage) -> Result<Capabil
     if open.hold_time() < HOLD_SECONDS_MIN {
         return Err(Error::HoldTime(open.hold_time()));
     }
-    let (mut offered, mut families) = (Capabilities::default(), Vec::new());
+    let mut offered = Capabilities::default();
+    let mut families = Vec::new();
     for capability in open.capabilities() {
         match capability {
             BgpCapability::FourOctetAs(_) => offered.four_octet_as = true,
@@ -213,7 +214,8 @@ pub fn build_announcement(
     address: IpAddr,
     epoch: u64,
 ) -> Option<BgpMessage> {
-    let (asn, is_internal) = (peering.local_asn, peering.local_asn == peering.asn);
+    let asn = peering.local_asn;
+    let is_internal = peering.local_asn == peering.asn;
     let long_path = || [As4PathSegment::new(AsPathSegmentType::AsSequence, [asn])];
     let mut values = vec![
         PathAttributeValue::Origin(Origin::IGP),
@@ -297,10 +299,8 @@ fn build_update(
     reachable: Vec<Ipv4UnicastAddress>,
 ) -> BgpMessage {
     let attribute = |value: PathAttributeValue| {
-        let (optional, transitive) = (
-            value.can_be_optional() == Some(true),
-            value.can_be_transitive() == Some(true),
-        );
+        let optional = value.can_be_optional() == Some(true);
+        let transitive = value.can_be_transitive() == Some(true);
         PathAttribute::from(optional, transitive, false, false, value)
             .expect("the flags are those of the value")
     };

@@ -25,7 +25,8 @@ pub fn has_listener() -> bool {
 fn has_socket(state: &str, matches: impl Fn(SocketAddr, SocketAddr) -> bool) -> bool {
     let is_match = |line: &str| {
         let mut fields = line.split_whitespace().skip(1);
-        let (local, remote) = (fields.next()?, fields.next()?);
+        let local = fields.next()?;
+        let remote = fields.next()?;
         Some(fields.next()? == state && matches(parse_endpoint(local)?, parse_endpoint(remote)?))
     };
     let mut tables = ["/proc/net/tcp", "/proc/net/tcp6"]

@@ -115,7 +115,9 @@ impl Task {
                 .wait_for(|it| it.routes.is_some() || !it.has_peer(&self.config, &self.peer))
                 .await,
         );
-        let (mut failures, mut has_restarted, mut last_error) = (0_u32, true, String::new());
+        let mut failures = 0_u32;
+        let mut has_restarted = true;
+        let mut last_error = String::new();
         let mut router_restart_end = Instant::now();
         loop {
             self.wait_for_other_daemon(peering, desired).await;
@@ -199,7 +201,8 @@ impl Task {
         peering: &Peering,
         desired: &mut watch::Receiver<Desired>,
     ) {
-        let (router, mut last_seen) = (peering.address, None::<Instant>);
+        let router = peering.address;
+        let mut last_seen = None::<Instant>;
         loop {
             let is_contested = desired.borrow().contested.contains(&router.ip());
             if is_contested

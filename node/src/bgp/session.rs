@@ -174,7 +174,8 @@ impl<'a> BgpSession<'a> {
                 self.hold_deadline = Instant::now() + self.hold_time;
                 return Ok(received);
             }
-            let (hold_ends, keepalive) = (self.hold_deadline, self.next_keepalive);
+            let hold_ends = self.hold_deadline;
+            let keepalive = self.next_keepalive;
             let (mut reader, mut writer) = self.stream.split();
             // The hold timer comes last, because messages that arrived while this thread was descheduled still count.
             tokio::select! {

@@ -25,10 +25,8 @@ pub struct Speaker {
 impl Speaker {
     /// Starts a speaker without peers.
     pub fn start() -> io::Result<Speaker> {
-        let ((desired, watched), statuses) = (
-            watch::channel(Desired::default()),
-            Arc::<Statuses>::default(),
-        );
+        let (desired, watched) = watch::channel(Desired::default());
+        let statuses = Arc::<Statuses>::default();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -96,7 +94,8 @@ impl Speaker {
 
 /// Runs one task for each peer. A changed peer's new task starts after the old one has closed its session.
 async fn run(mut desired: watch::Receiver<Desired>, statuses: Arc<Statuses>) {
-    let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
+    let mut tasks = JoinSet::new();
+    let mut running = BTreeSet::new();
     let watched = desired.clone();
     loop {
         {

@@ -64,10 +64,8 @@ fn body(message: &BgpMessage) -> Vec<u8> {
 
 /// A speaker that announces [`ROUTE`] to a router in AS 65001.
 fn start() -> (Speaker, TcpListener) {
-    let (speaker, listener) = (
-        Speaker::start().unwrap(),
-        TcpListener::bind("127.0.0.1:0").unwrap(),
-    );
+    let speaker = Speaker::start().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     rustix::net::sockopt::set_socket_timeout(
         &listener,
         rustix::net::sockopt::Timeout::Recv,

@@ -111,11 +111,9 @@ impl Advertiser {
         fence: &Fence,
         changed: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Advertiser, Permits, JoinHandle<()>)> {
-        let (speaker, permit, file) = (
-            Speaker::start()?,
-            Permit::from_fence(fence),
-            config_path(run_dir),
-        );
+        let speaker = Speaker::start()?;
+        let permit = Permit::from_fence(fence);
+        let file = config_path(run_dir);
         speaker.on_change(changed);
         if permit.carried.is_empty() {
             files::remove_if_exists(&file)?;
@@ -137,7 +135,8 @@ impl Advertiser {
             hosted: None,
             announced: None,
         }));
-        let (shared, (thread, permits)) = (routes.clone(), channel());
+        let shared = routes.clone();
+        let (thread, permits) = channel();
         let handle = thread::Builder::new()
             .name("advertiser".to_owned())
             .spawn(move || run(&shared, &permits))?;
@@ -145,7 +144,8 @@ impl Advertiser {
             thread: thread.clone(),
             last: permit,
         };
-        let (route_link, peering) = (options.route_link.clone(), BgpHealth::new(Instant::now()));
+        let route_link = options.route_link.clone();
+        let peering = BgpHealth::new(Instant::now());
         Ok((
             Advertiser {
                 routes,
@@ -182,7 +182,8 @@ impl Advertiser {
             drop(files::remove_if_exists(&self.file));
         }
         self.speaker.configure(config.clone());
-        (self.config, self.peering) = (config, BgpHealth::new(Instant::now()));
+        self.config = config;
+        self.peering = BgpHealth::new(Instant::now());
     }
 
     /// Sets the routed IPs whose SNAT rules are programmed. Returns the IPs that the kernel rejects, which are not
@@ -262,7 +263,8 @@ impl Routes {
         let Some(hosted) = &self.hosted else {
             return Vec::new();
         };
-        let (now, carried) = (Instant::now(), &self.permit.carried);
+        let now = Instant::now();
+        let carried = &self.permit.carried;
         let end = self.permit.end.unwrap_or(now);
         let wanted: LinkAddresses = hosted
             .iter()

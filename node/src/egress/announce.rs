@@ -137,13 +137,15 @@ impl Claim {
 
     /// Call after the IP was added to its interface, and when its replies go astray.
     pub fn start_announcing(&mut self) {
-        (self.phase, self.blocker, self.next_frame_at) =
-            (Claim::HOSTED, None, self.next_frame_at.min(Instant::now()));
+        self.phase = Claim::HOSTED;
+        self.blocker = None;
+        self.next_frame_at = self.next_frame_at.min(Instant::now());
     }
 
     pub fn block(&mut self, why: String, now: Instant) {
-        (self.phase, self.blocker, self.next_frame_at) =
-            (Claim::PROBING, Some(why), now + CONFLICT_BACKOFF);
+        self.phase = Claim::PROBING;
+        self.blocker = Some(why);
+        self.next_frame_at = now + CONFLICT_BACKOFF;
     }
 }
 

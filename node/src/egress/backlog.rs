@@ -124,8 +124,9 @@ mod tests {
 
     /// Pushes an order at every tenth of a second. Returns the tenths at which orders were applied.
     fn applied(tenths: u32, order: impl Fn(u32) -> Option<v1::NodeOrder>) -> Vec<(u32, bool)> {
-        let (start, mut backlog, mut desired) =
-            (Instant::now(), Backlog::default(), DesiredState::default());
+        let start = Instant::now();
+        let mut backlog = Backlog::default();
+        let mut desired = DesiredState::default();
         let mut times = Vec::new();
         for tenth in 0..tenths {
             let now = start + Duration::from_millis(100) * tenth;
@@ -193,7 +194,8 @@ mod tests {
     fn a_change_of_destinations_is_urgent_and_one_of_ports_is_not() {
         let order = |cidr: &str, port_block| {
             let mut order = route(1, false);
-            let (destinations, egress) = (vec![cidr.to_owned()], "e".to_owned());
+            let destinations = vec![cidr.to_owned()];
+            let egress = "e".to_owned();
             order.routes[0].by_destination.push(v1::DestinationRoute {
                 destinations,
                 egress,

@@ -290,7 +290,8 @@ impl Plan<'_> {
         route_link: &'a str,
         settings: &'a Settings,
     ) -> Result<(), NodeFault<'a>> {
-        let (network, version) = (self.network, family.pick("IPv4", "IPv6"));
+        let network = self.network;
+        let version = family.pick("IPv4", "IPv6");
         let of_link = |link: &str, setting| {
             (settings.sysctl)(&format!(
                 "{}/conf/{link}/{setting}",

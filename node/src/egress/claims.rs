@@ -147,7 +147,8 @@ impl Claims {
         exits: BTreeMap<IpAddr, Result<Exit, ExitError>>,
         is_leased: bool,
     ) -> BTreeMap<IpAddr, Exit> {
-        let (now, mut clear) = (Instant::now(), BTreeMap::new());
+        let now = Instant::now();
+        let mut clear = BTreeMap::new();
         for (address, exit) in exits {
             let epoch = orders.assignments[&address].epoch;
             let claim = self.all.entry(address).or_insert_with(|| {
@@ -265,7 +266,8 @@ impl Claims {
 
     /// Sends the probes and announcements that are due. Returns whether a claim has become clear.
     pub fn send_frames(&mut self, lan: &Lan, now: Instant, which: fn(&Claim) -> bool) -> bool {
-        let (mut frames, mut has_cleared) = (Vec::new(), false);
+        let mut frames = Vec::new();
+        let mut has_cleared = false;
         for (address, claim) in self
             .all
             .iter_mut()

@@ -16,8 +16,10 @@ use crate::netlink::{route_link, routing, tunnel, vlan};
 
 /// Finds every object by its name or its mark, so it needs no options. The fence is removed last.
 pub fn cleanup(run_dir: &Path) -> io::Result<()> {
-    let (route, netfilter) = (Netlink::open_route()?, Netlink::open_netfilter()?);
-    let (network, inet) = (Network::read(&route)?, KernelTable::read(&netfilter, INET)?);
+    let route = Netlink::open_route()?;
+    let netfilter = Netlink::open_netfilter()?;
+    let network = Network::read(&route)?;
+    let inet = KernelTable::read(&netfilter, INET)?;
     let remove = |id| {
         let mut transaction = Transaction::begin();
         transaction.remove_table(id);

@@ -52,7 +52,8 @@ fn checkpoint_path(directory: &Directory) -> PathBuf {
 
 impl ColdStart {
     pub fn open(node: String, directory: Directory) -> io::Result<ColdStart> {
-        let (file, (writer, queue)) = (checkpoint_path(&directory), channel());
+        let file = checkpoint_path(&directory);
+        let (writer, queue) = channel();
         let checkpoint = fs::read(&file)
             .ok()
             .and_then(|bytes| v1::NodeOrder::decode(&*bytes).ok());
@@ -179,11 +180,9 @@ fn build_checkpoint(node: &str, orders: &DesiredState) -> v1::NodeOrder {
         addresses: texts(all),
         vlans: Vec::new(),
     });
-    let (nodes, networks, pools) = (
-        nodes.collect(),
-        texts(&orders.networks),
-        texts(&orders.pools),
-    );
+    let nodes = nodes.collect();
+    let networks = texts(&orders.networks);
+    let pools = texts(&orders.pools);
     let topology = Some(v1::Topology {
         nodes,
         networks,

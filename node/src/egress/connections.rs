@@ -68,7 +68,8 @@ impl Mapping {
         };
         let is_open = path.is_realised || source != address;
         let host_node = (pod.is_local && is_open).then(|| path.egress_node.to_owned());
-        let (uid, egress) = (Some(pod.route.pod_uid.clone()), path.egress.to_owned());
+        let uid = Some(pod.route.pod_uid.clone());
+        let egress = path.egress.to_owned();
         let mut mapping = Mapping {
             uid,
             is_local: pod.is_local,
@@ -272,7 +273,8 @@ impl ConntrackSweeper {
         let mut tickled = Vec::new();
         let mut resetting = BTreeSet::new();
         for entry in entries {
-            let (connection, pod) = (entry.connection, entry.connection.client.ip());
+            let connection = entry.connection;
+            let pod = entry.connection.client.ip();
             let [mapping, before] = [&now, &self.mappings]
                 .map(|all| look_up_connection(all, &connection).and_then(Option::as_ref));
             let mapping = mapping.filter(|_| !self.outdated.contains(&connection_key(&connection)));
@@ -365,7 +367,9 @@ fn is_exempt(plan: &Plan, it: &Connection) -> bool {
 #[test]
 fn a_connection_survives_only_if_its_server_sees_the_same_source() {
     let [pod, ours, other, node] = [1, 2, 3, 4].map(|last| IpAddr::from([10, 0, 0, last]));
-    let (uid, egress, host_node) = (Some("u".to_owned()), "e".to_owned(), Some("n".to_owned()));
+    let uid = Some("u".to_owned());
+    let egress = "e".to_owned();
+    let host_node = Some("n".to_owned());
     let tunnelled = Mapping {
         uid,
         is_local: true,

@@ -90,8 +90,8 @@ impl DesiredState {
                 .into_iter()
                 .map(|node| (node.name, parse_all(&node.addresses)))
                 .collect();
-            (self.networks, self.pools) =
-                (parse_all(&topology.networks), parse_all(&topology.pools));
+            self.networks = parse_all(&topology.networks);
+            self.pools = parse_all(&topology.pools);
             let pool = |it: v1::topology::Pool| Pool {
                 addresses: parse_all(&it.addresses),
                 gateway: it.gateway.parse().ok(),
@@ -101,7 +101,8 @@ impl DesiredState {
             self.named_pools = topology.named_pools.into_iter().map(pool).collect();
         }
         if order.all_routes {
-            (self.routes, self.has_routes) = (BTreeMap::new(), true);
+            self.routes = BTreeMap::new();
+            self.has_routes = true;
         }
         for address in parse_all::<IpAddr>(&order.ended_routes) {
             self.routes.remove(&address);

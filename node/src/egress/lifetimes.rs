@@ -100,7 +100,8 @@ impl Lifetimes {
         if !is_due || renewal.seconds == 0 {
             return Vec::new();
         }
-        (self.installed, self.last) = (wanted, Some(renewal));
+        self.installed = wanted;
+        self.last = Some(renewal);
         let put = |&(address, link): &(IpAddr, u32)| {
             put_advertised_address(&self.netlink, link, address, renewal.seconds)
                 .err()
@@ -127,8 +128,9 @@ fn an_address_is_gone_two_seconds_after_any_lease() {
 fn an_address_outlasts_late_grants_with_few_renewals_and_follows_a_shorter_lease_at_once() {
     for lease in [1_000, 1_500, 3_000, 30_000].map(Duration::from_millis) {
         let start = Instant::now();
-        let (mut end, mut last, mut renewals) =
-            (start + lease, Renewal::new(start, start + lease), 0);
+        let mut end = start + lease;
+        let mut last = Renewal::new(start, start + lease);
+        let mut renewals = 0;
         for hundredth in 1..=1_000 {
             let now = start + lease * hundredth / 100;
             // Every other lease has an election, after which the witnesses are as late as they can be.
@@ -141,7 +143,8 @@ fn an_address_outlasts_late_grants_with_few_renewals_and_follows_a_shorter_lease
             );
             let renewal = Renewal::new(now, end);
             if renewal.should_replace(&last, now) {
-                (last, renewals) = (renewal, renewals + 1);
+                last = renewal;
+                renewals = renewals + 1;
             }
         }
         assert!(

@@ -226,11 +226,9 @@ fn desired_tunnel(
                     .find(|it| Family::from_address(**it) == family)?,
             ))
         });
-    let (vni, port, mtu) = (
-        options.tunnel_vni,
-        options.tunnel_port,
-        mtu.saturating_sub(family.pick(50, 70)),
-    );
+    let vni = options.tunnel_vni;
+    let port = options.tunnel_port;
+    let mtu = mtu.saturating_sub(family.pick(50, 70));
     Ok(Tunnel {
         vni,
         port,
@@ -379,7 +377,8 @@ impl Tables<'_> {
         address: IpAddr,
         assignment: &v1::Assignment,
     ) -> Result<Exit, ExitError> {
-        let (network, gateway) = (self.network, assignment.gateway.parse::<IpNet>().ok());
+        let network = self.network;
+        let gateway = assignment.gateway.parse::<IpNet>().ok();
         match (
             network
                 .node_addresses()
@@ -481,7 +480,8 @@ impl Tables<'_> {
                 self.routes.push(route);
             }
         }
-        let (family, options) = (Family::from_address(gateway.addr()), self.options);
+        let family = Family::from_address(gateway.addr());
+        let options = self.options;
         let rule = |priority, from_link, table| MarkRule {
             family,
             priority,

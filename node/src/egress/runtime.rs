@@ -42,7 +42,8 @@ pub struct Runtime {
 impl Runtime {
     /// Returns after a shutdown, or when another thread has failed.
     pub async fn run(mut self, mut session: Session) -> io::Result<()> {
-        let (mut leader, mut next_probe) = (None::<Leader>, Instant::now());
+        let mut leader = None::<Leader>;
+        let mut next_probe = Instant::now();
         let exited = |thread: &str| io::Error::other(format!("the {thread} thread has exited"));
         loop {
             let order = async {
@@ -91,8 +92,8 @@ impl Runtime {
                 return Ok(());
             }
             let mut readings = self.state.readings();
-            (readings.lease_end, readings.idle_until) =
-                (session.fence().lease_end(), session.idle_until());
+            readings.lease_end = session.fence().lease_end();
+            readings.idle_until = session.idle_until();
             readings.latest_lease_end = readings
                 .latest_lease_end
                 .max(readings.lease_end)
@@ -157,6 +158,7 @@ impl Runtime {
         if readings.refusal.as_ref() != Some(&why) {
             warn!(why, "lost the stream to the leader");
         }
-        (*leader, readings.refusal) = (None, Some(why));
+        *leader = None;
+        readings.refusal = Some(why);
     }
 }

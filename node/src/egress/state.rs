@@ -99,7 +99,8 @@ impl State {
     }
 
     pub(super) fn time_step<T>(&self, step: &'static str, work: impl FnOnce() -> T) -> T {
-        let (began, result) = (Instant::now(), work());
+        let began = Instant::now();
+        let result = work();
         self.steps
             .get_or_create(&[("step", step)])
             .observe(began.elapsed().as_secs_f64());

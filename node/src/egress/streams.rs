@@ -104,17 +104,22 @@ async fn maintain_stream(
     let mut failing_since = None;
     loop {
         let (in_use, dropped) = oneshot::channel();
-        let (mut pause, began) = (Duration::ZERO, Instant::now());
+        let mut pause = Duration::ZERO;
+        let began = Instant::now();
         match open_stream(&replica, &controller, in_use).await {
-            Ok(leader) => drop((leaders.send(leader).await.is_ok(), dropped.await)),
+            Ok(leader) => {
+                // A failed send returns the leader. It is dropped here, which ends the wait below.
+                leaders.send(leader).await.ok();
+                dropped.await.ok();
+            }
             Err(status)
                 if matches!(
                     status.code(),
                     Code::Unavailable | Code::Unknown | Code::Cancelled
                 ) => {}
             Err(status) => {
-                (state.readings().refusal, pause) =
-                    (Some(status.message().to_owned()), REFUSAL_BACKOFF)
+                state.readings().refusal = Some(status.message().to_owned());
+                pause = REFUSAL_BACKOFF;
             }
         }
         // A stream that has waited long for a follower to lead was no failure.

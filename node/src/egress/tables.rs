@@ -112,10 +112,8 @@ pub fn pin_nat_hooks(netlink: &Netlink) -> io::Result<()> {
 }
 
 pub fn read_counters(netlink: &Netlink, plan: &Plan, state: &State) -> io::Result<()> {
-    let (inet, bridge) = (
-        nft::read_counters(netlink, INET)?,
-        nft::read_counters(netlink, BRIDGE)?,
-    );
+    let inet = nft::read_counters(netlink, INET)?;
+    let bridge = nft::read_counters(netlink, BRIDGE)?;
     let snat_failures = conntrack::read_insert_failures(netlink)?;
     let sent = plan
         .orders
@@ -149,6 +147,7 @@ pub fn read_counters(netlink: &Netlink, plan: &Plan, state: &State) -> io::Resul
         .map(|reason| (reason, sum(reason, 2)))
         .into();
     readings.unknown = sum(ruleset::PASSED, passing_tables);
-    (readings.sent, readings.snat_failures) = (sent.collect(), snat_failures);
+    readings.sent = sent.collect();
+    readings.snat_failures = snat_failures;
     Ok(())
 }

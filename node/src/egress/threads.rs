@@ -36,8 +36,8 @@ pub async fn run(
     stop: impl Future<Output = Duration>,
 ) -> io::Result<()> {
     let fence = Fence::open()?;
-    let ((to_writer, transactions), (results, from_writer)) =
-        (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+    let (to_writer, transactions) = std::sync::mpsc::channel();
+    let (results, from_writer) = mpsc::unbounded_channel();
     let writer = Writer {
         netlink: Netlink::open_netfilter()?,
         state: state.clone(),
@@ -46,14 +46,18 @@ pub async fn run(
     thread::Builder::new()
         .name("fence".to_owned())
         .spawn(move || writer.run(&transactions))?;
+
     let witness = Witness::open(
         controller.agent.node.clone(),
         run_dir.join("witnesses"),
         fence.is_inherited(),
     )?;
-    let ((to_plane, events), (to_session, from_plane)) =
-        (std::sync::mpsc::channel(), mpsc::unbounded_channel());
-    let (on_claim, changed, check_fence) = (to_plane.clone(), to_plane.clone(), to_writer.clone());
+
+    let (to_plane, events) = std::sync::mpsc::channel();
+    let (to_session, from_plane) = mpsc::unbounded_channel();
+    let on_claim = to_plane.clone();
+    let changed = to_plane.clone();
+    let check_fence = to_writer.clone();
     neighbours::listen(&move |address, mac| {
         on_claim.send(Event::AddressClaimed(address, mac)).is_ok()
     })?;
@@ -61,6 +65,7 @@ pub async fn run(
         drop(check_fence.send(None));
         changed.send(Event::KernelChanged).is_ok()
     })?;
+
     let peers_changed = to_plane.clone();
     let (advertiser, permits, advertising) =
         Advertiser::start(&options, &run_dir, &fence, move || {
@@ -72,6 +77,7 @@ pub async fn run(
         &options,
         advertiser,
     );
+
     let channels = Channels {
         statuses: to_session,
         events: to_plane.clone(),
@@ -89,16 +95,15 @@ pub async fn run(
     let plane = thread::Builder::new()
         .name("data-plane".to_owned())
         .spawn(move || plane.run(&events))?;
+
     let failpoints = Failpoints(Some(run_dir));
-    let ((stop_sender, stop_receiver), (end_sender, mut ended)) =
-        (oneshot::channel(), oneshot::channel());
+    let (stop_sender, stop_receiver) = oneshot::channel();
+    let (end_sender, mut ended) = oneshot::channel();
     let stop_plane = to_plane.clone();
     let session = async move {
-        let (leaders, peers, stop) = (
-            open_streams(&controller, &state),
-            Peers::open()?,
-            stop_receiver,
-        );
+        let leaders = open_streams(&controller, &state);
+        let peers = Peers::open()?;
+        let stop = stop_receiver;
         let session = Session::new(
             options,
             fence,
@@ -121,6 +126,7 @@ pub async fn run(
         };
         runtime.run(session).await
     };
+
     thread::Builder::new()
         .name("session".to_owned())
         .spawn(move || {
@@ -128,13 +134,14 @@ pub async fn run(
                 .enable_all()
                 .build();
             let result = runtime.and_then(|runtime| runtime.block_on(session));
-            drop((
-                stop_plane.send(Event::Stop),
-                plane.join(),
-                advertising.join(),
-                end_sender.send(result),
-            ));
+
+            // The agent may exit once it has the result, so the other threads finish first.
+            stop_plane.send(Event::Stop).ok();
+            join_thread("data plane", plane);
+            join_thread("advertiser", advertising);
+            end_sender.send(result).ok();
         })?;
+
     let ended = tokio::select! {
         ended = &mut ended => ended,
         last_lease = stop => {
@@ -144,4 +151,10 @@ pub async fn run(
         }
     };
     ended.map_err(|_| io::Error::other("the Egress gateway's session thread failed"))?
+}
+
+fn join_thread(name: &str, thread: thread::JoinHandle<()>) {
+    if thread.join().is_err() {
+        tracing::error!(thread = name, "a thread of the Egress gateway panicked");
+    }
 }

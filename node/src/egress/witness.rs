@@ -86,7 +86,8 @@ impl Witness {
             .is_some_and(|set| set.generation >= self.generation())
         {
             (self.save)(&config)?;
-            (self.config, self.ballot) = (config, None);
+            self.config = config;
+            self.ballot = None;
         }
         Ok(())
     }
@@ -120,7 +121,8 @@ impl Witness {
             .leader_span
             .filter(|_| self.has_leader(now))
             .map_or(now, |(since, _)| since);
-        (self.leader_span, self.is_leader_busy) = (Some((since, now + lease / 3)), is_leader_busy);
+        self.leader_span = Some((since, now + lease / 3));
+        self.is_leader_busy = is_leader_busy;
     }
 
     pub fn has_leader(&self, now: Instant) -> bool {
@@ -215,11 +217,9 @@ fn signed_bytes(kind: i32, nonce: u64) -> Vec<u8> {
 
 #[test]
 fn a_lease_is_renewed_only_by_a_majority_of_leaderless_witnesses_that_have_the_key() {
-    let (dir, now, lease) = (
-        tempfile::tempdir().expect("a directory"),
-        Instant::now(),
-        Duration::from_secs(3),
-    );
+    let dir = tempfile::tempdir().expect("a directory");
+    let now = Instant::now();
+    let lease = Duration::from_secs(3);
     let open = |node: &str, generation| {
         let mut agent =
             Witness::open(node.to_owned(), dir.path().join(node), false).expect("opens");
@@ -241,8 +241,10 @@ fn a_lease_is_renewed_only_by_a_majority_of_leaderless_witnesses_that_have_the_k
             .expect("saves");
         agent
     };
-    let (mut holder, mut a, mut b, mut c) =
-        (open("holder", 1), open("a", 1), open("b", 1), open("c", 2));
+    let mut holder = open("holder", 1);
+    let mut a = open("a", 1);
+    let mut b = open("b", 1);
+    let mut c = open("c", 2);
     let earlier: HashMap<_, _> = holder.request_vouches(6, lease, 1).into_iter().collect();
     let asks: HashMap<_, _> = holder.request_vouches(7, lease, 2).into_iter().collect();
     assert_eq!(

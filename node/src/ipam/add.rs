@@ -38,9 +38,11 @@ fn to_cni_error(error: io::Error) -> Error {
 
 impl AddServer {
     pub async fn serve(self, listener: UnixListener) -> io::Result<()> {
-        let (adds, mut listener) = (Arc::new(self), Listener::new(listener, Limits::api()));
+        let adds = Arc::new(self);
+        let mut listener = Listener::new(listener, Limits::api());
         loop {
-            let (adds, (plugin, _)) = (adds.clone(), listener.accept().await);
+            let adds = adds.clone();
+            let (plugin, _) = listener.accept().await;
             tokio::spawn(async move {
                 if let Err(error) = adds.handle_connection(plugin).await {
                     warn!(%error, "the connection from the CNI plugin failed");
@@ -50,7 +52,8 @@ impl AddServer {
     }
 
     async fn handle_connection(&self, mut plugin: Socket<UnixStream>) -> io::Result<()> {
-        let (began, mut line) = (Instant::now(), String::new());
+        let began = Instant::now();
+        let mut line = String::new();
         // A client that sends nothing is not worth a warning.
         if BufReader::new((&mut plugin).take(MESSAGE_MAX))
             .read_line(&mut line)

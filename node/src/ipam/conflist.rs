@@ -166,7 +166,9 @@ fn parse_versions(list: &Value) -> Result<Vec<(&'static str, String)>, ConflistE
 fn check_plugin(at: &str, plugin: &Value) -> Result<(), ConflistError> {
     const BINARY: &str = "the file name of a plugin";
     let is_binary = |value: &Value| value.as_str().is_some_and(|it| !it.contains('/'));
-    let (kind, ipam, capabilities) = (&plugin["type"], &plugin["ipam"], &plugin["capabilities"]);
+    let kind = &plugin["type"];
+    let ipam = &plugin["ipam"];
+    let capabilities = &plugin["capabilities"];
     require(
         is_binary(kind) && kind != "",
         &format!("{at}.type"),

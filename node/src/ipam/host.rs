@@ -28,7 +28,8 @@ impl DirectoryLock {
                 Err(TryLockError::Error(error)) => Err(error),
             }
         };
-        let (lock, file) = (lock().map_err(with_path(directory))?, directory.join(name));
+        let lock = lock().map_err(with_path(directory))?;
+        let file = directory.join(name);
         let id = match fs::read_to_string(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 format!("{:032x}", rand::random::<u128>())

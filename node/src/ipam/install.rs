@@ -106,10 +106,8 @@ impl Installation {
 
     /// An installed network without the plugins that other programs have chained into it, and those plugins.
     fn read_installed(&self, name: &str) -> (Value, Vec<Value>) {
-        let (mut installed, source) = (
-            read_json(&self.network_path(name)),
-            read_json(&self.source_copy_path(name)),
-        );
+        let mut installed = read_json(&self.network_path(name));
+        let source = read_json(&self.source_copy_path(name));
         let Some((plugins, own)) = installed
             .get_mut("plugins")
             .and_then(Value::as_array_mut)

@@ -34,7 +34,8 @@ fn attached(addresses: Vec<Address>) -> Attached {
 
 /// A journal in which the controller has answered one ADD.
 fn with_first() -> io::Result<(TempDir, Journal, AttachmentId)> {
-    let (folder, first) = (tempfile::tempdir()?, add("first", "pod"));
+    let folder = tempfile::tempdir()?;
+    let first = add("first", "pod");
     let journal = open(&folder, "1")?;
     let address = Address {
         address: "10.0.0.2/24".parse().expect("is one"),
@@ -50,7 +51,8 @@ fn with_first() -> io::Result<(TempDir, Journal, AttachmentId)> {
 fn attachments_are_reported_before_releases() -> io::Result<()> {
     let (folder, journal, first) = with_first()?;
     assert_eq!(journal.end_vanished_sandboxes()?, []);
-    let (journal, second) = (open(&folder, "2")?, add("second", "pod"));
+    let journal = open(&folder, "2")?;
+    let second = add("second", "pod");
     assert_eq!(
         journal.end_vanished_sandboxes()?,
         std::slice::from_ref(&first)
@@ -88,7 +90,8 @@ fn addresses_are_not_reused_once_their_release_may_be_reported() -> io::Result<(
 
 #[test]
 fn a_release_waits_for_the_add_of_its_container() -> io::Result<()> {
-    let ((_folder, journal, _), slow) = (with_first()?, add("slow", "another"));
+    let (_folder, journal, _) = with_first()?;
+    let slow = add("slow", "another");
     let adding = journal.begin_add(&slow);
     journal.directory.end(&slow.id)?;
     assert_eq!(journal.remove_ended_records(9)?, []);
@@ -100,7 +103,8 @@ fn a_release_waits_for_the_add_of_its_container() -> io::Result<()> {
 #[test]
 fn an_add_without_a_uid_is_recorded_with_one_and_inherits_nothing() -> io::Result<()> {
     let (_folder, journal, _) = with_first()?;
-    let (second, third) = (add("second", ""), add("third", ""));
+    let second = add("second", "");
+    let third = add("third", "");
     journal
         .begin_add(&second)
         .record_response(&attached(Vec::new()))?;

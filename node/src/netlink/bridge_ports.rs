@@ -64,10 +64,8 @@ fn dump_neighbours<T: Ord>(
     let mut all = NeighbourMessage::default();
     all.header.family = family;
     let entries = netlink.dump("listing neighbours", GetNeighbour(all), |payload| {
-        let (header, attributes) = (
-            NeighbourHeader::parse(payload).ok()?,
-            Attributes(payload.get(12..)?),
-        );
+        let header = NeighbourHeader::parse(payload).ok()?;
+        let attributes = Attributes(payload.get(12..)?);
         read(
             header.ifindex,
             attributes.get_array(NDA_LLADDR)?,

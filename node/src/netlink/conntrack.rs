@@ -281,10 +281,8 @@ pub(super) fn parse_entry(entry: Attributes<'_>) -> Option<(Connection, Attribut
     let tuple = entry
         .get(CTA_TUPLE_ORIG)
         .filter(|_| entry.get(CTA_ZONE).is_none())?;
-    let ((protocol, client, original_destination), (_, server, source)) = (
-        parse_tuple(tuple)?,
-        parse_tuple(entry.get(CTA_TUPLE_REPLY)?)?,
-    );
+    let (protocol, client, original_destination) = parse_tuple(tuple)?;
+    let (_, server, source) = parse_tuple(entry.get(CTA_TUPLE_REPLY)?)?;
     let timeout_seconds = entry.get_array(CTA_TIMEOUT).map_or(0, u32::from_be_bytes);
     let tcp = entry.get(CTA_PROTOINFO).and_then(|it| {
         it.get(CTA_PROTOINFO_TCP)?
@@ -307,10 +305,8 @@ pub(super) fn parse_entry(entry: Attributes<'_>) -> Option<(Connection, Attribut
 
 /// The protocol, the source and the destination.
 fn parse_tuple(tuple: Attributes) -> Option<(u8, SocketAddr, SocketAddr)> {
-    let (mut addresses, ports) = (
-        tuple.get(CTA_TUPLE_IP)?.entries(),
-        tuple.get(CTA_TUPLE_PROTO)?,
-    );
+    let mut addresses = tuple.get(CTA_TUPLE_IP)?.entries();
+    let ports = tuple.get(CTA_TUPLE_PROTO)?;
     let mut end = |port| {
         Some(SocketAddr::new(
             from_octets(addresses.next()?.1.0)?,

@@ -42,7 +42,8 @@ pub fn listen(changed: &(impl Fn() -> bool + Clone + Send + 'static)) -> io::Res
             is_relevant_nft_event,
         ),
     ] {
-        let (mut socket, changed) = (Socket::new(protocol)?, changed.clone());
+        let mut socket = Socket::new(protocol)?;
+        let changed = changed.clone();
         socket.bind_auto()?;
         set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER)?;
         groups

@@ -191,10 +191,8 @@ impl Network {
 }
 
 fn parse_link(payload: &[u8]) -> Option<(u32, Link)> {
-    let (header, attributes) = (
-        LinkHeader::parse(payload).ok()?,
-        Attributes(payload.get(16..)?),
-    );
+    let header = LinkHeader::parse(payload).ok()?;
+    let attributes = Attributes(payload.get(16..)?);
     let link = Link {
         name: attributes.get_string(IFLA_IFNAME)?,
         kind: attributes
@@ -224,10 +222,8 @@ fn parse_vlan(link: Attributes) -> Option<Vlan> {
 }
 
 fn parse_address(payload: &[u8]) -> Option<Address> {
-    let (header, attributes) = (
-        AddressHeader::parse(payload).ok()?,
-        Attributes(payload.get(8..)?),
-    );
+    let header = AddressHeader::parse(payload).ok()?;
+    let attributes = Attributes(payload.get(8..)?);
     let address = from_octets(attributes.get(IFA_LOCAL).or(attributes.get(IFA_ADDRESS))?.0)?;
     Some(Address {
         link: header.index,
@@ -247,10 +243,8 @@ pub(super) fn has_our_mark(address: Attributes) -> bool {
 }
 
 fn parse_route(payload: &[u8], hops: &NextHops) -> Option<Vec<Route>> {
-    let (header, attributes) = (
-        RouteHeader::parse(payload).ok()?,
-        Attributes(payload.get(12..)?),
-    );
+    let header = RouteHeader::parse(payload).ok()?;
+    let attributes = Attributes(payload.get(12..)?);
     let counts =
         header.table == RouteHeader::RT_TABLE_MAIN || u8::from(header.protocol) == PROTOCOL;
     let family = Family::from_netlink(header.address_family)

@@ -114,10 +114,8 @@ impl NetlinkSerializable for GetNextHop {
 #[test]
 fn a_route_has_all_its_next_hops() {
     use super::socket::{attribute, encode_attributes};
-    let (four, six) = (
-        IpAddr::from([10, 0, 0, 1]),
-        IpAddr::from([0xfe80_u16, 0, 0, 0, 0, 0, 0, 1]),
-    );
+    let four = IpAddr::from([10, 0, 0, 1]);
+    let six = IpAddr::from([0xfe80_u16, 0, 0, 0, 0, 0, 0, 1]);
     let by_four = attribute(RTA_GATEWAY, super::ip::octets(four));
     let by_six = attribute(
         RTA_VIA,

@@ -47,7 +47,8 @@ pub fn ensure_link(netlink: &Netlink, network: &mut Network, name: &str) -> io::
             link_message(name, None),
         ] {
             let flags = LinkFlags::Up | LinkFlags::Noarp;
-            (end.header.flags, end.header.change_mask) = (flags, flags);
+            end.header.flags = flags;
+            end.header.change_mask = flags;
             netlink.request(format!("opening {name}"), 0, SetLink(end))?;
         }
         *network = Network::read(netlink)?;

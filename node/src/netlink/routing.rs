@@ -54,11 +54,9 @@ pub fn put_address(
 
 /// The addresses, with their links, whose position or scope is no longer what [`put_address`] would give them.
 pub fn find_misplaced(network: &Network) -> BTreeSet<(IpAddr, u32)> {
-    let (numbered, mut passed, mut misplaced) = (
-        links_with_node_ipv4(network),
-        BTreeSet::new(),
-        BTreeSet::new(),
-    );
+    let numbered = links_with_node_ipv4(network);
+    let mut passed = BTreeSet::new();
+    let mut misplaced = BTreeSet::new();
     for it in network
         .addresses
         .iter()
@@ -132,9 +130,10 @@ pub fn remove_address(netlink: &Netlink, link: u32, address: IpAddr) -> io::Resu
 }
 
 fn address_message(link: u32, address: IpAddr) -> AddressMessage {
-    let (mut message, family) = (AddressMessage::default(), Family::from_address(address));
-    (message.header.family, message.header.prefix_len) =
-        (family.to_netlink(), family.pick(32, 128));
+    let mut message = AddressMessage::default();
+    let family = Family::from_address(address);
+    message.header.family = family.to_netlink();
+    message.header.prefix_len = family.pick(32, 128);
     message.header.index = link;
     message.attributes.push(AddressAttribute::Local(address));
     message
@@ -157,10 +156,12 @@ pub fn remove_route(netlink: &Netlink, route: &Route) -> io::Result<()> {
 }
 
 fn route_message(route: &Route) -> RouteMessage {
-    let (mut message, destination) = (RouteMessage::default(), route.destination.addr());
+    let mut message = RouteMessage::default();
+    let destination = route.destination.addr();
     message.header.address_family = Family::from_address(destination).to_netlink();
     message.header.destination_prefix_length = route.destination.prefix_len();
-    (message.header.protocol, message.header.kind) = (PROTOCOL.into(), RouteType::Unicast);
+    message.header.protocol = PROTOCOL.into();
+    message.header.kind = RouteType::Unicast;
     message.header.scope = if route.gateway.is_some() {
         RouteScope::Universe
     } else {
@@ -214,10 +215,8 @@ pub fn set_rules(netlink: &Netlink, wanted: &[MarkRule]) -> io::Result<()> {
 
 impl MarkRule {
     fn parse(payload: &[u8]) -> Option<MarkRule> {
-        let (header, attributes) = (
-            RuleHeader::parse(payload).ok()?,
-            Attributes(payload.get(12..)?),
-        );
+        let header = RuleHeader::parse(payload).ok()?;
+        let attributes = Attributes(payload.get(12..)?);
         let number = |kind| attributes.get_array(kind).map(u32::from_ne_bytes);
         Some(MarkRule {
             family: Family::from_netlink(header.family)
@@ -232,8 +231,8 @@ impl MarkRule {
 
     fn to_message(&self) -> RuleMessage {
         let mut message = RuleMessage::default();
-        (message.header.family, message.header.action) =
-            (self.family.to_netlink(), RuleAction::ToTable);
+        message.header.family = self.family.to_netlink();
+        message.header.action = RuleAction::ToTable;
         message.attributes = vec![
             RuleAttribute::Priority(self.priority),
             RuleAttribute::FwMark(self.mark),

@@ -167,7 +167,8 @@ impl Netlink {
         message: impl NetlinkSerializable,
         mut read: impl FnMut(&[u8]) -> Option<T>,
     ) -> io::Result<Vec<T>> {
-        let (mut requests, mut found) = (Requests::default(), Vec::new());
+        let mut requests = Requests::default();
+        let mut found = Vec::new();
         requests.push(purpose, NLM_F_DUMP, message);
         self.send(&requests, |payload| found.extend(read(payload)))?;
         Ok(found)
@@ -207,7 +208,8 @@ impl Netlink {
         self.socket
             .send(&requests.bytes, 0)
             .map_err(|error| requests.annotate_error(0, &error))?;
-        let (mut result, mut datagram) = (Ok(()), Vec::with_capacity(DATAGRAM_MAX));
+        let mut result = Ok(());
+        let mut datagram = Vec::with_capacity(DATAGRAM_MAX);
         loop {
             datagram.clear();
             match self.socket.recv(&mut datagram, 0) {

@@ -35,10 +35,8 @@ pub fn send_to_clients(connections: &[Connection]) -> io::Result<()> {
             Some(ipproto::RAW),
         )?;
         for connection in of_family {
-            let (packet, to) = (
-                build_tickle_ack(connection.original_destination, connection.client)?,
-                SocketAddr::new(connection.client.ip(), 0),
-            );
+            let packet = build_tickle_ack(connection.original_destination, connection.client)?;
+            let to = SocketAddr::new(connection.client.ip(), 0);
             result = result.and(sendto(&socket, &packet, SendFlags::DONTWAIT, &to).map(drop));
         }
     }

@@ -80,7 +80,8 @@ impl Tunnel {
         {
             let mut message = link_message(NAME, [LinkAttribute::Mtu(self.mtu), loose_rp_filter()]);
             let flags = LinkFlags::Up | LinkFlags::Noarp;
-            (message.header.flags, message.header.change_mask) = (flags, flags);
+            message.header.flags = flags;
+            message.header.change_mask = flags;
             netlink.request(
                 format!("opening {NAME} on UDP port {}", self.port),
                 0,
@@ -146,8 +147,8 @@ impl Tunnel {
         let present = BTreeSet::from_iter(present);
         let message = |(mac, address): &(Mac, IpAddr)| {
             let mut message = all.clone();
-            (message.header.state, message.header.flags) =
-                (NeighbourState::Permanent, NeighbourFlags::Own);
+            message.header.state = NeighbourState::Permanent;
+            message.header.flags = NeighbourFlags::Own;
             message.header.ifindex = link;
             message
                 .attributes

@@ -71,7 +71,8 @@ pub fn reconcile_links(
         .values()
         .filter(|link| !is_agent_link(link))
         .filter_map(|link| Some(link.vlan?.id));
-    let (needed, changes) = (wanted - &theirs.collect(), netlink.changes());
+    let needed = wanted - &theirs.collect();
+    let changes = netlink.changes();
     let is_needed =
         |vlan: Vlan| needed.contains(&vlan.id) && trunk.is_none_or(|it| it == vlan.trunk);
     let (kept, unwanted): (Vec<_>, Vec<_>) = network
@@ -97,7 +98,8 @@ pub fn reconcile_links(
         }
         // Replies come in here, although the Node's route to their source leads elsewhere.
         let mut message = link_message(&name, [loose_rp_filter()]);
-        (message.header.flags, message.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
+        message.header.flags = LinkFlags::Up;
+        message.header.change_mask = LinkFlags::Up;
         netlink.request(format!("opening {name}"), 0, SetLink(message))
     };
     let errors = needed

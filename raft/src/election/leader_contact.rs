@@ -150,7 +150,8 @@ mod tests {
 
     #[test]
     fn the_lowest_latency_clock_sample_is_preferred_until_it_expires() {
-        let (contact, start) = (LeaderContact::default(), Instant::now());
+        let contact = LeaderContact::default();
+        let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let received = |term, millis, received| {
             contact.set_leader_time(LeaderTime {
@@ -181,7 +182,8 @@ mod tests {
 
     #[test]
     fn staleness_counts_from_the_last_time_that_nothing_was_missing() {
-        let (mut known, start) = (ContactState::default(), Instant::now());
+        let mut known = ContactState::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         known.set_leader_applied(5, at(1), Some(5));
         assert_eq!(known.fresh_as_of, Some(at(1)));
@@ -203,7 +205,8 @@ mod tests {
     fn an_append_counts_from_before_it_was_sent() {
         let contact = LeaderContact::default();
         assert_eq!(contact.staleness(None, Instant::now()), None);
-        let (clock, answered) = (contact.clock(Instant::now()), Instant::now());
+        let clock = contact.clock(Instant::now());
+        let answered = Instant::now();
         contact.set_leader_applied(5, clock, Some(5));
         let later = answered + Duration::from_secs(7);
         assert!(

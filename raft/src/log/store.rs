@@ -558,7 +558,8 @@ mod tests {
 
     /// Where the last record begins.
     fn last_record(bytes: &[u8]) -> usize {
-        let (mut rest, mut start) = (bytes, 0);
+        let mut rest = bytes;
+        let mut start = 0;
         while !rest.is_empty() {
             start = bytes.len() - rest.len();
             skip_record(&mut rest).expect("the record is whole");

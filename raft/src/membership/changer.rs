@@ -180,7 +180,8 @@ impl MemberChanger {
         let (node, _) = self.members.find_unique_by_name(name)?;
         let there = self.identify_with_retry(address, deadline).await?;
         if there.node != node {
-            let (other, found) = (&there.name, there.node);
+            let other = &there.name;
+            let found = there.node;
             return refused_error(format!(
                 "the replica at {address} is {other} with ID {found:016x}, but member {name} has ID {node:016x}"
             ));
@@ -350,7 +351,8 @@ impl MemberChanger {
             .iter()
             .map(async |node| (*node, self.sync_state(*node, deadline).await));
         let mut sync_states: FuturesUnordered<_> = sync_states.collect();
-        let (mut current, mut missing) = (0, BTreeSet::new());
+        let mut current = 0;
+        let mut missing = BTreeSet::new();
         while let Some((node, sync_state)) = sync_states.next().await {
             if sync_state == SyncState::UpToDate {
                 current += 1;
@@ -361,7 +363,8 @@ impl MemberChanger {
                 return Ok(());
             }
         }
-        let (all, missing) = (voters.len(), Vec::from_iter(missing).join(", "));
+        let all = voters.len();
+        let missing = Vec::from_iter(missing).join(", ");
         refused_error(format!(
             "the Raft cluster would lose quorum, because it would need {quorum} of {all} voters: {missing}"
         ))
@@ -489,10 +492,8 @@ impl MemberChanger {
     async fn wait_for_committed_voters(&self) -> Result<Vec<BTreeSet<NodeId>>, MemberError> {
         loop {
             let committed = self.raft.with_raft_state(|state| {
-                let (last, committed) = (
-                    state.membership_state.effective(),
-                    state.membership_state.committed(),
-                );
+                let last = state.membership_state.effective();
+                let committed = state.membership_state.committed();
                 (last.log_id() == committed.log_id())
                     .then(|| last.membership().get_joint_config().clone())
             });

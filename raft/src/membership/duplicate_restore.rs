@@ -38,7 +38,8 @@ impl DuplicateRestoreCheck {
             .into_iter()
             .flatten()
             .find(|answer| self.must_yield_to(answer, is_starting))?;
-        let (name, cluster) = (rival.name, ClusterId(rival.cluster));
+        let name = rival.name;
+        let cluster = ClusterId(rival.cluster);
         Some(format!(
             "only one replica may be restored, and {name} was restored too, as Raft cluster {cluster}"
         ))

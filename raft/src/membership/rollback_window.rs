@@ -59,7 +59,8 @@ impl RollbackWindow {
 
 #[test]
 fn a_rollback_or_a_long_silence_restarts_the_window() {
-    let (window, start) = (RollbackWindow::new(Duration::from_secs(10)), Instant::now());
+    let window = RollbackWindow::new(Duration::from_secs(10));
+    let start = Instant::now();
     // The second, the version that all support then, and the seconds that remain at version 2.
     for (second, version, remaining) in [
         (0, 2, None),

@@ -74,7 +74,8 @@ impl SupersededCheck {
             if let Ok(answer) = answer
                 && supersedes(&answer, own, &members)
             {
-                let (next, name) = (ClusterId(answer.cluster), answer.name);
+                let next = ClusterId(answer.cluster);
+                let name = answer.name;
                 return Some(format!(
                     "Raft cluster {own} was superseded by Raft cluster {next}, which was restored on {name}"
                 ));

@@ -17,11 +17,13 @@ pub(crate) fn encode_propose_error(error: &ProposeError) -> Refused {
             Reason::NotLeader
         }
         ProposeError::Overloaded { commands, bytes } => {
-            (refused.size, refused.max) = (*commands as u64, *bytes as u64);
+            refused.size = *commands as u64;
+            refused.max = *bytes as u64;
             Reason::Overloaded
         }
         ProposeError::TooLarge { unit, size, max } => {
-            (refused.size, refused.max) = (*size as u64, *max as u64);
+            refused.size = *size as u64;
+            refused.max = *max as u64;
             (*unit).clone_into(&mut refused.message);
             Reason::TooLarge
         }
@@ -99,7 +101,8 @@ pub(crate) fn encode_member_error(error: MemberError) -> Refused {
             known,
             in_force,
         } => {
-            (refused.size, refused.max) = (known.into(), in_force.into());
+            refused.size = known.into();
+            refused.max = in_force.into();
             (Reason::Rules, name)
         }
         MemberError::NothingToReplace { name } => (Reason::NothingToReplace, name),

@@ -140,7 +140,8 @@ impl PeerNetwork {
     /// openraft 0.9.25 follows each commit with such an append, and the next entries wait for its answer
     /// (`ReplicationCore::process_event`). That doubles the calls of a busy leader.
     fn defer_commit_notice(&mut self, request: AppendEntriesRequest<TypeConfig>) {
-        let (peer, (delayed, withdrawn)) = (self.peer.clone(), oneshot::channel());
+        let peer = self.peer.clone();
+        let (delayed, withdrawn) = oneshot::channel();
         self.delayed = Some(delayed);
         tokio::spawn(async move {
             if tokio::time::timeout(COMMIT_DELAY, withdrawn).await.is_err() {
@@ -161,7 +162,8 @@ impl PeerNetwork {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
-        let (vote, prev) = (request.vote, request.prev_log_id);
+        let vote = request.vote;
+        let prev = request.prev_log_id;
         // A heartbeat must neither cancel the entries in flight nor consume their response, which openraft asks for
         // again.
         if request.entries.is_empty()
@@ -182,11 +184,9 @@ impl PeerNetwork {
         let repeated = repeated
             .filter(|append| (append.vote, append.prev) == (vote, prev) && is_reusable(append));
         let append = self.in_flight.insert(repeated.unwrap_or_else(|| {
-            let (peer, size, mut answer) = (
-                self.peer.clone(),
-                AppendSize::from_entries(&request.entries),
-                JoinSet::new(),
-            );
+            let peer = self.peer.clone();
+            let size = AppendSize::from_entries(&request.entries);
+            let mut answer = JoinSet::new();
             answer.spawn(async move { peer.append(request, size).await });
             InFlightAppend {
                 vote,
@@ -286,10 +286,8 @@ impl Peer {
                 "this leader has no quorum and is stepping down",
             )));
         }
-        let (leader_ms, progress) = (
-            millis(sent - self.network.started),
-            self.leader_progress(term),
-        );
+        let leader_ms = millis(sent - self.network.started);
+        let progress = self.leader_progress(term);
         let request = wire::encode_append_request(request, self.route(), leader_ms, progress);
         let request = request.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let peers = &self.network.peers;
@@ -522,10 +520,8 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
-        let (vote, last) = (
-            request.vote,
-            request.entries.last().map(|entry| entry.log_id),
-        );
+        let vote = request.vote;
+        let last = request.entries.last().map(|entry| entry.log_id);
         if self.accepted.take() == Some((vote, request.prev_log_id)) && last.is_none() {
             // This only repeats what the peer has just acknowledged. It confirms no read, because openraft 0.9.25 makes
             // new clients for that (`RaftCore::handle_check_is_leader_request`), and it does not renew the lease.
@@ -575,7 +571,8 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
             closed = cancel => Err(closed.into()),
             () = peer.send_heartbeats(vote) => unreachable!("heartbeats do not end by themselves"),
             sent = tokio::time::timeout(timeout, peer.send_snapshot(vote, snapshot)) => sent.unwrap_or_else(|_| {
-                let (id, target) = (peer.network.node, peer.target);
+                let id = peer.network.node;
+                let target = peer.target;
                 Err(StreamingError::Timeout(Timeout { action: RPCTypes::InstallSnapshot, id, target, timeout }))
             }),
         }

@@ -146,11 +146,9 @@ pub(crate) async fn coordinate_bootstrap(
     replica: &Replica,
     last: BootstrapStep,
 ) -> Result<(), BootstrapError> {
-    let (own_node, name, join_client) = (
-        replica.node_id(),
-        &replica.config.name,
-        replica.join_client(),
-    );
+    let own_node = replica.node_id();
+    let name = &replica.config.name;
+    let join_client = replica.join_client();
     let mut founders = BTreeMap::new();
     for (other, address) in &replica.config.initial_members {
         let member = Member {
@@ -221,7 +219,8 @@ pub(crate) async fn coordinate_bootstrap(
 /// Tells the operator how to join an existing cluster. That depends on whether the responding replica knows a member
 /// with this replica's name.
 fn cluster_exists_error(replica: &Replica, answer: &pb::IdentifyResponse) -> BootstrapError {
-    let (cluster, name) = (ClusterId(answer.cluster), &replica.config.name);
+    let cluster = ClusterId(answer.cluster);
+    let name = &replica.config.name;
     let membership = wire::decode_membership(&answer.membership).unwrap_or_default();
     let mut members = membership.membership().nodes();
     BootstrapError::NeedsOperator(if members.any(|(_, member)| member.name == *name) {
@@ -284,7 +283,8 @@ async fn identify_empty_replica(
 /// The other members' part in bootstrap. They wait for a `Join` request, and meanwhile check whether the cluster
 /// already exists.
 async fn check_for_existing_cluster(replica: &Replica) -> Result<(), BootstrapError> {
-    let (members, join_client) = (&replica.config.initial_members, replica.join_client());
+    let members = &replica.config.initial_members;
+    let join_client = replica.join_client();
     for (_, address) in members
         .iter()
         .filter(|(name, _)| *name != replica.config.name)
@@ -317,7 +317,8 @@ pub(crate) async fn handle_join_request(
         .route
         .ok_or_else(|| Status::invalid_argument("route is missing"))?;
     if route.target != replica.node_id() {
-        let (meant, mine) = (route.target, replica.node_id());
+        let meant = route.target;
+        let mine = replica.node_id();
         return Err(Status::failed_precondition(format!(
             "meant for replica {meant:016x}; this is {mine:016x}"
         )));
@@ -385,7 +386,8 @@ fn check_initial_members(mine: &[(String, String)], theirs: &[pb::Member]) -> Re
             .collect::<Vec<_>>()
             .join(",")
     };
-    let (mine, theirs) = (text(&mine), text(&theirs));
+    let mine = text(&mine);
+    let theirs = text(&theirs);
     Err(Status::failed_precondition(format!(
         "its initial members are {mine}, not {theirs}: all replicas need the same --initial-members"
     )))

@@ -68,7 +68,8 @@ impl PeerService {
         }
         let cluster = replica.peers.cluster().map_or(0, |cluster| cluster.0);
         if route.cluster != cluster {
-            let (meant, mine) = (route.cluster, cluster);
+            let meant = route.cluster;
+            let mine = cluster;
             return Err(Status::failed_precondition(format!(
                 "meant for Raft cluster {meant:016x}; this is {mine:016x}"
             )));
@@ -94,14 +95,16 @@ impl PeerService {
         let failed =
             |error: std::io::Error| Status::internal(format!("{}: {error}", file.path.display()));
         // The file, and the store that is made of it. Without room for both, the disk would be full for the log, too.
-        let (wanted, free) = (head.size.saturating_mul(2), replica.disk.free_bytes());
+        let wanted = head.size.saturating_mul(2);
+        let free = replica.disk.free_bytes();
         if free.is_some_and(|free| free < wanted) {
             return Err(Status::resource_exhausted(format!(
                 "{wanted} bytes needed for a snapshot, {free:?} free"
             )));
         }
         let mut out = tokio::fs::File::create(&file.path).await.map_err(failed)?;
-        let (mut received, mut unsynced) = (0, 0);
+        let mut received = 0;
+        let mut unsynced = 0;
         while let Some(part) = parts.message().await? {
             let Some(pb::snapshot_part::Part::Data(data)) = part.part else {
                 return Err(Status::invalid_argument("duplicate snapshot header"));
@@ -135,10 +138,8 @@ impl PeerService {
             }
             Status::data_loss(error.to_string())
         })?;
-        let (last_log, membership) = (
-            head.last_log.as_ref().map(wire::decode_log_id),
-            wire::decode_membership(&head.membership)?,
-        );
+        let last_log = head.last_log.as_ref().map(wire::decode_log_id);
+        let membership = wire::decode_membership(&head.membership)?;
         if (meta.last_log_id, &meta.last_membership) != (last_log, &membership) {
             return Err(Status::data_loss(
                 "the snapshot's last entry or membership does not match its header",
@@ -193,14 +194,16 @@ impl pb::peer_server::Peer for PeerService {
         &self,
         request: Request<pb::AppendRequest>,
     ) -> Result<Response<pb::AppendResponse>, Status> {
-        let (request, received) = (request.into_inner(), Instant::now());
+        let request = request.into_inner();
+        let received = Instant::now();
         let replica = self.check_route(request.route)?;
         let running = expect_running(&replica);
         if let Some(newer) = wire::find_newer_format_error(&request) {
             replica.lifecycle.report_fatal(&newer);
             return Err(Status::failed_precondition(newer.to_string()));
         }
-        let (millis, progress) = (request.leader_ms, request.progress);
+        let millis = request.leader_ms;
+        let progress = request.progress;
         let request = wire::decode_append_request(request)?;
         let leader_time = LeaderTime {
             term: request.vote.leader_id.term,
@@ -212,7 +215,8 @@ impl pb::peer_server::Peer for PeerService {
         let appending = replica.appending.clone().lock_owned().await;
         // It may have stopped meanwhile.
         self.replica()?;
-        let (raft, contact) = (running.raft.clone(), replica.contact.clone());
+        let raft = running.raft.clone();
+        let contact = replica.contact.clone();
         let answered = tokio::spawn(async move {
             let _appending = appending;
             let response = raft.append_entries(request).await;
@@ -263,7 +267,8 @@ impl pb::peer_server::Peer for PeerService {
         // installed the snapshot (see `StateMachine::install_snapshot`). Keeping it is right even if its leader is
         // deposed: it holds committed entries only.
         let applied = replica.applied.borrow().index();
-        let (snapshots, kept_meta) = (replica.snapshots.clone(), meta.clone());
+        let snapshots = replica.snapshots.clone();
+        let kept_meta = meta.clone();
         let kept =
             tokio::task::spawn_blocking(move || snapshots.keep(&file, &kept_meta, applied)).await;
         let kept = kept
@@ -437,10 +442,8 @@ impl pb::peer_server::Peer for PeerService {
             free_bytes: replica.disk.free_bytes(),
         };
         let checkpoints = wire::encode_checkpoints(&replica.checkpoints.digests_by_index());
-        let (build, steady_clock_ms) = (
-            Some(wire::encode_own_build()),
-            replica.clock.now_if_steady(),
-        );
+        let build = Some(wire::encode_own_build());
+        let steady_clock_ms = replica.clock.now_if_steady();
         Ok(Response::new(pb::SpaceResponse {
             space: Some(space),
             build,

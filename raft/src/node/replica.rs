@@ -228,7 +228,8 @@ pub(crate) fn open_store(
     };
     let opened = Store::open(&data_dir.join("ledger"), options).map_err(failed)?;
     if let Some(aside) = opened.set_aside {
-        let (path, why) = (aside.path.display(), &aside.why);
+        let path = aside.path.display();
+        let why = &aside.why;
         tracing::error!(%path, %why, "the ledger store was set aside; rebuilding it");
     }
     let store = opened.store;

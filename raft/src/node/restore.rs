@@ -172,7 +172,8 @@ impl Remains {
 
     /// Applies those entries of an archive that the ledger lacks. They have to follow it without a gap.
     pub async fn replay(&self, segment: &Segment) -> Result<(), Error> {
-        let (wanted, mut entries) = (self.next_index()?, segment.entries()?);
+        let wanted = self.next_index()?;
+        let mut entries = segment.entries()?;
         entries.retain(|entry| entry.log_id.index >= wanted);
         if let Some(found) = entries
             .first()
@@ -277,10 +278,8 @@ impl Remains {
 
     /// The members at the end of the log.
     fn members(&self) -> Result<Membership, Error> {
-        let (mut members, mut next) = (
-            self.position()?.membership.membership().clone(),
-            self.next_index()?,
-        );
+        let mut members = self.position()?.membership.membership().clone();
+        let mut next = self.next_index()?;
         loop {
             let entries = self.log.read_batch(next, u64::MAX)?;
             if entries.is_empty() {

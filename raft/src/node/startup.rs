@@ -117,7 +117,8 @@ impl Startup<'_> {
         );
         let (reads, rounds) =
             ReadIndex::new(self.build_read_index_rounds(), replica.applied.clone());
-        let (group_commit, reads) = (Arc::new(group_commit), Arc::new(reads));
+        let group_commit = Arc::new(group_commit);
+        let reads = Arc::new(reads);
         let proposer = Arc::new(self.build_proposer(&group_commit, &reads));
         let pre_vote = Arc::new(self.build_pre_vote());
         let comparison = Arc::new(self.build_divergence_detector());
@@ -126,8 +127,10 @@ impl Startup<'_> {
         let housekeeping = self.build_housekeeping(&proposer, &changer, &comparison);
 
         let tasks = &replica.tasks;
-        let (applied, heartbeat) = (replica.applied.clone(), replica.config.timings.heartbeat);
-        let (unsynced, lifecycle) = (replica.log.unsynced(), replica.lifecycle.clone());
+        let applied = replica.applied.clone();
+        let heartbeat = replica.config.timings.heartbeat;
+        let unsynced = replica.log.unsynced();
+        let lifecycle = replica.lifecycle.clone();
         tasks.spawn(
             async move { lifecycle.report_write_failure("the log", &unsynced.failure().await) },
         );
@@ -275,7 +278,8 @@ impl Startup<'_> {
     }
 
     fn build_clock_confirmer(&self) -> ConfirmClock {
-        let (poller, clock) = (self.build_poller(), self.replica.clock);
+        let poller = self.build_poller();
+        let clock = self.replica.clock;
         Box::new(move || {
             let poller = poller.clone();
             Box::pin(async move { poller.confirm_clock(clock).await })

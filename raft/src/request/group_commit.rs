@@ -357,7 +357,9 @@ impl Batcher {
 
     /// Dequeues proposals, starting with `first`, until the entry is full or the queue is empty.
     fn collect_batch(&mut self, first: QueuedProposal) -> Vec<QueuedProposal> {
-        let ((mut commands, mut bytes), now) = ((0, 0), Instant::now());
+        let mut commands = 0;
+        let mut bytes = 0;
+        let now = Instant::now();
         let mut callers = Vec::new();
         let mut next = Some(first);
         while let Some(caller) = next {
@@ -427,7 +429,8 @@ impl InFlight {
 
     /// Gives each caller the outcomes of its own commands.
     fn distribute_outcomes(self, response: ClientWriteResponse<TypeConfig>) {
-        let (index, term) = (response.log_id.index, response.log_id.leader_id.term);
+        let index = response.log_id.index;
+        let term = response.log_id.leader_id.term;
         let mut outcomes = response.data.outcomes.into_iter();
         for caller in self.callers {
             let outcomes = outcomes.by_ref().take(caller.commands.len()).collect();

@@ -60,7 +60,8 @@ impl StateMachine {
     ) -> Result<StateMachine, Error> {
         let position = Position::decode(store.position().as_deref())?;
         let clock = store.read(|ledger| ledger.tables().clock());
-        let (revision, rules) = (clock.revision, clock.rules);
+        let revision = clock.revision;
+        let rules = clock.rules;
         let reached = Applied {
             log_id: position.applied,
             revision,
@@ -168,7 +169,8 @@ impl Applier {
     }
 
     fn apply_proposal(&mut self, id: LogId, proposal: &Proposal) -> Result<Reply, StorageError> {
-        let (index, term) = (id.index, id.leader_id.term);
+        let index = id.index;
+        let term = id.leader_id.term;
         self.telemetry.traced.record_step(index, "commit", None);
         let began = Instant::now();
         let decoded = proposal.decode();
@@ -197,7 +199,9 @@ impl Applier {
             .traced
             .record_step(index, "apply", Some(began));
         for change in &applied.changes {
-            let (revision, cause, event) = (change.revision, &change.cause, &change.event);
+            let revision = change.revision;
+            let cause = &change.cause;
+            let event = &change.event;
             tracing::debug!(index = id.index, revision, ?cause, ?event, "changed");
         }
         let clock = self.store.read(|ledger| ledger.tables().clock());
@@ -212,7 +216,9 @@ impl Applier {
     fn publish_applied(&self) {
         let clock = self.store.read(|ledger| ledger.tables().clock());
         let time = (clock.time > 0).then(|| (clock.time, Instant::now()));
-        let (revision, rules, stamped) = (clock.revision, clock.rules, self.stamped);
+        let revision = clock.revision;
+        let rules = clock.rules;
+        let stamped = self.stamped;
         self.applied.send_replace(Applied {
             log_id: self.position.applied,
             revision,
@@ -279,7 +285,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), StorageError> {
         let failed = |error: Error| StorageIOError::write_snapshot(Some(meta.signature()), &error);
         tracing::info!(snapshot = meta.snapshot_id, "installing a snapshot");
-        let (store, path, began) = (self.store.clone(), snapshot.path.clone(), Instant::now());
+        let store = self.store.clone();
+        let path = snapshot.path.clone();
+        let began = Instant::now();
         let installed = tokio::task::spawn_blocking(move || store.install(&path)).await;
         let installed = installed.map_err(|error| failed(Error::Store(error.to_string())))?;
         installed
@@ -323,10 +331,8 @@ mod tests {
             log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
             payload,
         };
-        let (applied, timed) = (
-            machine.subscribe_applied(),
-            Proposal::encode(1_000, &[]).expect("encodes"),
-        );
+        let applied = machine.subscribe_applied();
+        let timed = Proposal::encode(1_000, &[]).expect("encodes");
         machine
             .apply([entry(1, EntryPayload::Normal(timed))])
             .await

@@ -38,7 +38,8 @@ impl Traces {
 
     /// Adds a step that has just ended to each trace.
     pub fn record(&self, step: &'static str, took: Duration, attribute: &KeyValue) {
-        let (tracer, end) = (global::tracer("holdfast"), SystemTime::now());
+        let tracer = global::tracer("holdfast");
+        let end = SystemTime::now();
         for parent in &self.0 {
             let span = SpanBuilder::from_name(step)
                 .with_start_time(end - took)

@@ -100,7 +100,8 @@ mod tests {
 
     #[test]
     fn the_leader_clock_follows_the_wall_clock_and_is_monotonic() {
-        let (mut clock, start) = (LeaderClock::default(), Instant::now());
+        let mut clock = LeaderClock::default();
+        let start = Instant::now();
         let later = |ms| start + Duration::from_millis(ms);
         assert_eq!(clock.time_at(1, || 5_000, start, 9_000), 9_000);
         assert_eq!(clock.time_at(1, || 5_000, later(10), 9_010), 9_010);
@@ -119,7 +120,8 @@ mod tests {
 
     #[test]
     fn a_clock_ten_years_ahead_is_not_trusted() {
-        let (day, years) = (24 * TIME_STEP_MAX, 3_650 * 24 * TIME_STEP_MAX);
+        let day = 24 * TIME_STEP_MAX;
+        let years = 3_650 * 24 * TIME_STEP_MAX;
         assert_eq!(trusted_time(years, 0), years, "the first entry of a group");
         assert_eq!(trusted_time(day + 7 * day, day), 8 * day);
         assert_eq!(trusted_time(day + 7 * day + 1, day), day);
@@ -128,7 +130,8 @@ mod tests {
             day,
             "a clock that is behind is not followed"
         );
-        let (mut clock, start) = (LeaderClock::default(), Instant::now());
+        let mut clock = LeaderClock::default();
+        let start = Instant::now();
         assert_eq!(clock.time_at(1, || day, start, years), day);
         assert_eq!(
             clock.time_at(1, || day, start + Duration::from_millis(250), years + 250),
@@ -168,7 +171,8 @@ mod tests {
 
     #[test]
     fn a_ledger_ahead_of_the_wall_clock_advances_with_the_monotonic_clock() {
-        let (mut clock, start) = (LeaderClock::default(), Instant::now());
+        let mut clock = LeaderClock::default();
+        let start = Instant::now();
         assert_eq!(clock.time_at(7, || 50_000, start, 1_000), 50_000);
         assert_eq!(
             clock.time_at(7, || 50_000, start + Duration::from_millis(250), 1_250),

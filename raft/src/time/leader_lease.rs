@@ -136,7 +136,8 @@ mod tests {
 
     #[test]
     fn the_newest_append_that_a_quorum_acknowledged_renews_the_lease() {
-        let (lease, begin) = (LeaderLease::default(), Instant::now());
+        let lease = LeaderLease::default();
+        let begin = Instant::now();
         let at = |seconds| begin + Duration::from_secs(seconds);
         let renewed = |configs: &[&[NodeId]], term, now| {
             lease.renewed_at(1, term, &membership(configs), at(now))
@@ -182,7 +183,8 @@ mod tests {
 
     #[test]
     fn paused_appends_resume_in_the_next_term() {
-        let (lease, now) = (LeaderLease::default(), Instant::now());
+        let lease = LeaderLease::default();
+        let now = Instant::now();
         lease.pause_appends(7, now + Duration::from_secs(5));
         assert!(lease.are_appends_paused(7, now));
         assert!(!lease.are_appends_paused(8, now));

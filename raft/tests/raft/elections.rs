@@ -137,7 +137,8 @@ pub const TRICKLE: u64 = 8_000;
 /// A cluster with a follower that is down and needs a snapshot, over a link that needs three election timeouts for it.
 pub async fn behind_a_slow_link() -> (Cluster, String, String) {
     let mut cluster = Cluster::linked(3, snapshots_often).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     cluster.kill(&follower);
     for n in 0..200 {
         let put = large_node(&format!("n{n}"));
@@ -211,10 +212,8 @@ async fn a_long_snapshot_does_not_depose_the_leader() {
 async fn a_large_entry_arrives_over_slow_links() {
     let cluster = Cluster::linked(3, |_| {}).await;
     let leader = cluster.leader().await;
-    let (node, term) = (
-        cluster.node(&leader),
-        cluster.node(&leader).status().await.term,
-    );
+    let node = cluster.node(&leader);
+    let term = cluster.node(&leader).status().await.term;
     let large: Vec<Command> = (0..250).map(|n| large_node(&format!("n{n}"))).collect();
     let bytes = 250 * 20 * 90;
     for (link, _) in cluster.links.values() {
@@ -287,7 +286,8 @@ async fn a_cancelled_leadership_transfer_ends() {
     let node = cluster.node(&leader).clone();
     // The transfer waits for the follower to catch up.
     let asking = tokio::spawn({
-        let (node, follower) = (node.clone(), follower.clone());
+        let node = node.clone();
+        let follower = follower.clone();
         async move { node.transfer_leadership(Some(&follower), soon()).await }
     });
     let give_up = soon();

@@ -222,7 +222,8 @@ async fn follower_that_needs_a_snapshot() -> (Cluster, String, String) {
         config.snapshots.keep_files = 1;
     })
     .await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let last = cluster
         .node(&follower)
         .status()
@@ -249,10 +250,8 @@ async fn a_replica_starts_wherever_the_installation_of_a_snapshot_ended() {
     for step in ["received", "kept", "purged", "half installed"] {
         let (mut cluster, leader, follower) = follower_that_needs_a_snapshot().await;
         let status = cluster.node(&leader).status().await;
-        let (index, node) = (
-            status.snapshot.expect("there is a snapshot"),
-            cluster.node(&leader).id(),
-        );
+        let index = status.snapshot.expect("there is a snapshot");
+        let node = cluster.node(&leader).id();
         let name = format!("{index:020}-{:010}.snapshot", status.term);
         let theirs = cluster.data_dir(&leader).join("snapshots").join(&name);
         let data = cluster.data_dir(&follower);
@@ -358,7 +357,8 @@ async fn a_diverged_leader_stops_itself() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_that_differ_without_a_majority_are_reported_and_stop_nobody() {
     let mut cluster = Cluster::formed(3).await;
-    let (leader, down) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let down = cluster.follower().await;
     let node = cluster.node(&leader).clone();
     propose(&node, 0, 5).await;
     cluster.agree().await;

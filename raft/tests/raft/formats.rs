@@ -132,7 +132,8 @@ async fn the_log_is_written_as_documented() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_data_directory_is_written_as_documented() {
     let cluster = Cluster::formed(3).await;
-    let (node, dir) = (cluster.node("a"), cluster.data_dir("a"));
+    let node = cluster.node("a");
+    let dir = cluster.data_dir("a");
     let read = |name: &str| fs::read(dir.join(name)).expect("the path exists");
     assert_eq!(
         read("identity"),
@@ -159,11 +160,10 @@ async fn a_data_directory_is_written_as_documented() {
         .await
         .expect("the proposal is applied");
     cluster.agree().await;
-    let (index, leader) = (
-        node.applied_index().expect("an entry is applied"),
-        cluster.leader().await,
-    );
-    let (term, leader) = (node.status().await.term, cluster.node(&leader).id());
+    let index = node.applied_index().expect("an entry is applied");
+    let leader = cluster.leader().await;
+    let term = node.status().await.term;
+    let leader = cluster.node(&leader).id();
     let mut position = [
         &[1][..],
         &term.to_le_bytes(),

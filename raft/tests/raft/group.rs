@@ -116,7 +116,8 @@ async fn a_proposal_over_the_limits_is_refused_at_once() {
         let node = node.clone();
         tokio::spawn(async move { node.propose(vec![put_node(&format!("n{i}"))], soon()).await })
     });
-    let (mut done, mut refused) = (0, 0);
+    let mut done = 0;
+    let mut refused = 0;
     for caller in callers.collect::<Vec<_>>() {
         match caller.await.expect("no panic") {
             Ok(_) => done += 1,
@@ -242,7 +243,8 @@ async fn a_leader_that_stops_transfers_leadership_and_no_proposal_is_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_transferred_to_the_replica_named() {
     let cluster = Cluster::formed(3).await;
-    let (leader, successor) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let successor = cluster.follower().await;
     cluster
         .node(&successor)
         .transfer_leadership(Some(&successor), soon())
@@ -260,7 +262,8 @@ async fn leadership_is_transferred_to_the_replica_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn propose_here_does_not_forward() {
     let cluster = Cluster::formed(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let refused = cluster
         .node(&follower)
         .propose_here(vec![put_node("n")], soon())

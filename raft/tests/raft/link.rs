@@ -19,7 +19,8 @@ impl Link {
     pub async fn new(from: &str, to: &str) -> Link {
         let listener = TcpListener::bind(from).await.expect("the address is free");
         let rate = Arc::new(AtomicU64::new(0));
-        let (to, of_link) = (to.to_owned(), rate.clone());
+        let to = to.to_owned();
+        let of_link = rate.clone();
         let task = tokio::spawn(async move {
             while let Ok((from, _)) = listener.accept().await {
                 if let Ok(to) = TcpStream::connect(&to).await {
@@ -43,7 +44,8 @@ impl Drop for Link {
 }
 
 async fn pass(from: TcpStream, to: TcpStream, rate: Arc<AtomicU64>) {
-    drop((from.set_nodelay(true), to.set_nodelay(true)));
+    from.set_nodelay(true).ok();
+    to.set_nodelay(true).ok();
     let (mut from, mut answers) = from.into_split();
     let (mut back, mut to) = to.into_split();
     let there = async {

@@ -165,7 +165,8 @@ async fn a_learner_that_is_behind_is_not_promoted() {
         .await
         .expect("the learner is added");
     // Over this link the learner may not even answer in time, which is a refusal of its own.
-    let (mut refused, give_up) = (Ok(()), soon());
+    let mut refused = Ok(());
+    let give_up = soon();
     while Instant::now() < give_up {
         refused = node
             .promote(&name, Instant::now() + Duration::from_secs(8))

@@ -97,10 +97,8 @@ async fn a_follower_bounds_its_staleness() {
 async fn a_new_leader_that_has_not_applied_everything_knows_that_it_is_behind() {
     let cluster = Cluster::formed(3).await;
     cluster.agree().await;
-    let (leader, name) = (
-        cluster.node(&cluster.leader().await),
-        cluster.follower().await,
-    );
+    let leader = cluster.node(&cluster.leader().await);
+    let name = cluster.follower().await;
     let successor = cluster.node(&name).clone();
     let (holds, is_held) = tokio::sync::oneshot::channel();
     let (_release, released) = std::sync::mpsc::channel::<()>();
@@ -121,7 +119,8 @@ async fn a_new_leader_that_has_not_applied_everything_knows_that_it_is_behind() 
         assert!(Instant::now() < give_up, "the successor commits an entry");
         tokio::task::yield_now().await;
     }
-    let (least, told) = (acknowledged.elapsed(), cluster.node(&name).staleness());
+    let least = acknowledged.elapsed();
+    let told = cluster.node(&name).staleness();
     assert!(
         told.is_none_or(|told| told >= least),
         "{told:?}, and it lacks a write of {least:?} ago"

@@ -228,7 +228,8 @@ async fn a_snapshot_with_any_byte_flipped_is_refused() {
             .await
             .expect("the proposal is applied");
     }
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     cluster
         .node(&leader)
         .take_snapshot()

@@ -34,8 +34,9 @@ pub struct Folder {
 impl Folder {
     /// Lists the archived objects of a Raft cluster. Objects with other names are ignored.
     pub async fn open(location: &Location, group: &str) -> Result<Folder, ArchiveError> {
-        let (store, mut snapshots, mut segments) =
-            (location.open()?, BTreeMap::new(), BTreeSet::new());
+        let store = location.open()?;
+        let mut snapshots = BTreeMap::new();
+        let mut segments = BTreeSet::new();
         let mut objects = store.list(Some(&ObjectPath::from(group)));
         while let Some(object) = objects.try_next().await? {
             let name = object.location.filename().unwrap_or_default();

@@ -34,10 +34,8 @@ impl Audit {
             address,
             ..
         } = &self.caller;
-        let (user, from) = (
-            user.as_deref().unwrap_or("unknown"),
-            address.map(tracing::field::display),
-        );
+        let user = user.as_deref().unwrap_or("unknown");
+        let from = address.map(tracing::field::display);
         for (on, result) in self.objects.drain(..).zip(results) {
             tracing::info!(target: "holdfast::audit", user, from, %role, call = self.call, on, result, index, "audit");
         }

@@ -217,10 +217,8 @@ pub async fn authorize_request(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let (path, presented) = (
-        request.uri().path().to_owned(),
-        ClientCredentials::from_request(&request),
-    );
+    let path = request.uri().path().to_owned();
+    let presented = ClientCredentials::from_request(&request);
     match guard.authorize(&path, presented).await {
         Ok(caller) => {
             if let Some(caller) = caller {

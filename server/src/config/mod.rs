@@ -264,10 +264,8 @@ impl Flags {
     }
 
     fn check_minimums(&self) -> Result<(), Error> {
-        let (count, size) = (
-            |it: Option<usize>| it.map(|it| it as u64),
-            |it: Option<ByteSize>| it.map(|it| it.0),
-        );
+        let count = |it: Option<usize>| it.map(|it| it as u64);
+        let size = |it: Option<ByteSize>| it.map(|it| it.0);
         for (key, given, least, unit) in [
             ("entry-commands", count(self.entry_commands), 1, ""),
             ("waiting-commands", count(self.waiting_commands), 1, ""),

@@ -191,7 +191,8 @@ fn encode_member_list(status: &ReplicaStatus) -> v1::MemberListResponse {
 /// failures.
 fn voter_warning(status: &ReplicaStatus) -> Option<String> {
     let voters = status.members.iter().filter(|member| member.voter).count();
-    let (fewer, survives) = (voters.checked_sub(1)?, voters.checked_sub(1)? / 2);
+    let fewer = voters.checked_sub(1)?;
+    let survives = voters.checked_sub(1)? / 2;
     (voters % 2 == 0).then(|| {
         format!("{voters} voters tolerate no more failures ({survives}) than {fewer} would: promote or remove a member")
     })
@@ -296,10 +297,8 @@ fn status_warnings(status: &ReplicaStatus) -> Vec<String> {
         .clock_skew_ms
         .filter(|skew| skew.unsigned_abs() > SKEW_MAX_MS)
     {
-        let (by, direction) = (
-            skew.unsigned_abs() / 1_000,
-            if skew > 0 { "ahead of" } else { "behind" },
-        );
+        let by = skew.unsigned_abs() / 1_000;
+        let direction = if skew > 0 { "ahead of" } else { "behind" };
         warnings.push(format!(
             "this replica's clock is {by} s {direction} the ledger's"
         ));
@@ -449,10 +448,8 @@ impl<R: Replica> Service for ClusterService<R> {
         request: Request<v1::MemberAddRequest>,
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        let (name, address) = (
-            parse_member_name(request.name)?,
-            parse_member_address(request.address)?,
-        );
+        let name = parse_member_name(request.name)?;
+        let address = parse_member_address(request.address)?;
         let status = self
             .change_membership(
                 MemberChange::AddLearner(name, address),
@@ -492,10 +489,8 @@ impl<R: Replica> Service for ClusterService<R> {
         request: Request<v1::MemberUpdateRequest>,
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        let (name, address) = (
-            parse_member_name(request.name)?,
-            parse_member_address(request.address)?,
-        );
+        let name = parse_member_name(request.name)?;
+        let address = parse_member_address(request.address)?;
         let status = self
             .change_membership(MemberChange::Update(name, address), &metadata, &extensions)
             .await?;

@@ -64,7 +64,8 @@ pub fn serve<R: Replica>(
     permit: OwnedSemaphorePermit,
 ) -> impl Stream<Item = Result<DryRunResponse, Status>> + Send + use<R> {
     let (sender, responses) = mpsc::channel(1);
-    let (store, now) = (replica.store(), replica.now());
+    let store = replica.store();
+    let now = replica.now();
     let task = tokio::spawn(async move {
         let _held = permit;
         let mut session = Session {

@@ -20,7 +20,8 @@ pub fn new_explanation(
     name: &impl ToString,
     text: impl std::fmt::Display,
 ) -> v1::Explanation {
-    let (kind, name) = (kind.to_owned(), name.to_string());
+    let kind = kind.to_owned();
+    let name = name.to_string();
     let text = if kind == "Address" {
         format!("{name} {text}")
     } else {

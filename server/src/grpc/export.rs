@@ -65,11 +65,9 @@ pub fn list_declarations(ledger: &Ledger) -> Vec<v1::Declaration> {
         .chain(nodes);
     let declaration = |(key, row): (Key, Row)| {
         let (object, uid, source) = row.declaration(&key)?;
-        let (object, uid, source) = (
-            Some(object.to_message()),
-            uid.to_string(),
-            source.to_string(),
-        );
+        let object = Some(object.to_message());
+        let uid = uid.to_string();
+        let source = source.to_string();
         Some(v1::Declaration {
             object,
             uid,

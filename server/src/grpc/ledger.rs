@@ -59,10 +59,8 @@ impl<R: Replica> LedgerService<R> {
         bridged: bool,
         stopping: watch::Receiver<bool>,
     ) -> LedgerService<R> {
-        let (exports, watches) = (
-            Arc::new(Semaphore::new(EXPORTS_MAX)),
-            Arc::new(Semaphore::new(WATCHES_MAX)),
-        );
+        let exports = Arc::new(Semaphore::new(EXPORTS_MAX));
+        let watches = Arc::new(Semaphore::new(WATCHES_MAX));
         LedgerService {
             replica,
             name,
@@ -190,7 +188,8 @@ impl<R: Replica> Service for LedgerService<R> {
         request: Request<v1::ProposeRequest>,
     ) -> RpcResult<v1::ProposeResponse> {
         let (metadata, extensions, mut request) = request.into_parts();
-        let (caller, deadline) = (Caller::of(&extensions), request_deadline(&metadata));
+        let caller = Caller::of(&extensions);
+        let deadline = request_deadline(&metadata);
         let store = self.replica.store();
         store.read(|ledger| proposal::fill_pool_kinds(ledger, &mut request));
         let commands = proposal::parse_commands(request).map_err(status::invalid)?;
@@ -524,7 +523,8 @@ impl<R: Replica> Service for LedgerService<R> {
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> RpcResult<Self::WatchStream> {
         let (metadata, extensions, request) = request.into_parts();
-        let (caller, of) = (Caller::of(&extensions), parse_subjects(request.of)?);
+        let caller = Caller::of(&extensions);
+        let of = parse_subjects(request.of)?;
         if of.is_empty() {
             caller.check_node_access(None)?;
         }

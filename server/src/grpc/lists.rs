@@ -33,7 +33,8 @@ fn merge_sorted<'a, K: Ord + 'a>(
     one: impl Iterator<Item = &'a K>,
     other: impl Iterator<Item = &'a K>,
 ) -> impl Iterator<Item = &'a K> {
-    let (mut one, mut other) = (one.peekable(), other.peekable());
+    let mut one = one.peekable();
+    let mut other = other.peekable();
     std::iter::from_fn(move || match (one.peek(), other.peek()) {
         (Some(first), Some(second)) if first == second => {
             other.next();

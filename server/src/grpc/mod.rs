@@ -113,7 +113,8 @@ async fn serve_node(
     let peers = node.peer_service();
     let last_seen = Arc::<LastSeen>::default();
     let agents = AgentService::new(node.clone(), kubernetes.clone(), last_seen.clone());
-    let (housekeeping, agents) = (agents.background_task(), AgentServer::new(agents));
+    let housekeeping = agents.background_task();
+    let agents = AgentServer::new(agents);
     let (bridged, gateway) = kubernetes
         .as_ref()
         .map(|it| (it.mode, it.gateway.clone()))

@@ -87,10 +87,8 @@ impl Replica for Node {
                 why: "cannot take a snapshot: no entry is applied yet".to_owned(),
             });
         }
-        let (has_room, failed) = (
-            self.has_room_for_snapshot(),
-            self.metrics().snapshots_failed.get(),
-        );
+        let has_room = self.has_room_for_snapshot();
+        let failed = self.metrics().snapshots_failed.get();
         let mut next_request = Instant::now();
         loop {
             if has_room && Instant::now() >= next_request {

@@ -61,7 +61,8 @@ impl PageRequest {
     ) -> (Vec<T>, String) {
         let mut filled = Vec::new();
         let mut last = None;
-        let (mut bytes, mut read) = (0, 0);
+        let mut bytes = 0;
+        let mut read = 0;
         for (key, cost, item) in rows {
             let full = filled.len() == self.size && item.is_some();
             bytes += item.as_ref().map_or(0, Message::encoded_len);

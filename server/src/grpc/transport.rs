@@ -107,7 +107,8 @@ pub(super) async fn serve(
         .as_ref()
         .map_or_else(Handle::current, |it| it.handshakes.handle().clone());
     // The listener bounds the number of connections.
-    let ((agents, of_agents), (others, of_others)) = (unbounded_channel(), unbounded_channel());
+    let (agents, of_agents) = unbounded_channel();
+    let (others, of_others) = unbounded_channel();
     let sort = move |connection: Connection| {
         drop(
             if connection.needs_token() {

@@ -63,7 +63,8 @@ impl Waiters {
 impl LedgerStats {
     /// Collects the statistics. This may block on disk reads.
     pub fn of(store: &Store) -> LedgerStats {
-        let (mut pools, mut nodes) = (Vec::new(), Vec::new());
+        let mut pools = Vec::new();
+        let mut nodes = Vec::new();
         let [mut of_pools, mut of_reservations, mut of_egresses]: [Vec<Revision>; 3] =
             Default::default();
         let mut unassigned = BTreeMap::new();

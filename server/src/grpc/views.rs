@@ -42,7 +42,8 @@ pub fn encode_set_aside(address: IpAddr, row: &CoolingRow) -> Option<v1::SetAsid
 /// Returns `None` if the pool is neither declared nor retired.
 pub fn encode_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
     let tables = ledger.tables();
-    let (declared, retired) = (tables.pools().get(id), tables.retired().get(id));
+    let declared = tables.pools().get(id);
+    let retired = tables.retired().get(id);
     let ranges = declared
         .map(|row| &row.ranges)
         .or(retired.map(|row| &row.ranges))?;

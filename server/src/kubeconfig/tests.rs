@@ -66,7 +66,8 @@ impl ApiServer {
             async move {
                 let Ok(stream) = accepted.await else { return };
                 let is_h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-                let (stream, service) = (TokioIo::new(stream), service_fn(respond));
+                let stream = TokioIo::new(stream);
+                let service = service_fn(respond);
                 if is_h2 {
                     drop(
                         http2::Builder::new(TokioExecutor::new())
@@ -141,7 +142,8 @@ async fn tunnel(
     server: SocketAddr,
     heads: mpsc::UnboundedSender<String>,
 ) {
-    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
     while stream.read_line(&mut head).await.expect("reads") > "\r\n".len() {}
     drop(heads.send(head));
     stream
@@ -187,13 +189,12 @@ async fn the_certificate_must_have_the_tls_server_name() {
 async fn http_and_https_proxies_get_a_connect_with_credentials() {
     let server = ApiServer::start().await;
     for scheme in ["http", "https"] {
-        let (address, tls, (heads, mut seen)) = (
-            server.address,
-            server.tls.clone(),
-            mpsc::unbounded_channel(),
-        );
+        let address = server.address;
+        let tls = server.tls.clone();
+        let (heads, mut seen) = mpsc::unbounded_channel();
         let proxy = listen(move |stream| {
-            let (tls, heads) = (tls.clone(), heads.clone());
+            let tls = tls.clone();
+            let heads = heads.clone();
             async move {
                 match scheme {
                     "http" => tunnel(stream, address, heads).await,
@@ -216,7 +217,8 @@ async fn http_and_https_proxies_get_a_connect_with_credentials() {
 #[tokio::test]
 async fn a_socks5_proxy_gets_the_credentials_and_the_address() {
     let server = ApiServer::start().await;
-    let (address, (done, mut was_used)) = (server.address, mpsc::unbounded_channel());
+    let address = server.address;
+    let (done, mut was_used) = mpsc::unbounded_channel();
     let proxy = listen(move |mut stream| {
         let done = done.clone();
         async move {
@@ -256,7 +258,8 @@ async fn a_socks5_proxy_gets_the_credentials_and_the_address() {
 
 #[tokio::test]
 async fn an_error_names_the_proxy() {
-    let (server, proxy) = (ApiServer::start().await, listen(|_| async {}).await);
+    let server = ApiServer::start().await;
+    let proxy = listen(|_| async {}).await;
     let client = server
         .client(json!({"proxy-url": format!("http://me:secret@{proxy}")}))
         .await;
@@ -272,7 +275,8 @@ async fn an_error_names_the_proxy() {
 #[tokio::test]
 async fn a_watch_on_a_silent_connection_fails_within_45_s_and_the_client_reconnects() {
     let server = ApiServer::start().await;
-    let (address, silence) = (server.address, Arc::new(Notify::new()));
+    let address = server.address;
+    let silence = Arc::new(Notify::new());
     let silenced = silence.clone();
     let proxy = listen(move |mut stream| {
         let silenced = silenced.clone();

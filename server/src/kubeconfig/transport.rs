@@ -158,10 +158,8 @@ fn proxy_dialer(proxy: &Proxy, tls: ClientConfig) -> Dialer {
 
 /// Without a port, hyper-util looks for a SOCKS proxy at 80, and asks any proxy for 443.
 fn with_port(url: Uri) -> Uri {
-    let (scheme, host) = (
-        url.scheme_str().unwrap_or_default(),
-        url.host().unwrap_or_default(),
-    );
+    let scheme = url.scheme_str().unwrap_or_default();
+    let host = url.host().unwrap_or_default();
     format!("{scheme}://{host}:{}", port_or_default(&url))
         .parse()
         .unwrap_or(url)

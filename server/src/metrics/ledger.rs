@@ -82,7 +82,9 @@ pub fn add_ledger(scrape: &mut Scrape, store: &Store) {
 }
 
 fn add_pools(scrape: &mut Scrape, pools: &[(PoolId, Usage)]) {
-    let (sizes, runs, addresses) = (Gauges::default(), Gauges::default(), Gauges::default());
+    let sizes = Gauges::default();
+    let runs = Gauges::default();
+    let addresses = Gauges::default();
     for (id, usage) in pools {
         let pool = vec![("pool", id.to_string())];
         sizes.get_or_create(&pool).set(usage.total as f64);

@@ -110,8 +110,10 @@ fn encode_rejection(rejection: &Rejection) -> v1::Reason {
             free,
             largest_free_run,
         } => {
-            let (pool, needed, free, largest_free_run) =
-                (pool.clone(), *needed, *free, *largest_free_run);
+            let pool = pool.clone();
+            let needed = *needed;
+            let free = *free;
+            let largest_free_run = *largest_free_run;
             v1::Reason {
                 tried: vec![encode_pool_room(&PoolRoom {
                     pool,
@@ -223,7 +225,8 @@ pub fn result(
             ..v1::CommandResult::default()
         },
     };
-    (message.kind, message.name) = (kind, name);
+    message.kind = kind;
+    message.name = name;
     message.text = format_result(&message);
     message
 }

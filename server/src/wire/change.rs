@@ -48,7 +48,8 @@ pub fn cause(cause: &Cause) -> String {
 }
 
 fn set_object(of: &mut v1::Change, (kind, name): (impl Into<String>, impl ToString)) {
-    (of.kind, of.name) = (Some(kind.into()), Some(name.to_string()));
+    of.kind = Some(kind.into());
+    of.name = Some(name.to_string());
 }
 
 fn set_address(
@@ -80,10 +81,8 @@ fn fill_holder_event(
 }
 
 fn set_attachment(it: &mut v1::Change, id: &AttachmentId, had: Option<(IpAddr, &PodRef)>) {
-    (it.container, it.interface) = (
-        Some(holdfast_api::sandbox::container_id(&id.container).to_owned()),
-        Some(id.interface.to_string()),
-    );
+    it.container = Some(holdfast_api::sandbox::container_id(&id.container).to_owned());
+    it.interface = Some(id.interface.to_string());
     if let Some((address, pod)) = had {
         set_object(it, ("Pod", format!("{}/{}", pod.namespace, pod.name)));
         set_address(it, address, None, None);
@@ -118,10 +117,8 @@ fn fill_ordinal_event(
     event: &'static str,
 ) -> &'static str {
     set_object(it, ("StatefulSet", id));
-    (it.item, it.to) = (
-        Some(ordinal),
-        Some(format!("{}/{}", pod.namespace, pod.name)),
-    );
+    it.item = Some(ordinal);
+    it.to = Some(format!("{}/{}", pod.namespace, pod.name));
     event
 }
 
@@ -134,7 +131,8 @@ fn fill_decline_event(
 ) -> &'static str {
     set_object(it, ("Pod", format!("{}/{}", pod.namespace, pod.name)));
     set_address(it, address, None, None);
-    (it.from, it.why) = (Some(node.to_string()), Some(mac.to_string()));
+    it.from = Some(node.to_string());
+    it.why = Some(mac.to_string());
     "Declined"
 }
 
@@ -155,7 +153,8 @@ fn fill_event(it: &mut v1::Change, event: &Event) -> &'static str {
             waiting: reasons,
         } => {
             set_object(it, kind_and_name(object));
-            (it.item, it.waiting) = (*item, reasons.iter().map(waiting).collect());
+            it.item = *item;
+            it.waiting = reasons.iter().map(waiting).collect();
             "Waits"
         }
         Event::Met { object, item } => {
@@ -219,7 +218,8 @@ fn fill_event(it: &mut v1::Change, event: &Event) -> &'static str {
         } => {
             set_object(it, ("Egress", egress));
             set_address(it, *address, None, None);
-            (it.from, it.to) = (from.as_ref().map(ToString::to_string), Some(to.to_string()));
+            it.from = from.as_ref().map(ToString::to_string);
+            it.to = Some(to.to_string());
             it.why = Some(format!("{why:?}"));
             "Placed"
         }
@@ -231,7 +231,8 @@ fn fill_event(it: &mut v1::Change, event: &Event) -> &'static str {
         } => {
             set_object(it, ("Egress", egress));
             set_address(it, *address, None, None);
-            (it.from, it.why) = (Some(from.to_string()), Some(format!("{why:?}")));
+            it.from = Some(from.to_string());
+            it.why = Some(format!("{why:?}"));
             "Unplaced"
         }
         Event::Pinned {

@@ -195,10 +195,8 @@ fn parse_egress_rest(rest: String) -> Result<Name, Invalid> {
 fn parse_namespace_selector(message: Option<v1::Selector>) -> Result<Selector, Invalid> {
     let selector = Selector::from_message(message.unwrap_or_default())?;
     // No way of writing the selector is shorter than this.
-    let (bytes, most) = (
-        selector.to_string().replace(' ', "").len(),
-        annotations::SELECTOR_MAX,
-    );
+    let bytes = selector.to_string().replace(' ', "").len();
+    let most = annotations::SELECTOR_MAX;
     if bytes > most {
         return Err(Invalid::new(
             "",
@@ -442,10 +440,8 @@ impl Wire for Owner {
     }
 
     fn from_message(message: v1::Owner) -> Result<Owner, Invalid> {
-        let (name, uid) = (
-            name("name", message.name)?,
-            name_or_empty(message.uid).within("uid")?,
-        );
+        let name = name("name", message.name)?;
+        let uid = name_or_empty(message.uid).within("uid")?;
         if message.namespace.is_empty() {
             return Ok(Owner::Named { name, uid });
         }

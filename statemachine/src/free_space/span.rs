@@ -296,8 +296,9 @@ impl Span {
         for (last, tail) in self.tails.iter().filter(|(_, tail)| tail.marked > 0) {
             clear.remove(last + 1, last + tail.marked);
         }
-        (self.non_leaving, self.non_cooling, self.clear) =
-            (Some(non_leaving), Some(non_cooling), Some(clear));
+        self.non_leaving = Some(non_leaving);
+        self.non_cooling = Some(non_cooling);
+        self.clear = Some(clear);
     }
 
     pub(super) fn set_tail(&mut self, last: u128, owner: &StatefulSetId, want: u32) {
@@ -364,7 +365,8 @@ impl Span {
         let Some(tail) = self.tails.get(&last) else {
             return;
         };
-        let (before, want) = (tail.marked, u128::from(tail.want));
+        let before = tail.marked;
+        let want = u128::from(tail.want);
         let free_behind = match last.checked_add(1).and_then(|next| self.free.run_at(next)) {
             Some((first, end)) if first == last + 1 => end - last,
             _ => 0,

@@ -383,7 +383,8 @@ proptest! {
     fn free_space_matches_a_per_address_model(base in 0..FIRST.len(), steps in steps()) {
         let base = ip(FIRST[base]);
         let ranges = ranges_of(base);
-        let (mut space, mut naive) = (FreeSpace::new(&ranges), Naive::new(&ranges));
+        let mut space = FreeSpace::new(&ranges);
+        let mut naive = Naive::new(&ranges);
         for (i, step) in steps.iter().enumerate() {
             do_both(&mut space, &mut naive, base, step)?;
             if i % 8 == 0 {
@@ -527,7 +528,8 @@ fn an_owner_may_take_its_own_headroom_and_cooling_addresses() {
     space.set_tail(ip("10.0.0.4"), &owner(1), 2);
     space.cool(ip("10.0.0.2"), 5);
     space.cool(ip("10.0.0.7"), 6);
-    let (tails, cooled) = ([ip("10.0.0.1")], [ip("10.0.0.7")]);
+    let tails = [ip("10.0.0.1")];
+    let cooled = [ip("10.0.0.7")];
     let me = owner(0);
     let own = Own {
         headroom_of: Some(&me),

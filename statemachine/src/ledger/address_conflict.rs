@@ -46,10 +46,8 @@ impl Ledger {
             return Ok(Outcome::default());
         };
         self.free_address(address);
-        let (since, until) = (
-            self.now.time,
-            Some(self.now.time.saturating_add(CONFLICT_COOL_DOWN)),
-        );
+        let since = self.now.time;
+        let until = Some(self.now.time.saturating_add(CONFLICT_COOL_DOWN));
         let former = Holder::Observed {
             owner: format!("host {mac}").into(),
         };

@@ -252,7 +252,9 @@ impl Ledger {
                             pools,
                         },
                 } => {
-                    let (address, ordinal, pod) = (*address, *ordinal, pod.as_ref());
+                    let address = *address;
+                    let ordinal = *ordinal;
+                    let pod = pod.as_ref();
                     let conflict = self.adopt_for_ordinal(
                         source,
                         &Claim {

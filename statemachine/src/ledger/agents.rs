@@ -95,7 +95,8 @@ impl Ledger {
 
     /// Whether a Node has an agent, or every Node if it is not known which: R19.13.
     pub(super) fn has_agent(&self, node: Option<&Name>) -> bool {
-        let (agents, nodes) = (self.tables().agents(), self.tables().nodes());
+        let agents = self.tables().agents();
+        let nodes = self.tables().nodes();
         node.map_or_else(
             || nodes.keys().all(|node| agents.contains_key(node)),
             |node| agents.contains_key(node),

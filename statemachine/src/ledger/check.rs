@@ -73,7 +73,8 @@ impl Ledger {
 
     fn check_conflicts(&self) -> Option<Violation> {
         let row = self.tables().adoption()?;
-        let (whole, others) = (row.conflicts.len() as u64, row.others.len() as u64);
+        let whole = row.conflicts.len() as u64;
+        let others = row.others.len() as u64;
         let counted = if row.complete {
             others == 0
         } else {
@@ -392,7 +393,8 @@ impl Ledger {
             Ok(again) => again,
             Err(bad) => return differs(bad.to_string()),
         };
-        let (ours, theirs) = (self.derived(), again.derived());
+        let ours = self.derived();
+        let theirs = again.derived();
         let has_same_life = |node: &Name| ours.scheduler.life(node) == self.tables().life(node);
         let differences = [
             ("free addresses", ours.spaces == theirs.spaces),
@@ -431,7 +433,8 @@ impl Ledger {
         for (what, _) in differences.iter().filter(|(_, same)| !same) {
             differs((*what).to_owned());
         }
-        let (unassigned, from_rows) = (ours.scheduler.unassigned(), theirs.scheduler.unassigned());
+        let unassigned = ours.scheduler.unassigned();
+        let from_rows = theirs.scheduler.unassigned();
         if unassigned != from_rows {
             differs(format!(
                 "unassigned egress IPs: {unassigned:?}, from rows {from_rows:?}"

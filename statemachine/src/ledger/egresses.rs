@@ -175,7 +175,8 @@ impl Ledger {
         put: &PutEgress,
         is_zonal: bool,
     ) -> Result<Outcome, Rejection> {
-        let (name, revision) = (&put.name, self.now.revision);
+        let name = &put.name;
+        let revision = self.now.revision;
         self.declare_egress(source, put, &[], self.has_budget())?;
         if self.tables().egress_spreads().contains_key(name) == is_zonal {
             return Ok(Outcome::default());

@@ -217,10 +217,8 @@ impl Ledger {
             self.state.commit();
         }
         self.finish_entry();
-        let (touched, fresh) = (
-            self.state.take_touched_keys(),
-            self.state.take_created_keys(),
-        );
+        let touched = self.state.take_touched_keys();
+        let fresh = self.state.take_created_keys();
         #[cfg(debug_assertions)]
         self.assert_touched_rows_valid(&touched);
         Applied {
@@ -341,8 +339,9 @@ impl Ledger {
             return Err(Rejection::StaleTerm { meant, term });
         }
         rules::gate(&command.action, self.now.rules)?;
-        let (mark, before, changes) =
-            (self.state.savepoint(), self.now.clone(), self.changes.len());
+        let mark = self.state.savepoint();
+        let before = self.now.clone();
+        let changes = self.changes.len();
         self.address_notes.clear();
         self.now.cause = command_cause(command);
         let mut outcome = match self.dispatch_action(&command.source, &command.action) {
@@ -419,7 +418,8 @@ impl Ledger {
     /// Resumes unfinished work and retries waiters while there is budget: R18.9, R18.10, R18.11, R8.8.
     fn run_pending_work(&mut self) {
         while self.has_budget() {
-            let (derived, left_alone) = (self.derived(), &self.deferred_work);
+            let derived = self.derived();
+            let left_alone = &self.deferred_work;
             let reservation = derived
                 .pending
                 .iter()

@@ -124,7 +124,8 @@ impl Ledger {
         at: &Ordinal,
         pools: &[Name],
     ) -> Result<(), Rejection> {
-        let (id, ordinal) = (&at.0, at.1);
+        let id = &at.0;
+        let ordinal = at.1;
         let is_empty =
             self.returns_addresses() && self.addresses_of_ordinal(id, ordinal).is_empty();
         let is_first = is_empty

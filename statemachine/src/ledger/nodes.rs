@@ -166,7 +166,9 @@ impl Ledger {
         change: impl FnOnce(&mut Ledger),
         count: impl FnOnce(&Ledger, usize) -> usize,
     ) -> usize {
-        let (mark, now, changes) = (self.state.savepoint(), self.now.clone(), self.changes.len());
+        let mark = self.state.savepoint();
+        let now = self.now.clone();
+        let changes = self.changes.len();
         change(self);
         self.place_up_to(usize::MAX);
         let counted = count(self, changes);
@@ -337,7 +339,8 @@ impl Ledger {
         if let Some(at) = rebalance.at.filter(|at| *at < changed) {
             return Err(Rejection::PlacementsChanged { at, changed });
         }
-        let (mut decisions, mut left) = (Vec::new(), rebalance.max_moves);
+        let mut decisions = Vec::new();
+        let mut left = rebalance.max_moves;
         for address in self.zonal_ips_newest_first() {
             if left > 0
                 && let Some(decision) = self.state.scheduler_mut().leave_taken_zone(address)

@@ -140,7 +140,8 @@ impl Ledger {
         id: &StatefulSetId,
         spec: &ReserveSpec,
     ) -> Vec<Needed> {
-        let (empty, mut restored) = (Holdings::default(), Plan::default());
+        let empty = Holdings::default();
+        let mut restored = Plan::default();
         let families = self.family_plans(
             self.holders().reservation_holdings(id).unwrap_or(&empty),
             spec,
@@ -469,7 +470,8 @@ impl Ledger {
             .existing_block
             .as_ref()
             .filter(|(pool, _)| open.contains(pool))?;
-        let (first, last) = (*needs.first()?, *needs.last()?);
+        let first = *needs.first()?;
+        let last = *needs.last()?;
         let in_step = Some(first) == block.last_ordinal.checked_add(1)
             && (last - first) as usize + 1 == needs.len();
         let space = self.spaces().free_space(pool).filter(|_| in_step)?;
@@ -533,7 +535,8 @@ impl Ledger {
         else {
             return vec![Condition::Never];
         };
-        let (empty, mut restored) = (Holdings::default(), Plan::default());
+        let empty = Holdings::default();
+        let mut restored = Plan::default();
         let mut families = self.family_plans(
             self.holders().reservation_holdings(id).unwrap_or(&empty),
             spec,
@@ -601,7 +604,8 @@ impl Ledger {
             *counts.entry(pool).or_default() += 1;
         }
         let share = |(pool, count): (&PoolId, u128)| {
-            let (pool, namespace) = (pool.clone(), id.namespace.clone());
+            let pool = pool.clone();
+            let namespace = id.namespace.clone();
             let is_selected = self.pool_selects_namespace(&pool, &part.spec.namespace_labels);
             if is_selected {
                 Condition::Share {

@@ -518,17 +518,13 @@ fn check_immutable_fields(old: &PutPool, new: &PutPool) -> Result<(), Rejection>
         asked: asked.into(),
     };
     if pool_spec::gateway(old) != pool_spec::gateway(new) {
-        let (held, asked) = (
-            old_subnet.gateway.to_string(),
-            new_subnet.gateway.to_string(),
-        );
+        let held = old_subnet.gateway.to_string();
+        let asked = new_subnet.gateway.to_string();
         return Err(refuse("spec.subnetInfo.gateway", held, asked));
     }
     if old_subnet.prefix_length != new_subnet.prefix_length {
-        let (held, asked) = (
-            old_subnet.prefix_length.to_string(),
-            new_subnet.prefix_length.to_string(),
-        );
+        let held = old_subnet.prefix_length.to_string();
+        let asked = new_subnet.prefix_length.to_string();
         return Err(refuse("spec.subnetInfo.prefixLength", held, asked));
     }
     Ok(())

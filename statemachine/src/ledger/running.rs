@@ -60,7 +60,8 @@ impl Ledger {
         }
         let outcome = self.grant_to_owner(source, grant)?;
         let BoundPod { pod, pools, .. } = self.binding(&at).expect("the Pod is bound");
-        let ((id, ordinal), is_news) = (at, was_bound && differs);
+        let (id, ordinal) = at;
+        let is_news = was_bound && differs;
         if is_news {
             self.emit(Event::Running {
                 id: id.clone(),

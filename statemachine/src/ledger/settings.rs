@@ -69,11 +69,9 @@ impl Ledger {
 
     /// R13.8, R13.9
     pub(super) fn raise_rules(&mut self, raise: &RaiseRules) -> Result<Outcome, Rejection> {
-        let (from, to, hold) = (
-            self.now.rules,
-            raise.to,
-            self.tables().settings().rules_hold,
-        );
+        let from = self.now.rules;
+        let to = raise.to;
+        let hold = self.tables().settings().rules_hold;
         if to > from {
             if hold != 0 && to > hold {
                 return Err(Rejection::NotYet {

@@ -47,7 +47,8 @@ impl Ledger {
         needed: u32,
     ) -> Option<Barred> {
         let tenants = self.tenant_policy(pool)?;
-        let (pool, namespace) = (pool.clone(), tenant.namespace.clone());
+        let pool = pool.clone();
+        let namespace = tenant.namespace.clone();
         if !tenants.namespaces.matches(tenant.labels) {
             return Some(Barred::NotForNamespace {
                 pool,
@@ -74,7 +75,8 @@ impl Ledger {
         tenant: Tenant<'_>,
         needed: u32,
     ) -> (Vec<PoolId>, Vec<Barred>) {
-        let (mut open, mut barred) = (Vec::new(), Vec::new());
+        let mut open = Vec::new();
+        let mut barred = Vec::new();
         for pool in pools {
             match self.find_tenant_denial(pool, tenant, needed) {
                 Some(why) => barred.push(why),

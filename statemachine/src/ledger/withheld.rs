@@ -269,7 +269,8 @@ impl Ledger {
             Extended::ADDRESSES_MAX,
             "addresses",
         )?;
-        let (name, revision) = (&put.name, self.now.revision);
+        let name = &put.name;
+        let revision = self.now.revision;
         let outcome = self.put_node(source, put)?;
         if self
             .tables()

@@ -196,7 +196,8 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
 
 /// Where a key is in a page, or else where it belongs. The last entry is tried first, for keys that ascend.
 fn binary_search_page<K: Pack + Ord>(page: &Page, names: &Names, key: &K) -> Result<usize, usize> {
-    let (mut low, mut high) = (0, page.len());
+    let mut low = 0;
+    let mut high = page.len();
     let mut at = high.saturating_sub(1);
     while low < high {
         match Unpacker::new(page.entry(at), names).take::<K>().cmp(key) {

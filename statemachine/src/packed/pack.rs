@@ -139,7 +139,8 @@ impl Pack for u64 {
     }
 
     fn unpack(from: &mut Unpacker<'_>) -> u64 {
-        let (mut number, mut shift) = (0, 0);
+        let mut number = 0;
+        let mut shift = 0;
         loop {
             let [byte, rest @ ..] = from.bytes else {
                 unreachable!("a number was packed")
@@ -272,6 +273,8 @@ impl<A: Pack, B: Pack> Pack for (A, B) {
     }
 
     fn unpack(from: &mut Unpacker<'_>) -> (A, B) {
-        (from.take(), from.take())
+        let first = from.take();
+        let second = from.take();
+        (first, second)
     }
 }

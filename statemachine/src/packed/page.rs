@@ -29,7 +29,8 @@ impl Page {
     }
 
     pub(super) fn insert(&mut self, at: usize, entry: &[u8]) {
-        let (start, end) = (self.start(at), self.bytes.len());
+        let start = self.start(at);
+        let end = self.bytes.len();
         if self.bytes.capacity() - end < entry.len() {
             self.bytes.reserve_exact(entry.len() + end / 8);
         }
@@ -42,7 +43,8 @@ impl Page {
     }
 
     pub(super) fn remove(&mut self, at: usize) {
-        let (start, end) = (self.start(at), self.ends.remove(at) as usize);
+        let start = self.start(at);
+        let end = self.ends.remove(at) as usize;
         self.bytes.drain(start..end);
         let length = to_u32_offset(end - start);
         self.ends[at..].iter_mut().for_each(|end| *end -= length);

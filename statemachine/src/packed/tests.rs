@@ -57,7 +57,8 @@ proptest! {
     fn a_packed_map_behaves_like_a_btree_map_and_frees_unused_names(
         steps in prop::collection::vec((any_change(), any_key(), (any_bound(), any_bound())), 1..24),
     ) {
-        let (mut packed, mut plain) = (PackedMap::<Key, Value>::default(), BTreeMap::new());
+        let mut packed = PackedMap::<Key, Value>::default();
+        let mut plain = BTreeMap::new();
         for (((id, first), count, ascending, value), asked, bounds) in steps {
             for nth in 0..count {
                 let key = (id.clone(), if ascending { first + nth } else { first + count - nth });

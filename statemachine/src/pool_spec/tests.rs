@@ -481,10 +481,8 @@ fn malformed_subnets() {
     for (gateway, most) in [("10.0.0.1", 31), ("fd00::1", 127)] {
         let version = if most == 31 { "IPv4" } else { "IPv6" };
         for length in [0, most + 1, u32::MAX] {
-            let (value, allowed) = (
-                length.to_string(),
-                format!("1 to {most} for an {version} gateway"),
-            );
+            let value = length.to_string();
+            let allowed = format!("1 to {most} for an {version} gateway");
             let refused = [
                 "spec.subnetInfo.prefixLength",
                 value.as_str(),

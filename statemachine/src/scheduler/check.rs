@@ -163,7 +163,8 @@ impl Scheduler {
 
     fn check_placements(&self, wrong: &mut Vec<String>) {
         for (_, node) in self.nodes.iter() {
-            let (load, capacity) = (node.load(), node.capacity(self.default_capacity));
+            let load = node.load();
+            let capacity = node.capacity(self.default_capacity);
             if load > capacity {
                 wrong.push(format!(
                     "{} hosts {load} addresses, but its capacity is {capacity}",

@@ -65,14 +65,16 @@ impl Scheduler {
 
     /// The first test that a Node fails for an address: R11.1.
     pub(super) fn why_ineligible(&self, address: u32, node: u32) -> Option<Ineligible> {
-        let (id, node) = (node, &self.nodes[node]);
+        let id = node;
+        let node = &self.nodes[node];
         let selector = self
             .ring_of(address)
             .map(|ring| &self.rings[ring].key.selector);
         if let Some(why) = node.why_ineligible(selector, Some(self.pool_of(address))) {
             return Some(why);
         }
-        let (carried, capacity) = (node.load(), node.capacity(self.default_capacity));
+        let carried = node.load();
+        let capacity = node.capacity(self.default_capacity);
         let there = self.addresses[address].node == Some(id);
         (carried >= capacity && !there).then_some(Ineligible::AtCapacity { carried, capacity })
     }

@@ -155,7 +155,8 @@ impl Node {
             return Some(MoveReason::NodeGone);
         };
         let stays = input.life == Life::Away || (input.life == Life::NotReady && unready_stays);
-        let (selector, pool) = (Some(selector), Some(pool));
+        let selector = Some(selector);
+        let pool = Some(pool);
         let fails = if stays {
             self.why_ineligible_if_live(selector, pool)
         } else {

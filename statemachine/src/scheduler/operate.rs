@@ -99,7 +99,8 @@ impl Scheduler {
         if self.addresses[address].pinned || ring.lowest_load()? > enough {
             return None;
         }
-        let (key, passed) = (self.addresses[address].key, self.sibling_nodes(address));
+        let key = self.addresses[address].key;
+        let passed = self.sibling_nodes(address);
         let zones = self
             .list_skipped_zones(address)
             .into_iter()

@@ -67,7 +67,8 @@ impl Scheduler {
 
     /// Why an address must leave this Node, ignoring capacity: R11.10, R11.24, R11.37.
     pub(super) fn eviction_reason(&self, address: u32, node: u32) -> Option<MoveReason> {
-        let (node, pool) = (&self.nodes[node], self.pool_of(address));
+        let node = &self.nodes[node];
+        let pool = self.pool_of(address);
         let Some(ring_id) = self.ring_of(address) else {
             return node.eviction_reason(&Selector::default(), pool, false);
         };

@@ -205,7 +205,8 @@ impl IndexTally {
         let (run, first) = decode_piece_key(key)?;
         let pairs = decode_piece(run, key, value)?;
         let end = self.ends.get(&run).copied();
-        let (begins, last) = (pairs[0], pairs[pairs.len() - 1]);
+        let begins = pairs[0];
+        let last = pairs[pairs.len() - 1];
         let in_run = pairs.iter().all(|(_, revision)| run.covers(*revision));
         if begins != first || !pairs.is_sorted() || !in_run || end.is_some_and(|end| first < end) {
             return Err(StoreError::Damaged(format!(

@@ -162,8 +162,9 @@ impl Chunks {
 
     /// Makes all writes in one batch. After a crash, sled 0.34.7 has it whole or not at all (`Tree::apply_batch`).
     pub(super) fn write(&self, writes: &Writes) -> Result<(), StoreError> {
-        let (mut batch, mut encoder, mut writes) =
-            (Batch::default(), Encoder::new(), writes.iter().peekable());
+        let mut batch = Batch::default();
+        let mut encoder = Encoder::new();
+        let mut writes = writes.iter().peekable();
         while let Some((first, _)) = writes.peek() {
             let chunk = self.chunk_of(first)?;
             let old = chunk
@@ -177,7 +178,8 @@ impl Chunks {
             );
             let own =
                 std::iter::from_fn(|| writes.next_if(|(other, _)| chunk_key(other)[..] <= key[..]));
-            let (mut old, mut records) = (old.into_iter().peekable(), Vec::new());
+            let mut old = old.into_iter().peekable();
+            let mut records = Vec::new();
             for (key, value) in own {
                 records.extend(std::iter::from_fn(|| {
                     old.next_if(|(other, _)| *other < &key[..])
@@ -202,10 +204,8 @@ fn put_chunks(batch: &mut Batch, encoder: &mut Encoder, key: &IVec, records: &[R
     if total == 0 {
         return batch.remove(key);
     }
-    let (share, mut bytes) = (
-        total.div_ceil(total.div_ceil(CHUNK_BYTES)),
-        Vec::with_capacity(CHUNK_BYTES),
-    );
+    let share = total.div_ceil(total.div_ceil(CHUNK_BYTES));
+    let mut bytes = Vec::with_capacity(CHUNK_BYTES);
     for (at, (bound, value)) in records.iter().enumerate() {
         put_record(&mut bytes, bound, value);
         let key = match records.get(at + 1) {
@@ -311,7 +311,8 @@ mod tests {
         /// Each step also has an iterator that is half read when the writes come.
         #[test]
         fn chunks_behave_like_a_map(steps in prop::collection::vec((any_writes(), any_key(), any_key()), 1..20)) {
-            let (chunks, mut map) = (chunks(), BTreeMap::<IVec, IVec>::new());
+            let chunks = chunks();
+            let mut map = BTreeMap::<IVec, IVec>::new();
             for (writes, a, b) in steps {
                 let untouched = |(key, _): &Item| !writes.contains_key(key);
                 let mut reading = chunks.range::<IVec>(..).map(Result::unwrap);
@@ -323,7 +324,8 @@ mod tests {
 
                 map.retain(|key, _| !writes.contains_key(key));
                 map.extend(writes.into_iter().filter_map(|(key, value)| Some((key, value?))));
-                let (from, to) = (a.clone().min(b.clone()), a.max(b));
+                let from = a.clone().min(b.clone());
+                let to = a.max(b);
                 let copy = |(key, value): (&IVec, &IVec)| (key.clone(), value.clone());
                 prop_assert_eq!(chunks.get(&to).unwrap(), map.get(&to).cloned());
                 for range in [

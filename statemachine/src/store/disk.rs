@@ -115,10 +115,8 @@ impl Disk {
             value => value?,
         };
         let changes: Vec<Change> = decode_value(Kind::Changes, &key, &value)?;
-        let (first, last) = (
-            changes.first().map(|change| change.revision),
-            changes.last().map(|change| change.revision),
-        );
+        let first = changes.first().map(|change| change.revision);
+        let last = changes.last().map(|change| change.revision);
         if first != revision_in_key(&key)
             || last.zip(first).map(|(last, first)| last - first + 1) != Some(changes.len() as u64)
         {
@@ -153,18 +151,18 @@ impl Disk {
                 ledger,
             )
         });
-        let (kinds, ledger) = (
-            kinds?,
-            ledger.map_err(|bad| StoreError::Damaged(bad.to_string()))?,
-        );
+        let kinds = kinds?;
+        let ledger = ledger.map_err(|bad| StoreError::Damaged(bad.to_string()))?;
         if ledger.tables().clock().revision != meta.history.last() {
-            let (clock, last) = (ledger.tables().clock().revision, meta.history.last());
+            let clock = ledger.tables().clock().revision;
+            let last = meta.history.last();
             return Err(StoreError::Damaged(format!(
                 "the clock is at revision {clock}, the history ends at {last}"
             )));
         }
         if ledger.tables().clock().rules != meta.rules {
-            let (clock, record) = (ledger.tables().clock().rules, meta.rules);
+            let clock = ledger.tables().clock().rules;
+            let record = meta.rules;
             return Err(StoreError::Damaged(format!(
                 "rows are at version {clock}, metadata at version {record}"
             )));
@@ -188,12 +186,16 @@ impl Disk {
         meta: &Meta,
         sender: SyncSender<Vec<(Key, Row)>>,
     ) -> Result<KindDigests, StoreError> {
-        let (mut count, mut digest, mut kinds) = (0, 0u128, KindDigests::default());
-        let (mut rows, mut buffer) = (Vec::new(), Vec::new());
+        let mut count = 0;
+        let mut digest = 0u128;
+        let mut kinds = KindDigests::default();
+        let mut rows = Vec::new();
+        let mut buffer = Vec::new();
         self.for_each_row(ROWS..ROWS_END, |key, value| {
             rows.push(decode_row(key, value)?);
             let of_row = row_digest(key, value, &mut buffer);
-            (count, digest) = (count + 1, digest.wrapping_add(of_row));
+            count = count + 1;
+            digest = digest.wrapping_add(of_row);
             kinds.add(key, of_row);
             if rows.len() == LOAD_ROWS {
                 // A receiver that is gone has an error of its own.
@@ -244,7 +246,9 @@ impl Disk {
     pub(super) fn check(&self) -> Result<Meta, StoreError> {
         catch_sled_panic(|| {
             let meta = self.read_meta()?;
-            let (mut rows, mut digest, mut buffer) = (0, 0u128, Vec::new());
+            let mut rows = 0;
+            let mut digest = 0u128;
+            let mut buffer = Vec::new();
             self.for_each_row(ROWS..ROWS_END, |key, value| {
                 rows += 1;
                 digest = digest.wrapping_add(row_digest(key, value, &mut buffer));
@@ -258,7 +262,8 @@ impl Disk {
 
     pub(super) fn digest_of_kind(&self, tag: u8) -> Result<u128, StoreError> {
         catch_sled_panic(|| {
-            let (mut digest, mut buffer) = (0u128, Vec::new());
+            let mut digest = 0u128;
+            let mut buffer = Vec::new();
             self.for_each_row(ROWS + tag..ROWS + tag + 1, |key, value| {
                 digest = digest.wrapping_add(row_digest(key, value, &mut buffer));
                 Ok(())
@@ -269,7 +274,8 @@ impl Disk {
 
     /// Reads the history and its index. sled 0.34.7 checks every page that it reads (`logger::read_message`).
     pub(super) fn verify_history_pages(&self) -> Result<(), StoreError> {
-        let (trail, feed) = ([TRAIL]..[ROWS], [CHANGES]..[INDEX + 1]);
+        let trail = [TRAIL]..[ROWS];
+        let feed = [CHANGES]..[INDEX + 1];
         catch_sled_panic(|| {
             self.tree
                 .range(trail)?

@@ -40,11 +40,10 @@ impl Bounds {
     };
 
     pub(super) fn from_ledger(ledger: &Ledger) -> Bounds {
-        let (settings, clock) = (ledger.tables().settings(), ledger.tables().clock());
-        let (rows, since) = (
-            settings.history_rows,
-            clock.time.saturating_sub(settings.history_age),
-        );
+        let settings = ledger.tables().settings();
+        let clock = ledger.tables().clock();
+        let rows = settings.history_rows;
+        let since = clock.time.saturating_sub(settings.history_age);
         Bounds {
             rows,
             total: 2 * rows,
@@ -79,7 +78,8 @@ impl Feed {
         for block in changes.chunks(BLOCK_CHANGES) {
             let first = meta.history.next;
             for change in block {
-                let (revision, next) = (change.revision, meta.history.next);
+                let revision = change.revision;
+                let next = meta.history.next;
                 if revision != next {
                     return Err(StoreError::Damaged(format!(
                         "found change {revision}, expected {next}"
@@ -113,7 +113,8 @@ impl Feed {
         let most = bounds.total - meta.history.count().min(bounds.rows);
         // A change has up to two records.
         let mut lost = trail.trim(staged, bounds.since, most, TRIM_MIN.max(2 * steps))?;
-        let (kept_from, budget) = (meta.history.first, TRIM_MIN.max(steps));
+        let kept_from = meta.history.first;
+        let budget = TRIM_MIN.max(steps);
         self.has_trim_backlog = trail.exceeds_bounds(bounds.since, most);
         for _ in 0..budget {
             let first = meta.history.first;
@@ -127,10 +128,8 @@ impl Feed {
             } else {
                 lost += u64::from(change.at >= bounds.since);
             }
-            let (begin, end) = (
-                self.oldest[0].revision,
-                self.oldest[self.oldest.len() - 1].revision,
-            );
+            let begin = self.oldest[0].revision;
+            let end = self.oldest[self.oldest.len() - 1].revision;
             meta.history.first += 1;
             if first == end {
                 staged.remove(&changes_key(begin))?;

@@ -106,10 +106,8 @@ pub fn database(dir: &Path) -> Result<Option<PathBuf>, StoreError> {
     if database.join("layout-1").exists() || !path.is_file() {
         return Ok(None);
     }
-    let (mut file, mut window) = (
-        File::open(&path).map_err(StoreError::io("open", &path))?,
-        Vec::new(),
-    );
+    let mut file = File::open(&path).map_err(StoreError::io("open", &path))?;
+    let mut window = Vec::new();
     while (&mut file)
         .take(WINDOW_BYTES)
         .read_to_end(&mut window)
@@ -161,7 +159,8 @@ pub fn convert(
             .get(META)?
             .ok_or_else(|| StoreError::Damaged("the store is empty".to_owned()))?;
         let (position, digest, count, history, _): Record = decode(Kind::Meta, META, &record)?;
-        let (old, mut buffer) = (read_rows(&tree)?, Vec::new());
+        let old = read_rows(&tree)?;
+        let mut buffer = Vec::new();
         let mut digest_of = |rows: &Rows| {
             rows.iter().fold(0u128, |sum, (key, row)| {
                 sum.wrapping_add(row_digest(key, row, &mut buffer))
@@ -204,7 +203,8 @@ pub fn convert(
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn read_rows(tree: &Tree) -> Result<Rows, StoreError> {
-    let (mut rows, mut items) = (Rows::new(), tree.range([ROWS]..[ROWS_END]));
+    let mut rows = Rows::new();
+    let mut items = tree.range([ROWS]..[ROWS_END]);
     while let Some((key, first)) = items.next().transpose()? {
         let mut whole = first.to_vec();
         for number in 1..count_parts(&first) {
@@ -278,7 +278,8 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
                         .iter()
                         .map(|range| (*range, wanted.0.clone(), wanted.5)),
                 );
-                let (strict, tenants) = (false, (Selector::default(), None::<u32>));
+                let strict = false;
+                let tenants = (Selector::default(), None::<u32>);
                 put_format_1_row(
                     &mut new,
                     0x12,
@@ -333,10 +334,8 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
                 // The limit is new, and must not refuse what is there.
                 max_replicas =
                     max_replicas.max(spec.as_ref().map_or(0, |spec| spec.1.min(100_000)));
-                let (spec, pending) = (
-                    spec.map(|spec| (spec, BTreeMap::<Name, Name>::new())),
-                    None::<()>,
-                );
+                let spec = spec.map(|spec| (spec, BTreeMap::<Name, Name>::new()));
+                let pending = None::<()>;
                 put_format_1_row(
                     &mut new,
                     0x17,
@@ -365,22 +364,20 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
             0x1a => {
                 let (source, uid, labels, ready, capacity, drained, stamp): Node =
                     decode_old_row(key, value)?;
-                let (kubelet, fenced) = (
-                    if ready {
-                        Kubelet::Ready
-                    } else {
-                        Kubelet::Silent
-                    },
-                    false,
-                );
+                let kubelet = if ready {
+                    Kubelet::Ready
+                } else {
+                    Kubelet::Silent
+                };
+                let fenced = false;
                 let node = (
                     source, uid, labels, ready, capacity, drained, kubelet, stamp.at, fenced, stamp,
                 );
                 put_format_1_row(&mut new, 0x1c, key, &node)?;
             }
             0x1b => {
-                let ((mode, complete, rest), restored) =
-                    (decode_old_row::<Adoption>(key, value)?, false);
+                let (mode, complete, rest) = decode_old_row::<Adoption>(key, value)?;
+                let restored = false;
                 put_format_1_row(&mut new, 0x1d, key, &(mode, complete, restored, rest))?;
             }
             _ => {

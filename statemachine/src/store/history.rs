@@ -197,7 +197,8 @@ impl Store {
             unended,
         };
         let disk = self.disk.read();
-        let (mut block, mut reached) = (Vec::<Change>::new(), self.history_extent().next);
+        let mut block = Vec::<Change>::new();
+        let mut reached = self.history_extent().next;
         for revision in self
             .find_indexed_revisions(&disk, search_key.hash())?
             .into_iter()

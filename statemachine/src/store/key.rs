@@ -161,7 +161,8 @@ mod tests {
     proptest! {
         #[test]
         fn keys_round_trip_and_preserve_order(a in any_key(), b in any_key()) {
-            let (bytes_a, bytes_b) = (bytes_of(&a), bytes_of(&b));
+            let bytes_a = bytes_of(&a);
+            let bytes_b = bytes_of(&b);
             prop_assert_eq!(decode_key(&bytes_a), Some(a.clone()));
             prop_assert_eq!(bytes_a.cmp(&bytes_b), a.cmp(&b));
             prop_assert!(a == b || !bytes_b.starts_with(&bytes_a), "one key begins another");

@@ -134,15 +134,15 @@ impl Store {
         writer.reset(kinds);
         let former = {
             let mut views = self.views.lock();
-            let (mut now, mut rows) = (self.disk.write(), self.ledger.write());
+            let mut now = self.disk.write();
+            let mut rows = self.ledger.write();
             views.drain(..).for_each(|view| view.lock().mark_replaced());
             *self.meta.write() = meta;
             *self.tail.write() = tail;
             *self.trail.write() = trail;
-            (
-                std::mem::replace(&mut *now, disk),
-                std::mem::replace(&mut *rows, ledger),
-            )
+            let previous_disk = std::mem::replace(&mut *now, disk);
+            let previous_ledger = std::mem::replace(&mut *rows, ledger);
+            (previous_disk, previous_ledger)
         };
         // Dropping a large ledger takes long, so that happens after all locks are released.
         let path = former.0.path().to_owned();
@@ -245,7 +245,8 @@ fn set_current(dir: &Path, number: u64) -> Result<(), StoreError> {
 }
 
 fn write_current(dir: &Path, text: &str) -> Result<(), StoreError> {
-    let (path, fresh) = (dir.join(CURRENT), dir.join("CURRENT.new"));
+    let path = dir.join(CURRENT);
+    let fresh = dir.join("CURRENT.new");
     fs::write(&fresh, format!("{text}\n")).map_err(StoreError::io("write", &fresh))?;
     sync_path(&fresh)?;
     fs::rename(&fresh, &path).map_err(StoreError::io("rename", &fresh))?;

@@ -43,7 +43,8 @@ impl Store {
         // The next change has to be the first of a run of the index.
         let revision = (before.history.last() + raise).next_multiple_of(RUN_CHANGES);
         let next = revision + 1;
-        let (position, history) = (Some(position.to_vec()), Extent { first: next, next });
+        let position = Some(position.to_vec());
+        let history = Extent { first: next, next };
         let mut meta = Meta {
             position,
             digest: 0,
@@ -52,7 +53,8 @@ impl Store {
             indexed: next,
             rules: before.rules,
         };
-        let (mut records, mut buffer) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut buffer = Vec::new();
         for (key, row) in self.read(|ledger| restored_rows(ledger.tables(), revision)) {
             let value = row.encode(meta.rules).map_err(value_error(&key))?;
             let mut stored = Vec::new();
@@ -63,13 +65,12 @@ impl Store {
                 .wrapping_add(row_digest(&stored, &value, &mut buffer));
             records.extend(split_into_parts(&stored, &value));
         }
-        let (mut head, from) = (
-            self.history_head()?,
-            self.read(|ledger| ledger.tables().clock().time),
-        );
+        let mut head = self.history_head()?;
+        let from = self.read(|ledger| ledger.tables().clock().time);
         // A ledger that never had an entry has no time, and its loss is the beginning of the history.
         if from == 0 {
-            (head.revision, head.at) = (next, now);
+            head.revision = next;
+            head.at = now;
         } else {
             head.gaps.push(Gap {
                 from,
@@ -78,7 +79,8 @@ impl Store {
                 resumes: revision,
             });
         }
-        let (head, disk) = (trail::encode(&head)?, self.disk.read());
+        let head = trail::encode(&head)?;
+        let disk = self.disk.read();
         let trail = split_into_parts(&[TRAIL], &head)
             .map(Ok)
             .chain(disk.tree.range([TRAIL_QUEUES]..[ROWS])?);
@@ -99,7 +101,8 @@ pub fn restored_rows(tables: &Tables, revision: Revision) -> Vec<(Key, Row)> {
             ..row
         }),
         Row::Adoption(row) => {
-            let (conflicts, others) = (Vec::new(), BTreeSet::new());
+            let conflicts = Vec::new();
+            let others = BTreeSet::new();
             Row::Adoption(AdoptionRow {
                 complete: false,
                 restored: true,
@@ -162,7 +165,9 @@ mod tests {
         let labels = (0..labels)
             .map(|label| (format!("label-{label}").into(), "x".repeat(60).into()))
             .collect();
-        let (name, uid, kubelet) = (name.into(), "u".into(), Kubelet::Ready);
+        let name = name.into();
+        let uid = "u".into();
+        let kubelet = Kubelet::Ready;
         Action::PutNode(PutNode {
             name,
             uid,

@@ -15,7 +15,9 @@ pub struct RowDigests(pub BTreeMap<Vec<u8>, u128>);
 impl RowDigests {
     /// Reads the rows of a scan.
     pub fn read(mut scan: SnapshotScan) -> Result<RowDigests, StoreError> {
-        let (mut rows, mut items, mut buffer) = (RowDigests::default(), Vec::new(), Vec::new());
+        let mut rows = RowDigests::default();
+        let mut items = Vec::new();
+        let mut buffer = Vec::new();
         scan.skip_trail();
         let mut more = true;
         while more {

@@ -336,7 +336,8 @@ pub fn keys() -> Vec<Key> {
 }
 
 fn cooling() -> CoolingRow {
-    let (since, until) = (1_600_000_000_000, Some(1_700_000_000_000));
+    let since = 1_600_000_000_000;
+    let until = Some(1_700_000_000_000);
     CoolingRow {
         since,
         until,
@@ -978,7 +979,9 @@ pub fn changes(event: &Event) -> Vec<Change> {
 }
 
 pub fn events() -> Vec<Event> {
-    let (address, pool, egress) = (v4(), ip_pool(), n("out"));
+    let address = v4();
+    let pool = ip_pool();
+    let egress = n("out");
     let object = ObjectId::Egress(n("out"));
     let why = MoveReason::NodeGone;
     let mut events: Vec<Event> = objects().into_iter().map(Event::Put).collect();
@@ -1207,7 +1210,8 @@ pub fn waitings() -> Vec<Waiting> {
 }
 
 pub fn barred() -> Vec<Barred> {
-    let (pool, namespace) = (ip_pool(), n("shop"));
+    let pool = ip_pool();
+    let namespace = n("shop");
     vec![
         Barred::NotForNamespace {
             pool: pool.clone(),

@@ -22,7 +22,8 @@ struct Real {
 
 impl Real {
     fn apply(&mut self, entry: &Entry) -> Applied {
-        (self.index, self.now) = (entry.index, entry.proposed_at);
+        self.index = entry.index;
+        self.now = entry.proposed_at;
         self.store
             .apply(entry, &entry.index.to_be_bytes())
             .expect("the store writes")

@@ -151,7 +151,9 @@ pub fn put_egress(name: &str, created: i64, items: Vec<EgressItem>) -> PutEgress
 }
 
 pub fn put_node(name: &str) -> PutNode {
-    let (name, labels, kubelet) = (name.into(), BTreeMap::new(), Kubelet::Ready);
+    let name = name.into();
+    let labels = BTreeMap::new();
+    let kubelet = Kubelet::Ready;
     PutNode {
         name,
         uid: "u".into(),
@@ -380,8 +382,11 @@ impl<M: Machine> Fixture<M> {
 
     /// Says that Pod `NAME-ORDINAL` may still run on a Node. A kubelet that is ready needs 1,000 ms to end it.
     pub fn lose(&mut self, name: &str, ordinal: u32, uid: &str, node: Option<&str>) -> Outcome {
-        let (namespace, name) = ("n".into(), format!("{name}-{ordinal}").into());
-        let (uid, node, grace) = (uid.into(), node.map(Name::from), 1_000);
+        let namespace = "n".into();
+        let name = format!("{name}-{ordinal}").into();
+        let uid = uid.into();
+        let node = node.map(Name::from);
+        let grace = 1_000;
         self.act(Action::LosePod(LosePod {
             namespace,
             name,

@@ -59,7 +59,8 @@ fn same_rows(
     model: &impl Machine,
     entry: &Entry,
 ) -> Result<(), TestCaseError> {
-    let (ours, theirs) = (ledger.rows(), model.rows());
+    let ours = ledger.rows();
+    let theirs = model.rows();
     for key in ours.keys().chain(theirs.keys()) {
         prop_assert_eq!(
             ours.get(key),
@@ -423,7 +424,8 @@ fn reached(steps: &[Step]) -> BTreeSet<&'static str> {
 /// Ledger and model would also agree on histories in which every Attach is refused.
 #[test]
 fn histories_reach_lost_pods_attachments_and_sessions() {
-    let (strategy, mut runner) = (history(1), TestRunner::deterministic());
+    let strategy = history(1);
+    let mut runner = TestRunner::deterministic();
     let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
     for _ in 0..256 {
         for case in reached(&strategy.new_tree(&mut runner).expect("a history").current()) {

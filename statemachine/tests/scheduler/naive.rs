@@ -98,7 +98,8 @@ impl Naive {
         if let Some(why) = self.fails_but_capacity(&address.pool, node) {
             return Some(why);
         }
-        let (carried, capacity) = (self.load(node), self.capacity(node));
+        let carried = self.load(node);
+        let capacity = self.capacity(node);
         if carried < capacity || address.node.as_ref() == Some(node) {
             return None;
         }
@@ -369,7 +370,8 @@ impl Naive {
             };
             let address = &mut self.addresses[at];
             let from = address.node.replace(to.clone());
-            let (ip, egress) = (address.ip, address.egress.clone());
+            let ip = address.ip;
+            let egress = address.egress.clone();
             decisions.push(Decision {
                 ip,
                 egress,

@@ -206,7 +206,8 @@ impl Pair {
                 );
             }
             Operation::Pin(ip, node) => {
-                let (ip, node) = (address_at(*ip), node_name(*node));
+                let ip = address_at(*ip);
+                let node = node_name(*node);
                 assert_eq!(real.pin(ip, &node), naive.pin(ip, &node));
             }
             Operation::Unpin(ip) => {
@@ -230,10 +231,8 @@ impl Pair {
                 naive.unready_share = *share;
             }
             Operation::SetPlacement(ip, at) => {
-                let (ip, at) = (
-                    address_at(*ip),
-                    at.map(|(node, pinned)| (node_name(node), pinned)),
-                );
+                let ip = address_at(*ip);
+                let at = at.map(|(node, pinned)| (node_name(node), pinned));
                 let pinned = at.as_ref().is_some_and(|(_, pinned)| *pinned);
                 let pinned = pinned && naive.policy != Policy::ConsistentHash;
                 real.set_placement(ip, at.as_ref().map(|(node, _)| (node, pinned)));
@@ -250,11 +249,9 @@ impl Pair {
     fn put(&mut self, ip: IpAddr, input: AddressInput) {
         let (node, pinned) = input.at.clone().unzip();
         let pinned = pinned.unwrap_or(false);
-        let (egress, order, pool) = (
-            input.egress.clone(),
-            input.order.clone(),
-            input.pool.clone(),
-        );
+        let egress = input.egress.clone();
+        let order = input.order.clone();
+        let pool = input.pool.clone();
         self.naive.put_address(Address {
             ip,
             egress,
@@ -272,11 +269,9 @@ impl Pair {
         real.set_unready_share(self.naive.unready_share);
         for address in self.naive.addresses.iter().rev() {
             let at = address.node.clone().map(|node| (node, address.pinned));
-            let (egress, order, pool) = (
-                address.egress.clone(),
-                address.order.clone(),
-                address.pool.clone(),
-            );
+            let egress = address.egress.clone();
+            let order = address.order.clone();
+            let pool = address.pool.clone();
             real.put_address(
                 address.ip,
                 AddressInput {

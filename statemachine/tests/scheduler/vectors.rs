@@ -19,7 +19,9 @@ type Line<'a> = (&'a [(&'a str, Option<u32>)], u32, [Option<&'a str>; 3]);
 
 #[test]
 fn the_vectors_hold_under_every_policy_that_uses_the_ring() {
-    let (one, two, three) = (Some("node1"), Some("node2"), Some("node3"));
+    let one = Some("node1");
+    let two = Some("node2");
+    let three = Some("node3");
     let all: &[(&str, Option<u32>)] = &[("node1", None), ("node2", None), ("node3", None)];
     let table: [Line; 4] = [
         (all, 3, [one, three, one]),
@@ -70,7 +72,8 @@ fn expect(pairs: &[(&str, Option<&str>)]) -> Vec<(String, Option<String>)> {
 
 #[test]
 fn the_sequence_changes_exactly_what_antrea_changes() {
-    let (node1, node2) = (name("node1"), name("node2"));
+    let node1 = name("node1");
+    let node2 = name("node2");
     let mut scheduler = abc(Policy::ConsistentHash, 2);
     scheduler.put_node(&node1, live(None));
     scheduler.put_node(&node2, live(None));

@@ -42,7 +42,8 @@ fn crashing() {
 
 #[test]
 fn a_crashed_store_recovers_at_an_entry_boundary_and_resumes() {
-    let (root, clean) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let clean = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     let crashed = Command::new(env::current_exe().unwrap())
         .args(["--ignored", "--exact", "crash::crashing", "--nocapture"])

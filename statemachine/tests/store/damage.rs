@@ -71,10 +71,8 @@ fn behind_its_back(dir: &Path) -> sled::Db {
 /// Changes the records, behind the store's back. This reads and writes chunks as `raft/FORMATS.md` describes them.
 pub fn tamper(dir: &Path, change: impl FnOnce(&sled::Tree)) {
     let db = behind_its_back(dir);
-    let (chunks, records) = (
-        db.open_tree("rows").unwrap(),
-        db.open_tree("records").unwrap(),
-    );
+    let chunks = db.open_tree("rows").unwrap();
+    let records = db.open_tree("records").unwrap();
     while let Some((_, chunk)) = chunks.pop_min().unwrap() {
         let mut rest = &snap::raw::Decoder::new().decompress_vec(&chunk).unwrap()[..];
         while let Some(lengths) = rest.split_off(..8) {

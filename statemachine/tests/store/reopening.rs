@@ -44,7 +44,8 @@ proptest! {
 
     #[test]
     fn stopping_anywhere_changes_nothing(entries in any_entries(40), stop in 0..40usize) {
-        let (once, twice) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let once = tempfile::tempdir().unwrap();
+        let twice = tempfile::tempdir().unwrap();
         let through = open(once.path());
         apply_all(&through, &entries);
         let stop = stop.min(entries.len());
@@ -57,8 +58,10 @@ proptest! {
 
 #[test]
 fn the_digest_depends_on_the_rows_and_not_on_their_history() {
-    let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (a, b) = (open(a.path()), open(b.path()));
+    let a = tempfile::tempdir().unwrap();
+    let b = tempfile::tempdir().unwrap();
+    let a = open(a.path());
+    let b = open(b.path());
     assert_eq!(a.digest(), 0);
     let commands = [
         put_pool(PoolKind::IpPool, 0),
@@ -76,7 +79,8 @@ fn the_digest_depends_on_the_rows_and_not_on_their_history() {
 /// The digest is the sum of those of the kinds, also of a store that was opened again or came out of a snapshot.
 #[test]
 fn kinds_of_row_have_digests_of_their_own() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     let sum = |store: &Store| {
         store
             .kind_digests()

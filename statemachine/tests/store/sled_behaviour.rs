@@ -47,7 +47,8 @@ fn values_of_4_kib_stay_in_the_log_and_a_long_one_does_not() {
 /// may read a copy of them.
 #[test]
 fn a_flush_writes_everything_to_the_files() {
-    let (root, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let db = open(root.path());
     for n in 0..500u32 {
         db.insert(n.to_be_bytes(), vec![7; 300]).unwrap();

@@ -232,7 +232,8 @@ proptest! {
     #[test]
     fn an_installed_snapshot_is_the_store_it_was_taken_of(entries in any_entries(40), at in 0..40usize) {
         let dir = tempfile::tempdir().unwrap();
-        let (a, b) = (Arc::new(open(&dir.path().join("a"))), Arc::new(open(&dir.path().join("b"))));
+        let a = Arc::new(open(&dir.path().join("a")));
+        let b = Arc::new(open(&dir.path().join("b")));
         let at = at.min(entries.len());
         apply_all(&a, &entries[..at]);
         let scan = a.begin_snapshot();

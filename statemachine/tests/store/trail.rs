@@ -24,10 +24,8 @@ impl Log {
             history_rows: Some(rows),
             ..PutSettings::default()
         };
-        let (raise, pool) = (
-            Action::RaiseRules(RaiseRules { to: version }),
-            put_pool(PoolKind::IpPool, 0),
-        );
+        let raise = Action::RaiseRules(RaiseRules { to: version });
+        let pool = put_pool(PoolKind::IpPool, 0);
         log.apply(vec![
             raise,
             Action::PutSettings(settings),
@@ -99,7 +97,8 @@ fn scale(namespace: &str, replicas: u32) -> Action {
         unreachable!()
     };
     reserve.id.namespace = namespace.into();
-    (reserve.spec.headroom, reserve.spec.when_scaled) = (0, Retention::Release);
+    reserve.spec.headroom = 0;
+    reserve.spec.when_scaled = Retention::Release;
     Action::Reserve(reserve)
 }
 
@@ -188,7 +187,8 @@ fn the_trail_returns_the_same_intervals_as_the_feed() {
             grant("lasting", 0),
         ]);
         for round in 0..200u8 {
-            let (owner, sandbox) = (format!("owner-{}", round % 7), round / 2);
+            let owner = format!("owner-{}", round % 7);
+            let sandbox = round / 2;
             let sandbox = if round % 2 == 0 {
                 attach(sandbox)
             } else {
@@ -226,7 +226,8 @@ fn the_trail_returns_the_same_intervals_as_the_feed() {
         .into_iter()
         .chain(addresses.map(SearchKey::Address))
     {
-        let (mut pages, mut before) = (Vec::new(), None);
+        let mut pages = Vec::new();
+        let mut before = None;
         while let [page @ .., last] =
             &short.0.intervals(whose, Search::page(before, 30)).unwrap()[..]
         {
@@ -258,10 +259,8 @@ fn the_history_survives_restores_until_it_is_old() {
     let mut log = Log::new(&dir.path().join("ledger"), 1, ROWS);
     let first = log.apply(vec![grant("first", 0), grant("lasting", 0)]);
     let released = log.apply(vec![release("first")]);
-    let (before, after) = (
-        log.all(SearchKey::Address(address(2))),
-        log.0.history_extent().last(),
-    );
+    let before = log.all(SearchKey::Address(address(2)));
+    let after = log.0.history_extent().last();
     log.restore(&dir.path().join("one"), released + 100);
     assert_eq!(log.all(SearchKey::Address(address(2))), before);
     let gap = Gap {

@@ -60,9 +60,11 @@ fn sections(command: &Command, parent: &str, blocks: &mut Vec<String>) {
 
 #[test]
 fn the_page_is_current() {
-    let (root, status) = (subcommand(&[]), subcommand(&["status"]));
+    let root = subcommand(&[]);
+    let status = subcommand(&["status"]);
     let entry = |command: &Command| {
-        let (name, about) = (command.get_name(), command.get_about().expect("a summary"));
+        let name = command.get_name();
+        let about = command.get_about().expect("a summary");
         [
             format!("[`{name}`](#holdfast-{name})"),
             prose(&about.to_string()),

@@ -106,7 +106,8 @@ fn render_section(spec: &Value) -> String {
     let version = elements(&spec["versions"])
         .find(|it| it["storage"] == true)
         .expect("a stored version");
-    let (names, schema) = (&spec["names"], &version["schema"]["openAPIV3Schema"]);
+    let names = &spec["names"];
+    let schema = &version["schema"]["openAPIV3Schema"];
     let api_version = code(format!(
         "{}/{}",
         string(&spec["group"]),

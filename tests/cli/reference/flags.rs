@@ -65,10 +65,8 @@ impl Flag {
             .to_string();
         let mut text = one_line(&help.replace(".\n\n", "\n\n").replace("\n\n", ". "));
         // Where the code resolves a variable or a default itself, the help text names it in clap's notation.
-        let (variable, default) = (
-            take_note(&mut text, "[env: "),
-            take_note(&mut text, "[default: "),
-        );
+        let variable = take_note(&mut text, "[env: ");
+        let default = take_note(&mut text, "[default: ");
         // The defaults of settings have their own column, which is filled from the ledger's constants.
         take_note(&mut text, "[initially: ");
         let variable = arg
@@ -92,7 +90,8 @@ fn take_note(text: &mut String, opening: &str) -> String {
         return String::new();
     };
     let (value, after) = rest.split_once(']').expect("the bracket is closed");
-    let (value, remainder) = (value.to_owned(), format!("{}{after}", before.trim_end()));
+    let value = value.to_owned();
+    let remainder = format!("{}{after}", before.trim_end());
     *text = remainder;
     value
 }

@@ -107,10 +107,8 @@ fn row(field: &FieldDescriptor) -> [String; 3] {
         Kind::Bool => "boolean".to_owned(),
         _ => "number".to_owned(),
     };
-    let (list, optional) = (
-        field.is_list().then_some("list of "),
-        field.supports_presence().then_some(", optional"),
-    );
+    let list = field.is_list().then_some("list of ");
+    let optional = field.supports_presence().then_some(", optional");
     let kind = format!(
         "{}{kind}{}",
         list.unwrap_or_default(),

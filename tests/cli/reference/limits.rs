@@ -24,7 +24,8 @@ fn grouped(number: impl std::fmt::Display) -> String {
 
 /// A private constant, read from its source file. It must be an integer literal.
 fn private(file: &str, name: &str) -> String {
-    let (source, declaration) = (read(file), format!("const {name}: "));
+    let source = read(file);
+    let declaration = format!("const {name}: ");
     let value = source
         .lines()
         .find_map(|line| line.split_once(&declaration)?.1.split_once(" = "));

@@ -63,7 +63,8 @@ fn settings() -> String {
 }
 
 fn ipam() -> String {
-    let (name, directory) = (format!("`{}`.", Ipam::TYPE), code(Directory::DEFAULT));
+    let name = format!("`{}`.", Ipam::TYPE);
+    let directory = code(Directory::DEFAULT);
     let keys = [
         ("type", "required", name.as_str()),
         (
@@ -112,7 +113,9 @@ fn linked(word: &str) -> String {
 /// Each key of the chart's values, with the comment above it.
 fn chart_values() -> String {
     let text = read("deploy/chart/values.yaml");
-    let (mut rows, mut path, mut comment) = (Vec::new(), Vec::new(), Vec::<String>::new());
+    let mut rows = Vec::new();
+    let mut path = Vec::new();
+    let mut comment = Vec::<String>::new();
     for line in text.lines().filter(|line| !line.is_empty()) {
         let content = line.trim_start();
         if let Some(words) = content.strip_prefix('#') {

@@ -407,7 +407,8 @@ impl ControlPlane {
 
     /// Copies a directory of etcd's data over another one while etcd is stopped.
     fn restart_etcd(&self, from: &str, to: &str) {
-        let (from, to) = (self.directory.join(from), self.directory.join(to));
+        let from = self.directory.join(from);
+        let to = self.directory.join(to);
         let mut etcd = self.etcd.lock();
         let args = etcd_args(&self.directory, &self.etcd_address, &self.etcd_peer);
         let mut command = Command::new(tool("etcd"));

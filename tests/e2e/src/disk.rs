@@ -113,7 +113,8 @@ impl Disk {
     /// Mounts a copy of what has reached the device of an ext4 in its place.
     #[must_use]
     pub fn repaired(self) -> Disk {
-        let (at, copy) = (self.at.clone(), NamedTempFile::new().expect("a file"));
+        let at = self.at.clone();
+        let copy = NamedTempFile::new().expect("a file");
         fs::copy(
             self.image.as_ref().expect("it is an ext4").path(),
             copy.path(),

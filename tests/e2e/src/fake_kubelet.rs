@@ -118,7 +118,8 @@ struct Tending {
 
 impl Tending {
     async fn tend(&mut self, pod: Pod) {
-        let (namespace, name) = (pod.namespace().expect("a Pod has one"), pod.name_any());
+        let namespace = pod.namespace().expect("a Pod has one");
+        let name = pod.name_any();
         let pods = Api::<Pod>::namespaced(self.client.clone(), &namespace);
         let key = (namespace, name.clone());
         self.waiting.remove(&key);
@@ -204,7 +205,8 @@ impl Tending {
     /// One address of each family of the Pod's pools. The list is empty while one is missing. `None` if the Pod draws
     /// from no pool.
     async fn reserved(&self, pod: &Pod) -> Option<Vec<IpAddr>> {
-        let (namespace, name) = (pod.namespace()?, pod.name_any());
+        let namespace = pod.namespace()?;
+        let name = pod.name_any();
         let annotation = if let Some(own) = pod.annotations().get(POOLS) {
             own.clone()
         } else {

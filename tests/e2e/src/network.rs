@@ -102,7 +102,8 @@ async fn serve(
         let is_cut = move |isolated: &BTreeSet<usize>| {
             from.is_some_and(|from| isolated.contains(&from) || isolated.contains(&to))
         };
-        let (requests, replies) = (isolated.subscribe(), isolated.subscribe());
+        let requests = isolated.subscribe();
+        let replies = isolated.subscribe();
         links.spawn(async move {
             tokio::select! {
                 () = pass(from_client, to_server, requests, is_cut) => {}

@@ -58,10 +58,8 @@ fn push(cluster: &Cluster, artifacts: &Path) {
          {buildah} manifest push --all --tls-verify=false index docker://{REGISTRY}/holdfast:{VERSION}"
     );
     cluster.shell(&cluster.directory, &script).expect(0);
-    let (chart, to) = (
-        format!("{artifacts}/holdfast-{VERSION}.tgz"),
-        format!("oci://{REGISTRY}/charts"),
-    );
+    let chart = format!("{artifacts}/holdfast-{VERSION}.tgz");
+    let to = format!("oci://{REGISTRY}/charts");
     cluster
         .helm(&["push", "--plain-http", &chart, &to])
         .expect(0);

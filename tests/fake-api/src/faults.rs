@@ -246,10 +246,8 @@ impl Api {
     async fn answer(&self, request: Request<Body>) -> Result<Response<Body>, kube::Error> {
         let (Parts { method, uri, .. }, body) = request.into_parts();
         let body: Value = serde_json::from_slice(&body.collect_bytes().await?).unwrap_or_default();
-        let (path, query) = (
-            uri.path().strip_prefix(ROOT).unwrap_or(uri.path()),
-            uri.query().unwrap_or_default(),
-        );
+        let path = uri.path().strip_prefix(ROOT).unwrap_or(uri.path());
+        let query = uri.query().unwrap_or_default();
         let target = Target::parse(uri.path());
         let is_watch = query.contains("watch=true");
         let is_list = target.as_ref().is_some_and(|it| it.name.is_none()) && !is_watch;

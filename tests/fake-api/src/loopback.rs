@@ -24,10 +24,8 @@ impl Store {
             "users": [{"name": "fake", "user": {}}],
             "contexts": [{"name": "fake", "context": {"cluster": "fake", "user": "fake"}}],
         });
-        let (path, routes) = (
-            directory.join("kubeconfig"),
-            Router::new().fallback(answer).with_state(self.clone()),
-        );
+        let path = directory.join("kubeconfig");
+        let routes = Router::new().fallback(answer).with_state(self.clone());
         std::fs::write(&path, config.to_string())?;
         tokio::spawn(async move { axum::serve(listener, routes).await });
         Ok(path)

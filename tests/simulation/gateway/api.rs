@@ -125,7 +125,8 @@ impl Api {
             .flat_map(|(number, node, _)| (0..IPS).map(move |ip| (number, node.clone(), ip)));
         let pod = |(number, node, ip)| {
             let address = IpAddr::from([10, number, ip, self.generations[usize::from(ip)]]);
-            let (uid, egress) = (address.to_string().into(), Some(self.egress_name(ip)));
+            let uid = address.to_string().into();
+            let egress = Some(self.egress_name(ip));
             (
                 address,
                 PodAddress {
@@ -204,7 +205,8 @@ impl Api {
             } else {
                 Kubelet::Ready
             };
-            let (uid, ready) = (it.uid.to_string().into(), !it.is_out_of_service);
+            let uid = it.uid.to_string().into();
+            let ready = !it.is_out_of_service;
             actions.push(Action::PutNode(PutNode {
                 name,
                 uid,
@@ -229,7 +231,8 @@ impl Api {
             return actions;
         }
         for ip in 0..IPS {
-            let (put, host) = (self.put_egress(ip), self.shown_host(ip));
+            let put = self.put_egress(ip);
+            let host = self.shown_host(ip);
             actions.extend(host.clone().map(|node| Action::Undrain(Undrain { node })));
             let placed = host.map(|node| (egress_ip(ip), node)).into_iter().collect();
             actions.push(Action::Adopt(Adopt::Held(vec![AdoptItem::Egress {

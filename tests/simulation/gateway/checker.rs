@@ -23,7 +23,8 @@ impl Checker {
     pub fn find_violation(&mut self, machines: &[Machine]) -> Option<String> {
         let mut hosts = BTreeMap::new();
         for (number, machine) in machines.iter().enumerate() {
-            let (name, kernel) = (&machine.name, &machine.boot.kernel);
+            let name = &machine.name;
+            let kernel = &machine.boot.kernel;
             let was_passing = self.passing.remove(&number);
             if was_passing && self.healthy.contains(&number) && kernel.lease_left().is_none() {
                 return Some(format!(
@@ -61,7 +62,8 @@ impl Checker {
 
     /// An Egress may use its IP until the next one does, and never again.
     fn find_wrong_source(&mut self, machine: &Machine, ip: IpAddr) -> Option<String> {
-        let (source, newest) = (ip.to_string(), self.newest_users.entry(ip).or_default());
+        let source = ip.to_string();
+        let newest = self.newest_users.entry(ip).or_default();
         for route in machine
             .boot
             .routes

@@ -335,7 +335,8 @@ impl Controller {
                 small_cluster,
                 ..
             } = *self;
-            let (seed, now) = (network.random.random(), network.now);
+            let seed = network.random.random();
+            let now = network.now;
             let coordinator = Coordinator::new(
                 options,
                 Metrics::default(),

@@ -157,10 +157,8 @@ impl History {
             SlowToPeers,
         };
         let random = &mut self.world.network.random;
-        let (node, ip) = (
-            random.random_range(0..self.world.machines.len()),
-            random.random_range(0..IPS),
-        );
+        let node = random.random_range(0..self.world.machines.len());
+        let ip = random.random_range(0..IPS);
         let millis = random.random_range(0..12_000);
         let fault = [
             CommitsBlocked,
@@ -363,11 +361,9 @@ impl History {
 
     /// The replicas lose their data, and are restored or reinstalled.
     fn restore(&mut self) {
-        let (backup, outage, import) = (
-            (self.draw(4) > 0).then(|| self.backup.clone()),
-            self.draw(8_000),
-            self.draw(12_000),
-        );
+        let backup = (self.draw(4) > 0).then(|| self.backup.clone());
+        let outage = self.draw(8_000);
+        let import = self.draw(12_000);
         self.world.log_event(&(
             if backup.is_some() {
                 "restore"
@@ -393,14 +389,13 @@ impl History {
 
     /// The `DaemonSet` leaves some Nodes at once, which stay Ready. Two keep their agents.
     fn deselect_nodes(&mut self) {
-        let (mut left, mut deselected) = (
-            self.world
-                .machines
-                .iter()
-                .filter(|it| !it.is_deselected)
-                .count(),
-            Vec::new(),
-        );
+        let mut left = self
+            .world
+            .machines
+            .iter()
+            .filter(|it| !it.is_deselected)
+            .count();
+        let mut deselected = Vec::new();
         for node in 0..self.world.machines.len() {
             if left > 2
                 && self.draw(3) > 0

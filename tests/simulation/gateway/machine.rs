@@ -111,7 +111,8 @@ impl Machine {
         self.open_streams(network)
             .into_iter()
             .for_each(|id| network.send_request(id, Request::Close));
-        (self.process, self.stream) = (None, None);
+        self.process = None;
+        self.stream = None;
         self.faults
             .entry(NodeFault::Down)
             .or_insert_with(|| network.draw_time(300));
@@ -124,7 +125,8 @@ impl Machine {
             .values_mut()
             .filter(|it| it.machine == self.number)
             .for_each(|it| it.is_open_at_agent = false);
-        (self.boot, self.boots) = (Boot::default(), self.boots + 1);
+        self.boots = self.boots + 1;
+        self.boot = Boot::default();
         self.boot.kernel.set_time(network.now);
         self.kill_agent(network);
     }
@@ -190,10 +192,8 @@ impl Machine {
             network.random.random(),
             network.now,
         );
-        (self.process, self.is_pod_deleted) = (
-            Some((process.expect("the model does not fail"), self.release)),
-            None,
-        );
+        self.process = Some((process.expect("the model does not fail"), self.release));
+        self.is_pod_deleted = None;
         self.inbox.clear();
     }
 
@@ -350,14 +350,14 @@ impl Machine {
 
 fn remove_newer_fields(report: &mut v1::NodeReport, release: Release) {
     if release <= Release::Third {
-        report
-            .carried
-            .iter_mut()
-            .for_each(|it| (it.is_released, it.kept_shared_block) = (false, 0));
-        report
-            .hand_overs
-            .iter_mut()
-            .for_each(|it| (it.epoch, it.shared_block) = (0, None));
+        report.carried.iter_mut().for_each(|it| {
+            it.is_released = false;
+            it.kept_shared_block = 0;
+        });
+        report.hand_overs.iter_mut().for_each(|it| {
+            it.epoch = 0;
+            it.shared_block = None;
+        });
     }
     if release <= Release::Second {
         report.route_digests = None;

@@ -102,10 +102,8 @@ impl Network {
     }
 
     pub fn open_stream(&mut self, machine: usize, term: u64, hello: Hello) {
-        let (id, requests) = (
-            self.random.random(),
-            [(self.draw_arrival(), Request::Hello(hello))].into(),
-        );
+        let id = self.random.random();
+        let requests = [(self.draw_arrival(), Request::Hello(hello))].into();
         self.streams.insert(
             id,
             Stream {

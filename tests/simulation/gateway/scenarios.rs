@@ -117,7 +117,8 @@ fn a_new_leader_sends_only_the_routes_that_have_changed() {
             world.network.routes_sent
         );
         world.change_leader();
-        (world.api.generations[0], world.api.has_changed) = (1, true);
+        world.api.generations[0] = 1;
+        world.api.has_changed = true;
         world.run_for(5_000);
         assert!(world.hosts_all_ips());
         assert!(
@@ -174,7 +175,8 @@ fn without_most_witnesses_an_ip_stays_until_an_operator_says_that_they_are_off()
         world.expect_blocker("if n1, n2, n3 will not");
         assert!(world.machines[0].passing_ips().is_empty());
         let node = world.api.edit_node(1);
-        (node.is_deleted, node.is_out_of_service) = (is_deleted, !is_deleted);
+        node.is_deleted = is_deleted;
+        node.is_out_of_service = !is_deleted;
         world.expect_within(FAILOVER + 1_000, "a failover", World::hosts_all_ips);
     }
 }

@@ -165,11 +165,9 @@ impl World {
             .machines
             .iter()
             .position(|it| it.passing_ips().contains(&egress_ip(ip)))?;
-        let (name, egress, source) = (
-            &self.machines[host].name,
-            self.api.egress_name(ip),
-            egress_ip(ip).to_string(),
-        );
+        let name = &self.machines[host].name;
+        let egress = self.api.egress_name(ip);
+        let source = egress_ip(ip).to_string();
         let has_route = |at: &Machine, pods_node: &str| {
             let mut routes = at
                 .boot
@@ -212,7 +210,8 @@ impl World {
     }
 
     pub fn pin_ip(&mut self, ip: u8, node: usize) -> bool {
-        let (egress, node) = (self.api.egress_name(ip), self.machines[node].name.clone());
+        let egress = self.api.egress_name(ip);
+        let node = self.machines[node].name.clone();
         self.operate(Action::Pin(Pin {
             egress,
             address: None,

@@ -130,13 +130,15 @@ impl Schedule {
 
     /// From now on the others try to replace a host that has lost its data.
     pub fn replace(&mut self, host: usize) {
-        (self.lost, self.removed) = (Some(host), None);
+        self.lost = Some(host);
+        self.removed = None;
     }
 
     /// From now on the others try to remove the previous replica of a host that has lost its data, and to add its new
     /// one.
     pub fn remove_and_add(&mut self, host: usize, former: Option<NodeId>) {
-        (self.lost, self.removed) = (Some(host), former);
+        self.lost = Some(host);
+        self.removed = former;
     }
 
     /// Whether no host that has lost its data is left to be replaced.
@@ -169,11 +171,13 @@ impl Schedule {
         match done {
             Some(Ok(())) => {
                 self.note(format!("{} is replaced", self.name(lost)));
-                (self.lost, self.replaced_by) = (None, None);
+                self.lost = None;
+                self.replaced_by = None;
             }
             Some(Err(why)) if why.contains("there is nothing to replace") => {
                 self.note(format!("{} was replaced: {why}", self.name(lost)));
-                (self.lost, self.replaced_by) = (None, None);
+                self.lost = None;
+                self.replaced_by = None;
             }
             Some(Err(why)) => {
                 self.note(format!("{} is not replaced: {why}", self.name(lost)));

@@ -128,10 +128,8 @@ impl Schedule {
 
     fn slow_links(&mut self, host: usize) {
         let until = self.now + self.dice.millis(2_000, 10_000);
-        let (latency, rate) = (
-            self.dice.millis(1, 60),
-            5_000 + self.dice.below(100_000) as u64,
-        );
+        let latency = self.dice.millis(1, 60);
+        let rate = 5_000 + self.dice.below(100_000) as u64;
         let name = self.name(host);
         self.note(format!(
             "{name}'s links carry {rate} bytes per second, {latency:?} later, until {until:?}"

@@ -37,7 +37,9 @@ impl Secured {
         run(&mut certs).expect(0);
         let own = certificates.path().join("replicas");
         let file = |name: &str| own.join(name).to_str().expect("text").to_owned();
-        let (certificate, key, authorities) = (file("tls.crt"), file("tls.key"), file("ca.crt"));
+        let certificate = file("tls.crt");
+        let key = file("tls.key");
+        let authorities = file("ca.crt");
         let options = [
             "--cert-file",
             &certificate,

@@ -51,7 +51,8 @@ impl PemKeyPair {
     fn generate_ca(now: OffsetDateTime) -> Result<PemKeyPair, Failure> {
         let key = KeyPair::generate().map_err(rcgen_error("generating the CA key"))?;
         let mut params = CertificateParams::default();
-        (params.not_before, params.not_after) = (now - CLOCK_SKEW, now + CA_LIFETIME);
+        params.not_before = now - CLOCK_SKEW;
+        params.not_after = now + CA_LIFETIME;
         params
             .distinguished_name
             .push(DnType::CommonName, "holdfast");
@@ -78,7 +79,8 @@ impl Authority {
                     "{AUTHORITY}: only one of {certificate} and {key} exists"
                 ))),
             };
-        let (current, next) = (pair(CERTIFICATE, KEY)?, pair(NEXT_CERTIFICATE, NEXT_KEY)?);
+        let current = pair(CERTIFICATE, KEY)?;
+        let next = pair(NEXT_CERTIFICATE, NEXT_KEY)?;
         Ok(Authority {
             current,
             next,
@@ -218,7 +220,8 @@ fn issue_certificate(
     let failed = |error| rcgen_error(&wanted.name)(error);
     let is_replica = !hosts.is_empty();
     let mut params = CertificateParams::new(hosts).map_err(failed)?;
-    (params.not_before, params.not_after) = (now - CLOCK_SKEW, now + LEAF_LIFETIME);
+    params.not_before = now - CLOCK_SKEW;
+    params.not_after = now + LEAF_LIFETIME;
     params
         .distinguished_name
         .push(DnType::CommonName, wanted.name.as_str());

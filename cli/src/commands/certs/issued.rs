@@ -35,7 +35,8 @@ impl CertificateInfo {
         let organizations = organizations
             .filter_map(|name| name.as_str().ok().map(str::to_owned))
             .collect();
-        let (mut authority_key_id, mut subject_key_id) = (None, None);
+        let mut authority_key_id = None;
+        let mut subject_key_id = None;
         for extension in certificate.extensions() {
             match extension.parsed_extension() {
                 x509_parser::prelude::ParsedExtension::AuthorityKeyIdentifier(id) => {
@@ -49,10 +50,8 @@ impl CertificateInfo {
         }
         let validity = certificate.validity();
         let time = |at: i64| OffsetDateTime::from_unix_timestamp(at).ok();
-        let (not_before, not_after) = (
-            time(validity.not_before.timestamp())?,
-            time(validity.not_after.timestamp())?,
-        );
+        let not_before = time(validity.not_before.timestamp())?;
+        let not_after = time(validity.not_after.timestamp())?;
         Some(CertificateInfo {
             not_before,
             not_after,

@@ -34,7 +34,8 @@ pub async fn fetch_client_certificate(
         |it| vec![it.to_owned()],
     );
     let answers = join_all(names.iter().map(|name| secrets.get_opt(name))).await;
-    let (mut forbidden, mut missing) = (Vec::new(), Vec::new());
+    let mut forbidden = Vec::new();
+    let mut missing = Vec::new();
     for (name, answer) in names.iter().zip(answers) {
         match answer {
             Ok(Some(secret)) => {

@@ -21,7 +21,8 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Opens connections to the Pods of a Namespace over the API server. No port of this machine is used.
 pub fn connector(client: Client, namespace: String) -> Connect {
     Connect::new(move |address| {
-        let (client, namespace) = (client.clone(), namespace.clone());
+        let client = client.clone();
+        let namespace = namespace.clone();
         Box::pin(async move {
             let pods = Api::<Pod>::namespaced(client, &namespace);
             let opened = open_port_forward(&pods, &address).await;
@@ -50,10 +51,8 @@ async fn open_port_forward(pods: &Api<Pod>, address: &str) -> Result<Forwarded, 
     let port = port.parse().expect("`replicas::endpoints` gives a port");
     let mut forwarder = pods.portforward(pod, &[port]).await?;
     let taken = "the stream of a port is taken once";
-    let (stream, error) = (
-        forwarder.take_stream(port).expect(taken),
-        forwarder.take_error(port).expect(taken),
-    );
+    let stream = forwarder.take_stream(port).expect(taken);
+    let error = forwarder.take_error(port).expect(taken);
     Ok(Forwarded {
         stream,
         error: Some(error.boxed()),

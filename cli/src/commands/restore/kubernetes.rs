@@ -407,7 +407,8 @@ impl Replicas {
         input: Option<&Path>,
     ) -> Result<(), Failure> {
         let pod = self.build_restore_pod(replica, args, input.is_some());
-        let (name, pods) = (pod.name_any(), self.pods());
+        let name = pod.name_any();
+        let pods = self.pods();
         let what = format!("Pod {name}");
         eprint_line(format_args!("running {what}"));
         pods.create(&PostParams::default(), &pod)

@@ -385,7 +385,8 @@ fn describe_recovery(summary: &Summary) -> String {
         revision,
         time,
     } = summary;
-    let (members, time) = (members.join(", "), words::time(*time));
+    let members = members.join(", ");
+    let time = words::time(*time);
     let group = cluster.map_or_else(
         || "a snapshot".to_owned(),
         |cluster| format!("cluster {cluster}"),

@@ -84,7 +84,8 @@ impl BgpController {
         secret_name: &str,
         reports: watch::Sender<Vec<PolicyReport>>,
     ) {
-        let (mut needs_reports, mut conflicts) = (false, self.view.bgp_conflicts.subscribe());
+        let mut needs_reports = false;
+        let mut conflicts = self.view.bgp_conflicts.subscribe();
         loop {
             let mut batch = Vec::new();
             tokio::select! {

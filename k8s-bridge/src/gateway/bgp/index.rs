@@ -32,10 +32,8 @@ pub struct PolicyIndex {
 
 impl PolicyIndex {
     pub fn put_node(&mut self, node: &Node) {
-        let (name, now) = (
-            &node.metadata.name,
-            (node.metadata.labels.clone(), router_id(node)),
-        );
+        let name = &node.metadata.name;
+        let now = (node.metadata.labels.clone(), router_id(node));
         if self.nodes.get(name) != Some(&now) {
             self.nodes.insert(name.clone(), now);
             self.stale.insert(name.clone());

@@ -61,10 +61,8 @@ impl Policy {
             &spec["advertisements"],
             |field, _| field == "egress",
         );
-        let (selector, local_asn) = (
-            reader.read_selector(&spec["nodeSelector"]),
-            reader.read_asn("spec.localASN", &spec["localASN"]),
-        );
+        let selector = reader.read_selector(&spec["nodeSelector"]);
+        let local_asn = reader.read_asn("spec.localASN", &spec["localASN"]);
         let mut peers = reader.read_peers(&spec["bgpPeers"]);
         // The API server defaults the TTL to 1, but an iBGP peer such as a route reflector may be many hops away.
         peers

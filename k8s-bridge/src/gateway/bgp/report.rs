@@ -80,7 +80,8 @@ impl PolicyReport {
         secret: &SecretState<'_>,
     ) -> Option<PolicyReport> {
         let name = object.name_any();
-        let (policy, mut winners) = (index.policy(&name)?, index.winners(&name));
+        let policy = index.policy(&name)?;
+        let mut winners = index.winners(&name);
         let selected = winners.values().sum();
         let effective = winners.remove(name.as_str()).unwrap_or_default();
         let mut conditions = vec![
@@ -93,7 +94,8 @@ impl PolicyReport {
         if !winners.is_empty() {
             let older = join_truncated(winners.keys(), ", ");
             let message = format!("an older BGPPolicy takes precedence on selected Nodes: {older}");
-            let (kind, reason) = (ConditionType::AppliedToAll, ConditionReason::OLDER_POLICY);
+            let kind = ConditionType::AppliedToAll;
+            let reason = ConditionReason::OLDER_POLICY;
             conditions.push(PolicyCondition::failing(
                 kind,
                 reason,
@@ -117,10 +119,8 @@ impl PolicyReport {
                  through that daemon with --egress-route-link",
                 join_truncated(nodes, ", ")
             );
-            let (kind, reason) = (
-                ConditionType::SessionsAllowed,
-                ConditionReason::OTHER_DAEMON,
-            );
+            let kind = ConditionType::SessionsAllowed;
+            let reason = ConditionReason::OTHER_DAEMON;
             self.conditions.push(PolicyCondition::failing(
                 kind,
                 reason,
@@ -135,7 +135,8 @@ impl PolicyReport {
     pub fn status(&self, now: &str) -> Value {
         let written = self.object.data["status"]["conditions"].as_array();
         let condition = |it: &PolicyCondition| {
-            let (kind, status) = (it.kind.to_string(), if it.holds { "True" } else { "False" });
+            let kind = it.kind.to_string();
+            let status = if it.holds { "True" } else { "False" };
             let same = written
                 .into_iter()
                 .flatten()
@@ -230,7 +231,8 @@ fn authenticated_condition(
     passwords: Option<&Passwords>,
     secret: &SecretState<'_>,
 ) -> Option<PolicyCondition> {
-    let (kind, name) = (ConditionType::Authenticated, secret.name);
+    let kind = ConditionType::Authenticated;
+    let name = secret.name;
     let bad = |reason, message| {
         PolicyCondition::failing(kind, reason, EventReason::PasswordUnavailable, message)
     };
@@ -239,7 +241,8 @@ fn authenticated_condition(
         return Some(bad(ConditionReason::SECRET_UNREADABLE, message));
     }
     let passwords = passwords?;
-    let (mut missing, mut too_long) = (Vec::new(), Vec::new());
+    let mut missing = Vec::new();
+    let mut too_long = Vec::new();
     for peer in &policy.peers {
         match passwords.for_peer(peer) {
             None => missing.push(format_secret_key(peer)),

@@ -122,10 +122,8 @@ fn condition(status: &Value, kind: &str) -> String {
 fn the_oldest_policy_wins_and_a_change_touches_only_its_nodes() {
     let mut index = two_racks();
     index.put_passwords(Passwords::default());
-    let (old, all) = (
-        policy("old", 1, "1", &json!({})),
-        policy("all", 2, "", &json!({"nodeSelector": {}})),
-    );
+    let old = policy("old", 1, "1", &json!({}));
+    let all = policy("all", 2, "", &json!({"nodeSelector": {}}));
     put(&mut index, &[&old, &all]);
     assert_eq!(
         changes(&mut index),
@@ -181,10 +179,8 @@ fn a_node_gets_only_its_own_passwords_and_nothing_while_the_secret_is_unknown() 
     let mut index = two_racks();
     let peers =
         json!([{"address": "2001:db8::1", "asn": 65_001}, {"address": "10.0.0.2", "asn": 65_001}]);
-    let (one, two) = (
-        policy("one", 0, "1", &json!({})),
-        policy("two", 0, "2", &json!({"bgpPeers": peers})),
-    );
+    let one = policy("one", 0, "1", &json!({}));
+    let two = policy("two", 0, "2", &json!({"bgpPeers": peers}));
     put(&mut index, &[&one]);
     assert_eq!(changes(&mut index), ["b off"]);
     let shown = status(&index, &one, Some("403 Forbidden"));
@@ -265,7 +261,8 @@ fn an_invalid_policy_is_reported_and_changes_no_node() {
         ),
     ] {
         let invalid = policy("p", 0, "1", &fields);
-        let (mut index, mut of_next_leader) = (two_racks(), two_racks());
+        let mut index = two_racks();
+        let mut of_next_leader = two_racks();
         index.put_passwords(Passwords::default());
         put(&mut index, &[&policy("p", 0, "1", &json!({}))]);
         assert_eq!(changes(&mut index), ["a p 10.1.0.2 []", "b off"]);
@@ -299,7 +296,8 @@ fn ignored_fields_are_named_unless_they_have_their_default() {
     let peer = json!({"address": "10.0.0.1", "asn": 1, "bfd": {"enabled": true}, "gracefulRestartTimeSeconds": 9});
     let advertisements = json!({"egress": {}, "service": {"ipTypes": ["ClusterIP"]}});
     let fields = json!({"listenPort": 1179, "confederation": {}, "advertisements": advertisements, "bgpPeers": [peer]});
-    let (mut index, object) = (two_racks(), policy("p", 0, "1", &fields));
+    let mut index = two_racks();
+    let object = policy("p", 0, "1", &fields);
     index.put_passwords(Passwords::default());
     put(&mut index, &[&object]);
     assert_eq!(changes(&mut index), ["a p 10.1.0.2 []", "b off"]);
@@ -318,7 +316,8 @@ fn ignored_fields_are_named_unless_they_have_their_default() {
 
 #[test]
 fn an_unchanged_status_is_not_rewritten_with_a_new_time() {
-    let (mut index, mut object) = (two_racks(), policy("p", 0, "1", &json!({})));
+    let mut index = two_racks();
+    let mut object = policy("p", 0, "1", &json!({}));
     put(&mut index, &[&object]);
     let secret = SecretState {
         name: "holdfast/antrea-bgp-passwords",

@@ -26,7 +26,8 @@ pub async fn write_reports(
     api: Api<DynamicObject>,
     mut reports: watch::Receiver<Vec<PolicyReport>>,
 ) {
-    let (mut emitted, mut failures) = (BTreeSet::new(), 0_u32);
+    let mut emitted = BTreeSet::new();
+    let mut failures = 0_u32;
     loop {
         let latest = reports.borrow_and_update().clone();
         let before = std::mem::take(&mut emitted);
@@ -98,10 +99,8 @@ async fn write_status(api: &Api<DynamicObject>, report: &PolicyReport, logs_fail
     if report.object.data["status"] == status {
         return true;
     }
-    let (name, mut object) = (
-        report.object.name_any(),
-        DynamicObject::clone(&report.object),
-    );
+    let name = report.object.name_any();
+    let mut object = DynamicObject::clone(&report.object);
     object.data["status"] = status;
     let params = PostParams {
         field_manager: Some(FIELD_MANAGER.to_owned()),

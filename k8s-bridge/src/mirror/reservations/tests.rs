@@ -59,10 +59,8 @@ impl Fixture {
     fn new(api: Api, ledger: InMemory) -> Fixture {
         let report = Arc::new(Report::default());
         let feedback = Arc::new(Feedback::new(Recorder::new(report.clone()).0, report));
-        let (objects, queues) = (
-            Arc::new(Objects::new(api.client())),
-            Arc::<WorkQueues>::default(),
-        );
+        let objects = Arc::new(Objects::new(api.client()));
+        let queues = Arc::<WorkQueues>::default();
         let namespace = json!({"metadata": {"name": "db", "uid": "db"}});
         let (_, namespace) =
             Namespaces::reduce_for_cache(serde_json::from_value(namespace).expect("is one"))
@@ -427,11 +425,13 @@ async fn failed_writes_are_retried() {
 
 #[tokio::test]
 async fn a_missing_crd_is_reported_until_it_is_installed() {
-    let (api, ledger) = (Api::new(), InMemory::new());
+    let api = Api::new();
+    let ledger = InMemory::new();
     api.hide("/reservations", "404 page not found");
     let mut fixture = Fixture::new(api, ledger.clone());
     let term_ledger = TermLedger::new(AnyLedger::new(ledger), 1, "c");
-    let (objects, queues) = (fixture.objects.clone(), Arc::<WorkQueues>::default());
+    let objects = fixture.objects.clone();
+    let queues = Arc::<WorkQueues>::default();
     let reservations = Reservations::new(
         term_ledger,
         objects,

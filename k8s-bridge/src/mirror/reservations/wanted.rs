@@ -53,7 +53,8 @@ pub fn build_desired_reservation(
     else {
         return Ok(None);
     };
-    let (cache, refusal) = (&objects.cache, feedback.refusal(key));
+    let cache = &objects.cache;
+    let refusal = feedback.refusal(key);
     // A StatefulSet that was never accepted has a Reservation all the same, which says why.
     let refused = refusal.as_ref().and_then(|_| cache.uid(key));
     let now = Timestamp::now();

@@ -38,7 +38,8 @@ impl Reservations {
         queues: Arc<WorkQueues>,
         feedback: Arc<Feedback>,
     ) -> Reservations {
-        let (reservation_cache, rate_limit) = (Arc::default(), RateLimit::new(RATE, RATE));
+        let reservation_cache = Arc::default();
+        let rate_limit = RateLimit::new(RATE, RATE);
         Reservations {
             ledger,
             objects,

@@ -48,7 +48,8 @@ pub struct Fixture {
 impl Fixture {
     /// A mirror that has not started. Its Events are written already.
     pub fn new() -> Fixture {
-        let (api, ledger) = (Api::new(), InMemory::new());
+        let api = Api::new();
+        let ledger = InMemory::new();
         let report = Arc::new(Report::default());
         report.begin_lanes(Lane::ALL);
         let (recorder, events) = Recorder::new(report.clone());
@@ -57,8 +58,11 @@ impl Fixture {
         tasks.spawn(events::write(events, objects.clone(), report.clone()));
         let feedback = Arc::new(Feedback::new(recorder, report));
         let term_ledger = TermLedger::new(AnyLedger::new(ledger.clone()), 1, CLUSTER);
-        let (queues, made, status_rate) = (Arc::default(), api.made(), 512 << 10);
-        let (gateway, pace_tenants) = (Arc::default(), false);
+        let queues = Arc::default();
+        let made = api.made();
+        let status_rate = 512 << 10;
+        let gateway = Arc::default();
+        let pace_tenants = false;
         Fixture {
             api,
             ledger,
@@ -93,7 +97,9 @@ impl Fixture {
     }
 
     fn start_mirror(&mut self, findings: Option<&Arc<GatewayStatus>>) {
-        let (objects, queues, feedback) = (&self.objects, &self.queues, &self.feedback);
+        let objects = &self.objects;
+        let queues = &self.queues;
+        let feedback = &self.feedback;
         let ledger = self.term_ledger.clone();
         let feed = Feed::new(
             ledger.clone(),

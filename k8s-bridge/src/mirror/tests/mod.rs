@@ -199,7 +199,8 @@ async fn the_status_is_written_and_says_so_if_the_spec_is_refused() {
         );
         assert_eq!(shown["status"]["egressNode"], "n");
         let condition = &shown["status"]["conditions"][2];
-        let (kind, status) = (&condition["type"], &condition["status"]);
+        let kind = &condition["type"];
+        let status = &condition["status"];
         assert_eq!(
             (kind, status, &condition["observedGeneration"]),
             (&json!("SpecWritten"), &json!("False"), &json!(1))

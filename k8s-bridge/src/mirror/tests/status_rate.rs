@@ -144,7 +144,8 @@ async fn all_statuses_keep_to_the_rate_limit_and_small_ones_pass_large_ones() {
     fixture.create("externalippools/e", &external);
     fixture.rest().await;
     let bytes = |fixture: &Fixture| fixture.feedback.report.state().status_bytes;
-    let (begin, before) = (Instant::now(), bytes(&fixture));
+    let begin = Instant::now();
+    let before = bytes(&fixture);
     for ordinal in 0..30 {
         for number in 0..POOLS {
             run_pod(&fixture, number, ordinal);

@@ -330,7 +330,8 @@ async fn a_network_status_counts_only_for_an_interface_that_another_ipam_has_set
         fixture.show::<Networks>(
             &json!({"metadata": {"namespace": "db", "name": "lan"}, "spec": {"config": config}}),
         );
-        let (mut joining, mut pod) = (set(1), on_node(0, "pod-0", "Running"));
+        let mut joining = set(1);
+        let mut pod = on_node(0, "pod-0", "Running");
         joining["spec"]["template"]["metadata"]["annotations"] = json!({NETWORKS: "lan"});
         pod["metadata"]["annotations"] = json!({NETWORKS: "lan"});
         fixture

@@ -49,10 +49,8 @@ async fn adopt(ledger: &InMemory, listed: &[Listed]) -> Result<(), String> {
     for kind in [Kind::IpamClaim, Kind::CiliumPolicy] {
         objects.cache.set_sync_state(kind, SyncState::Missing);
     }
-    let (ledger, report) = (
-        TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"),
-        Arc::new(Report::default()),
-    );
+    let ledger = TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c");
+    let report = Arc::new(Report::default());
     let (recorder, _events) = Recorder::new(report.clone());
     let feedback = Arc::new(Feedback::new(recorder, report.clone()));
     let services = Services::new(ledger.clone(), objects.client.clone(), report.clone());
@@ -144,7 +142,8 @@ fn web() -> Listed {
 
 #[tokio::test(start_paused = true)]
 async fn ranges_take_effect_with_the_pods_that_run_in_them() {
-    let (old, new) = ("10.0.0.10 p Pod db/old", "10.0.0.30 p Pod db/new");
+    let old = "10.0.0.10 p Pod db/old";
+    let new = "10.0.0.30 p Pod db/new";
     let heir = || [pool("q", 10, &[(10, of_pod("heir"))]), pod("heir", 10)].to_vec();
     for (now, expected) in [
         // The pool has moved.

@@ -93,7 +93,8 @@ fn step() -> impl Strategy<Value = Step> {
     );
     let pod = (pod, labels(2)).prop_map(
         |((uid, namespace, node, addresses, is_terminating, created), labels)| {
-            let (name, needs_sandbox) = (uid.clone(), false);
+            let name = uid.clone();
+            let needs_sandbox = false;
             Step::Pod(
                 RunningPod {
                     uid,
@@ -268,9 +269,12 @@ impl Model {
 proptest! {
     #[test]
     fn the_changes_add_up_to_a_naive_computation(batches in vec(vec(step(), 1..4), 1..40)) {
-        let (mut selection, mut model) = (Selection::default(), Model::default());
-        let (mut sum, mut overlaps) = (BTreeMap::<IpAddr, PodAddress>::new(), None);
-        let (mut awaited, mut counts) = (BTreeSet::new(), BTreeMap::new());
+        let mut selection = Selection::default();
+        let mut model = Model::default();
+        let mut sum = BTreeMap::<IpAddr, PodAddress>::new();
+        let mut overlaps = None;
+        let mut awaited = BTreeSet::new();
+        let mut counts = BTreeMap::new();
         for batch in batches {
             for step in batch {
                 model.apply(step.clone());

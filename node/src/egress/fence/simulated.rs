@@ -48,7 +48,8 @@ impl Kernel {
 
     /// The rest of the valid lease.
     pub fn lease_left(&self) -> Option<Duration> {
-        let (now, table) = (self.now(), self.0.lock());
+        let now = self.now();
+        let table = self.0.lock();
         (*table.armed.get(&table.granted?)? + table.lag).checked_duration_since(now)
     }
 
@@ -66,10 +67,12 @@ impl Kernel {
             ..
         }: DesiredFence,
     ) -> Option<CommittedFence> {
-        let (mut table, lengths) = (self.0.lock(), lengths?);
+        let mut table = self.0.lock();
+        let lengths = lengths?;
         let (previous, mut secret) = table.rules.unwrap_or((lengths, Secret::default()));
         secret[0] = secret[0].wrapping_add((previous != lengths).into());
-        (table.rules, table.carried) = (Some((lengths, secret)), carried);
+        table.rules = Some((lengths, secret));
+        table.carried = carried;
         Some(CommittedFence {
             serial,
             lengths,
@@ -84,7 +87,9 @@ impl Slots for Kernel {
     }
 
     fn send_command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()> {
-        let (is_leased, now, mut table) = (self.lease_left().is_some(), self.now(), self.0.lock());
+        let is_leased = self.lease_left().is_some();
+        let now = self.now();
+        let mut table = self.0.lock();
         let Some((lengths, _)) = table.rules.filter(|(_, known)| known == secret) else {
             return Ok(());
         };
@@ -103,7 +108,8 @@ impl Slots for Kernel {
     }
 
     fn read_slots(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
-        let (now, table) = (self.now(), self.0.lock());
+        let now = self.now();
+        let table = self.0.lock();
         let armed = table
             .armed
             .iter()

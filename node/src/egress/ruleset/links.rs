@@ -81,7 +81,8 @@ impl Plan<'_> {
         let mut table = Table::new(BRIDGE);
         self.add_exempt_sets(&mut table);
         table.add_chain(BYPASS_CHAIN, None, []);
-        let (mut outward, mut inward) = (Vec::new(), Vec::new());
+        let mut outward = Vec::new();
+        let mut inward = Vec::new();
         for (address, pod) in self
             .local_pods()
             .filter(|(it, pod)| pod.is_selected() || deselected.contains_key(it))

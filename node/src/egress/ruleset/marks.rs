@@ -96,10 +96,8 @@ impl Plan<'_> {
 
     /// Rules that make a packet take a route class. They come after [`Plan::neutralise_mark_rules`].
     pub(super) fn route_class_rules(&self, class: RouteClass) -> Vec<Rule> {
-        let (mask, neutral) = (
-            self.options.mark_mask,
-            self.options.mark_for(RouteClass::DIRECT),
-        );
+        let mask = self.options.mark_mask;
+        let neutral = self.options.mark_for(RouteClass::DIRECT);
         let save = Rule::any().has_other_mark(mask, neutral).jump("save-mark");
         let steer = Rule::any().set_mark(mask, self.options.mark_for(class));
         if class == RouteClass::DIRECT {

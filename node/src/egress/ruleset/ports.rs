@@ -58,10 +58,8 @@ impl Translation {
         } else {
             0
         };
-        let (any, protocol) = (
-            Rule::ip(Family::from_address(source)),
-            Field::Meta(MetaKey::L4Proto),
-        );
+        let any = Rule::ip(Family::from_address(source));
+        let protocol = Field::Meta(MetaKey::L4Proto);
         let others = any
             .clone()
             .not_equals(protocol, [TCP])
@@ -73,13 +71,12 @@ impl Translation {
             SHARED_BLOCK
         });
         for (class, mapped) in mapped.iter().flatten().enumerate() {
-            let (own, shared) = (&split_block(own)[class], &split_block(shared)[class]);
+            let own = &split_block(own)[class];
+            let shared = &split_block(shared)[class];
             let usual = match (own, shared) {
                 (Some(own), Some(_)) if own.len() > 1 => {
-                    let (meter, size) = (
-                        format!("opened-{}-v", own.len()),
-                        u32::from(own.end() - own.start()) + 1,
-                    );
+                    let meter = format!("opened-{}-v", own.len());
+                    let size = u32::from(own.end() - own.start()) + 1;
                     table.add_map(&meter, SetKind::DynamicFlows, []);
                     let rule = any.clone().has_source_port(mapped);
                     rules.push(

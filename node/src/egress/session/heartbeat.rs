@@ -90,8 +90,8 @@ impl Session {
             0
         };
         if let Some(health) = &mut report.health {
-            (health.reached, health.unreached) =
-                (self.probes.reachable(), self.probes.unreachable());
+            health.reached = self.probes.reachable();
+            health.unreached = self.probes.unreachable();
         }
         let mut witness = v1::WitnessReport {
             is_candidate: self.options.uses_witnesses(),
@@ -101,7 +101,8 @@ impl Session {
             received: stream.received.number,
         };
         if let Some(routes) = stream.unreported_routes.take() {
-            (witness.sets, report.routes) = (self.witness.sets().to_vec(), routes);
+            witness.sets = self.witness.sets().to_vec();
+            report.routes = routes;
             report.route_digests = self
                 .route_digests
                 .as_ref()

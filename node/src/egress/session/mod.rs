@@ -181,10 +181,12 @@ impl Session {
             Input::DataPlane(mut status) => {
                 self.outbox
                     .add(std::mem::take(&mut status.report.hand_overs), now);
-                (self.plane_status, self.is_heartbeat_due) = (*status, true);
+                self.plane_status = *status;
+                self.is_heartbeat_due = true;
             }
             Input::Stop(last_lease) => {
-                (self.stopping, self.is_heartbeat_due) = (Some((now, last_lease)), true)
+                self.stopping = Some((now, last_lease));
+                self.is_heartbeat_due = true;
             }
             Input::Timer if now >= self.next_tick => self.handle_tick(now),
             Input::Timer => {}
@@ -218,10 +220,8 @@ impl Session {
 
     pub fn next_timer(&self) -> Instant {
         if self.is_idle() && self.stopping.is_none() && self.commit_failures.is_none() {
-            let (due, earliest) = (
-                self.stream.as_ref().and_then(|it| it.pace.idle_until()),
-                self.next_tick + IDLE_TICK,
-            );
+            let due = self.stream.as_ref().and_then(|it| it.pace.idle_until());
+            let earliest = self.next_tick + IDLE_TICK;
             return due.map_or(earliest, |it| it.max(earliest));
         }
         let lapse = self

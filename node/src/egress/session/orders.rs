@@ -23,7 +23,8 @@ impl Session {
         stream.pace.record_order(&order, now, self.random.random());
         self.topology.join(&mut order);
         stream.received.number = take(&mut order.number);
-        let (lease, is_shutdown_ack) = (take(&mut order.lease), take(&mut order.farewell));
+        let lease = take(&mut order.lease);
+        let is_shutdown_ack = take(&mut order.farewell);
         if lease != 0 {
             stream.grant = Some((lease, is_shutdown_ack));
             self.witness

@@ -67,7 +67,8 @@ pub fn run_simulated_agent(mut machine: Machine) -> Pin<Box<dyn Future<Output = 
             machine.replicas.clone(),
             machine.agent.clone(),
         )?);
-        let (adds, observed) = (std::mem::take(&mut machine.adds), machine.observed.clone());
+        let adds = std::mem::take(&mut machine.adds);
+        let observed = machine.observed.clone();
         tokio::select! {
             ended = run_gateway(&controller, machine) => ended,
             () = run_ipam(&controller, &adds, &observed) => Ok(()),
@@ -76,7 +77,8 @@ pub fn run_simulated_agent(mut machine: Machine) -> Pin<Box<dyn Future<Output = 
 }
 
 async fn run_ipam(controller: &Controller, adds: &[Add], observed: &RefCell<Observed>) {
-    let (mut list_due, mut attached) = (Instant::now(), 0);
+    let mut list_due = Instant::now();
+    let mut attached = 0;
     loop {
         let expected = (Instant::now() < list_due).then_some(attached);
         let can_skip = expected == Some(adds.len()) && controller.is_heartbeat_redundant(attached);
@@ -101,20 +103,18 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
         ..
     } = machine;
     let state = observed.borrow().state.clone();
-    let (kernel, failpoints) = (Kernel::default(), Failpoints::default());
-    let (fence, witness) = (
-        kernel.open_fence()?,
-        Witness::open(agent.node.clone(), run_dir.join("witnesses"), false)?,
-    );
-    let ((to_plane, events), (to_session, from_plane)) =
-        (std::sync::mpsc::channel(), mpsc::unbounded_channel());
-    let ((to_writer, transactions), (results, from_writer)) =
-        (std::sync::mpsc::channel(), mpsc::unbounded_channel());
-    let (leaders, (_never_stops, stop)) = (open_streams(controller, &state), oneshot::channel());
-    let (peers, permits) = (
-        Peers::Simulated { send, received },
-        Permits::disconnected(&fence),
-    );
+    let kernel = Kernel::default();
+    let failpoints = Failpoints::default();
+    let fence = kernel.open_fence()?;
+    let witness = Witness::open(agent.node.clone(), run_dir.join("witnesses"), false)?;
+    let (to_plane, events) = std::sync::mpsc::channel();
+    let (to_session, from_plane) = mpsc::unbounded_channel();
+    let (to_writer, transactions) = std::sync::mpsc::channel();
+    let (results, from_writer) = mpsc::unbounded_channel();
+    let leaders = open_streams(controller, &state);
+    let (_never_stops, stop) = oneshot::channel();
+    let peers = Peers::Simulated { send, received };
+    let permits = Permits::disconnected(&fence);
     let mut plane = Plane::new(agent.node, &fence, Conntrack::default(), observed);
     let session = Session::new(
         default_options(),

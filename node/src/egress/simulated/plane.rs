@@ -190,11 +190,13 @@ impl Plane {
         let realised = local().filter(|route| route.realised).count();
         let others = egress_nodes.iter().filter(|node| **node != self.node);
         self.next.peers = others.chain(&self.neighbours).cloned().collect();
-        (self.next.applied, self.next.report.health) = (id, Some(v1::NodeHealth::default()));
+        self.next.applied = id;
+        self.next.report.health = Some(v1::NodeHealth::default());
         if has_new_routes {
             observed.state.readings().routes = self.selected_routes();
         }
-        (observed.routed, observed.egress_nodes) = (realised, egress_nodes);
+        observed.routed = realised;
+        observed.egress_nodes = egress_nodes;
     }
 
     fn release_unassigned(&mut self) {

@@ -69,7 +69,8 @@ impl Process {
         seed: [u8; 32],
         now: Instant,
     ) -> io::Result<Process> {
-        let (fence, file) = (boot.kernel.open_fence()?, boot.witnesses.clone());
+        let fence = boot.kernel.open_fence()?;
+        let file = boot.witnesses.clone();
         let config = file.lock().clone();
         let save = move |it: &v1::WitnessConfig| {
             file.lock().clone_from(it);
@@ -116,7 +117,8 @@ impl Process {
         boot: &mut Boot,
         now: Instant,
     ) -> Vec<Effect> {
-        let (mut effects, mut next) = (Vec::new(), self.convert_stimulus(stimulus, boot));
+        let mut effects = Vec::new();
+        let mut next = self.convert_stimulus(stimulus, boot);
         while let Some(input) = next.take() {
             for output in self.session.handle_input(input, now) {
                 match output {

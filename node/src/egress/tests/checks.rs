@@ -83,10 +83,10 @@ fn a_pool_is_unserved_if_its_traffic_would_not_pass() {
         // The bridge has a carrier, and its only port has none.
         node.link(8, "lan", "bridge", &["172.31.0.2/24"]);
         node.link(9, "port", "", &[]);
-        node.network
-            .links
-            .entry(9)
-            .and_modify(|port| (port.master, port.flags) = (Some(8), LinkFlags::Up));
+        node.network.links.entry(9).and_modify(|port| {
+            port.master = Some(8);
+            port.flags = LinkFlags::Up;
+        });
         let pool = Pool {
             name: "p".to_owned(),
             addresses: vec![ip(address)],

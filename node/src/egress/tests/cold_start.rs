@@ -87,10 +87,8 @@ fn until(what: &str, holds: impl Fn() -> bool) {
 
 /// A Node with one Pod of each kind, whose agent has written its checkpoint.
 fn running() -> (TempDir, Node, ColdStart) {
-    let (disk, mut node) = (
-        tempfile::tempdir().expect("a temporary directory"),
-        Node::bridged(),
-    );
+    let disk = tempfile::tempdir().expect("a temporary directory");
+    let mut node = Node::bridged();
     fs::create_dir_all(disk.path().join("journal/record")).expect("a journal that is not empty");
     node.pod(FREE, "here", None);
     node.pod(SELECTED, "here", EGRESS);

@@ -106,11 +106,9 @@ impl Node {
 
     /// Adds a link with addresses, and the routes to their subnets.
     pub fn link(&mut self, index: u32, name: &str, kind: &str, addresses: &[&str]) {
-        let (name, kind, mac) = (
-            name.to_owned(),
-            kind.to_owned(),
-            Some([2, 0, 0, 0, 0, index.to_le_bytes()[0]]),
-        );
+        let name = name.to_owned();
+        let kind = kind.to_owned();
+        let mac = Some([2, 0, 0, 0, 0, index.to_le_bytes()[0]]);
         let link = Link {
             name,
             kind,

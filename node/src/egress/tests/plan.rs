@@ -62,7 +62,8 @@ fn an_outdated_route_does_not_use_a_pool_ip_that_another_egress_has_now() {
 
 #[test]
 fn one_pod_takes_several_paths_by_destination() {
-    let (mut node, pod) = (Node::routed(), "10.244.1.5");
+    let mut node = Node::routed();
+    let pod = "10.244.1.5";
     node.host("10.88.200.1", 1);
     node.pod(pod, "here", None);
     node.destinations(
@@ -74,7 +75,8 @@ fn one_pod_takes_several_paths_by_destination() {
     node.destinations(pod, &["203.0.113.65/32"], None);
     node.destinations(pod, &["198.51.100.0/24"], Some(("", "")));
     node.destinations(pod, &["192.0.2.0/24"], Some(("10.88.200.3", "third")));
-    let (plan, snat) = (node.plan(), Verdict::Snat(ip("10.88.200.1")));
+    let plan = node.plan();
+    let snat = Verdict::Snat(ip("10.88.200.1"));
     let pod = &plan.pods[&ip(pod)];
     for (destination, verdict) in [
         ("203.0.112.255", Verdict::Bypass),
@@ -99,7 +101,8 @@ fn one_pod_takes_several_paths_by_destination() {
 
 #[test]
 fn traffic_within_the_cluster_bypasses_the_gateway() {
-    let (mut routed, mut bridged) = (Node::routed(), Node::bridged());
+    let mut routed = Node::routed();
+    let mut bridged = Node::bridged();
     for node in [&mut routed, &mut bridged] {
         node.options.except = vec![cidr("192.0.2.0/24")];
     }

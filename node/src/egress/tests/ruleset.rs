@@ -50,7 +50,8 @@ fn golden_rules_of_a_node_with_routed_pods() {
     let mut node = Node::routed();
     node.desired.awaits_pods = true;
     let limited = node.host("10.88.200.1", 1);
-    (limited.rate_bits_per_second, limited.burst_bits) = (8_000_000, 80_000);
+    limited.rate_bits_per_second = 8_000_000;
+    limited.burst_bits = 80_000;
     node.host("fd88::e:1", 1);
     node.pod("10.244.1.2", "here", None);
     node.pod("10.244.1.3", "here", Some(("", "")));

@@ -10,7 +10,8 @@ use crate::egress::status::{OrderId, Reporter};
 
 #[test]
 fn an_egress_node_reports_the_sources_of_many_pods_with_many_destinations() {
-    let (mut node, egress) = (Node::routed(), Some(("10.88.200.1", "here")));
+    let mut node = Node::routed();
+    let egress = Some(("10.88.200.1", "here"));
     node.host("10.88.200.1", 1);
     let cidrs: Vec<String> = (0..128)
         .map(|third| format!("198.18.{third}.0/24"))

@@ -97,10 +97,8 @@ pub fn spawn_monitor(
     state: Arc<State>,
     changed: impl Fn(Measurements) + Send + 'static,
 ) -> io::Result<TargetSender> {
-    let ((sender, targets), netlink) = (
-        watch::channel(None::<Arc<Targets>>),
-        Netlink::open_netfilter()?,
-    );
+    let (sender, targets) = watch::channel(None::<Arc<Targets>>);
+    let netlink = Netlink::open_netfilter()?;
     let mut monitor = Monitor {
         node,
         state,
@@ -185,10 +183,8 @@ impl Monitor {
         } else {
             nft::read_counters(netlink, INET)?
         };
-        let (is_first, mut trackers) = (
-            self.trackers.is_none(),
-            self.trackers.take().unwrap_or_default(),
-        );
+        let is_first = self.trackers.is_none();
+        let mut trackers = self.trackers.take().unwrap_or_default();
         trackers.retain(|path, _| targets.paths.contains_key(path));
         for (path, is_hosted) in &targets.paths {
             // A transaction during the dump may hide rules.
@@ -336,7 +332,8 @@ impl Monitor {
             .is_some_and(|at| now < at + STALL_EXPIRY);
         let exhausted = has_failures.then(|| ports::find_exhausted(&connections, &targets.hosted));
         self.latest.report.exhausted = exhausted.into_iter().flatten().take(REPORTED_MAX).collect();
-        (self.last_audit, self.has_new_connections) = (Some((now, now.elapsed())), false);
+        self.last_audit = Some((now, now.elapsed()));
+        self.has_new_connections = false;
         Ok(())
     }
 

@@ -176,7 +176,8 @@ impl PathTracker {
 
 #[test]
 fn a_step_stalls_when_no_connection_passes_it() {
-    let (mut tracker, start) = (PathTracker::default(), Instant::now());
+    let mut tracker = PathTracker::default();
+    let start = Instant::now();
     for (second, counts, stall) in [
         (0, [90, 9, 1, 0], None),
         (2, [92, 9, 1, 0], None),

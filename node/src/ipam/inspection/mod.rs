@@ -78,7 +78,8 @@ impl Inspector {
                 };
             }
         };
-        let (mut problems, mut is_held_back) = (Vec::new(), false);
+        let mut problems = Vec::new();
+        let mut is_held_back = false;
         for (name, network) in &networks {
             let is_installed = installation.is_installed(name, network);
             let mut faults = Vec::new();
@@ -145,7 +146,8 @@ impl Inspector {
     ) -> Option<String> {
         for name in network.binaries() {
             let path = bin_dir.join(name);
-            let (support, path) = (self.plugins.query_versions(&path).await, path.display());
+            let support = self.plugins.query_versions(&path).await;
+            let path = path.display();
             let mut selected = network.versions.iter();
             let fault = match support {
                 Support::Versions(supported) => selected.find(|(_, it)| !supported.contains(it)).map(|(field, it)| {
@@ -176,10 +178,8 @@ impl Inspector {
         if bridge.is_gateway {
             return None;
         }
-        let (name, remedy) = (
-            bridge.name,
-            "add the Node's LAN interface to it, or set isGateway for routed Pods",
-        );
+        let name = bridge.name;
+        let remedy = "add the Node's LAN interface to it, or set isGateway for routed Pods";
         let links = match (self.host.links)() {
             Ok(links) => links,
             Err(error) => return Some(format!("cannot look up the bridge {name}: {error}")),
@@ -290,15 +290,14 @@ fn check_order(conf_dir: &Path, ours: &str) -> Option<String> {
                 .as_str()
                 .is_some_and(|it| it.starts_with("multus"))
         };
-        let (multus, path) = (
-            [&network, &network["plugins"][0]]
-                .into_iter()
-                .find(is_multus),
-            path.display(),
-        );
+        let multus = [&network, &network["plugins"][0]]
+            .into_iter()
+            .find(is_multus);
+        let path = path.display();
         if text.contains(Ipam::TYPE) || text.contains(ours) {
             // Thin Multus copies the default network when its Pod starts.
-            let (copy, installed) = (&multus?["delegates"][0], read_json(&conf_dir.join(ours)));
+            let copy = &multus?["delegates"][0];
+            let installed = read_json(&conf_dir.join(ours));
             let is_copy = copy.is_object()
                 && (copy["name"] == installed["name"] || name.starts_with("00-multus."));
             let is_stale = is_copy && installed.is_object() && *copy != installed;

@@ -23,7 +23,9 @@ struct Node {
 
 fn links() -> BTreeMap<u32, Link> {
     let link = |name: &str, kind: &str, master| {
-        let (name, kind, alias) = (name.to_owned(), kind.to_owned(), String::new());
+        let name = name.to_owned();
+        let kind = kind.to_owned();
+        let alias = String::new();
         Link {
             vlan: None,
             name,

@@ -164,7 +164,8 @@ pub fn look_up_elements(
     numbers: impl IntoIterator<Item = u32>,
 ) -> io::Result<BTreeMap<u32, Duration>> {
     // A dump may show elements that a rule has deleted.
-    let (mut requests, mut found) = (Requests::default(), BTreeMap::new());
+    let mut requests = Requests::default();
+    let mut found = BTreeMap::new();
     for number in numbers {
         let key = encoding::element_list_message(
             table,

@@ -169,10 +169,8 @@ impl Rule {
 
     /// `update @SET { FIELD timeout TIME limit rate over RATE/hour burst BURST packets }`: a token bucket for each key.
     pub fn exceeds_meter(self, field: Field, set: &str, per_hour: u32, burst: u32) -> Rule {
-        let (rate, hour) = (
-            attribute(1, u64::from(per_hour).to_be_bytes()),
-            attribute(2, 3_600u64.to_be_bytes()),
-        );
+        let rate = attribute(1, u64::from(per_hour).to_be_bytes());
+        let hour = attribute(2, 3_600u64.to_be_bytes());
         // The last two mean "packets" and "over".
         let limit = nested_attribute(
             2,
@@ -309,10 +307,8 @@ impl Rule {
 
     /// `limit rate over RATE bytes/second burst BURST bytes`.
     pub fn exceeds_rate(self, rate: u64, burst: u32) -> Rule {
-        let (rate, second) = (
-            attribute(1, rate.to_be_bytes()),
-            attribute(2, 1u64.to_be_bytes()),
-        );
+        let rate = attribute(1, rate.to_be_bytes());
+        let second = attribute(2, 1u64.to_be_bytes());
         // The last two mean "bytes" and "over".
         self.push_raw(
             "limit",

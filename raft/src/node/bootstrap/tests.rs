@@ -224,11 +224,9 @@ fn replicas_with_different_initial_members_do_not_bootstrap() {
     let mut configs = configs(dir.path());
     let usual = configs[1].initial_members.clone();
     configs[1].initial_members[2].1 = free_address();
-    let (first, second, third) = (
-        start(configs[0].clone()),
-        start(configs[1].clone()),
-        start(configs[2].clone()),
-    );
+    let first = start(configs[0].clone());
+    let second = start(configs[1].clone());
+    let third = start(configs[2].clone());
     let why = first.runtime.block_on(async {
         let give_up = Instant::now() + Duration::from_secs(30);
         loop {

@@ -331,7 +331,8 @@ impl RaftStateMachine<TypeConfig> for Ledger {
         self.0.record(Call::Install);
         self.0.called(Call::Purge, 1).await;
         let mut ledger = self.0.ledger();
-        (ledger.applied, ledger.membership) = (meta.last_log_id, meta.last_membership.clone());
+        ledger.applied = meta.last_log_id;
+        ledger.membership = meta.last_membership.clone();
         Ok(())
     }
 

@@ -204,7 +204,8 @@ async fn an_isolated_leader_does_not_step_down() {
 /// Without `Config::enable_elect`, openraft does not start an election by itself. So `PreVote` decides.
 #[tokio::test]
 async fn without_its_timer_openraft_starts_an_election_only_when_triggered() {
-    let (with_timer, without_timer) = (Shared::new(), Shared::new());
+    let with_timer = Shared::new();
+    let without_timer = Shared::new();
     for shared in [&with_timer, &without_timer] {
         let raft = start(shared, config()).await;
         raft.append_entries(append(1, 0..3))

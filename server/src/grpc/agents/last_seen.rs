@@ -177,7 +177,8 @@ impl LastSeen {
 
 #[test]
 fn another_boot_waits_until_the_recorded_one_is_silent() {
-    let (last_seen, start) = (LastSeen::default(), Instant::now());
+    let last_seen = LastSeen::default();
+    let start = Instant::now();
     for (second, term, boot, is_recorded, expected) in [
         (0, 1, "a", None, true),
         (0, 1, "b", None, false),

@@ -56,10 +56,8 @@ pub fn sanitize_problem(text: &str) -> String {
 }
 
 pub fn parse_attachment_id(agent: &PutAgent, id: &v1::SandboxId) -> Result<AttachmentId, Invalid> {
-    let (container, interface) = (
-        name("container", id.container.clone())?,
-        name("interface", id.interface.clone())?,
-    );
+    let container = name("container", id.container.clone())?;
+    let interface = name("interface", id.interface.clone())?;
     Ok(AttachmentId {
         node: agent.node.clone(),
         container,

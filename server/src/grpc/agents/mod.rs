@@ -356,7 +356,8 @@ impl AgentService {
     /// The UID under which an earlier sandbox of the Pod is recorded on this Node: R21.10.
     fn previous_sandbox_pod_uid(&self, attach: &Attach) -> Option<Name> {
         self.node.read(|ledger| {
-            let (pod, mut here) = (&attach.pod, ledger.tables().attachments_on(&attach.id.node));
+            let pod = &attach.pod;
+            let mut here = ledger.tables().attachments_on(&attach.id.node);
             let found = here.find(|(id, row)| {
                 (&id.interface, &row.network) == (&attach.id.interface, &attach.network)
                     && (&row.pod.namespace, &row.pod.name) == (&pod.namespace, &pod.name)
@@ -393,7 +394,8 @@ impl AgentService {
         let preferences = self.node.read(|ledger| resolved.list_preferences(ledger));
         let wish = resolved.request;
 
-        (attach.pod.uid, attach.namespace_labels) = (wish.uid, wish.namespace_labels);
+        attach.pod.uid = wish.uid;
+        attach.namespace_labels = wish.namespace_labels;
         let is_annotated = attach.pools.is_empty() || attach.pools == wish.pools;
         if attach.addresses.is_empty() {
             // The annotation may be meant for another network of the Pod.
@@ -414,7 +416,8 @@ impl AgentService {
             attach.pools = wish.pools;
         }
         if attach.pools.is_empty() && self.previous_sandbox_pod_uid(attach).is_none() {
-            let (network, key) = (&attach.network, annotations::POOLS);
+            let network = &attach.network;
+            let key = annotations::POOLS;
             let why = format!(
                 "network {network} has no pools configured: annotate the Pod or its Namespace with {key}"
             );
@@ -612,10 +615,8 @@ impl Agent for AgentService {
                     .read(|it| it.tables().attachments().get(&id).cloned());
                 let row = row.ok_or_else(|| rejection_status(&Rejection::Detached { id }))?;
                 response.is_migration_target = is_migration_target;
-                (response.addresses, response.pod_uid) = (
-                    messages::encode_addresses(&row),
-                    runtime_uid(&row.pod.uid).into(),
-                );
+                response.addresses = messages::encode_addresses(&row);
+                response.pod_uid = runtime_uid(&row.pod.uid).into();
             }
             Err(AttachError::Detached) if request.get_ref().can_rename => response.detached = true,
             Err(AttachError::Detached) => {

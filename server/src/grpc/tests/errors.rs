@@ -210,7 +210,8 @@ async fn an_invalid_field_is_named_by_its_path() {
         matches!(&answer, Err(ClientError::Invalid { field, .. }) if field == "of[0].kind"),
         "{answer:?}"
     );
-    let (what, kind) = ("gone".to_owned(), "Node".to_owned());
+    let what = "gone".to_owned();
+    let kind = "Node".to_owned();
     let answer = client
         .explain(v1::ExplainRequest {
             read: None,

@@ -342,10 +342,8 @@ async fn a_pod_without_an_address_shows_why_its_stateful_set_is_waiting() {
             pod("web-0", Some((set("web"), 0)), "p"),
         ])
         .await;
-    let (waits, why) = (
-        "uses no address; the StatefulSet has been waiting since revision",
-        "there is no IPPool p",
-    );
+    let waits = "uses no address; the StatefulSet has been waiting since revision";
+    let why = "there is no IPPool p";
     expect(&served, &[("default/web-0", waits), ("default/web-0", why)]).await;
 }
 

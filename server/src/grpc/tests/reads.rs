@@ -180,7 +180,8 @@ async fn a_reservation_is_returned_whole_or_paginated() {
         .items
         .remove(0);
     let wait = waits.waiting.expect("too large");
-    let (reason, tried) = (&wait.reasons[0], &wait.reasons[0].tried[0]);
+    let reason = &wait.reasons[0];
+    let tried = &wait.reasons[0].tried[0];
     assert_eq!(
         (
             reason.code.as_str(),
@@ -339,7 +340,8 @@ async fn an_unassigned_egress_ip_is_explained_for_each_node() {
         .await
         .expect("a list")
         .items;
-    let [placed, unplaced] = [&listed[0].addresses[0], &listed[1].addresses[0]];
+    let placed = &listed[0].addresses[0];
+    let unplaced = &listed[1].addresses[0];
     assert_eq!(
         (placed.node.as_deref(), placed.state.as_str()),
         (Some("a"), "Placed")

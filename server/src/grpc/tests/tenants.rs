@@ -81,7 +81,9 @@ async fn retained_addresses_are_listed_with_their_expiry_and_can_be_released() {
         when_deleted: Retention::After(60_000),
         ..reserve.spec
     };
-    let (namespace, name, uid) = ("default".into(), "web-0".into(), "pod".into());
+    let namespace = "default".into();
+    let name = "web-0".into();
+    let uid = "pod".into();
     let pod = PodOwner {
         namespace,
         name,

@@ -156,13 +156,12 @@ mod tests {
             ("other", "db-3"),
             ("default", "db"),
         ];
-        let (mut tables, mut bindings) = (Tables::default(), Bindings::default());
+        let mut tables = Tables::default();
+        let mut bindings = Bindings::default();
         for (ordinal, (namespace, name)) in (0..).zip(pods) {
-            let (namespace, name, uid) = (
-                namespace.into(),
-                name.into(),
-                format!("uid-{ordinal}").into(),
-            );
+            let namespace = namespace.into();
+            let name = name.into();
+            let uid = format!("uid-{ordinal}").into();
             let pod = PodRef {
                 namespace,
                 name,

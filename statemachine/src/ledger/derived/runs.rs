@@ -143,7 +143,8 @@ mod tests {
         /// Ordinals and addresses are the lowest and the highest ones, where a block must not wrap around.
         #[test]
         fn runs_behave_like_a_map(steps in prop::collection::vec((-3..4i32, proptest::option::of(0..2i32)), 1..40)) {
-            let (mut runs, mut map) = (Runs::default(), BTreeMap::new());
+            let mut runs = Runs::default();
+            let mut map = BTreeMap::new();
             for (place, shift) in steps {
                 let ordinal = place.cast_unsigned();
                 if let Some(address) = shift.map(|shift| IpAddr::from((place + shift).to_be_bytes())) {

@@ -175,10 +175,8 @@ fn an_entry_does_a_bounded_part_of_a_merge() {
         most = most.max(keys.symmetric_difference(&before).count());
     }
     // A run of level 0, written whole, and on one level the pieces of a step and those used up.
-    let (run, step) = (
-        RUN_CHANGES * HASHES_MAX / PIECE_PAIRS as u64 + 1,
-        2 * STEP_PIECES + FAN_IN,
-    );
+    let run = RUN_CHANGES * HASHES_MAX / PIECE_PAIRS as u64 + 1;
+    let step = 2 * STEP_PIECES + FAN_IN;
     assert!(
         (STEP_PIECES..=run + 2 * step).contains(&(most as u64)),
         "{most} pieces"

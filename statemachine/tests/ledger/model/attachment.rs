@@ -249,7 +249,8 @@ impl Model {
         &self,
         command: &AttachClaim,
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
-        let (attach, pools) = (&command.attach, self.known_pools(&command.attach)?);
+        let attach = &command.attach;
+        let pools = self.known_pools(&command.attach)?;
         let id = StatefulSetId {
             namespace: attach.pod.namespace.clone(),
             name: format!("ipamclaim:{}", command.claim).into(),
@@ -360,11 +361,9 @@ impl Model {
         identity: Option<&Name>,
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let named = self.pools_to_attach(attach)?;
-        let (mut found, mut lacking, mut asked) = (
-            Vec::<IpAddr>::new(),
-            Vec::<PoolId>::new(),
-            Vec::<IpAddr>::new(),
-        );
+        let mut found = Vec::<IpAddr>::new();
+        let mut lacking = Vec::<PoolId>::new();
+        let mut asked = Vec::<IpAddr>::new();
         for family in Family::ALL {
             let pools: Vec<PoolId> = named
                 .iter()
@@ -401,10 +400,8 @@ impl Model {
         if !lacking.is_empty() && self.held_by_pod(&namespace, &name).len() >= 32 {
             return Err(malformed("interface"));
         }
-        let (interface, namespace_labels) = (
-            Some(attach.id.interface.clone()),
-            attach.namespace_labels.clone(),
-        );
+        let interface = Some(attach.id.interface.clone());
+        let namespace_labels = attach.namespace_labels.clone();
         let pod = PodOwner {
             namespace,
             name,

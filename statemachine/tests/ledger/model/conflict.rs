@@ -370,7 +370,8 @@ impl Model {
             self.identities.remove(&address);
             self.free(address);
         }
-        let (since, until) = (self.time(), Some(self.time() + 24 * 3_600_000));
+        let since = self.time();
+        let until = Some(self.time() + 24 * 3_600_000);
         let former = Holder::Observed {
             owner: format!("host {mac}").into(),
         };

@@ -114,7 +114,8 @@ impl Model {
         put: &PutEgress,
         is_zonal: bool,
     ) -> Verdict {
-        let (queued, revision) = (self.is_spent(), self.clock.revision);
+        let queued = self.is_spent();
+        let revision = self.clock.revision;
         self.declare_egress(source, put, &[], queued)?;
         let was_zonal = self.spreads.remove(&put.name);
         if is_zonal {

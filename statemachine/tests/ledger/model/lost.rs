@@ -167,7 +167,9 @@ impl Model {
                 .filter(|wanted| wanted.cool_down > 0)
             {
                 cooling_until = Some(self.time().saturating_add(wanted.cool_down));
-                let (since, until, strict) = (self.time(), cooling_until, wanted.strict);
+                let since = self.time();
+                let until = cooling_until;
+                let strict = wanted.strict;
                 self.cooling.insert(
                     address,
                     CoolingRow {

@@ -168,7 +168,9 @@ impl Model {
 
     /// R13.7 to R13.9
     pub(super) fn raise_rules(&mut self, raise: &RaiseRules) -> Verdict {
-        let (from, to, hold) = (self.clock.rules, raise.to, self.settings().rules_hold);
+        let from = self.clock.rules;
+        let to = raise.to;
+        let hold = self.settings().rules_hold;
         if to <= from {
             return Ok(Outcome::default());
         }
@@ -364,7 +366,8 @@ impl Model {
 
     /// The address and where it goes, if it leaves a zone that it shares: R12.19.
     fn move_apart(&self, address: IpAddr) -> Option<(IpAddr, Name)> {
-        let (row, at) = (&self.placements[&address], self.where_all_are());
+        let row = &self.placements[&address];
+        let at = self.where_all_are();
         let lists = self
             .list_skipped(&at, address, &row.egress)
             .into_iter()

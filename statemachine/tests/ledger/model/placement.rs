@@ -271,7 +271,8 @@ impl Model {
                 .filter(|node| !fails_another(node) && self.life(node) == life)
                 .count()
         };
-        let (live, not_live) = (count(Life::Live), count(Life::NotReady));
+        let live = count(Life::Live);
+        let not_live = count(Life::NotReady);
         let share = self.settings().unready_share as usize;
         live == 0 || not_live > 2 && 100 * not_live >= share * (live + not_live)
     }

@@ -198,7 +198,8 @@ impl Model {
                 pools: Vec::new(),
             });
         }
-        let (mut count, mut stopped) = (0, false);
+        let mut count = 0;
+        let mut stopped = false;
         if waiting.is_empty() {
             count = plan.len();
             plan.sort_by_key(|(ordinal, _)| *ordinal);

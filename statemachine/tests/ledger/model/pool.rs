@@ -38,7 +38,8 @@ fn gateway(put: &PutPool) -> Option<IpAddr> {
 
 /// R2.17
 fn immutable(old: &PutPool, new: &PutPool) -> Option<Rejection> {
-    let (held, asked) = (old.subnet.as_ref()?, new.subnet.as_ref()?);
+    let held = old.subnet.as_ref()?;
+    let asked = new.subnet.as_ref()?;
     let refuse = |field: &str, held: Name, asked: Name| {
         Some(Rejection::Immutable {
             pool: new.pool.clone(),
@@ -513,7 +514,9 @@ impl Model {
                 && before.is_spent()
                 && before.clock.revision > begun
             {
-                (*self, concerned, left) = (before, was_concerned, true);
+                *self = before;
+                concerned = was_concerned;
+                left = true;
                 break;
             }
         }

@@ -61,7 +61,8 @@ impl Model {
             .and_then(|old| old.spec.as_ref())
             .map_or(0, |recorded| recorded.replicas);
         if spec.replicas > self.settings().max_replicas && spec.replicas > recorded {
-            let (field, value) = ("spec.replicas".into(), spec.replicas.to_string().into());
+            let field = "spec.replicas".into();
+            let value = spec.replicas.to_string().into();
             return Err(Rejection::Malformed {
                 field,
                 value,

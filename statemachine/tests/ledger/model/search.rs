@@ -110,7 +110,9 @@ impl Model {
             .map(|d| self.time().saturating_add(d));
         if is_kept || cooling_until.is_some() {
             let strict = !is_kept && !retired && self.pools[&pool].wanted.strict;
-            let (since, former, pool) = (self.time(), holder.clone(), pool.clone());
+            let since = self.time();
+            let former = holder.clone();
+            let pool = pool.clone();
             self.cooling.insert(
                 address,
                 CoolingRow {

@@ -27,7 +27,8 @@ impl Model {
         needed: usize,
     ) -> Option<Barred> {
         let tenants = &self.pools[id].wanted.tenants;
-        let (pool, namespace) = (id.clone(), namespace.clone());
+        let pool = id.clone();
+        let namespace = namespace.clone();
         if !tenants.namespaces.matches(labels) {
             return Some(Barred::NotForNamespace {
                 pool,

@@ -712,13 +712,11 @@ fn what_is_in_use_is_taken_from_its_holder<M: Machine>() {
     assert!(conflicts(&adopted).is_empty(), "{adopted:?}");
     // A retired address is only taken if it is named with its holder.
     fixture.pool(pool(ip_pool("q"), "10.2.0.1/24", &["10.2.0.10-10.2.0.19"]));
-    let (address, owner) = (
-        ip("10.2.0.10"),
-        Owner::Named {
-            name: "retired".into(),
-            uid: "".into(),
-        },
-    );
+    let address = ip("10.2.0.10");
+    let owner = Owner::Named {
+        name: "retired".into(),
+        uid: "".into(),
+    };
     held(
         &mut fixture,
         vec![AdoptItem::Address {

@@ -654,7 +654,8 @@ fn the_check_finds_damaged_agents_and_attachments() {
         Row::Attachment(row),
     );
     let ledger = Ledger::from_rows(rows).expect("the rows are of their kinds");
-    let (mut found, mut after) = (Vec::<&str>::new(), None::<Key>);
+    let mut found = Vec::<&str>::new();
+    let mut after = None::<Key>;
     while let (violations, Some(last)) = ledger.check_part(after.as_ref(), 1) {
         found.extend(violations.iter().map(|violation| violation.invariant));
         after = Some(last);

@@ -440,7 +440,8 @@ fn a_pod_is_bound_whatever_is_left_to_do<M: Machine>() {
         id: set("s"),
         uid: "u".into(),
     };
-    let (owner, pools) = (Owner::Pod(pod_of("s", 3, "p3")), vec!["p".into()]);
+    let owner = Owner::Pod(pod_of("s", 3, "p3"));
+    let pools = vec!["p".into()];
     let bind = Action::Grant(Grant {
         owner,
         kind: PoolKind::IpPool,

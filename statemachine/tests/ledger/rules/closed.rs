@@ -21,7 +21,8 @@ on_both!(
 fn fixture<M: Machine>(strict: bool) -> Fixture<M> {
     let mut fixture = Fixture::new();
     let mut put = pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.10-10.0.0.11"]);
-    (put.cool_down, put.strict) = (1_000, strict);
+    put.cool_down = 1_000;
+    put.strict = strict;
     fixture.pool(put);
     fixture
 }
@@ -77,7 +78,8 @@ fn a_closed_address_goes_back_to_its_ordinal<M: Machine>() {
     };
     let mut fixture = Fixture::<M>::new();
     let mut put = pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.10-10.0.0.15"]);
-    (put.cool_down, put.strict) = (1_000, true);
+    put.cool_down = 1_000;
+    put.strict = true;
     fixture.pool(put);
     fixture.reserve("s", releasing(4));
     fixture.reserve("s", releasing(1));
@@ -105,7 +107,8 @@ fn a_closed_address_goes_back_to_its_ordinal<M: Machine>() {
 fn an_egress_gets_its_own_again<M: Machine>() {
     let mut fixture = Fixture::<M>::new();
     let mut put = pool(external("x"), "", &["10.1.0.1-10.1.0.2"]);
-    (put.cool_down, put.strict) = (1_000, true);
+    put.cool_down = 1_000;
+    put.strict = true;
     fixture.pool(put);
     for name in ["a", "b"] {
         fixture.egress(put_egress(name, 1, vec![chosen_from("x")]));

@@ -47,10 +47,8 @@ fn node_at(address: &str) -> Action {
 }
 
 fn runs(ordinal: u32, uid: &str, addresses: &[&str]) -> Action {
-    let (owner, addresses) = (
-        Owner::Pod(pod_of("s", ordinal, uid)),
-        addresses.iter().map(|it| ip(it)).collect(),
-    );
+    let owner = Owner::Pod(pod_of("s", ordinal, uid));
+    let addresses = addresses.iter().map(|it| ip(it)).collect();
     Action::Grant(Grant {
         owner,
         kind: PoolKind::IpPool,

@@ -61,7 +61,8 @@ fn has_address<M: Machine>(fixture: &Fixture<M>, sandbox: &Attach) -> bool {
 /// R26.1, R26.2
 fn a_claim_outlives_its_pods<M: Machine>() {
     let mut fixture = fixture::<M>(3);
-    let (first, second) = (launcher("first", "a"), launcher("second", "b"));
+    let first = launcher("first", "a");
+    let second = launcher("second", "b");
     fixture.act(claim(first.clone(), None));
     fixture.act(detach(&first));
     let mac = "02:00:00:00:00:01".into();

@@ -263,7 +263,8 @@ fn a_pod_without_a_stateful_set_is_lost_likewise<M: Machine>() {
 fn a_cool_down_begins_when_it_has_ended<M: Machine>() {
     let mut fixture = fixture::<M>();
     let mut put = pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.10-10.0.0.12"]);
-    (put.cool_down, put.strict) = (5_000, true);
+    put.cool_down = 5_000;
+    put.strict = true;
     fixture.pool(put);
     fixture.lose("s", 2, "u2", Some("a"));
     fixture.unbind("s", 2, "u2");

@@ -179,7 +179,8 @@ fn an_address_is_declined_on_any_network<M: Machine>() {
         fixture.reserve(reservation, spec(1, &["p"]));
         fixture.act(bind(reservation, 0, "u1", interface));
     }
-    let (second, mac) = (sandbox("u1", "net2"), "02:00:00:00:00:01".into());
+    let second = sandbox("u1", "net2");
+    let mac = "02:00:00:00:00:01".into();
     fixture.act(Action::Decline(Decline {
         node: "a".into(),
         pod: second.pod.clone(),

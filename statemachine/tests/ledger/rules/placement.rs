@@ -387,7 +387,8 @@ fn siblings_in_different_zones<M: Machine>() {
         for i in 0..8 {
             fixture.egress(plain(i));
         }
-        let (before, apart) = (where_all_are(&fixture), in_b(&fixture).len());
+        let before = where_all_are(&fixture);
+        let apart = in_b(&fixture).len();
         assert!(apart < 8, "zones do not count by default");
         for i in 0..8 {
             assert!(fixture.act(zonal(i)).changed);

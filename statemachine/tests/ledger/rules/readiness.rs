@@ -168,7 +168,8 @@ fn a_drain_ends_what_stays_on_a_failed_node<M: Machine>() {
             .count()
     };
     fixture.entry((0..4).map(down).collect());
-    let (first, second) = (on(&fixture, "n0"), on(&fixture, "n1"));
+    let first = on(&fixture, "n0");
+    let second = on(&fixture, "n1");
     assert!(first > 0 && second > 1, "there is something to see");
     assert_eq!(
         fixture

@@ -192,11 +192,10 @@ fn mode_antrea_goes_by_kubelets<M: Machine>() {
 
 /// R22.8 to R22.11
 fn session_and_readiness_decide_together<M: Machine>() {
-    let (live, not_ready) = (&("a", None), &("b", Some(Ineligible::NotReady)));
-    let (away, without) = (
-        &("a", Some(Ineligible::NoAgent)),
-        &("b", Some(Ineligible::NoAgent)),
-    );
+    let live = &("a", None);
+    let not_ready = &("b", Some(Ineligible::NotReady));
+    let away = &("a", Some(Ineligible::NoAgent));
+    let without = &("b", Some(Ineligible::NoAgent));
     for (state, if_ready, under_session, under_both) in [
         (Some(Active), live, live, not_ready),
         (Some(restarting()), away, away, without),

@@ -364,10 +364,8 @@ fn an_observation_is_recorded_in_slices<M: Machine>() {
         ordinal: None,
     };
     let observe = |addresses: &[&str], gone: &[&str]| {
-        let (entries, gone) = (
-            addresses.iter().map(|a| entry(a)).collect(),
-            gone.iter().map(|a| ip(a)).collect(),
-        );
+        let entries = addresses.iter().map(|a| entry(a)).collect();
+        let gone = gone.iter().map(|a| ip(a)).collect();
         Action::Observe(Observe {
             pool: "p".into(),
             entries,

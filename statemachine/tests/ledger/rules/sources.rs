@@ -221,7 +221,8 @@ fn adoption_ends_nothing_of_another_source<M: Machine>() {
         mode: Mode::Standalone,
     }));
     let of_ordinal = |ordinal: u32, address: &str, uid: &str| {
-        let (pod, pools) = (Some(pod_of("s", ordinal, uid)), vec!["four".into()]);
+        let pod = Some(pod_of("s", ordinal, uid));
+        let pools = vec!["four".into()];
         let by = AdoptedBy::Ordinal {
             id: set("s"),
             uid: "u".into(),
@@ -280,7 +281,8 @@ fn a_release_by_revision_frees_one_of_two<M: Machine>() {
         uid: "u".into(),
     };
     let granted = fixture.act(grant(vm, &["four", "six"])).granted;
-    let (first, second) = (granted[0].revision, granted[1].revision);
+    let first = granted[0].revision;
+    let second = granted[1].revision;
     let release = |revision| {
         let owner = OwnerRef::Named("vm".into());
         Action::ReleaseGrant(ReleaseGrant {

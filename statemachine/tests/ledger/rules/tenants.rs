@@ -46,7 +46,8 @@ fn of_web(replicas: u32) -> ReserveSpec {
 }
 
 fn not_for(selector: &str) -> Waiting {
-    let (pool, namespace) = (ip_pool("p"), "n".into());
+    let pool = ip_pool("p");
+    let namespace = "n".into();
     Waiting::Barred(Barred::NotForNamespace {
         pool,
         namespace,
@@ -221,7 +222,8 @@ fn grant_to_pod<M: Machine>(
         ..pod_of("s", 0, name)
     };
     let addresses = addresses.iter().map(|text| ip(text)).collect();
-    let (owner, pools) = (Owner::Pod(pod), vec!["p".into()]);
+    let owner = Owner::Pod(pod);
+    let pools = vec!["p".into()];
     fixture.attempt(Action::Grant(Grant {
         owner,
         kind: PoolKind::IpPool,

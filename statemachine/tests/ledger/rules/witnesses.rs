@@ -124,7 +124,8 @@ fn both_commands_need_cluster_version_2<M: Machine>() {
 /// R23.12
 fn an_adoption_accepts_both_commands_except_in_mode_antrea<M: Machine>() {
     for (action, changes) in both_commands().into_iter().zip([1, 2]) {
-        let (mut standalone, mut antrea) = (fixture::<M>(), fixture::<M>());
+        let mut standalone = fixture::<M>();
+        let mut antrea = fixture::<M>();
         standalone.budget(1);
         standalone.act(Action::Adopt(Adopt::Begin {
             mode: Mode::Standalone,

@@ -192,7 +192,8 @@ fn joins(n: u32, generation: u32) -> BoxedStrategy<Vec<Action>> {
     (network, attach_of(n, generation), address_of(V4), 0..4_u32)
         .prop_flat_map(
             move |((reservation, interface), sandbox, address, replicas)| {
-                let (id, pools) = (set(reservation), sandbox.pools.clone());
+                let id = set(reservation);
+                let pools = sandbox.pools.clone();
                 let owner = PodOwner {
                     interface: Some(name(interface)),
                     ..pod(None, format!("s-{n}"), generation)
@@ -249,8 +250,8 @@ pub fn virtual_machine() -> BoxedStrategy<Vec<Action>> {
     let launcher = || {
         (0..3_u32, 1..3_u32).prop_flat_map(|(n, generation)| {
             attach_of(n, generation).prop_map(move |mut it| {
-                (it.pod.name, it.pod.uid) =
-                    (format!("launcher-{n}").into(), format!("l{n}").into());
+                it.pod.name = format!("launcher-{n}").into();
+                it.pod.uid = format!("l{n}").into();
                 it.id.container = format!("l{}", it.id.container).into();
                 it
             })

@@ -96,10 +96,8 @@ pub fn loss(batch: usize) -> BoxedStrategy<Vec<Step>> {
                 .map(|action| (0, action));
             let gone = ends.into_iter().flat_map(|(n, generation, node, grace)| {
                 let pod = format!("{}-{n}", id.name);
-                let (uid, owner) = (
-                    format!("{pod}.{generation}").into(),
-                    OwnerRef::Pod(id.namespace.clone(), pod.into()),
-                );
+                let uid = format!("{pod}.{generation}").into();
+                let owner = OwnerRef::Pod(id.namespace.clone(), pod.into());
                 let release = Action::ReleaseGrant(ReleaseGrant {
                     owner,
                     uid,

@@ -47,12 +47,10 @@ pub fn rotation(batch: usize) -> BoxedStrategy<Vec<Step>> {
             kind: IP,
             name: name.into(),
         };
-        let (ranges, uid, cool_down, strict) = (
-            vec![range_spec(PLACES[place % PLACES.len()])],
-            "u1".into(),
-            0,
-            false,
-        );
+        let ranges = vec![range_spec(PLACES[place % PLACES.len()])];
+        let uid = "u1".into();
+        let cool_down = 0;
+        let strict = false;
         let node_selector = Selector::default();
         let tenants = Tenants::default();
         (
@@ -80,10 +78,8 @@ pub fn rotation(batch: usize) -> BoxedStrategy<Vec<Step>> {
         .prop_map(move |(pools, between, behind, names)| {
             let first = (0..pools).map(|i| put(names[i], i));
             let then = (0..pools).map(|i| put(names[i], (i + 1) % pools));
-            let (between, behind) = (
-                between.into_iter().map(|a| (0, a)),
-                behind.into_iter().map(|a| (0, a)),
-            );
+            let between = between.into_iter().map(|a| (0, a));
+            let behind = behind.into_iter().map(|a| (0, a));
             batched(batch, first.chain(between).chain(then).chain(behind))
         })
         .boxed()
@@ -165,10 +161,8 @@ pub fn succession(batch: usize) -> BoxedStrategy<Vec<Step>> {
         let bind = || (pods(), just_pools()).prop_map(|((id, n, g), pools)| bind(id, n, g, pools));
         let unbind = pods().prop_map(|(id, n, g)| {
             let name = format!("{}-{n}", id.name);
-            let (uid, owner) = (
-                format!("{name}.{g}").into(),
-                OwnerRef::Pod(id.namespace, name.into()),
-            );
+            let uid = format!("{name}.{g}").into();
+            let owner = OwnerRef::Pod(id.namespace, name.into());
             Action::ReleaseGrant(ReleaseGrant {
                 owner,
                 uid,

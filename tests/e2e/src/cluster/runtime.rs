@@ -138,7 +138,8 @@ impl Runtime {
             node("driven"),
             pool("lan", "10.88.100.1", "10.88.100.8", "10.88.0.1/16"),
         ]);
-        let (pods, mut uids) = (Api::default_namespaced(cluster.client().await), Vec::new());
+        let pods = Api::default_namespaced(cluster.client().await);
+        let mut uids = Vec::new();
         for number in 0..PODS {
             uids.push(create(&pods, number, None).await);
         }
@@ -249,10 +250,8 @@ impl Runtime {
 
     /// Waits until the spool is empty and the ledger has exactly these containers, each with its address.
     pub async fn settles_at(&self, expected: &[(&str, &str)]) {
-        let (client, expected) = (
-            Client::new([GROUP]).expect("an endpoint"),
-            expected.iter().copied().collect::<BTreeMap<_, _>>(),
-        );
+        let client = Client::new([GROUP]).expect("an endpoint");
+        let expected = expected.iter().copied().collect::<BTreeMap<_, _>>();
         eventually(&format!("the ledger has {expected:?}"), async || {
             let is_drained = self
                 .files

@@ -28,7 +28,8 @@ impl Traffic {
     pub fn start(cluster: &Cluster, pods: &[IpAddr], egress_ip: IpAddr) -> Traffic {
         let stop = Arc::new(AtomicBool::new(false));
         let start_flow = |pod: &IpAddr| {
-            let (mut flow, stop) = (Flow::establish(cluster, *pod, egress_ip), stop.clone());
+            let mut flow = Flow::establish(cluster, *pod, egress_ip);
+            let stop = stop.clone();
             thread::spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     flow.send();
@@ -84,10 +85,8 @@ impl Flow {
             } else {
                 "[2001:db8:51::1]:0"
             };
-            let (client, server) = (
-                bind_in_pod(cluster, pod),
-                UdpSocket::bind(outside).expect("a free port"),
-            );
+            let client = bind_in_pod(cluster, pod);
+            let server = UdpSocket::bind(outside).expect("a free port");
             client
                 .connect(server.local_addr().expect("it is bound"))
                 .expect("the Pod has a route");

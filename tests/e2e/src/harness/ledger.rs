@@ -121,7 +121,8 @@ impl Rows {
             (Key::Pool(id), Row::Pool(row)) => drop(self.pools.insert(pool_key(&id), row)),
             (Key::Retired(id), _) => drop(self.retired.insert(pool_key(&id))),
             (Key::Grant(address), Row::Grant(row)) => {
-                let (kind, pool) = (row.pool.kind, row.pool.name.to_string());
+                let kind = row.pool.kind;
+                let pool = row.pool.name.to_string();
                 let revision = row.stamp.revision;
                 self.grants.insert(
                     address,

@@ -45,9 +45,11 @@ impl Harness {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let sets = self.api.list(Kind::StatefulSet).await;
-            let (rows, shown) = (self.rows().await, self.api.list(Kind::Reservation).await);
+            let rows = self.rows().await;
+            let shown = self.api.list(Kind::Reservation).await;
             let is_shown = |set: &&Value| {
-                let (namespace, name) = (namespace_of(set), name_of(set));
+                let namespace = namespace_of(set);
+                let name = name_of(set);
                 let Some(row) = rows
                     .reservations
                     .get(&(namespace.to_owned(), name.to_owned()))

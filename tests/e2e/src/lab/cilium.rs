@@ -49,13 +49,11 @@ impl Cilium {
             lab.objects.get(Kind::Node, &Host::Node(node).to_string())["metadata"]["labels"].take()
         });
         let verdicts = Arc::new(Mutex::new(Verdicts::new()));
-        let (policies, seen) = (
-            watcher(
-                lab.objects.api.of(Kind::CiliumPolicy, ""),
-                Config::default(),
-            ),
-            verdicts.clone(),
+        let policies = watcher(
+            lab.objects.api.of(Kind::CiliumPolicy, ""),
+            Config::default(),
         );
+        let seen = verdicts.clone();
         let watch =
             lab.objects
                 .runtime
@@ -65,10 +63,8 @@ impl Cilium {
                         .applied_objects()
                         .for_each(move |policy| {
                             if let Ok(policy) = policy {
-                                let (now, verdict) = (
-                                    Instant::now(),
-                                    choose_gateway(&policy.data["spec"], &labels),
-                                );
+                                let now = Instant::now();
+                                let verdict = choose_gateway(&policy.data["spec"], &labels);
                                 let mut all = seen.lock();
                                 let history = all.entry(policy.name_any()).or_default();
                                 history.extend(
@@ -131,10 +127,8 @@ impl Drop for Cilium {
 
 /// The first Node by name whose labels match.
 fn choose_gateway(spec: &Value, labels: &[Value; 4]) -> Verdict {
-    let (gateway, destinations) = (
-        &spec["egressGateway"],
-        spec["destinationCIDRs"].as_array().expect("it is required"),
-    );
+    let gateway = &spec["egressGateway"];
+    let destinations = spec["destinationCIDRs"].as_array().expect("it is required");
     let has_family = |address: IpAddr| {
         destinations
             .iter()

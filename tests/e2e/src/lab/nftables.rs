@@ -50,7 +50,8 @@ pub const FLUSH: &str =
 pub fn hold_commit_mutex(node: u8, least: Duration) -> Duration {
     /// The size that was enough the last time.
     static TABLES: AtomicU32 = AtomicU32::new(4);
-    let (host, file) = (Host::Node(node), format!("{MEMORY}/full-sync.nft"));
+    let host = Host::Node(node);
+    let file = format!("{MEMORY}/full-sync.nft");
     loop {
         let tables = TABLES.load(Ordering::Relaxed);
         std::fs::write(

@@ -77,10 +77,8 @@ impl Objects {
 
     /// Sets a Node's condition `Ready`.
     pub fn set_ready(&self, node: u8, status: &str) {
-        let (name, patch) = (
-            Host::Node(node).to_string(),
-            json!({"status": {"conditions": [harness::ready(status)]}}),
-        );
+        let name = Host::Node(node).to_string();
+        let patch = json!({"status": {"conditions": [harness::ready(status)]}});
         self.runtime.block_on(
             self.api
                 .patch_status(Kind::Node, "", &name, "kubelet", &patch),
@@ -166,10 +164,8 @@ impl Objects {
     }
 
     fn delete_all(&self, kind: Kind, which: &ListParams) {
-        let (all, now) = (
-            self.api.of(kind, namespace(kind)),
-            DeleteParams::default().grace_period(0),
-        );
+        let all = self.api.of(kind, namespace(kind));
+        let now = DeleteParams::default().grace_period(0);
         self.runtime
             .block_on(all.delete_collection(&now, which))
             .map(drop)

@@ -65,7 +65,8 @@ impl Observer {
 
     /// Waits until it has asked this many more times, and returns the frames of that time.
     pub fn watch(&self, rounds: u64) -> Vec<Frame> {
-        let (began, last) = (SystemTime::now(), self.0.state().rounds + rounds);
+        let began = SystemTime::now();
+        let last = self.0.state().rounds + rounds;
         as_soon_as("the observer asks", || self.0.state().rounds >= last);
         self.since(began)
     }
@@ -140,7 +141,8 @@ impl State {
     }
 
     fn receive(&mut self) {
-        let (socket, mut control) = (self.socket.as_raw_fd(), nix::cmsg_space!(TimeSpec));
+        let socket = self.socket.as_raw_fd();
+        let mut control = nix::cmsg_space!(TimeSpec);
         loop {
             let mut head = [0; Frame::HEAD];
             let mut parts = [IoSliceMut::new(&mut head)];

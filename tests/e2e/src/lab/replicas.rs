@@ -275,7 +275,8 @@ impl Replicas {
     #[track_caller]
     pub fn expect_realised(&self, addresses: &[IpAddr], fits: impl Fn(u8) -> bool) {
         let missing = || {
-            let (placed, carried) = (self.placements(), self.carriers());
+            let placed = self.placements();
+            let carried = self.carriers();
             let mut all = addresses
                 .iter()
                 .map(|it| (*it, placed.get(it).map(|at| at.0), carried.get(it).copied()));
@@ -291,7 +292,8 @@ impl Replicas {
     /// Pins addresses in one entry, as soon as the ledger allows it.
     #[track_caller]
     pub fn pin(&self, egress: &str, addresses: &[IpAddr], node: u8) {
-        let (egress, node) = (egress.to_owned(), Host::Node(node).to_string());
+        let egress = egress.to_owned();
+        let node = Host::Node(node).to_string();
         let pin = |it: &IpAddr| v1::Pin {
             egress: egress.clone(),
             address: Some(it.to_string()),

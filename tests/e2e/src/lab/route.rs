@@ -80,7 +80,8 @@ impl Route {
 
     /// Sends a datagram of this size there and back, and returns the source that the server saw.
     pub fn udp(self, bytes: usize) -> io::Result<IpAddr> {
-        let ([client, server], mut buffer) = (self.udp_sockets(PORT)?, vec![0; bytes]);
+        let [client, server] = self.udp_sockets(PORT)?;
+        let mut buffer = vec![0; bytes];
         client.set_read_timeout(Some(ATTEMPT))?;
         server.set_read_timeout(Some(ATTEMPT))?;
         client.connect(self.dials)?;

@@ -14,7 +14,8 @@ pub struct Ticker<S> {
 impl<S: Send + 'static> Ticker<S> {
     /// Starts it. `tick` returns the pause before its next call.
     pub fn start(state: S, tick: fn(&mut S) -> Duration) -> Ticker<S> {
-        let (state, (stop, stopped)) = (Arc::new(Mutex::new(state)), channel::<()>());
+        let state = Arc::new(Mutex::new(state));
+        let (stop, stopped) = channel::<()>();
         let shared = state.clone();
         let thread = std::thread::spawn(move || {
             loop {

@@ -13,7 +13,8 @@ const PHASE: usize = 25;
 
 /// The value of a series in each minute, as promtool reads it.
 fn values(series: &str, (well, unwell): (f64, Option<f64>)) -> String {
-    let (is_counter, mut last) = (series.contains("_total") || series.contains("_bucket"), 0.0);
+    let is_counter = series.contains("_total") || series.contains("_bucket");
+    let mut last = 0.0;
     let minutes = [Some(well), unwell, Some(well)]
         .into_iter()
         .flat_map(|value| [value; PHASE])

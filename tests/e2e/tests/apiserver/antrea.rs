@@ -273,13 +273,15 @@ async fn busy_writers_of_one_list_lose_no_entries() {
     harness.api.create(Kind::IpPool, &pool).await;
     let span = Duration::from_secs(30);
     let writers = ["one", "two"].map(|name| Writer::start(&harness.api, "writers", name, span));
-    let (mut made, mut living) = (0, BTreeMap::<String, u32>::new());
+    let mut made = 0;
+    let mut living = BTreeMap::<String, u32>::new();
     let mut dice = StdRng::seed_from_u64(4);
     while !writers.iter().all(JoinHandle::is_finished) {
         match dice.random_range(0..4) {
             0 | 1 if living.len() < 12 => {
                 made += 1;
-                let (name, replicas) = (format!("set-{made}"), dice.random_range(1..8));
+                let name = format!("set-{made}");
+                let replicas = dice.random_range(1..8);
                 harness
                     .api
                     .create(Kind::StatefulSet, &set(&space, &name, replicas, "writers"))
@@ -821,7 +823,8 @@ fn the_overlay_applies_under_strict_validation() {
         .kubectl(&["get", "clusterrole/holdfast", "-o", "json"])
         .expect(0)
         .json();
-    let (fewer, all) = (rules(objects), rules(&[base]));
+    let fewer = rules(objects);
+    let all = rules(&[base]);
     assert!(
         fewer.is_subset(&all) && fewer.len() < all.len(),
         "{fewer:#?}"

@@ -104,7 +104,8 @@ fn epochs(world: &World) -> BTreeMap<String, (String, String, u64)> {
 
 /// The Egresses that have another Node or another address than before.
 fn moved(before: &World, after: &World) -> Vec<String> {
-    let (before, after) = (epochs(before), epochs(after));
+    let before = epochs(before);
+    let after = epochs(after);
     let mut names: Vec<_> = before.keys().chain(after.keys()).cloned().collect();
     names.sort();
     names.dedup();

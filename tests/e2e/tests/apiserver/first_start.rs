@@ -229,7 +229,8 @@ async fn leave_egresses(fixture: &Fixture, space: &str) {
 
 /// The Pod that an entry is for. An ordinal takes over what its Pod holds, so both count as the same owner.
 fn owner(entry: &Value) -> String {
-    let (set, pod) = (&entry["owner"]["statefulSet"], &entry["owner"]["pod"]);
+    let set = &entry["owner"]["statefulSet"];
+    let pod = &entry["owner"]["pod"];
     let text = |value: &Value| value.as_str().expect("text").to_owned();
     if set.is_object() {
         format!(
@@ -272,7 +273,8 @@ fn nothing_moved(recorder: &Recorder, left: &[Value]) {
     for (name, address, node) in PLACED {
         let versions = recorder.of(Kind::Egress, name);
         for version in &versions {
-            let (spec, status) = (&version["spec"], &version["status"]);
+            let spec = &version["spec"];
+            let status = &version["status"];
             let now = (
                 &spec["egressIP"],
                 &status["egressIP"],

@@ -35,10 +35,12 @@ impl Forwarder {
     pub async fn start(replicas: Vec<String>) -> Forwarder {
         let address = free_addresses(1).remove(0);
         let listener = TcpListener::bind(&address).await.expect("a free address");
-        let (tls, replicas) = (TlsAcceptor::from(Arc::new(tls())), Arc::new(replicas));
+        let tls = TlsAcceptor::from(Arc::new(tls()));
+        let replicas = Arc::new(replicas);
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (tls, replicas) = (tls.clone(), replicas.clone());
+                let tls = tls.clone();
+                let replicas = replicas.clone();
                 tokio::spawn(async move {
                     if let Err(error) = forward(&tls, stream, &replicas).await {
                         eprintln!("forwarder: {error}");
@@ -86,7 +88,8 @@ type Failed = Box<dyn std::error::Error + Send + Sync>;
 /// Answers one request, `/portForward/NAMESPACE/POD?port=PORT`.
 async fn forward(tls: &TlsAcceptor, stream: TcpStream, replicas: &[String]) -> Result<(), Failed> {
     let stream = tls.accept(stream).await?;
-    let (mut ordinal, mut port) = (0, 0_u16);
+    let mut ordinal = 0;
+    let mut port = 0_u16;
     let accept = |request: &Request, mut response: Response| -> Result<Response, ErrorResponse> {
         let number = |text: Option<(&str, &str)>| text.and_then(|(_, number)| number.parse().ok());
         ordinal = number(request.uri().path().rsplit_once('-')).expect("a Pod of a StatefulSet");

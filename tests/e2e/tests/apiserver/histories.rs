@@ -210,7 +210,8 @@ impl History {
     /// Deletes a StatefulSet, or replaces it by another of its name.
     async fn delete_set(&mut self) -> Option<String> {
         let set = self.any(Kind::StatefulSet).await?;
-        let (namespace, name) = (namespace_of(&set), name_of(&set));
+        let namespace = namespace_of(&set);
+        let name = name_of(&set);
         let orphan = self.up_to(3) == 0;
         if orphan {
             self.harness

@@ -48,7 +48,8 @@ fn generate_ipam(random: &mut StdRng, resolv_conf: &Path) -> Value {
     };
     routes.extend(has_six.then(|| json!({"dst": "::/0"})));
     routes.retain(|_| random.random());
-    (ipam["type"], ipam["routes"]) = ("host-local".into(), routes.into());
+    ipam["type"] = "host-local".into();
+    ipam["routes"] = routes.into();
     if random.random() {
         ipam["resolvConf"] = json!(resolv_conf);
     }
@@ -138,10 +139,8 @@ fn exhaust_import(plan: &Plan, directory: &Path) -> BTreeSet<String> {
         .expect(0);
     let mut addresses = Vec::new();
     for pool in &plan.pools {
-        let (name, subnet) = (
-            pool["metadata"]["name"].as_str().expect("text"),
-            &pool["spec"]["subnetInfo"],
-        );
+        let name = pool["metadata"]["name"].as_str().expect("text");
+        let subnet = &pool["spec"]["subnetInfo"];
         for owner in 0.. {
             let ran = cluster.holdfast(&[
                 "grant",

@@ -70,10 +70,8 @@ pub async fn expect_status(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_claim_gets_and_keeps_its_ips_by_the_rules_of_the_pool() {
     let harness = Harness::start().await;
-    let (space, tenant) = (
-        harness.namespace("claims").await,
-        harness.namespace("claims").await,
-    );
+    let space = harness.namespace("claims").await;
+    let tenant = harness.namespace("claims").await;
     let mut four = pool("four", &[range("10.9.8.10", "10.9.8.19")], "10.9.8.1", 24);
     four["metadata"]["annotations"] =
         json!({"holdfast.dev/quota": "3", "holdfast.dev/exclude": "10.9.8.10"});

@@ -34,7 +34,8 @@ impl Pods {
                 .uri
                 .query()
                 .is_some_and(|query| query.contains("watch="));
-            let (mut held, count) = (held.clone(), count.clone());
+            let mut held = held.clone();
+            let count = count.clone();
             async move {
                 let passes = |held: &Unanswered| match held {
                     Unanswered::None => true,

@@ -58,10 +58,8 @@ async fn a_pool_of_20_000_held_addresses() {
         })
     };
     // A debug build on a busy machine needs more than the usual minute for so many.
-    let (patience, large) = (
-        std::time::Duration::from_mins(4),
-        (Kind::IpPool, "", "large"),
-    );
+    let patience = std::time::Duration::from_mins(4);
+    let large = (Kind::IpPool, "", "large");
     let shown = harness
         .api
         .until_within(patience, large, "all addresses held", all_used)

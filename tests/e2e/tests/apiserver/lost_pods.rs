@@ -30,10 +30,8 @@ async fn answers(harness: &Harness, status: &str) {
 
 /// Restarts a follower with metrics enabled. Returns their address.
 async fn serve_metrics(harness: &mut Harness) -> String {
-    let (follower, at) = (
-        (harness.leader().await + 1) % 3,
-        free_addresses(1).remove(0),
-    );
+    let follower = (harness.leader().await + 1) % 3;
+    let at = free_addresses(1).remove(0);
     harness.group.kill(follower);
     harness
         .group
@@ -43,10 +41,8 @@ async fn serve_metrics(harness: &mut Harness) -> String {
 
 /// Waits until the metrics count so many addresses of lost Pods. A follower may be behind.
 async fn metrics_count(at: &str, addresses: u32) {
-    let (wanted, deadline) = (
-        format!("holdfast_lost_pod_addresses {addresses}.0"),
-        Instant::now() + PATIENCE,
-    );
+    let wanted = format!("holdfast_lost_pod_addresses {addresses}.0");
+    let deadline = Instant::now() + PATIENCE;
     while !http_get(at, "/metrics").lines().any(|line| line == wanted) {
         assert!(
             Instant::now() < deadline,

@@ -63,7 +63,8 @@ fn scrape_until(listeners: &[String], amiss: impl Fn(&str) -> Vec<String>) {
 
 /// Makes a pool that is full, a StatefulSet that waits for it, an Egress on a Node, and one for which no Node fits.
 async fn declare(harness: &Harness) {
-    let (api, namespace) = (&harness.api, harness.namespace("observe").await);
+    let api = &harness.api;
+    let namespace = harness.namespace("observe").await;
     api.create(
         Kind::IpPool,
         &pool(
@@ -143,10 +144,8 @@ fn replicas_have_the_listed_metrics(listeners: &[String]) {
 }
 
 fn an_agent_has_the_listed_metrics(group: &LocalCluster) {
-    let (directory, at) = (
-        tempfile::tempdir().expect("a temporary directory"),
-        free_addresses(1),
-    );
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let at = free_addresses(1);
     let mut agent = command();
     agent.args([
         "agent",
@@ -305,14 +304,10 @@ async fn a_group_and_an_agent_show_what_they_do() {
 
 #[test]
 fn certificates_and_the_archive_have_the_listed_metrics() {
-    let (directory, at) = (
-        tempfile::tempdir().expect("a temporary directory"),
-        free_addresses(3),
-    );
-    let (root, (host, _)) = (
-        directory.path().display(),
-        at[0].split_once(':').expect("host:port"),
-    );
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let at = free_addresses(3);
+    let root = directory.path().display();
+    let (host, _) = at[0].split_once(':').expect("host:port");
     holdfast(&[
         "certs",
         &format!("--dir={root}"),

@@ -150,7 +150,8 @@ async fn a_mode_that_does_not_fit_the_definitions_ends_the_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_keeps_the_mode_that_it_began_in() {
     let fixture = Fixture::empty().await;
-    let (ours, theirs) = (Alone::new(), Alone::new());
+    let ours = Alone::new();
+    let theirs = Alone::new();
     ours.works(&fixture, "--kubernetes");
     drop(fixture);
     let fixture = Fixture::beside_antrea().await;

@@ -24,7 +24,8 @@ fn steps(section: &str) -> Vec<String> {
         .split_once(&format!("\n## {section}\n"))
         .expect("the section is there");
     let section = from.split("\n## ").next().unwrap_or_default();
-    let (mut steps, mut others) = (Vec::<String>::new(), String::new());
+    let mut steps = Vec::<String>::new();
+    let mut others = String::new();
     for line in section.lines() {
         if line.starts_with(&format!("{}. ", steps.len() + 1)) {
             steps.push(String::new());

@@ -258,7 +258,8 @@ fn alerts_have_a_remedy_and_link_to_runbooks_only_if_the_url_is_set() {
             .clone()
     };
     let url = "https://docs.example/runbooks.md";
-    let (plain, linked) = (alerts(""), alerts(url));
+    let plain = alerts("");
+    let linked = alerts(url);
     assert!(!plain.is_empty());
     assert_eq!(plain.len(), linked.len());
     for (mut alert, linked) in plain.into_iter().zip(linked) {

@@ -487,7 +487,8 @@ async fn a_kind_whose_versions_expire_at_once_is_listed_at_growing_pauses() {
             .zip(least)
             .all(|(pause, least)| *pause >= least)
     };
-    let (mut previous, mut pauses) = (None::<Instant>, Vec::<Duration>::new());
+    let mut previous = None::<Instant>;
+    let mut pauses = Vec::<Duration>::new();
     while !pauses.windows(least.len()).any(have_grown) {
         assert!(pauses.len() < LISTS_MAX, "{pauses:?}");
         let at = tokio::time::timeout(PATIENCE, lists.recv())

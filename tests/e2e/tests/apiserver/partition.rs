@@ -46,7 +46,8 @@ impl Partitioned {
                     .kubeconfig()
                     .with_file_name(format!("{}.{kind}", replica.name))
             };
-            let (token_file, kubeconfig) = (file("token"), file("kubeconfig"));
+            let token_file = file("token");
+            let kubeconfig = file("kubeconfig");
             std::fs::write(&token_file, token).expect("writes");
             std::fs::write(
                 &kubeconfig,

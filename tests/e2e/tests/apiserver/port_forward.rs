@@ -121,10 +121,8 @@ impl Laptop {
 
     /// Runs a client subcommand as the cluster's administrator, until it succeeds.
     async fn insist(&self, words: &str) {
-        let (script, deadline) = (
-            format!("holdfast {words} --kubernetes"),
-            Instant::now() + PATIENCE,
-        );
+        let script = format!("holdfast {words} --kubernetes");
+        let deadline = Instant::now() + PATIENCE;
         while let failed @ Ran { code: 1.., .. } = self
             .fixture
             .control_plane()
@@ -161,7 +159,8 @@ impl Laptop {
 
     /// Lets a user do what a Role of the Namespace `holdfast` allows.
     fn bind(&self, role: &str, user: &str) {
-        let (name, role) = (format!("{user}-{role}"), format!("--role={role}"));
+        let name = format!("{user}-{role}");
+        let role = format!("--role={role}");
         let account = format!("--serviceaccount=default:{user}");
         let create = [
             "create",

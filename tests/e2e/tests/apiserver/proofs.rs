@@ -29,7 +29,8 @@ impl Proxy {
         let lists = Arc::new(Mutex::new(Vec::new()));
         let seen = lists.clone();
         let intercept = move |asked: &Parts| {
-            let (path, query) = (asked.uri.path(), asked.uri.query().unwrap_or_default());
+            let path = asked.uri.path();
+            let query = asked.uri.query().unwrap_or_default();
             let is_watch = path.ends_with("/pods") && query.contains("watch=");
             let is_of_namespace = path.starts_with("/api/v1/namespaces/") && path.contains("/pods");
             let is_refused =

@@ -17,10 +17,8 @@ impl Policy {
         let policy = Policy {
             directory: tempfile::tempdir().expect("a temporary directory"),
         };
-        let (group, name) = (
-            "admissionregistration.k8s.io/v1",
-            json!({"name": "harness-refused"}),
-        );
+        let group = "admissionregistration.k8s.io/v1";
+        let name = json!({"name": "harness-refused"});
         let rule = json!({
             "apiGroups": ["crd.antrea.io"], "apiVersions": ["v1beta1"], "operations": ["CREATE", "UPDATE"],
             "resources": ["egresses"],

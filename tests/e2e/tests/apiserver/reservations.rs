@@ -365,7 +365,8 @@ async fn pools_changed_under_a_partition_and_rolled_back() {
         .api
         .create(Kind::StatefulSet, &set(&space, "web", 3, "old"))
         .await;
-    let (old, new) = (run_of("10.2.2.100", 3), run_of("10.2.3.100", 3));
+    let old = run_of("10.2.2.100", 3);
+    let new = run_of("10.2.3.100", 3);
     harness.holds("old", (&space, "web"), 0, &old).await;
     harness.runs(&space, "web", 0..3).await;
     let to = |pools: &str, partition: u32| {

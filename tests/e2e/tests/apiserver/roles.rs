@@ -147,10 +147,8 @@ async fn each_role_reaches_what_it_needs_and_no_agent_or_other_key() {
         } else {
             "role"
         };
-        let (role, user) = (
-            format!("--{kind}=holdfast-{name}"),
-            format!("--user={name}"),
-        );
+        let role = format!("--{kind}=holdfast-{name}");
+        let user = format!("--user={name}");
         control_plane
             .kubectl(&["create", "rolebinding", name, "-n=holdfast", &role, &user])
             .expect(0);

@@ -42,7 +42,8 @@ async fn former_addresses_are_freed_when_the_last_pod_was_replaced_by_hand() {
     let mut web = set(&space, "web", 2, "old");
     web["spec"]["updateStrategy"] = json!({"type": "OnDelete"});
     harness.api.create(Kind::StatefulSet, &web).await;
-    let (old, new) = (run_of("10.2.2.100", 2), run_of("10.2.3.100", 2));
+    let old = run_of("10.2.2.100", 2);
+    let new = run_of("10.2.3.100", 2);
     harness.holds("old", (&space, "web"), 0, &old).await;
     harness.runs(&space, "web", 0..2).await;
     let to_new = json!({"spec": {"template": {"metadata": {"annotations": {"ipam.antrea.io/ippools": "new"}}}}});
@@ -113,7 +114,8 @@ async fn fixed_addresses_change_places_over_a_scaling_to_zero() {
     let (harness, _kubelet, space) = harness(Addresses::Reserved).await;
     let fixed = |addresses: [&str; 2]| json!({"ipam.antrea.io/ippools": "old", "ipam.antrea.io/pod-ips": addresses.join(",")});
     let mut db = set(&space, "db", 2, "old");
-    let (first, second) = ("10.2.2.110", "10.2.2.115");
+    let first = "10.2.2.110";
+    let second = "10.2.2.115";
     db["spec"]["template"]["metadata"]["annotations"] = fixed([first, second]);
     db["spec"]["updateStrategy"] = json!({"type": "OnDelete"});
     harness.api.create(Kind::StatefulSet, &db).await;

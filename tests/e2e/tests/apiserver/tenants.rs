@@ -87,10 +87,8 @@ async fn a_set_is_told_why_a_pool_is_not_for_it_and_is_served_once_it_is() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quota_counts_all_sets_of_a_namespace_and_a_higher_one_lets_them_go_on() {
     let harness = Harness::start().await;
-    let (one, other) = (
-        harness.namespace("quota").await,
-        harness.namespace("quota").await,
-    );
+    let one = harness.namespace("quota").await;
+    let other = harness.namespace("quota").await;
     harness
         .api
         .create(Kind::IpPool, &pods(&json!({"holdfast.dev/quota": "3"})))

@@ -60,7 +60,8 @@ async fn pods_that_no_watch_has_shown_keep_their_addresses() {
         .await;
     // Once a status is written, everything is listed.
     harness.used("unobserved", 0, 21).await;
-    let (orphans, scaled) = (run_of("10.2.2.100", 3), run_of("10.2.2.103", 3));
+    let orphans = run_of("10.2.2.100", 3);
+    let scaled = run_of("10.2.2.103", 3);
     for (name, addresses) in [("orphans", &orphans), ("scaled", &scaled)] {
         harness
             .api

@@ -86,7 +86,8 @@ async fn after(second: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn edits_by_hand_are_repaired_and_requests_of_users_are_not() {
     let harness = Harness::start().await;
-    let (api, space) = (harness.api.clone(), harness.namespace("edited").await);
+    let api = harness.api.clone();
+    let space = harness.namespace("edited").await;
     let mut recorder = Recorder::start(&api).await;
     api.create(Kind::Node, &node("node1")).await;
     api.create(
@@ -457,7 +458,8 @@ fn index(object: &Value) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_status_has_the_index_the_generation_and_the_time_of_each_transition() {
     let harness = Harness::start().await;
-    let (api, space) = (&harness.api, harness.namespace("since").await);
+    let api = &harness.api;
+    let space = harness.namespace("since").await;
     let mut recorder = Recorder::start(api).await;
     api.create(
         Kind::IpPool,
@@ -509,7 +511,8 @@ async fn a_status_has_the_index_the_generation_and_the_time_of_each_transition()
             .expect("the condition is there")
             .2
     };
-    let (not_exhausted, ready) = (since("Exhausted"), since("Ready"));
+    let not_exhausted = since("Exhausted");
+    let ready = since("Ready");
     let since_egress = conditions(&first.egresses["egress"]);
     after(&now()).await;
 
@@ -526,7 +529,8 @@ async fn a_status_has_the_index_the_generation_and_the_time_of_each_transition()
         ],
     );
     // (The rows are read again, because they may have been read before the status.)
-    let (before, latest) = (index(&first.pools["since"]), harness.rows().await.index);
+    let before = index(&first.pools["since"]);
+    let latest = harness.rows().await.index;
     assert!(
         index(pool) > before && index(pool) <= latest,
         "{before} < {} <= {latest}",
@@ -595,10 +599,8 @@ async fn a_status_has_the_index_the_generation_and_the_time_of_each_transition()
         all.iter().find(|it| it.0 == kind).cloned()
     };
     assert_eq!(of(&now, "IPAllocated"), of(&since_egress, "IPAllocated"));
-    let (was, is) = (
-        of(&since_egress, "IPAssigned").expect("a condition"),
-        of(&now, "IPAssigned").expect("a condition"),
-    );
+    let was = of(&since_egress, "IPAssigned").expect("a condition");
+    let is = of(&now, "IPAssigned").expect("a condition");
     assert!(
         was.1 == "True" && is.1 == "False" && is.2 > was.2,
         "{was:?} {is:?}"

@@ -193,10 +193,8 @@ pub fn a_drain_keeps_connections_and_an_upgrade_loses_no_packet(lab: &mut Lab) {
     lab.replicas.move_to("second", &SECOND, 1);
     expect_sources(&SELECTED, MAIN);
     expect_sources(&OTHERS, SECOND);
-    let (flows, placed) = (
-        Flows::to_partner(&[SELECTED, OTHERS].concat()),
-        lab.replicas.placements(),
-    );
+    let flows = Flows::to_partner(&[SELECTED, OTHERS].concat());
+    let placed = lab.replicas.placements();
     for node in [1, 3] {
         lab.agent(node).terminate();
     }
@@ -232,7 +230,8 @@ pub fn the_route_of_a_nodes_own_daemon_ends_with_the_lease(lab: &mut Lab) {
     }
     let mut watched = [(1, MAIN, killed), (3, SECOND, killed)];
     let look = || {
-        let (now, routed) = (SystemTime::now(), racks::routed());
+        let now = SystemTime::now();
+        let routed = racks::routed();
         for (_, addresses, last_seen) in &mut watched {
             if addresses.iter().any(|address| routed.contains(address)) {
                 *last_seen = now;

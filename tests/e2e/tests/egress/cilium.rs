@@ -89,7 +89,8 @@ fn start_agents_in_cilium_mode(lab: &mut Lab) {
 }
 
 pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
-    let (cilium, address) = (Cilium::start(lab), MAIN[V4]);
+    let cilium = Cilium::start(lab);
+    let address = MAIN[V4];
     // A new leader looks for the CRD at once.
     lab.replicas.holdfast("leader transfer");
     start_agents_in_cilium_mode(lab);
@@ -185,7 +186,8 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
 }
 
 pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
-    let (cilium, address) = (Cilium::start(lab), MAIN[V6]);
+    let cilium = Cilium::start(lab);
+    let address = MAIN[V6];
     let expect_egresses = |lab: &Lab, names: &[&str]| {
         let listed = || {
             lab.replicas
@@ -294,10 +296,8 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     }
 
     let mut by_hand = policy("by-hand", "", None);
-    (
-        by_hand["metadata"]["annotations"],
-        by_hand["spec"]["egressGateway"]["egressIP"],
-    ) = (json!({}), json!(address));
+    by_hand["metadata"]["annotations"] = json!({});
+    by_hand["spec"]["egressGateway"]["egressIP"] = json!(address);
     lab.objects.create(Kind::CiliumPolicy, &by_hand);
     lab.objects.patch(
         Kind::CiliumPolicy,
@@ -310,10 +310,8 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
         Value::Null
     );
 
-    let (mut with_interface, mut with_list) = (
-        policy("interface", "six", None),
-        policy("list", "six", None),
-    );
+    let mut with_interface = policy("interface", "six", None);
+    let mut with_list = policy("list", "six", None);
     with_interface["spec"]["egressGateway"]["interface"] = json!("eth0");
     with_list["spec"]["egressGateways"] = json!([with_list["spec"]["egressGateway"]]);
     for (refused, field) in [

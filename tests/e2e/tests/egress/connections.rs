@@ -34,7 +34,9 @@ impl Stream {
             .set_nonblocking(true)
             .and(connection.server.set_nonblocking(true))
             .expect("they need not block");
-        let (began, buffer, longest_gap) = (Instant::now(), vec![0; 1 << 18], Duration::ZERO);
+        let began = Instant::now();
+        let buffer = vec![0; 1 << 18];
+        let longest_gap = Duration::ZERO;
         let stream = Stream {
             connection,
             buffer,
@@ -91,7 +93,8 @@ pub fn all_survive_a_drain(lab: &mut Lab) {
         .collect();
     // This Pod's Node gets no address, so it is the last to learn of the move.
     let far = Route::to_partner(&[Pod(3, 'a')])[V4];
-    let (stream, datagrams) = (Stream::start(far), Flows::start(&[far], MILLISECOND));
+    let stream = Stream::start(far);
+    let datagrams = Flows::start(&[far], MILLISECOND);
     lab.observer.ask_every(MILLISECOND);
     expect_progress(&stream);
 
@@ -102,7 +105,8 @@ pub fn all_survive_a_drain(lab: &mut Lab) {
     expect_progress(&stream);
     datagrams.expect_answers();
     let of_stream = stream.state().longest_gap;
-    drop((stream, datagrams));
+    drop(stream);
+    drop(datagrams);
 
     let frames = lab.observer.since(began);
     let [of_udp, of_arp] = [Content::Udp, Content::Claim].map(|content| {

@@ -22,10 +22,8 @@ fn explain(lab: &Lab, pod: Host, options: &str) -> Value {
 
 /// The `EgressPath` of one of a Pod's addresses, or null.
 fn path(lab: &Lab, pod: Host, family: usize, options: &str) -> Value {
-    let (explained, address) = (
-        explain(lab, pod, options),
-        pod.addresses()[family].to_string(),
-    );
+    let explained = explain(lab, pod, options);
+    let address = pod.addresses()[family].to_string();
     explained["paths"]
         .as_array()
         .into_iter()

@@ -264,7 +264,8 @@ impl Run<'_> {
 
     /// Returns when the victim was seen to be lost, if the fault lasts that long.
     fn strike(&mut self, fault: Fault, victim: u8, leader: usize) -> Option<SystemTime> {
-        let (lab, heads) = (&mut *self.lab, self.random.random::<bool>());
+        let lab = &mut *self.lab;
+        let heads = self.random.random::<bool>();
         let cut = match fault {
             Fault::Stop(step) => {
                 // An agent that wakes up while the controller is unreachable has its stale answer, and no order that
@@ -316,8 +317,8 @@ impl Run<'_> {
         let longest = if soak() { 8_000 } else { 2_500 };
         let [before, during, after] =
             [(); 3].map(|()| Duration::from_millis(self.random.random_range(0..longest)));
-        let (begins_first, ends_last) =
-            (self.random.random::<bool>(), self.random.random::<bool>());
+        let begins_first = self.random.random::<bool>();
+        let ends_last = self.random.random::<bool>();
         println!(
             "  for {before:?}, {during:?} and {after:?}; cut first: {begins_first}, mended last: {ends_last}"
         );
@@ -366,7 +367,8 @@ impl Run<'_> {
     }
 
     fn flush(&mut self, victim: u8, is_cut_off: bool) -> Option<SystemTime> {
-        let (lab, is_early) = (&mut *self.lab, self.random.random::<bool>());
+        let lab = &mut *self.lab;
+        let is_early = self.random.random::<bool>();
         let cut = is_cut_off.then(|| Cut::off_the_group(victim));
         let mut lost = (is_cut_off && !is_early).then(|| lab.expect_takeover(victim));
         if lost.is_some() {

@@ -244,7 +244,8 @@ pub fn a_cordoned_node_hands_its_addresses_over_if_another_has_room(lab: &mut La
         .into_iter()
         .map(Route::connect)
         .collect();
-    let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
+    let flows = Flows::to_partner(&SELECTED);
+    let placed = lab.replicas.placements();
     for other in ["node1", "node3", "node4"] {
         let full = json!({"metadata": {"annotations": {"node.antrea.io/max-egress-ips": "0"}}});
         lab.objects.patch(Kind::Node, other, &full);

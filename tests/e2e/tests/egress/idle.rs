@@ -47,7 +47,8 @@ pub fn a_node_stays_ready_gets_routes_at_once_and_takes_over(lab: &mut Lab) {
     let readiness = lab.agent(2).get("/readyz");
     assert!(readiness.starts_with("HTTP/1.1 200"), "{readiness}");
 
-    let (route, created) = (Route::of_many(1, Outside.addresses()[V4]), Instant::now());
+    let route = Route::of_many(1, Outside.addresses()[V4]);
+    let created = Instant::now();
     lab.objects.create_pod("late", MANY, &[of_many(1)]);
     route.expect_udp_source(MAIN[V4]);
     assert!(

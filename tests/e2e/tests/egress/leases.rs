@@ -22,9 +22,11 @@ fn lapses(lab: &mut Lab, node: u8) -> u64 {
 
 pub fn no_address_lapses_when_leaders_are_killed(lab: &mut Lab) {
     lab.main_egress_on(2);
-    let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
+    let flows = Flows::to_partner(&SELECTED);
+    let placed = lab.replicas.placements();
     let before = NODES.map(|node| lapses(lab, node));
-    let (kills, mut longest) = (if soak() { 100 } else { 2 }, Duration::ZERO);
+    let kills = if soak() { 100 } else { 2 };
+    let mut longest = Duration::ZERO;
     let mut random = StdRng::seed_from_u64(seed());
     for kill in 1..=kills {
         // A replica that has just restarted grants no vote, which would be a second fault.
@@ -56,11 +58,9 @@ pub fn a_lease_may_be_shorter_than_an_election(lab: &mut Lab) {
     lab.expect_witnesses(&NODES);
     // The witnesses are recorded again for this lease, and all replicas vote by then.
     lab.agent(2).expect_renewals(18);
-    let (flows, placed, before) = (
-        Flows::to_partner(&SELECTED),
-        lab.replicas.placements(),
-        lapses(lab, 2),
-    );
+    let flows = Flows::to_partner(&SELECTED);
+    let placed = lab.replicas.placements();
+    let before = lapses(lab, 2);
     let leader = lab.replicas.group.leader();
     lab.replicas.kill(leader);
     lab.agent(2).expect_extensions(1);
@@ -84,11 +84,9 @@ pub fn without_a_quorum_addresses_are_dropped_or_kept(lab: &mut Lab) {
     lab.objects.create_egress("second", &keepers, SECOND);
     lab.replicas.move_to("second", &SECOND, 1);
     expect_sources(&keepers, SECOND);
-    let (dropped, kept, lapsed) = (
-        Flows::to_partner(&SELECTED),
-        Flows::to_partner(&keepers),
-        lapses(lab, 2),
-    );
+    let dropped = Flows::to_partner(&SELECTED);
+    let kept = Flows::to_partner(&keepers);
+    let lapsed = lapses(lab, 2);
 
     let leader = lab.replicas.group.leader();
     for follower in (0..3).filter(|at| *at != leader) {
@@ -136,7 +134,8 @@ pub fn a_kept_address_is_not_taken_while_its_node_answers(lab: &mut Lab) {
 
 pub fn placements_stay_when_half_of_the_agents_vanish(lab: &mut Lab) {
     lab.main_egress_on(2);
-    let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
+    let flows = Flows::to_partner(&SELECTED);
+    let placed = lab.replicas.placements();
     // Both fall silent before the test waits for either.
     for node in [2, 3] {
         lab.agent(node).process().kill();

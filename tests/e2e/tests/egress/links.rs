@@ -73,7 +73,8 @@ pub fn the_fence_covers_unnumbered_multipath_and_second_links(lab: &mut Lab) {
 }
 
 pub fn a_short_lease_fails_over_soon_and_empties_the_route_link(lab: &mut Lab) {
-    let (pools, routed) = (["far-four", "far-six"], ["10.77.0.1", "fd77::1"]);
+    let pools = ["far-four", "far-six"];
+    let routed = ["10.77.0.1", "fd77::1"];
     let on_link = || {
         let listed = Node(2).shell("ip -brief address show egress0");
         routed.map(|address| listed.contains(&format!(" {address}/")))

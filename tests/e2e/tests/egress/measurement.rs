@@ -126,7 +126,8 @@ pub fn the_step_at_which_connections_stop_is_reported(lab: &mut Lab) {
     }
     let count_steps =
         |lab: &mut Lab| ["arrived", "left"].map(|it| lab.agent(4).count("egress_connections", it));
-    let (began, placed) = (Instant::now(), lab.replicas.placements());
+    let began = Instant::now();
+    let placed = lab.replicas.placements();
     for (pod, .., reason, _) in &PATHS[..5] {
         lab.objects.expect_fault(&pod.to_string(), reason);
     }
@@ -188,7 +189,8 @@ pub fn the_step_at_which_connections_stop_is_reported(lab: &mut Lab) {
 }
 
 pub fn one_connection_that_waits_is_enough(lab: &mut Lab) {
-    let (pod, egress_ip) = (Pod(1, 'a'), of_pools(1)[V4]);
+    let pod = Pod(1, 'a');
+    let egress_ip = of_pools(1)[V4];
     lab.objects.create_egress("one", &[pod], of_pools(1));
     lab.replicas.move_to("one", &of_pools(1), 2);
     Route::new(pod, Outside, V4).expect_source(egress_ip);
@@ -251,7 +253,8 @@ pub fn the_manuals_iptables_rules_open_a_firewall_that_drops(lab: &mut Lab) {
 
 pub fn only_tcp_needs_an_answer_and_no_other_answer_counts_for_it(lab: &mut Lab) {
     // The Nodes remember for 30 s that the earlier cases' IPs were misdirected.
-    let [quiet, blocked] = [Pod(1, 'a'), Pod(3, 'a')];
+    let quiet = Pod(1, 'a');
+    let blocked = Pod(3, 'a');
     for (number, pod) in [(11, quiet), (12, blocked)] {
         lab.objects
             .create_egress(&pod.to_string(), &[pod], of_pools(number));

@@ -241,7 +241,8 @@ fn check_marks(lab: &mut Lab, mark: u32) {
 }
 
 fn check_repair(lab: &mut Lab, node: u8, script: &str, what: &str) {
-    let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
+    let flows = Flows::to_partner(&SELECTED);
+    let placed = lab.replicas.placements();
     flows.expect_answers();
     let repairs = lab.agent(node).count("egress_repairs", what);
     Node(node).shell(script);

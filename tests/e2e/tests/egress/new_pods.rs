@@ -39,10 +39,8 @@ fn select_jobs(lab: &Lab) {
 /// Each connects before its address is in its status, as the container of a Job does.
 pub fn no_short_job_has_a_wrong_source(lab: &mut Lab) {
     select_jobs(lab);
-    let (listener, numbers) = (
-        Route::of_many(1, PARTNER[V4]).listen(),
-        (1..=PODS).collect::<Vec<_>>(),
-    );
+    let listener = Route::of_many(1, PARTNER[V4]).listen();
+    let numbers = (1..=PODS).collect::<Vec<_>>();
     for (stranger, jobs) in (500..).zip(numbers.chunks(50)) {
         for job in jobs {
             lab.objects.schedule_pod(&name(*job), MANY);
@@ -166,7 +164,8 @@ pub fn a_change_of_selection_lets_connections_finish_or_resets_them(lab: &mut La
 #[track_caller]
 fn assert_none_hangs(waiting: &[Connection]) {
     let deadline = Instant::now() + AT_ONCE;
-    let (mut resets, mut hung) = (0, Vec::new());
+    let mut resets = 0;
+    let mut hung = Vec::new();
     for connection in waiting {
         match finish(connection, deadline).map_err(|error| error.kind()) {
             Ok(()) => {}
@@ -189,7 +188,8 @@ fn assert_none_hangs(waiting: &[Connection]) {
 /// The server answers, and the client sends its next request. An error is the one that the client sees.
 fn finish(connection: &Connection, deadline: Instant) -> io::Result<()> {
     const LOOK: Duration = Duration::from_millis(50);
-    let (mut client, mut server) = (&connection.client, &connection.server);
+    let mut client = &connection.client;
+    let mut server = &connection.server;
     client.set_read_timeout(Some(
         deadline.saturating_duration_since(Instant::now()).max(LOOK),
     ))?;

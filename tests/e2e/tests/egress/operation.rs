@@ -13,7 +13,8 @@ use holdfast_test_support::metrics::{Source, mismatches};
 
 pub fn an_upgrade_moves_nothing_and_loses_no_packet(lab: &mut Lab) {
     lab.main_egress_on(3);
-    let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
+    let flows = Flows::to_partner(&SELECTED);
+    let placed = lab.replicas.placements();
     for node in NODES {
         println!("node{node} is upgraded");
         lab.agent(node).terminate();
@@ -26,7 +27,8 @@ pub fn an_upgrade_moves_nothing_and_loses_no_packet(lab: &mut Lab) {
 
 pub fn the_lease_of_a_restart_outlasts_its_leader(lab: &mut Lab) {
     lab.main_egress_on(2);
-    let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
+    let flows = Flows::to_partner(&SELECTED);
+    let placed = lab.replicas.placements();
     lab.agent(2).terminate();
     lab.replicas.expect_session(2, "restarting");
     let leader = lab.replicas.group.leader();
@@ -161,7 +163,8 @@ fn changes(node: u8, before: &str) -> Vec<String> {
         };
         text.lines().map(words).collect::<Vec<_>>().join("\n")
     };
-    let (now, before) = (plain(&now), &plain(before));
+    let now = plain(&now);
+    let before = &plain(before);
     let only_in = |one: &str, other: &str, sign: char| -> Vec<String> {
         let lines = one
             .lines()

@@ -27,7 +27,8 @@ pub fn no_packet_is_lost_without_the_controller(lab: &mut Lab) {
         .into_iter()
         .map(Route::connect)
         .collect();
-    let (flows, placed) = (Flows::to_partner(&pods), lab.replicas.placements());
+    let flows = Flows::to_partner(&pods);
+    let placed = lab.replicas.placements();
     let lapses = NODES.map(|node| lab.agent(node).count("lease_lapses", ""));
 
     lab.replicas.kill_all();
@@ -76,11 +77,9 @@ pub fn a_node_that_is_cut_off_during_an_outage_loses_its_addresses(lab: &mut Lab
     let flows = Flows::to_partner(&SELECTED);
     lab.replicas.kill_all();
     lab.agent(2).expect_extensions(2);
-    let (group, tunnel, began) = (
-        Cut::off_the_group(2),
-        Cut::off_the_tunnel(2),
-        SystemTime::now(),
-    );
+    let group = Cut::off_the_group(2);
+    let tunnel = Cut::off_the_tunnel(2);
+    let began = SystemTime::now();
     expect_lapse(lab, 2, began);
 
     // Witnesses cannot bring a lapsed lease back, because a leader may have moved the addresses meanwhile.

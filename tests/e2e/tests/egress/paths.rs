@@ -93,7 +93,8 @@ fn lose_lease(lab: &mut Lab, node: u8, port: NewPort, fault: Fault) {
     );
     lab.assert_silent(node, lost);
 
-    drop((flows, replies));
+    drop(flows);
+    drop(replies);
     lab.undo_changes();
     if let Fault::Pause = fault {
         lab.agent(node).process().go_on();

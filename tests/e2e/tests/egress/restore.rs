@@ -103,7 +103,8 @@ fn expect_recovery(lab: &mut Lab, flows: &[Flows]) {
         );
     }
     // Each IP has stayed, or has moved once.
-    let (frames, placed) = (lab.observer.take(), lab.replicas.placements());
+    let frames = lab.observer.take();
+    let placed = lab.replicas.placements();
     let first_host = |address| {
         frames
             .iter()

@@ -164,7 +164,8 @@ pub fn the_speaker_leaves_the_session_to_the_manuals_daemons(lab: &mut Lab) {
     lab.agent(1).expect_renewals(6);
     let session =
         || Node(1).shell("ss -Htn state established dst 10.51.0.254 | awk '{ print $3 }'");
-    let (before, flows) = (session(), Flows::start(&[route_to_outside()], Flows::PAUSE));
+    let before = session();
+    let flows = Flows::start(&[route_to_outside()], Flows::PAUSE);
     start_speakers(lab);
     expect_warning(lab, "another BGP daemon");
     let allowed = || condition(&lab.objects.get(Kind::BgpPolicy, "rack"), "SessionsAllowed");
@@ -213,10 +214,8 @@ pub fn a_routers_graceful_restart_moves_nothing_and_without_a_helper_an_upgrade_
     expect_established(lab, 2);
     route_to_outside().expect_source(ip(EGRESS_IP));
     lab.objects.confine(&["routed"], None);
-    let (placed, flows) = (
-        lab.replicas.placements(),
-        Flows::start(&[route_to_outside()], Flows::PAUSE),
-    );
+    let placed = lab.replicas.placements();
+    let flows = Flows::start(&[route_to_outside()], Flows::PAUSE);
     Router.shell("./daemon kill neighbour");
     expect_warning(lab, "restarting gracefully");
     // This outlasts the time that a new speaker has for its first session.

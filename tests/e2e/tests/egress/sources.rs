@@ -51,7 +51,8 @@ pub fn traffic_within_and_into_the_cluster_is_untouched(lab: &mut Lab) {
     let mut routes = Vec::new();
     for (family, service) in [(V4, "10.96.0.10"), (V6, "fd96::10")] {
         for node in NODES {
-            let (pod, of_node) = (Pod(node, 'a'), Node(node).addresses()[family]);
+            let pod = Pod(node, 'a');
+            let of_node = Node(node).addresses()[family];
             routes.extend(
                 OTHERS
                     .into_iter()

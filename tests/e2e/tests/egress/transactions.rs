@@ -102,7 +102,8 @@ pub fn pod_churn_does_not_starve_iptables_save(lab: &mut Lab) {
     };
     let alone = save();
 
-    let (flows, created) = (Flows::to_partner(&[Pod(2, 'a')]), AtomicU32::new(0));
+    let flows = Flows::to_partner(&[Pod(2, 'a')]);
+    let created = AtomicU32::new(0);
     let beside = std::thread::scope(|scope| {
         let saves = scope.spawn(|| {
             until(
@@ -132,28 +133,22 @@ pub fn pod_churn_does_not_starve_iptables_save(lab: &mut Lab) {
 
 /// The table `nat` of kube-proxy in iptables mode, for Services with three endpoints each.
 fn rules_of_kube_proxy(services: usize) -> String {
-    let (mut chains, mut rules) = (
-        "*nat\n:KUBE-SERVICES - [0:0]\n:KUBE-MARK-MASQ - [0:0]\n".to_owned(),
-        String::new(),
-    );
+    let mut chains = "*nat\n:KUBE-SERVICES - [0:0]\n:KUBE-MARK-MASQ - [0:0]\n".to_owned();
+    let mut rules = String::new();
     let mut add = |chain: &str, text: &str| {
         writeln!(chains, ":{chain} - [0:0]").and(writeln!(rules, "{text}"))
     };
     for number in 0..services {
-        let (service, host) = (
-            format!("KUBE-SVC-{number}"),
-            format!("{}.{}", number / 250, number % 250),
-        );
+        let service = format!("KUBE-SVC-{number}");
+        let host = format!("{}.{}", number / 250, number % 250);
         let comment = format!("-m comment --comment default/service-{number}");
         let rule = format!(
             "-A KUBE-SERVICES -d 10.97.{host}/32 -p tcp {comment} -m tcp --dport 80 -j {service}"
         );
         add(&service, &rule).expect("writing to a string cannot fail");
         for third in 1..=3 {
-            let (endpoint, address) = (
-                format!("KUBE-SEP-{number}-{third}"),
-                format!("10.{third}.{host}"),
-            );
+            let endpoint = format!("KUBE-SEP-{number}-{third}");
+            let address = format!("10.{third}.{host}");
             let three = [
                 format!(
                     "-A {service} {comment} -m statistic --mode random --probability 0.3 -j {endpoint}"
@@ -171,7 +166,8 @@ fn rules_of_kube_proxy(services: usize) -> String {
 
 pub fn a_long_foreign_one_loses_no_packet(lab: &mut Lab) {
     lab.main_egress_on(2);
-    let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
+    let flows = Flows::to_partner(&SELECTED);
+    let placed = lab.replicas.placements();
     let lapses = lab.agent(2).count("lease_lapses", "");
     let held = lab.alone(|_| hold_commit_mutex(2, LEASE + Duration::from_secs(1)));
     println!("another program held the commit mutex for {held:.1?}");

@@ -282,7 +282,8 @@ fn one_wrong_reply_in_a_long_history_is_found() {
     let mut calls = Vec::new();
     for round in 0..200_u64 {
         let time = round * 10;
-        let (owner, other) = (u32::try_from(round % 7).unwrap(), 9);
+        let owner = u32::try_from(round % 7).unwrap();
+        let other = 9;
         calls.push((
             0,
             Call::Grant(owner),

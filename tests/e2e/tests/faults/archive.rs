@@ -98,10 +98,8 @@ impl Archive {
             until_archived(&self.directory, ".snapshot", index).await;
         }
         eventually("the oldest snapshot and its log are removed", async || {
-            let (snapshots, log) = (
-                archived(&self.directory, ".snapshot"),
-                archived(&self.directory, ".log"),
-            );
+            let snapshots = archived(&self.directory, ".snapshot");
+            let log = archived(&self.directory, ".log");
             (snapshots.len() == 2 && log.first()?.0 > snapshots[0].0).then_some(())
         })
         .await;

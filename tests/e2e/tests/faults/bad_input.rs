@@ -194,7 +194,8 @@ async fn random_messages_change_nothing() {
         }),
     ];
     let times = if soak() { 2_000 } else { 40 };
-    let (mut calls, mut refused) = (0, 0);
+    let mut calls = 0;
+    let mut refused = 0;
     for method in &methods {
         for _ in 0..times {
             let message = values.next(&bytes);
@@ -383,7 +384,8 @@ async fn wrong_messages_are_refused_and_change_nothing() {
     let wrong = prop_oneof![wrong_grant(), wrong_pool(), wrong_other()];
     let wrong = proptest::collection::vec(wrong, 1..4);
     let client = group.client();
-    let (mut errors, mut rejections) = (0, 0);
+    let mut errors = 0;
+    let mut rejections = 0;
     for _ in 0..if soak() { 5_000 } else { 300 } {
         let actions = values.next(&wrong);
         let commands = actions

@@ -23,7 +23,9 @@ use tokio::net::{TcpSocket, TcpStream};
 /// The queue is bounded. Commands beyond it are refused and succeed when retried.
 #[tokio::test]
 async fn commands_beyond_the_queue_are_refused_at_once() {
-    let (waiting, entry, clients) = (8, 4, 100);
+    let waiting = 8;
+    let entry = 4;
+    let clients = 100;
     let group =
         FaultCluster::formed(3, &["--waiting-commands", "8", "--entry-commands", "4"]).await;
     let pool = propose([put_pool("pods", "10.0.0.0/16")]);
@@ -42,7 +44,8 @@ async fn commands_beyond_the_queue_are_refused_at_once() {
     let (answers, mut first) = tokio::sync::mpsc::unbounded_channel();
     let asked: Vec<_> = (0..clients)
         .map(|number| {
-            let (client, answers) = (client.clone(), answers.clone());
+            let client = client.clone();
+            let answers = answers.clone();
             tokio::spawn(async move {
                 let answer = client
                     .propose(propose([grant(&format!("owner-{number}"), "pods", None)]))
@@ -310,7 +313,8 @@ async fn connections_do_not_use_up_the_open_files() {
     group.replicas[0].program = few;
     (0..3).for_each(|number| group.start(number));
     group.leader().await;
-    let (client, to) = (group.client_of(0), group.replicas[0].address.clone());
+    let client = group.client_of(0);
+    let to = group.replicas[0].address.clone();
     client
         .propose_repeatedly(propose([put_pool("pods", "10.0.0.0/24")]))
         .await

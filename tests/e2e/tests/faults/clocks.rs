@@ -176,7 +176,8 @@ async fn a_clock_ten_years_off_ends_nothing_early_and_hangs_nothing() {
 /// All replicas are stopped for 400 days. A majority of them starts again, and dates its first change correctly.
 #[tokio::test]
 async fn times_are_true_after_a_long_downtime() {
-    let (clock, mut group) = (Clock::real(), FaultCluster::new(3, &[]));
+    let clock = Clock::real();
+    let mut group = FaultCluster::new(3, &[]);
     clock.set("-400d");
     for number in 0..3 {
         let variables = clock

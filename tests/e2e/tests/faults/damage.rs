@@ -187,7 +187,8 @@ async fn a_row_that_is_flipped_on_disk_stops_its_replica() {
         (!at.is_empty()).then_some(())
     })
     .await;
-    let (ended, said) = (group.ended(1).await, group.log(1));
+    let ended = group.ended(1).await;
+    let said = group.log(1);
     assert!(
         ended.code() == Some(1) && said.contains("database files are corrupt"),
         "{ended}: {said}"

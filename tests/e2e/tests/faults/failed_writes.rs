@@ -28,10 +28,8 @@ async fn write(group: &FaultCluster, number: usize) -> bool {
 /// One directory of the replica is on a disk of its own, where the watermark foresees nothing.
 async fn fails_at(directory: &str, is_full: bool) {
     let mut group = FaultCluster::new(1, &[]);
-    let (data, place) = (
-        group.replicas[0].data.clone(),
-        group.replicas[0].data.with_file_name("disk"),
-    );
+    let data = group.replicas[0].data.clone();
+    let place = group.replicas[0].data.with_file_name("disk");
     let mut disk = Disk::ext4(&place, 32 << 20);
     fs::create_dir_all(&data)
         .and_then(|()| fs::create_dir(place.join(directory)))

@@ -14,7 +14,8 @@ use tokio::net::{TcpListener, TcpSocket};
 #[test]
 fn a_node_that_speaks_out_of_turn_is_found() {
     let passes = |source: &str, seen: &[u8], placed: &[u8]| {
-        let (at, source) = (std::time::UNIX_EPOCH, ip(source));
+        let at = std::time::UNIX_EPOCH;
+        let source = ip(source);
         let frame = |node: &u8| Frame {
             at,
             mac: mac(*node),
@@ -55,13 +56,12 @@ async fn a_server_ends_with_its_owner() {
 /// else's is not cut, and its leader keeps its quorum.
 #[tokio::test]
 async fn connections_from_one_port_are_told_apart() {
-    let (mut client, mut open) = (SocketAddr::from(([127, 0, 0, 1], 0)), Vec::new());
+    let mut client = SocketAddr::from(([127, 0, 0, 1], 0));
+    let mut open = Vec::new();
     for _ in 0..2 {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let (server, socket) = (
-            listener.local_addr().expect("it is bound"),
-            TcpSocket::new_v4().expect("a socket"),
-        );
+        let server = listener.local_addr().expect("it is bound");
+        let socket = TcpSocket::new_v4().expect("a socket");
         socket
             .set_reuseaddr(true)
             .and_then(|()| socket.bind(client))

@@ -208,7 +208,8 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     fn unlink(&mut self, place: usize) {
-        let (previous, next) = (self.previous[place], self.next[place]);
+        let previous = self.previous[place];
+        let next = self.next[place];
         match previous {
             END => self.first = next,
             previous => self.next[previous] = next,
@@ -219,7 +220,8 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     fn relink(&mut self, place: usize) {
-        let (previous, next) = (self.previous[place], self.next[place]);
+        let previous = self.previous[place];
+        let next = self.next[place];
         match previous {
             END => self.first = place,
             previous => self.next[previous] = place,

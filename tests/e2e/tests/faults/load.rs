@@ -220,7 +220,8 @@ fn check_revisions(answers: &mut [(u64, u64, u64)]) {
         .collect();
     returned.sort_unstable();
     answers.sort_unstable();
-    let (mut at, mut newest) = (0, 0);
+    let mut at = 0;
+    let mut newest = 0;
     for &(invoked, _, revision) in answers.iter() {
         while at < returned.len() && returned[at].0 < invoked {
             newest = newest.max(returned[at].1);

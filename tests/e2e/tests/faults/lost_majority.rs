@@ -22,10 +22,8 @@ fn recover(data: &Path, args: &[&str]) -> Ran {
 
 /// Adds an empty replica, and gives it a vote.
 async fn add(group: &mut FaultCluster, number: usize) {
-    let (name, address) = (
-        group.replicas[number].name.clone(),
-        group.replicas[number].address.clone(),
-    );
+    let name = group.replicas[number].name.clone();
+    let address = group.replicas[number].address.clone();
     fs::remove_dir_all(&group.replicas[number].data).expect("removes");
     group.start(number);
     eventually("it listens", async || group.status(number).await.ok()).await;
@@ -64,7 +62,8 @@ async fn a_group_goes_on_with_the_one_replica_that_is_left() {
     }
     let survivor = group.leader().await;
     let before = group.status(survivor).await.expect("it runs");
-    let [former, lost] = [(survivor + 1) % 3, (survivor + 2) % 3];
+    let former = (survivor + 1) % 3;
+    let lost = (survivor + 2) % 3;
     // The survivor is the last to fall, so nothing is acknowledged that it does not have.
     for number in [former, lost, survivor] {
         group.kill(number);
@@ -173,7 +172,8 @@ async fn a_group_begins_with_a_snapshot_file() {
             .json(),
         saved
     );
-    let (bytes, cut) = (fs::read(&backup).expect("reads"), format!("{path}-cut"));
+    let bytes = fs::read(&backup).expect("reads");
+    let cut = format!("{path}-cut");
     fs::write(&cut, &bytes[..bytes.len() - 1]).expect("writes");
     holdfast(&["snapshot", "inspect", &cut]).expect(1);
 

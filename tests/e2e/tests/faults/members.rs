@@ -79,7 +79,8 @@ async fn a_group_grows_from_three_to_five_and_shrinks_again() {
     let mut load = Load::start(&group, 2, seed()).await;
     for number in [3, 4] {
         group.start(number);
-        let (name, address) = (format!("r{number}"), group.replicas[number].address.clone());
+        let name = format!("r{number}");
+        let address = group.replicas[number].address.clone();
         let command = format!("holdfast member add {name} --address {address}");
         eventually("it says how to add it", async || {
             let status = group.status(number).await.ok()?;
@@ -166,7 +167,8 @@ async fn a_group_grows_from_three_to_five_and_shrinks_again() {
     // With its directory emptied, a removed replica may be added again.
     fs::remove_dir_all(&group.replicas[leader].data).expect("removes");
     group.start(leader);
-    let (name, address) = (format!("r{leader}"), group.replicas[leader].address.clone());
+    let name = format!("r{leader}");
+    let address = group.replicas[leader].address.clone();
     eventually("it is added", async || {
         let added = group
             .holdfast(&["member", "add", &name, "--address", &address])
@@ -180,7 +182,8 @@ async fn a_group_grows_from_three_to_five_and_shrinks_again() {
 async fn a_change_that_would_stop_the_group_is_refused() {
     let mut group = FaultCluster::founded(3, 4, &QUICK).await;
     let leader = group.leader().await;
-    let (down, up) = ((leader + 1) % 3, (leader + 2) % 3);
+    let down = (leader + 1) % 3;
+    let up = (leader + 2) % 3;
     group.kill(down);
     let last = up;
     let [down, up, leader] = [down, up, leader].map(|number| format!("r{number}"));
@@ -275,10 +278,8 @@ async fn a_member_keeps_its_data_at_another_address() {
     // The address of the fourth replica is free, because that one is never started.
     let mut group = FaultCluster::founded(3, 4, &QUICK).await;
     let moved = (group.leader().await + 1) % 3;
-    let (name, former) = (
-        format!("r{moved}"),
-        group.status(moved).await.expect("it runs").id,
-    );
+    let name = format!("r{moved}");
+    let former = group.status(moved).await.expect("it runs").id;
     let address = group.replicas[3].address.clone();
     let taken = group.replicas[(moved + 1) % 3].address.clone();
     group.quiescent().await;
@@ -337,11 +338,9 @@ async fn a_member_that_is_elected_at_another_address_tells_the_group() {
         .expect("a group");
     group.quiescent().await;
     let leader = group.leader().await;
-    let (moved, other, address) = (
-        (leader + 1) % 3,
-        (leader + 2) % 3,
-        group.replicas[3].address.clone(),
-    );
+    let moved = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
+    let address = group.replicas[3].address.clone();
     group.kill(leader);
     group.kill(moved);
     group.replicas[moved].address.clone_from(&address);
@@ -396,7 +395,8 @@ impl Step {
     }
 
     async fn ask(self, client: &Client, address: &str) -> Result<MemberListResponse, ClientError> {
-        let (name, address) = ("r3".to_owned(), address.to_owned());
+        let name = "r3".to_owned();
+        let address = address.to_owned();
         match self {
             Step::Add => client.member_add(MemberAddRequest { name, address }).await,
             Step::Promote => client.member_promote(MemberPromoteRequest { name }).await,
@@ -436,7 +436,8 @@ async fn a_crash_in_the_middle_of_a_change_is_harmless() {
         for step in Step::ALL {
             step.prepare(&mut group);
             eventually("it listens", async || group.status(3).await.ok()).await;
-            let (leader, address) = (group.leader().await, group.replicas[3].address.clone());
+            let leader = group.leader().await;
+            let address = group.replicas[3].address.clone();
             // The fourth may lead after it was promoted.
             let asked = group
                 .client_of(usize::from(leader == 0))

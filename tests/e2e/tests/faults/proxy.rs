@@ -21,11 +21,11 @@ impl Proxy {
     pub(crate) async fn to(replica: &str) -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("is bound").to_string();
-        let (cut_next_reply, cuts) = (
-            Arc::new(AtomicBool::new(false)),
-            Arc::new(AtomicUsize::new(0)),
-        );
-        let (cut, count, replica) = (cut_next_reply.clone(), cuts.clone(), replica.to_owned());
+        let cut_next_reply = Arc::new(AtomicBool::new(false));
+        let cuts = Arc::new(AtomicUsize::new(0));
+        let cut = cut_next_reply.clone();
+        let count = cuts.clone();
+        let replica = replica.to_owned();
         let task = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 if let Ok(server) = TcpStream::connect(&replica).await {

@@ -22,16 +22,15 @@ async fn a_read_from_any_replica_sees_every_acknowledged_write() {
         .await
         .expect("a group that is formed");
     for round in 0..60 {
-        let (writer, reader) = (
-            &clients[round % 3],
-            &clients[(round + 1 + round / 3 % 2) % 3],
-        );
+        let writer = &clients[round % 3];
+        let reader = &clients[(round + 1 + round / 3 % 2) % 3];
         let owner = format!("owner-{round}");
         let written = writer
             .propose(propose([grant(&owner, "pods", None)]))
             .await
             .expect("all run");
-        let (index, revision) = (written.index, written.revision);
+        let index = written.index;
+        let revision = written.revision;
         let address = only(written).expect("there is room").granted[0]
             .first
             .clone();

@@ -106,11 +106,10 @@ async fn load(
 async fn an_authority_is_replaced_and_no_call_fails() {
     let mut secured = Secured::start(&["admin=holdfast:admins"]);
     let endpoints = secured.group.endpoints.clone();
-    let (replicas, admin) = (secured.directory("replicas"), secured.directory("admin"));
-    let (in_use, written) = (
-        watch::Sender::new(credentials(&admin, true)),
-        watch::Sender::new(0),
-    );
+    let replicas = secured.directory("replicas");
+    let admin = secured.directory("admin");
+    let in_use = watch::Sender::new(credentials(&admin, true));
+    let written = watch::Sender::new(0);
     let mut progress = written.subscribe();
     let load = tokio::spawn(load(endpoints.clone(), in_use.subscribe(), written));
     let mut go_on_with = async |directory: &Path| {

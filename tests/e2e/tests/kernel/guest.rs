@@ -84,7 +84,8 @@ impl Guest {
     }
 
     fn agent_command(node: u8) -> String {
-        let (setpriv, binary) = ("setpriv --bounding-set=-all,+net_admin,+net_raw", binary());
+        let setpriv = "setpriv --bounding-set=-all,+net_admin,+net_raw";
+        let binary = binary();
         format!(
             "nsenter --net=/run/netns/node{node} {setpriv} '{}' agent --run-dir=/run/node{node}/run",
             binary.display()
@@ -93,7 +94,8 @@ impl Guest {
 
     /// Waits until the agent has logged these words. Loading its modules can take half a minute.
     pub fn start_agent(&mut self, node: u8, words: &str) {
-        let (agent, endpoints) = (Guest::agent_command(node), ENDPOINTS.join(","));
+        let agent = Guest::agent_command(node);
+        let endpoints = ENDPOINTS.join(",");
         self.shell(&format!(
             "mkdir -p /run/node{node}/{{agent,bin,conf}}; cd /run/node{node}; : > log
              {agent} --egress-gateway --node-name=node{node} --endpoints={endpoints} --restart-lease=0s \

@@ -47,7 +47,8 @@ fn expect_source_of_guest_pod(guest: &mut Guest, source: Option<IpAddr>) {
 }
 
 fn a_missing_module_is_reported_and_loaded_once_it_is_there(guest: &mut Guest) {
-    let (pod, objects) = (Pod(6, 'a'), &guest.lab.objects);
+    let pod = Pod(6, 'a');
+    let objects = &guest.lab.objects;
     objects.create_pod("pod6a", pod, &pod.addresses()[..1]);
     objects.confine(&POOLS[..1], Some("node1"));
     objects.confine(&POOLS[1..], Some("node6"));

@@ -151,14 +151,16 @@ async fn an_interface_is_added_again_after_its_del(runtime: &mut Runtime) {
 }
 
 async fn a_runtime_with_an_old_version_and_no_uid_is_served(runtime: &mut Runtime) {
-    (runtime.version, runtime.passes_uid) = ("0.3.0", false);
+    runtime.version = "0.3.0";
+    runtime.passes_uid = false;
     runtime.add(5, "before").expect("there is room");
     runtime.del(5, "before");
     runtime.replace(5, None).await;
     let address = runtime
         .add(5, "docker")
         .expect("the next Pod of the name is found");
-    (runtime.version, runtime.passes_uid) = ("1.1.0", true);
+    runtime.version = "1.1.0";
+    runtime.passes_uid = true;
     assert_eq!(
         runtime.add(5, "named").as_ref(),
         Ok(&address),
@@ -339,7 +341,8 @@ async fn kills_at_random_points(runtime: &mut Runtime) {
     runtime.add(0, "timed").expect("there is room");
     runtime.del(0, "timed");
     let mut usual = began.elapsed() / 2;
-    let (mut running, mut broken) = (BTreeMap::<usize, (String, String)>::new(), 0);
+    let mut running = BTreeMap::<usize, (String, String)>::new();
+    let mut broken = 0;
     let mut most = 0;
     for round in 0..200 {
         most = most.max(running.len());

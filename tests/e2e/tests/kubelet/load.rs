@@ -30,14 +30,14 @@ impl Load {
             .propose_repeatedly(propose([put_pool(POOL, "10.64.0.0/12")]))
             .await
             .expect("a group that is formed");
-        let (stop, written) = (
-            Arc::new(AtomicBool::new(false)),
-            Arc::new(AtomicUsize::new(0)),
-        );
+        let stop = Arc::new(AtomicBool::new(false));
+        let written = Arc::new(AtomicUsize::new(0));
         let name = format!("{:08x}", rand::random::<u32>());
         let writer = tokio::spawn({
-            let (name, stop, written, client) =
-                (name.clone(), stop.clone(), written.clone(), client.clone());
+            let name = name.clone();
+            let stop = stop.clone();
+            let written = written.clone();
+            let client = client.clone();
             async move {
                 while !stop.load(Ordering::Relaxed) {
                     let owner = format!("{name}-{}", written.load(Ordering::Relaxed));
@@ -60,10 +60,8 @@ impl Load {
 
     /// Waits until writes that began after this call are done.
     pub async fn progress(&self) {
-        let (before, deadline) = (
-            self.written.load(Ordering::Relaxed),
-            Instant::now() + PATIENCE,
-        );
+        let before = self.written.load(Ordering::Relaxed);
+        let deadline = Instant::now() + PATIENCE;
         while self.written.load(Ordering::Relaxed) < before + 2 {
             assert!(
                 !self.writer.is_finished() && Instant::now() < deadline,

@@ -66,11 +66,9 @@ pub async fn each_multus_network_has_a_block_and_an_import_renumbers_nothing(rep
         pod["metadata"]["annotations"] = json!({"k8s.v1.cni.cncf.io/networks": "legacy"});
         pod
     };
-    let (old, single, new) = (
-        set_of(2, &joining("old")),
-        joining("single"),
-        joining("new"),
-    );
+    let old = set_of(2, &joining("old"));
+    let single = joining("single");
+    let new = joining("new");
     apply(cluster, documented("Moving from whereabouts"));
     cluster.apply(&[old, single]);
     the_example(replicas).await;

@@ -5,7 +5,8 @@ use holdfast_test_support::eventually;
 
 pub async fn a_network_that_sorts_first_is_reported_until_it_is_gone(replicas: &Replicas) {
     const FILE: &str = "/etc/cni/net.d/00-other.conflist";
-    let (cluster, problem) = (&replicas.cluster, format!("{FILE} sorts before"));
+    let cluster = &replicas.cluster;
+    let problem = format!("{FILE} sorts before");
     let listed = || {
         replicas
             .holdfast("node list")

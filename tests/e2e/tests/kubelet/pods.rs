@@ -479,10 +479,8 @@ async fn a_token_counts_for_its_own_node(replicas: &mut Pods) {
         (1, "is not on Node node1"),
         (2, "may access only Node node1"),
     ] {
-        let (machine, boot) = (
-            read(node, "/var/lib/holdfast-agent/machine"),
-            read(node, "/run/holdfast/boot"),
-        );
+        let machine = read(node, "/var/lib/holdfast-agent/machine");
+        let boot = read(node, "/run/holdfast/boot");
         let agent = Some(AgentId {
             node: format!("node{node}"),
             machine,
@@ -505,7 +503,8 @@ async fn a_token_counts_for_its_own_node(replicas: &mut Pods) {
 
 /// Runs a Pod on node3, lets `keep_alive` see to it that nobody ends it, and deletes it by force. The next one waits.
 async fn forced(replicas: &Pods, set: &str, keep_alive: &str) -> Attachment {
-    let (cluster, name) = (&replicas.cluster, &format!("{set}-0"));
+    let cluster = &replicas.cluster;
+    let name = &format!("{set}-0");
     cluster.apply(&[set_of(1, &pod(set, "lan", "node3"))]);
     let former = replicas.started(name).await;
     retarget(cluster, set, &pod(set, "lan", "node1"));

@@ -75,10 +75,8 @@ fn save(replicas: &Replicas, directory: &Path) -> Ran {
 
 pub async fn from_one_survivor(replicas: &Replicas) {
     // The Pods still run here, so the command has to be forced.
-    let (directory, command) = (
-        std::env::temp_dir(),
-        documented("Restore from a survivor").trim(),
-    );
+    let directory = std::env::temp_dir();
+    let command = documented("Restore from a survivor").trim();
     assert!(
         replicas
             .cluster

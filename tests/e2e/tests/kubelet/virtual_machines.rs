@@ -42,11 +42,10 @@ impl ArpCapture {
 
     /// The numbers of probes for the VM's IP, and of announcements of it.
     fn count(self) -> (usize, usize) {
-        let (address, mut frame) = (
-            ADDRESS.parse::<Ipv4Addr>().expect("an IP").octets(),
-            [0; 42],
-        );
-        let (mut probes, mut announcements) = (0, 0);
+        let address = ADDRESS.parse::<Ipv4Addr>().expect("an IP").octets();
+        let mut frame = [0; 42];
+        let mut probes = 0;
+        let mut announcements = 0;
         while socket::recv(self.0.as_raw_fd(), &mut frame, MsgFlags::empty()).is_ok() {
             if frame[12..14] == [0x08, 0x06] && frame[38..42] == address {
                 probes += usize::from(frame[28..32] == [0; 4]);
@@ -124,10 +123,8 @@ pub async fn a_vm_keeps_its_ip_through_restarts_and_migrations(replicas: &mut Po
         .and_then(|it| it.split("```").next())
         .expect("a block");
     apply(cluster, &example.replace("br1", "pods"));
-    let (metadata, spec) = (
-        json!({"name": CLAIM}),
-        json!({"network": "vms", "interface": ""}),
-    );
+    let metadata = json!({"name": CLAIM});
+    let spec = json!({"network": "vms", "interface": ""});
     cluster.apply(&[
         json!({"apiVersion": "k8s.cni.cncf.io/v1alpha1", "kind": "IPAMClaim", "metadata": metadata, "spec": spec}),
     ]);

@@ -76,10 +76,8 @@ async fn a_learner_holds_the_rules_back() {
     let next = next_build();
     let mut mixed = Mixed::founded(4).await;
     mixed.group.start(3);
-    let (name, address) = (
-        mixed.group.replicas[3].name.clone(),
-        mixed.group.replicas[3].address.clone(),
-    );
+    let name = mixed.group.replicas[3].name.clone();
+    let address = mixed.group.replicas[3].address.clone();
     eventually("the learner is added", async || {
         let add = MemberAddRequest {
             name: name.clone(),

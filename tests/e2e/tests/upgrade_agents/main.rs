@@ -54,7 +54,8 @@ fn hold(release: Release) -> String {
 /// comes an upgrade with the agents first.
 fn mixes(release: Release) -> impl Iterator<Item = (PathBuf, PathBuf)> {
     let build = move |is_new| if is_new { binary() } else { release.binary() };
-    let (old, new) = (false, true);
+    let old = false;
+    let new = true;
     let steps = [
         (old, old),
         (new, old),
@@ -155,7 +156,8 @@ fn keep_and_fail_over_in_every_mix(lab: &mut Lab, release: Release) {
     found_with(lab, release);
     lab.main_egress_on(1);
     for (replicas, agents) in mixes(release) {
-        let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
+        let flows = Flows::to_partner(&SELECTED);
+        let placed = lab.replicas.placements();
         replace_replicas(lab, &replicas);
         // Each agent takes over the fence and the lease that its predecessor has left in the kernel.
         for node in NODES {
@@ -177,7 +179,8 @@ fn keep_and_fail_over_in_every_mix(lab: &mut Lab, release: Release) {
 
 /// Ends the hold after the last mix, and rolls two agents back.
 fn agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab: &mut Lab, release: Release) {
-    let (flows, backup) = (Flows::to_partner(&SELECTED), format!("{MEMORY}/backup"));
+    let flows = Flows::to_partner(&SELECTED);
+    let backup = format!("{MEMORY}/backup");
     lab.replicas.holdfast(&format!("snapshot save {backup}"));
     lab.replicas.holdfast("settings set --rules-hold 0");
     for node in [1, 4] {

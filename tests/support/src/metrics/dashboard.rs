@@ -91,7 +91,8 @@ fn heading(name: &str) -> (&'static str, &'static str) {
 
 /// The JSON file of the dashboard with this name.
 pub fn dashboard(name: &str) -> String {
-    let (mut panels, mut y) = (Vec::new(), 0);
+    let mut panels = Vec::new();
+    let mut y = 0;
     for section in LIST.iter().filter(|section| section.dashboard == name) {
         let shown: Vec<&Metric> = section
             .metrics

@@ -37,7 +37,8 @@ fn rule(
         ..
     }: &Alert,
 ) -> String {
-    let (summary, remedy) = (json!(summary), json!(remedy));
+    let summary = json!(summary);
+    let remedy = json!(remedy);
     format!(
         "        - alert: {name}
           expr: {expr}

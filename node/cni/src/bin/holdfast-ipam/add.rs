@@ -22,10 +22,8 @@ pub fn handle_add(call: &Call, mut ipam: Ipam, directory: &Directory) -> Result<
     }
     let addresses =
         call_agent(directory, &build_request(call, ipam.pools.clone())?).map_err(|error| {
-            let (socket, todo) = (
-                directory.socket(),
-                "check that the holdfast-agent Pod is running on this Node",
-            );
+            let socket = directory.socket();
+            let todo = "check that the holdfast-agent Pod is running on this Node";
             Code::TryAgainLater.because(format!(
                 "cannot reach the Holdfast agent at {}: {error}; {todo}",
                 socket.display()

@@ -67,7 +67,8 @@ fn pooled(
         Some(world.rows.cluster.as_str()),
         || format!("{name}: cluster"),
     );
-    let (mut granted, mut placed) = (0, 0);
+    let mut granted = 0;
+    let mut placed = 0;
     let mut first_placed = None;
     for (pool, address) in items {
         let holds = address.filter(|it| {

@@ -62,7 +62,8 @@ fn entries(world: &World, name: &str, pool: &Value, findings: &mut Findings) {
     // Addresses that a deleted pool of the same name left behind are not shown.
     let in_force: BTreeSet<_> = world.in_force(false, name).into_iter().collect();
     granted.retain(|address, _| in_force.contains(address));
-    let (is, must) = (keys_of(&written), keys_of(&granted));
+    let is = keys_of(&written);
+    let must = keys_of(&granted);
     findings.must(is == must, || {
         let extra: Vec<_> = is.difference(&must).collect();
         let missing: Vec<_> = must.difference(&is).collect();
@@ -221,7 +222,8 @@ fn allocated_once(world: &World, findings: &mut Findings) {
         }
     }
     for ((ordinal, v4), entries) in of_ordinals {
-        let (namespace, pod) = (&ordinal.0, format!("{}-{}", ordinal.1, ordinal.2));
+        let namespace = &ordinal.0;
+        let pod = format!("{}-{}", ordinal.1, ordinal.2);
         let is_shown = |address: IpAddr| entries.iter().any(|(shown, _)| *shown == address);
         let bound = world
             .rows

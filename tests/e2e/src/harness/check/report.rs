@@ -43,7 +43,8 @@ impl World {
             .into_iter()
             .chain(self.pods.get(&key(name)))
         {
-            let (metadata, spec) = (&object["metadata"], &object["spec"]);
+            let metadata = &object["metadata"];
+            let spec = &object["spec"];
             let brief = json!({
                 "uid": metadata["uid"],
                 "deleted": metadata["deletionTimestamp"],

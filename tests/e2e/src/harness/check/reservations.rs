@@ -36,7 +36,8 @@ pub fn wanted(set: &Value) -> std::ops::Range<u32> {
 }
 
 fn whole_or_waiting(world: &World, set: &Value, findings: &mut Findings) {
-    let (namespace, name) = (namespace_of(set), name_of(set));
+    let namespace = namespace_of(set);
+    let name = name_of(set);
     let about = || format!("{namespace}/{name}");
     let pools = world.pools_of(set);
     let row = world

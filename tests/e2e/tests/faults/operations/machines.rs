@@ -108,10 +108,8 @@ impl Machines {
         for directory in DIRECTORIES {
             script = script.replace(directory, self.path(directory).to_str().expect("text"));
         }
-        let (root, here) = (
-            self.root.path(),
-            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults/operations"),
-        );
+        let root = self.root.path();
+        let here = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults/operations");
         let path = format!(
             "{}:{here}:{}",
             root.display(),
