@@ -1,4 +1,5 @@
-//! Compiles every `.proto` file in `proto/` without `protoc`, and keeps the descriptors for the reflection service.
+//! Compiles every `.proto` file in `proto/` without `protoc`, and keeps the descriptors for the
+//! reflection service.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     config.enable_type_names();
     // src/gateway.rs implements it without the password.
     config.skip_debug([".holdfast.v1.BgpConfig.Peer"]);
-    // Ordered maps give equal messages equal bytes. `Bytes` lets log entries and snapshots pass without a copy.
+    // Ordered maps give equal messages equal bytes. `Bytes` lets log entries and snapshots pass
+    // without a copy.
     tonic_prost_build::configure()
         .btree_map(".holdfast")
         .bytes(".holdfast.raft.v1")

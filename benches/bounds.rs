@@ -1,6 +1,8 @@
-//! The slowest log entries to apply: with many waiters, with many held addresses, and with many pools.
+//! The slowest log entries to apply: with many waiters, with many held addresses, and with many
+//! pools.
 //!
-//! `cargo xtask bench bounds` prints one line for each case. They are the worst cases, not usual ones.
+//! `cargo xtask bench bounds` prints one line for each case. They are the worst cases, not usual
+//! ones.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -49,7 +51,8 @@ impl Bench {
         (start.elapsed(), applied)
     }
 
-    /// Applies an entry of these actions, and the empty entries that continue it. Prints how long they take.
+    /// Applies an entry of these actions, and the empty entries that continue it. Prints how long
+    /// they take.
     fn behind(&mut self, what: &str, actions: Vec<Action>) {
         let (took, _) = self.apply(actions);
         say(&format!("{what}: that entry"), took);
@@ -60,8 +63,8 @@ impl Bench {
         );
     }
 
-    /// Applies empty entries until nothing is left to do at this time. Returns how many, the longest time, and their
-    /// sum.
+    /// Applies empty entries until nothing is left to do at this time. Returns how many, the
+    /// longest time, and their sum.
     fn drain(&mut self) -> (usize, Duration, Duration) {
         let mut entries = 0;
         let mut longest = Duration::ZERO;
@@ -451,7 +454,8 @@ fn many_deadlines() {
     say("  all of them", took + all);
 }
 
-/// Single commands that concern many objects: a pool is deleted, a pool gets another selector, or much is observed.
+/// Single commands that concern many objects: a pool is deleted, a pool gets another selector, or
+/// much is observed.
 fn many_of_one_pool() {
     let mut bench = Bench::new();
     let external = PutPool {

@@ -157,8 +157,8 @@ fn egress_added(c: &mut Criterion, bench: &mut Bench) {
     });
 }
 
-/// Four Nodes are lost in one entry. The time is that for one moved address. Nodes come back empty, so each run needs a
-/// ledger of its own.
+/// Four Nodes are lost in one entry. The time is that for one moved address. Nodes come back empty,
+/// so each run needs a ledger of its own.
 fn nodes_lost(c: &mut Criterion, bench: &Bench) {
     let mut group = c.benchmark_group("four Nodes of 250 lost");
     group.sample_size(10);
@@ -232,7 +232,8 @@ fn grants(c: &mut Criterion) {
     });
 }
 
-/// Reserves a block of 64 in a /12, of which half is held at random. The only free run of 64 is near its end.
+/// Reserves a block of 64 in a /12, of which half is held at random. The only free run of 64 is
+/// near its end.
 fn block(c: &mut Criterion) {
     let mut bench = Bench::new();
     let subnet = Subnet {

@@ -55,8 +55,8 @@ fn cluster(policy: Policy, nodes: usize, capacity: u32) -> Scheduler {
     scheduler
 }
 
-/// 10,000 Nodes with room for 12 addresses each, but four of them for 250, and 100,000 Egresses, 1,000 of them on the
-/// four.
+/// 10,000 Nodes with room for 12 addresses each, but four of them for 250, and 100,000 Egresses,
+/// 1,000 of them on the four.
 fn large(policy: Policy) -> Scheduler {
     let mut scheduler = cluster(policy, LARGE_NODES, 12);
     for lost in LOST {
@@ -77,7 +77,8 @@ fn large(policy: Policy) -> Scheduler {
     scheduler
 }
 
-/// Places everything from nothing, with the ring already there. Antrea's agents do that after each change.
+/// Places everything from nothing, with the ring already there. Antrea's agents do that after each
+/// change.
 fn full_schedule(c: &mut Criterion) {
     for nodes in [1_000, 100] {
         let mut scheduler = cluster(Policy::ConsistentHash, nodes, 10);
@@ -90,7 +91,8 @@ fn full_schedule(c: &mut Criterion) {
             &format!("full schedule, 1,000 Egresses, {nodes} Nodes, consistent-hash"),
             |b| {
                 b.iter(|| {
-                    // Nothing is recomputed unless something changed. So change the default capacity, which no Node has.
+                    // Nothing is recomputed unless something changed. So change the default
+                    // capacity, which no Node has.
                     capacity = 265 - capacity;
                     scheduler.set_default_capacity(capacity);
                     black_box(scheduler.recompute(usize::MAX))

@@ -1,8 +1,9 @@
-//! What it costs the leader to know the Egress of each Pod: 50,000 Pods in 100 Namespaces, and 1,000 Egresses.
+//! What it costs the leader to know the Egress of each Pod: 50,000 Pods in 100 Namespaces, and
+//! 1,000 Egresses.
 //!
-//! `cargo xtask bench selection` prints one line for each shape of labels and selectors. All work is on one thread
-//! and never waits, so the times are CPU time. They include making the objects. Memory is the growth of the resident
-//! size, and includes the whole update for the gateway.
+//! `cargo xtask bench selection` prints one line for each shape of labels and selectors. All work
+//! is on one thread and never waits, so the times are CPU time. They include making the objects.
+//! Memory is the growth of the resident size, and includes the whole update for the gateway.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

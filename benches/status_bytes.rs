@@ -1,11 +1,13 @@
-//! Measures what status writes cost etcd and the API server under Pod churn, with and without their rate limit.
+//! Measures what status writes cost etcd and the API server under Pod churn, with and without their
+//! rate limit.
 //!
 //! `cargo xtask bench status_bytes --seconds 600`
 //!
-//! Four pools have 2,000 addresses in use each. Pods are deleted one after the other, and kube-controller-manager
-//! recreates them. etcd, kube-apiserver, kube-controller-manager, three replicas and this program share the machine.
-//! Before each rate, etcd is compacted and all replicas restart. kube-apiserver compacts etcd every 5 minutes, so only
-//! a run of 10 minutes shows how much etcd keeps in the end.
+//! Four pools have 2,000 addresses in use each. Pods are deleted one after the other, and
+//! kube-controller-manager recreates them. etcd, kube-apiserver, kube-controller-manager, three
+//! replicas and this program share the machine. Before each rate, etcd is compacted and all
+//! replicas restart. kube-apiserver compacts etcd every 5 minutes, so only a run of 10 minutes
+//! shows how much etcd keeps in the end.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -225,7 +227,8 @@ struct Changed {
     missing: usize,
 }
 
-/// Deletes Pods of each StatefulSet in turn. No deletion waits for another, so a slow server does not lower the rate.
+/// Deletes Pods of each StatefulSet in turn. No deletion waits for another, so a slow server does
+/// not lower the rate.
 async fn change_pods(harness: &Harness, namespace: &str, options: &Options) -> Changed {
     let end = Instant::now() + Duration::from_secs(options.seconds);
     // Each deletion leads to another Pod.
@@ -277,8 +280,8 @@ async fn change_pods(harness: &Harness, namespace: &str, options: &Options) -> C
     }
 }
 
-/// Creates a StatefulSet now and then. Returns how long each took until its pool showed its address. One that
-/// fails counts as [`LIMIT`].
+/// Creates a StatefulSet now and then. Returns how long each took until its pool showed its
+/// address. One that fails counts as [`LIMIT`].
 async fn reserve(api: Api, namespace: String, span: Duration) -> Vec<Duration> {
     let end = Instant::now() + span;
     let mut waits = Vec::new();

@@ -19,14 +19,14 @@ use crate::host::Host;
 
 /// `TCP_USER_TIMEOUT`: how long sent data may stay unacknowledged before the connection is closed.
 ///
-/// A slow link still acknowledges, so this distinguishes it from a dead one. HTTP/2 pings cannot, because they queue
-/// behind earlier data. Outside Linux, only the pings are available.
+/// A slow link still acknowledges, so this distinguishes it from a dead one. HTTP/2 pings cannot,
+/// because they queue behind earlier data. Outside Linux, only the pings are available.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The server's HTTP/2 flow-control window, for each stream and for the connection.
 ///
-/// It bounds how long a ping queues behind other data, so a sender can distinguish a slow link from a dead one. At a
-/// round-trip time of 10 ms it still allows 12 MB/s.
+/// It bounds how long a ping queues behind other data, so a sender can distinguish a slow link from
+/// a dead one. At a round-trip time of 10 ms it still allows 12 MB/s.
 pub const WINDOW_BYTES: u32 = 128 << 10;
 
 /// Opens a connection to `host:port`.
@@ -112,7 +112,8 @@ impl Connect {
         Connect(Arc::new(dial))
     }
 
-    /// Opens TCP connections, and asks DNS only for other hosts than these. TLS above it still checks the host's name.
+    /// Opens TCP connections, and asks DNS only for other hosts than these. TLS above it still
+    /// checks the host's name.
     pub fn resolving(hosts: Hosts) -> Connect {
         Connect::new(move |address| {
             let address = hosts

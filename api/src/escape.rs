@@ -1,11 +1,12 @@
 //! Escapes text from users on its way to a terminal, a log or a metric label.
 //!
-//! The escapes are those of JSON, so escaped JSON has the same value. Backslashes stay as they are, so escaping twice
-//! changes nothing.
+//! The escapes are those of JSON, so escaped JSON has the same value. Backslashes stay as they are,
+//! so escaping twice changes nothing.
 
 use std::fmt::{Display, Write};
 
-/// Whether a character controls a terminal, breaks a line, or reorders the text around it (Unicode's `Bidi_Control`).
+/// Whether a character controls a terminal, breaks a line, or reorders the text around it
+/// (Unicode's `Bidi_Control`).
 fn is_unsafe(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -33,12 +34,14 @@ pub fn line(text: impl Display) -> String {
     escape(text.to_string(), &[], "\\")
 }
 
-/// Text that is laid out with line feeds and tabs. Each part of it that comes from a user needs [`line()`] first.
+/// Text that is laid out with line feeds and tabs. Each part of it that comes from a user needs
+/// [`line()`] first.
 pub fn lines(text: impl Display) -> String {
     escape(text.to_string(), &['\n', '\t'], "\\")
 }
 
-/// A response to a metrics scrape. Its encoder escapes only quotes, backslashes and line feeds in labels.
+/// A response to a metrics scrape. Its encoder escapes only quotes, backslashes and line feeds in
+/// labels.
 pub fn exposition(text: &str) -> String {
     escape(text.to_owned(), &['\n'], "\\\\")
 }

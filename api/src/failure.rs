@@ -10,7 +10,8 @@ use crate::v1::failure::Reason;
 /// The type URL of [`Failure`] in the details of a `google.rpc.Status`.
 pub const FAILURE_TYPE_URL: &str = "type.googleapis.com/holdfast.v1.Failure";
 
-/// A status with this reason and message, and with the code that the contract assigns to the reason.
+/// A status with this reason and message, and with the code that the contract assigns to the
+/// reason.
 pub fn status(reason: Reason, message: impl Into<String>) -> Status {
     let code = grpc_code(&reason);
     let message = message.into();

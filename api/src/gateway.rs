@@ -1,4 +1,5 @@
-//! Gateway computations that the leader and the agents share: port blocks, hand-overs, route digests and witness keys.
+//! Gateway computations that the leader and the agents share: port blocks, hand-overs, route
+//! digests and witness keys.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -11,20 +12,25 @@ use crate::v1;
 
 /// The source ports are split into at most 2^11 blocks.
 pub const PORT_DEPTH_MAX: u32 = 11;
-/// The upper half of the ports, which belongs to no Pod. An Egress Node uses one half of this block.
+/// The upper half of the ports, which belongs to no Pod. An Egress Node uses one half of this
+/// block.
 pub const SHARED_BLOCK: u32 = 3;
 
 /// The most connections that one message hands over.
 pub const HAND_OVER_MAX: u32 = 150_000;
-/// The same for release 0.3.0 and earlier, and for a hand-over that is repeated on a new stream. A larger one may be the
-/// reason why the last stream timed out, and a second timeout would cost the Node its lease.
+/// The same for release 0.3.0 and earlier, and for a hand-over that is repeated on a new stream. A
+/// larger one may be the reason why the last stream timed out, and a second timeout would cost the
+/// Node its lease.
 pub const SMALL_HAND_OVER_MAX: usize = 30_000;
-/// The largest report of an agent. A connection of IPv6 takes up to 120 bytes, and all else fits into 4 MiB.
+/// The largest report of an agent. A connection of IPv6 takes up to 120 bytes, and all else fits
+/// into 4 MiB.
 pub const REPORT_BYTES_MAX: usize = (4 << 20) + 120 * HAND_OVER_MAX as usize;
-/// How long exported connections are kept for their next Node. After that, the IP is probed for as after a failure.
+/// How long exported connections are kept for their next Node. After that, the IP is probed for as
+/// after a failure.
 pub const HAND_OVER_LIFETIME: Duration = Duration::from_secs(15);
 
-/// Whether a connection is of UDP, or of TCP and has not been closed from both ends (`enum tcp_conntrack`).
+/// Whether a connection is of UDP, or of TCP and has not been closed from both ends
+/// (`enum tcp_conntrack`).
 pub fn is_live(connection: &v1::TrackedConnection) -> bool {
     connection.protocol != 6 || (1..=5).contains(&connection.tcp_state)
 }
@@ -34,8 +40,9 @@ pub fn is_in_block(port: u16, block: u32) -> bool {
     SourcePorts::of(block).is_some_and(|ports| ports.range_with(port).is_some())
 }
 
-/// Shortens the hand-overs until all fit into `limit`: closed connections go first, and then those of the busiest IPs.
-/// One that loses a live connection on a shared port is marked as incomplete. Returns how many each has lost.
+/// Shortens the hand-overs until all fit into `limit`: closed connections go first, and then those
+/// of the busiest IPs. One that loses a live connection on a shared port is marked as incomplete.
+/// Returns how many each has lost.
 ///
 /// Each hand-over must have its live connections first.
 pub fn limit_hand_overs(hand_overs: &mut [v1::HandOver], limit: usize) -> Vec<usize> {
@@ -93,7 +100,8 @@ pub fn digest_route(route: &v1::PodRoute) -> u64 {
 /// The source ports that a Pod may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourcePorts {
-    /// For connections from a port below 1024, which servers such as NFS require. The smallest blocks may have none.
+    /// For connections from a port below 1024, which servers such as NFS require. The smallest
+    /// blocks may have none.
     pub privileged: RangeInclusive<u16>,
     /// For connections from any other port.
     pub unprivileged: RangeInclusive<u16>,
@@ -124,7 +132,8 @@ impl SourcePorts {
     }
 }
 
-/// A key for one Node. A witness's key is derived from that of its set, and the key of a pair from the witness's.
+/// A key for one Node. A witness's key is derived from that of its set, and the key of a pair from
+/// the witness's.
 pub fn derive_key(parent: &[u8], node: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, parent), node.as_bytes())
         .as_ref()

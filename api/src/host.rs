@@ -56,7 +56,8 @@ impl FromStr for Host {
                     .chars()
                     .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
         };
-        // The resolver would read 10.1, 010.0.0.1 and 0x7f.1 as other IPv4 addresses than they look like.
+        // The resolver would read 10.1, 010.0.0.1 and 0x7f.1 as other IPv4 addresses than they look
+        // like.
         let is_number = |label: &str| match label.strip_prefix("0x") {
             Some(digits) => digits.chars().all(|c| c.is_ascii_hexdigit()),
             None => label.chars().all(|c| c.is_ascii_digit()),

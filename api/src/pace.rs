@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use crate::v1;
 
-/// The longest time between two heartbeats of an agent that is not idle. A lease lasts for at least six.
+/// The longest time between two heartbeats of an agent that is not idle. A lease lasts for at least
+/// six.
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// The timeout for the response to a stream's first report, which waits for the ledger.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -66,7 +67,8 @@ impl Pace {
         self.idle_until
     }
 
-    /// When the stream times out, unless an order arrives. Reconnecting is faster than waiting for TCP to retransmit.
+    /// When the stream times out, unless an order arrives. Reconnecting is faster than waiting for
+    /// TCP to retransmit.
     pub fn deadline(&self) -> Instant {
         match self.idle_until {
             None if self.has_grant => self.last_order_at + self.lease / 2,
@@ -78,9 +80,11 @@ impl Pace {
     }
 }
 
-/// The delay before reconnecting. `is_idle` is whether the last grant, on any stream, made the agent idle.
+/// The delay before reconnecting. `is_idle` is whether the last grant, on any stream, made the
+/// agent idle.
 ///
-/// Idle agents add jitter, so that thousands of TLS handshakes do not delay the Nodes that host IPs.
+/// Idle agents add jitter, so that thousands of TLS handshakes do not delay the Nodes that host
+/// IPs.
 pub fn reconnect_pause(is_idle: bool) -> Duration {
     if is_idle {
         RECONNECT_DELAY + IDLE_RECONNECT_JITTER.mul_f64(rand::random())
@@ -89,7 +93,8 @@ pub fn reconnect_pause(is_idle: bool) -> Duration {
     }
 }
 
-/// The pause after a call of `Agent.Heartbeat` that was answered with this `pause_ms`, or with 0 if none was.
+/// The pause after a call of `Agent.Heartbeat` that was answered with this `pause_ms`, or with 0 if
+/// none was.
 pub fn ipam_pause(pause_ms: u32) -> Duration {
     apply_jitter(pause_ms, rand::random()).max(IPAM_HEARTBEAT)
 }

@@ -1,12 +1,14 @@
 //! The names of interfaces that are added again after a CNI DEL (hot-plug).
 //!
-//! The ledger refuses a name that has been detached, so that a delayed Attach leaks no IP. An interface that is added
-//! again therefore gets a new name, which also protects it from a delayed Detach of the previous one.
+//! The ledger refuses a name that has been detached, so that a delayed Attach leaks no IP. An
+//! interface that is added again therefore gets a new name, which also protects it from a delayed
+//! Detach of the previous one.
 
 /// The beginning of the refusal of an agent whose Node name has the sandboxes of another machine.
 pub const NODE_NAME_TAKEN: &str = "another machine has Pods under the Node name";
 
-/// It has only characters of a container ID, so that an agent of an older release can still end the attachment.
+/// It has only characters of a container ID, so that an agent of an older release can still end the
+/// attachment.
 const READDED_INFIX: &str = ".again-";
 
 /// A new name for a container in [`SandboxId`](crate::v1::SandboxId).

@@ -1,4 +1,5 @@
-//! Shards the cluster's topology (Nodes, CIDRs and pools) into parts, so that only changed parts are sent to an agent.
+//! Shards the cluster's topology (Nodes, CIDRs and pools) into parts, so that only changed parts
+//! are sent to an agent.
 
 use prost::Message;
 use ring::digest::{SHA256, digest};

@@ -9,7 +9,8 @@ pub struct ExponentialBackoff {
     pub min: Duration,
     /// The longest delay.
     pub max: Duration,
-    /// The largest fraction by which a delay is shortened at random, so that clients do not retry together.
+    /// The largest fraction by which a delay is shortened at random, so that clients do not retry
+    /// together.
     pub jitter: f64,
 }
 

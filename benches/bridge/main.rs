@@ -1,14 +1,15 @@
-//! Measures the time from creating an object until a watch shows what the ledger decided, over a real Kubernetes API
-//! server.
+//! Measures the time from creating an object until a watch shows what the ledger decided, over a
+//! real Kubernetes API server.
 //!
 //! `cargo xtask bench bridge --runs 3`
 //!
-//! `--only takeover` and `--only mass` measure how long egress IPs wait beside many Pods. They are in files of
-//! their own. `--binary FILE` before the name chooses another build to measure.
+//! `--only takeover` and `--only mass` measure how long egress IPs wait beside many Pods. They are
+//! in files of their own. `--binary FILE` before the name chooses another build to measure.
 //!
-//! etcd, kube-apiserver, kube-controller-manager (which makes the Pods), three replicas and this program share the
-//! machine. Objects are created one after the other. A time begins with the call that creates an object and ends with
-//! the event of this program's own watch. `--steps` also says where the time of a StatefulSet goes.
+//! etcd, kube-apiserver, kube-controller-manager (which makes the Pods), three replicas and this
+//! program share the machine. Objects are created one after the other. A time begins with the call
+//! that creates an object and ends with the event of this program's own watch. `--steps` also says
+//! where the time of a StatefulSet goes.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -52,7 +53,8 @@ struct Options {
     /// Egresses in a run.
     #[arg(long, value_delimiter = ',', default_value = "200,1000")]
     egresses: Vec<usize>,
-    /// Also watch the ledger, and print the steps between the creation of a StatefulSet and its status.
+    /// Also watch the ledger, and print the steps between the creation of a StatefulSet and its
+    /// status.
     #[arg(long)]
     steps: bool,
     /// Measure only this, once.
@@ -68,7 +70,8 @@ struct Options {
 enum Only {
     /// From the election of a leader to its first Egress, beside 100,000 Pods.
     Takeover,
-    /// Decisions about Egresses while StatefulSets of 10,000 shrink to 0 and 1,000 others are deleted.
+    /// Decisions about Egresses while StatefulSets of 10,000 shrink to 0 and 1,000 others are
+    /// deleted.
     Mass,
 }
 
@@ -177,7 +180,8 @@ async fn is_working(harness: &Harness) -> bool {
     false
 }
 
-/// Waits until the bridge has bound a new Pod, and so has seen all earlier ones. A slow bridge does not end the run.
+/// Waits until the bridge has bound a new Pod, and so has seen all earlier ones. A slow bridge does
+/// not end the run.
 async fn catch_up(harness: &Harness) {
     harness
         .api
@@ -325,7 +329,8 @@ fn print_steps(
     println!("  {name}: {}", steps.join(", "));
 }
 
-/// Prints how long the API server took over the writes of a pool's status, by its own record of requests.
+/// Prints how long the API server took over the writes of a pool's status, by its own record of
+/// requests.
 fn print_writes(requests: &[Value]) {
     let time =
         |request: &Value, field: &str| request[field].as_str()?.parse::<jiff::Timestamp>().ok();
@@ -372,7 +377,8 @@ async fn reservations(count: usize, steps: bool) -> Run {
         .api
         .create(Kind::StatefulSet, &set(&namespace, "warm-up", 1, ""))
         .await;
-    // The bridge leaves time between two writes of a pool's status. After this pause, the next write goes at once.
+    // The bridge leaves time between two writes of a pool's status. After this pause, the next
+    // write goes at once.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let whole = |pool: &Value| {
         let mut held = BTreeMap::<String, u32>::new();

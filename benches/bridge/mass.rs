@@ -1,7 +1,8 @@
 //! Egress failover latency while thousands of IPs are freed: a Node fails repeatedly.
 //!
-//! The bridge cannot act before a watch shows the Node, so times are given both from that watch event and from the API
-//! server's response to the Node's update. The second includes the API server's own delay.
+//! The bridge cannot act before a watch shows the Node, so times are given both from that watch
+//! event and from the API server's response to the Node's update. The second includes the API
+//! server's own delay.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -81,7 +82,8 @@ pub async fn measure() {
     }
 }
 
-/// Deletes the small StatefulSets one by one, because one request for all of them times out on a small machine.
+/// Deletes the small StatefulSets one by one, because one request for all of them times out on a
+/// small machine.
 async fn delete(harness: &Harness, namespace: &str) {
     let delete = async |at| {
         harness
@@ -94,8 +96,9 @@ async fn delete(harness: &Harness, namespace: &str) {
         .await;
 }
 
-/// Waits until the controller has deleted the Pods of the large StatefulSets, and deletes the few that it has overlooked.
-/// Stubs share their versions by the hundred, so a watch that resumes among them misses some.
+/// Waits until the controller has deleted the Pods of the large StatefulSets, and deletes the few
+/// that it has overlooked. Stubs share their versions by the hundred, so a watch that resumes among
+/// them misses some.
 async fn delete_overlooked(harness: &Harness, namespace: &str) {
     let has_none = |set: &Value| set["status"]["replicas"] == 0;
     within(LIMIT, async || {
@@ -119,8 +122,8 @@ fn small_set(at: usize) -> String {
     format!("small-{at:04}")
 }
 
-/// Whether the ledger comes to hold so many addresses of the pool within this time. The pool's status is paced. Addresses
-/// that are kept for Pods whose end the bridge has missed do not count.
+/// Whether the ledger comes to hold so many addresses of the pool within this time. The pool's
+/// status is paced. Addresses that are kept for Pods whose end the bridge has missed do not count.
 async fn comes_to_hold(harness: &Harness, addresses: usize, limit: Duration) -> bool {
     let client = harness.ledger_client();
     let holds = async || {
@@ -143,7 +146,8 @@ async fn comes_to_hold(harness: &Harness, addresses: usize, limit: Duration) -> 
 struct Wait {
     /// Since the API server answered the request that takes Ready from the Node.
     since_answer: Duration,
-    /// Measured from when this benchmark's own watch saw it. A busy API server delays watch events, the bridge's too.
+    /// Measured from when this benchmark's own watch saw it. A busy API server delays watch events,
+    /// the bridge's too.
     since_shown: Duration,
 }
 
@@ -286,7 +290,8 @@ impl Placed {
             after_revision: None,
             of: vec![egress],
         };
-        // The leader decides. The other replicas apply its decisions later, and that is not measured.
+        // The leader decides. The other replicas apply its decisions later, and that is not
+        // measured.
         let leader = &harness.group.endpoints[harness.leader().await];
         let mut changes = Client::new([leader])
             .expect("an endpoint")
@@ -305,8 +310,8 @@ impl Placed {
         }
     }
 
-    /// Marks the Node that hosts the Egress not ready and then ready again, at least once and until there are enough
-    /// samples.
+    /// Marks the Node that hosts the Egress not ready and then ready again, at least once and until
+    /// there are enough samples.
     async fn lose_nodes(
         &mut self,
         harness: &Harness,

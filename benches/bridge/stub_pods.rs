@@ -1,7 +1,7 @@
 //! Pods without a kubelet, written straight into etcd.
 //!
-//! The API server takes some minutes to create a hundred thousand Pods on a small machine. It also reads objects that
-//! are in etcd as JSON, and shows them in its lists and watches like any others.
+//! The API server takes some minutes to create a hundred thousand Pods on a small machine. It also
+//! reads objects that are in etcd as JSON, and shows them in its lists and watches like any others.
 
 use holdfast_e2e::control_plane::ControlPlane;
 use serde_json::{Value, json};

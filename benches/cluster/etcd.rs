@@ -1,5 +1,5 @@
-//! Three members of etcd with its default settings. The messages are those of `etcdserverpb/rpc.proto`, with only the
-//! fields that are used here.
+//! Three members of etcd with its default settings. The messages are those of
+//! `etcdserverpb/rpc.proto`, with only the fields that are used here.
 
 use holdfast_api::Access;
 use holdfast_e2e::tools::tool;
@@ -49,7 +49,8 @@ impl Writer for Putting {
     }
 }
 
-/// Starts the members, and measures their puts. With `tls`, all connections have certificates at both ends.
+/// Starts the members, and measures their puts. With `tls`, all connections have certificates at
+/// both ends.
 pub async fn measure(load: Load, tls: bool) -> Measured {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let addresses = free_addresses(6);

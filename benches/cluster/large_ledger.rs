@@ -1,13 +1,16 @@
-//! A ledger of StatefulSets with 100 Pods each: the longest grant, and a replica's memory and restart time.
+//! A ledger of StatefulSets with 100 Pods each: the longest grant, and a replica's memory and
+//! restart time.
 //!
-//! **The longest grant.** In a round, one client asks the leader for addresses, with a pause of 1 ms after each answer.
-//! Meanwhile each replica takes one snapshot. They do so one after another, because they share this machine's cores and
-//! disk. The same round is then run on a new, empty cluster, for just as long. The figure is the median of the rounds'
-//! longest grants, so one hiccup of the machine decides nothing. The longest of all rounds is printed beside it.
+//! **The longest grant.** In a round, one client asks the leader for addresses, with a pause of 1
+//! ms after each answer. Meanwhile each replica takes one snapshot. They do so one after another,
+//! because they share this machine's cores and disk. The same round is then run on a new, empty
+//! cluster, for just as long. The figure is the median of the rounds' longest grants, so one hiccup
+//! of the machine decides nothing. The longest of all rounds is printed beside it.
 //!
 //! **Memory** is the leader's `VmRSS` and `VmHWM` after all rounds.
 //!
-//! **A restart** lasts from the start of a follower's process, after a SIGTERM, until it answers a linearizable read.
+//! **A restart** lasts from the start of a follower's process, after a SIGTERM, until it answers a
+//! linearizable read.
 
 use std::time::{Duration, Instant};
 

@@ -96,7 +96,8 @@ impl Load {
     }
 }
 
-/// Returns the latencies of the writes that are answered within this time, and how many writes failed.
+/// Returns the latencies of the writes that are answered within this time, and how many writes
+/// failed.
 async fn write_until(
     mut writer: impl Writer,
     number: usize,
@@ -126,7 +127,8 @@ async fn rest(pause: Duration) {
     }
 }
 
-/// Clients that ask for addresses until they are stopped, and repeat each call until it is answered.
+/// Clients that ask for addresses until they are stopped, and repeat each call until it is
+/// answered.
 pub struct Asking {
     stop: Arc<AtomicBool>,
     clients: Vec<JoinHandle<Duration>>,
@@ -194,7 +196,8 @@ fn cpu_seconds(processes: [u32; 3]) -> f64 {
     ticks.iter().sum::<u64>() as f64 / rustix::param::clock_ticks_per_second() as f64
 }
 
-/// The CPU time of the threads that run now. Threads whose names differ only in a number count together.
+/// The CPU time of the threads that run now. Threads whose names differ only in a number count
+/// together.
 fn cpu_nanos(processes: [u32; 3], leader: usize) -> BTreeMap<String, u64> {
     let roles = [0, 1, 2].map(|number| {
         (

@@ -1,17 +1,19 @@
 //! Measures durable grants on three replicas in processes of their own, all on this machine.
 //!
-//! `cargo xtask bench cluster` prints the cluster's rows of `docs/performance.md` in about four minutes. `table.rs` and
-//! `large_ledger.rs` describe their methods.
+//! `cargo xtask bench cluster` prints the cluster's rows of `docs/performance.md` in about four
+//! minutes. `table.rs` and `large_ledger.rs` describe their methods.
 //!
-//! `--clients` runs an experiment instead, such as `cargo xtask bench cluster --clients 1,64,256 --against etcd`.
+//! `--clients` runs an experiment instead, such as
+//! `cargo xtask bench cluster --clients 1,64,256 --against etcd`.
 //!
-//! Every client has a connection of its own to the leader. It asks for one address per call, and waits for the answer
-//! before it asks for the next. The clusters that are compared take turns, and each run begins with empty directories
-//! on the same disk.
+//! Every client has a connection of its own to the leader. It asks for one address per call, and
+//! waits for the answer before it asks for the next. The clusters that are compared take turns, and
+//! each run begins with empty directories on the same disk.
 //!
-//! etcd gets one put for each grant. `--against nothing` calls only the leader's health service, which shows the cost
-//! of gRPC alone. `--against` also takes the path of another build. On a shared machine, compare only the ratios within
-//! one run. `--failovers` reports the longest call of any client while the leader is killed or stopped.
+//! etcd gets one put for each grant. `--against nothing` calls only the leader's health service,
+//! which shows the cost of gRPC alone. `--against` also takes the path of another build. On a
+//! shared machine, compare only the ratios within one run. `--failovers` reports the longest call
+//! of any client while the leader is killed or stopped.
 
 mod bare;
 mod certificates;
@@ -50,17 +52,19 @@ struct Options {
     /// Runs of each group.
     #[arg(long, requires = "clients", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
-    /// What to compare with, comma-separated: `etcd`, `tls` for this build with certificates, `etcd-tls`, `nothing` for
-    /// calls of this build that do nothing, or the path of another build.
+    /// What to compare with, comma-separated: `etcd`, `tls` for this build with certificates,
+    /// `etcd-tls`, `nothing` for calls of this build that do nothing, or the path of another build.
     #[arg(long, requires = "clients", value_delimiter = ',')]
     against: Vec<String>,
     /// Milliseconds that each client waits after an answer.
     #[arg(long, requires = "clients", default_value_t = 0)]
     pause_ms: u64,
-    /// Print how much CPU time the threads of each process take for a write, and how long its steps take.
+    /// Print how much CPU time the threads of each process take for a write, and how long its steps
+    /// take.
     #[arg(long, requires = "clients")]
     threads: bool,
-    /// Measure instead how long clients wait when the leader ends: so many times by SIGKILL, and as often by SIGTERM.
+    /// Measure instead how long clients wait when the leader ends: so many times by SIGKILL, and as
+    /// often by SIGTERM.
     #[arg(long, requires = "clients", value_parser = clap::value_parser!(u32).range(1..))]
     failovers: Option<u32>,
     /// Options for `holdfast serve`, separated by spaces.

@@ -13,7 +13,8 @@ use crate::bare::BareClient;
 use crate::certificates::Certificates;
 use crate::load::{Asking, Load, Measured, POOL, Writer};
 
-/// The steps of a write: whether the leader or a follower is asked, its histogram, and what that times.
+/// The steps of a write: whether the leader or a follower is asked, its histogram, and what that
+/// times.
 const STEPS: [(bool, &str, &str); 6] = [
     (
         true,
@@ -148,8 +149,8 @@ impl Replicas {
         waits
     }
 
-    /// Ends the leader while clients of all replicas ask for addresses, and starts it again. Returns how long the longest
-    /// call took.
+    /// Ends the leader while clients of all replicas ask for addresses, and starts it again.
+    /// Returns how long the longest call took.
     async fn longest_call(&mut self, clients: usize, signal: Signal, round: u32) -> Duration {
         // A replica that has just started or just been elected keeps its vote for a while.
         tokio::time::sleep(Duration::from_millis(1_500)).await;

@@ -1,12 +1,14 @@
 //! The cluster's rows of the table in `docs/performance.md`.
 //!
-//! **Against etcd.** Three replicas and three members of etcd take turns, each time from empty directories on the same
-//! disk, with default settings and without TLS. Every client has a connection of its own to the leader, and makes one
-//! grant or one put after another. A ratio is the median of the ratios of neighbouring runs, so a machine that changes
-//! its speed affects both sides alike. The figures beside it are the medians of each side. CPU is the user and system
-//! time of the three servers, without that of the clients.
+//! **Against etcd.** Three replicas and three members of etcd take turns, each time from empty
+//! directories on the same disk, with default settings and without TLS. Every client has a
+//! connection of its own to the leader, and makes one grant or one put after another. A ratio is
+//! the median of the ratios of neighbouring runs, so a machine that changes its speed affects both
+//! sides alike. The figures beside it are the medians of each side. CPU is the user and system time
+//! of the three servers, without that of the clients.
 //!
-//! **Failover** is the longest request of 64 clients, retries included, while the leader gets SIGKILL or SIGTERM.
+//! **Failover** is the longest request of 64 clients, retries included, while the leader gets
+//! SIGKILL or SIGTERM.
 //!
 //! `large_ledger.rs` has the method of the other rows.
 

@@ -14,7 +14,8 @@ use crate::tokens::ISSUER;
 
 /// How often a kubelet writes the status of a Node on which nothing changes.
 const NODE_STATUS: Duration = Duration::from_mins(5);
-/// How often each Node replaces its last Pod. With 5,000 Nodes, that is the churn of Kubernetes' own scalability tests.
+/// How often each Node replaces its last Pod. With 5,000 Nodes, that is the churn of Kubernetes'
+/// own scalability tests.
 const POD_LIFETIME: Duration = Duration::from_secs(500);
 
 /// It stops when it is dropped.

@@ -16,7 +16,8 @@ use crate::objects::{self, Shape};
 use crate::replicas::Replicas;
 use crate::tokens::Issuer;
 
-/// The pause between two looks at the agents. They note the times of events themselves, so it adds to no figure.
+/// The pause between two looks at the agents. They note the times of events themselves, so it adds
+/// to no figure.
 const LOOK: Duration = Duration::from_millis(250);
 /// The pause between two progress lines.
 const PROGRESS: Duration = Duration::from_secs(10);
@@ -111,7 +112,8 @@ impl Cluster {
         let issuer = Issuer::new()?;
         let api = ApiServer::start(shape, issuer.key_set(), &directory)?;
         let mut replicas = Replicas::start(&directory, &endpoints, &api.kubeconfig, &plan.options)?;
-        // So the gateways join first, and become the witnesses. Other agents share their thread with a thousand.
+        // So the gateways join first, and become the witnesses. Other agents share their thread
+        // with a thousand.
         replicas.wait_until("the import ends", plan.patience, Replicas::has_imported)?;
         let certificates = replicas.certificates.clone();
         let Shape { nodes, gateways } = shape;
@@ -193,8 +195,8 @@ impl Cluster {
         }
     }
 
-    /// Cuts the power of the gateway with the most egress IPs, this many times. Returns the median time until the last
-    /// Pod's route led to a Node that had taken over its IP.
+    /// Cuts the power of the gateway with the most egress IPs, this many times. Returns the median
+    /// time until the last Pod's route led to a Node that had taken over its IP.
     pub fn lose_nodes(&mut self, times: u32) -> Result<Option<Duration>> {
         let mut took = Vec::new();
         for round in 0..times {
@@ -229,7 +231,8 @@ impl Cluster {
         Ok(took.get(took.len() / 2).copied())
     }
 
-    /// Kills the leader, and watches until the next one has listed the cluster and come to rest. Then restarts it.
+    /// Kills the leader, and watches until the next one has listed the cluster and come to rest.
+    /// Then restarts it.
     pub fn kill_leader(&mut self, busy_loops: usize) -> Result<Failover> {
         let leader = self.replicas.leader()?;
         let before = self.harm()?;
@@ -300,7 +303,8 @@ impl Cluster {
         self.agents.summary(SystemTime::UNIX_EPOCH)
     }
 
-    /// Waits for a state of the agents. `since` is the time from which their sessions and listings count.
+    /// Waits for a state of the agents. `since` is the time from which their sessions and listings
+    /// count.
     fn until(
         &mut self,
         what: &str,

@@ -1,6 +1,8 @@
-//! A worker process that runs simulated agents, and simulates their Nodes' power state, addresses and tunnel.
+//! A worker process that runs simulated agents, and simulates their Nodes' power state, addresses
+//! and tunnel.
 //!
-//! It reads [`Request`]s from standard input, and writes [`Summary`]s to standard output, as lines of JSON.
+//! It reads [`Request`]s from standard input, and writes [`Summary`]s to standard output, as lines
+//! of JSON.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,9 +37,11 @@ pub const SHARE: &str = "HOLDFAST_BENCH_SHARE";
 const ROLLOUT: Duration = Duration::from_millis(12);
 pub const GATEWAY_PROCESSES: u32 = 10;
 const ADDRESSES_PER_NODE: usize = (PODS_PER_NODE + ATTACHMENTS_PER_NODE) as usize;
-/// The first so many gateways get their probes as datagrams. Those of all would take more than one machine has.
+/// The first so many gateways get their probes as datagrams. Those of all would take more than one
+/// machine has.
 const PROBED_GATEWAYS: u32 = 2;
-/// A simulated agent probes every 10 s. With so many copies, a gateway gets as many as from real ones.
+/// A simulated agent probes every 10 s. With so many copies, a gateway gets as many as from real
+/// ones.
 const PROBE_COPIES: usize = 10;
 
 /// What one process runs: see [`Share::process_of`].
@@ -56,7 +60,8 @@ pub struct Share {
 }
 
 impl Share {
-    /// The gateway Nodes have the first processes to themselves, because a real agent has a thread for its lease.
+    /// The gateway Nodes have the first processes to themselves, because a real agent has a thread
+    /// for its lease.
     fn process_of(&self, node: u32) -> usize {
         let first = self.gateways.min(GATEWAY_PROCESSES) as usize;
         let number = node as usize;
@@ -74,11 +79,13 @@ pub enum Request {
     Power { node: u32, is_on: bool },
 }
 
-/// The sums of what is [`Observed`] of the agents. Those without power add only to the three counters of events.
+/// The sums of what is [`Observed`] of the agents. Those without power add only to the three
+/// counters of events.
 #[derive(Default, Deserialize, Serialize)]
 pub struct Summary {
     pub running: u32,
-    /// The agents that have begun a session, and that have received all their routes, since the time of the request.
+    /// The agents that have begun a session, and that have received all their routes, since the
+    /// time of the request.
     pub joined: u32,
     pub listed: u32,
     /// The agents whose Pods all have a route to a Node that has power and hosts their IP.
@@ -171,7 +178,8 @@ struct Tunnel {
 }
 
 impl Tunnel {
-    /// A message to a Node with power travels to its agent, but most probes are answered on the spot.
+    /// A message to a Node with power travels to its agent, but most probes are answered on the
+    /// spot.
     fn send(
         &self,
         own_inbox: &mpsc::UnboundedSender<PeerMessage>,
@@ -370,7 +378,8 @@ async fn run_while_powered(
     }
 }
 
-/// Each Node has a loopback address of its own, and so its own ports and its own share of the connection limits.
+/// Each Node has a loopback address of its own, and so its own ports and its own share of the
+/// connection limits.
 fn connect_from(node: u32) -> Connect {
     let source = SocketAddr::from((
         Ipv4Addr::from_bits(Ipv4Addr::new(127, 251, 0, 1).to_bits() + node),

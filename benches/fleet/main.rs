@@ -1,11 +1,13 @@
-//! Measures the controller in a large cluster: steady-state CPU and memory, Node failover, and leader failover.
+//! Measures the controller in a large cluster: steady-state CPU and memory, Node failover, and
+//! leader failover.
 //!
 //! `cargo xtask bench fleet --nodes 5000 --seconds 60 --alone`
 //!
-//! Three replicas run with TLS and the Egress gateway against an in-memory Kubernetes API. Each Node has 30 Pods and a
-//! simulated agent, and each Egress selects 30 Pods on different Nodes. A tenth of the Pods use `holdfast-ipam`, and
-//! Pods are replaced all the time. The references are clusters of the same shape with a tenth of the Nodes, and with
-//! four. The logs of the last run are in `target/tmp/fleet`.
+//! Three replicas run with TLS and the Egress gateway against an in-memory Kubernetes API. Each
+//! Node has 30 Pods and a simulated agent, and each Egress selects 30 Pods on different Nodes. A
+//! tenth of the Pods use `holdfast-ipam`, and Pods are replaced all the time. The references are
+//! clusters of the same shape with a tenth of the Nodes, and with four. The logs of the last run
+//! are in `target/tmp/fleet`.
 
 mod agents;
 mod api_server;
@@ -46,7 +48,8 @@ struct Options {
     #[arg(long, default_value = "5000", default_value_if("quick", "true", "100"))]
     #[arg(value_parser = value_parser!(u32).range(4..=16_000))]
     nodes: u32,
-    /// The number of gateway Nodes, which the ExternalIPPool selects [default: one in 50, and at least 2]
+    /// The number of gateway Nodes, which the ExternalIPPool selects [default: one in 50, and at
+    /// least 2]
     #[arg(long, value_parser = value_parser!(u32).range(2..))]
     gateways: Option<u32>,
     /// How many seconds to measure the steady state

@@ -6,7 +6,8 @@ use std::sync::LazyLock;
 use holdfast_cni::{Add, AttachmentId, Pod};
 use serde_json::{Value, json};
 
-/// Kubernetes' largest cluster has 5,000 Nodes and 150,000 Pods. It is also the number of Pods of each Egress.
+/// Kubernetes' largest cluster has 5,000 Nodes and 150,000 Pods. It is also the number of Pods of
+/// each Egress.
 pub const PODS_PER_NODE: u32 = 30;
 /// So many Pods of each Node also have an interface from `holdfast-ipam`.
 pub const ATTACHMENTS_PER_NODE: u32 = 3;
@@ -95,8 +96,8 @@ impl Shape {
         })
     }
 
-    /// A running Pod of a Deployment, as JSON of about 4 KiB. Building it as a [`Value`] would take longer than the
-    /// controller takes to read it. Each `generation` replaces the one before.
+    /// A running Pod of a Deployment, as JSON of about 4 KiB. Building it as a [`Value`] would take
+    /// longer than the controller takes to read it. Each `generation` replaces the one before.
     pub fn pod(self, number: u32, generation: u32, version: usize) -> String {
         let app = number / PODS_PER_NODE;
         let node = number % self.nodes;

@@ -1,4 +1,5 @@
-//! Egress failover: power cuts with the default lease and with one of 1 s, drains, and false failovers under CPU load.
+//! Egress failover: power cuts with the default lease and with one of 1 s, drains, and false
+//! failovers under CPU load.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -16,7 +17,8 @@ use serde_json::json;
 const LEASE: Duration = Duration::from_secs(1);
 /// The pause between two datagrams, and so the resolution of a gap.
 const PAUSE: Duration = Duration::from_millis(2);
-/// So many of the observer's rounds last a little longer than the longest time between two heartbeats.
+/// So many of the observer's rounds last a little longer than the longest time between two
+/// heartbeats.
 const HEARTBEAT_ROUNDS: u64 = 102;
 const BUSY_LOOPS: usize = 2;
 
@@ -152,7 +154,8 @@ fn measure_gaps(lab: &mut Lab, count: usize, fault: fn(&mut Lab, u8) -> Duration
     [50, 99].map(|percent: usize| times[(times.len() * percent).div_ceil(100) - 1])
 }
 
-/// Moves the IPs to a Node, and sends traffic through it from another. Returns a moment at which that passed.
+/// Moves the IPs to a Node, and sends traffic through it from another. Returns a moment at which
+/// that passed.
 fn begin_on(lab: &mut Lab, node: u8) -> (Flows, SystemTime) {
     lab.replicas.move_to("main", &MAIN, node);
     let flows = Flows::start(&Route::to_partner(&[Host::Pod(node % 4 + 1, 'a')]), PAUSE);

@@ -1,4 +1,5 @@
-//! Measures the Egress gateway with real agents, in the lab of the Egress tier: its failover, and its data path.
+//! Measures the Egress gateway with real agents, in the lab of the Egress tier: its failover, and
+//! its data path.
 //!
 //! `cargo xtask bench gateway`
 //!

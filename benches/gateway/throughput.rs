@@ -1,8 +1,10 @@
-//! TCP throughput and new connections a second through the agents' tunnel, beside a bare VXLAN link with one SNAT rule.
-//! The same for a Pod that no Egress selects, beside one on a Node without an agent.
+//! TCP throughput and new connections a second through the agents' tunnel, beside a bare VXLAN link
+//! with one SNAT rule. The same for a Pod that no Egress selects, beside one on a Node without an
+//! agent.
 //!
-//! The two take short turns, so that the machine's other load affects both alike. The reference has Nodes of its own on
-//! the same LAN, because on the agents' Nodes it would pass their rules too. Links are veths, so CPU is the only limit.
+//! The two take short turns, so that the machine's other load affects both alike. The reference has
+//! Nodes of its own on the same LAN, because on the agents' Nodes it would pass their rules too.
+//! Links are veths, so CPU is the only limit.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -24,7 +26,8 @@ const SERVER: Host = Host::Neighbour;
 const TURN: Duration = Duration::from_millis(100);
 /// New connections go to this many ports, so that neither side runs out of source ports.
 const LISTENERS: usize = 64;
-/// What the lab's four Nodes can host, less a few. Further Egresses select their Pods, and have no Node.
+/// What the lab's four Nodes can host, less a few. Further Egresses select their Pods, and have no
+/// Node.
 const HOSTED_MAX: u32 = 1000;
 
 /// A client, and the source that the server must see.

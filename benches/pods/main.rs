@@ -1,12 +1,15 @@
-//! Starts the Pods of one StatefulSet on one real Node, with host-local, whereabouts and holdfast-ipam in turn.
+//! Starts the Pods of one StatefulSet on one real Node, with host-local, whereabouts and
+//! holdfast-ipam in turn.
 //!
 //! `cargo xtask bench pods --pods 60 --runs 3`
 //!
-//! It also times single calls, those with an IPAMClaim or an IP that is set aside, and the attachments of simulated
-//! Nodes. It needs what the tests in a real cluster need, and the whole cluster shares the machine.
+//! It also times single calls, those with an IPAMClaim or an IP that is set aside, and the
+//! attachments of simulated Nodes. It needs what the tests in a real cluster need, and the whole
+//! cluster shares the machine.
 //!
-//! Each IPAM plugin runs under the bridge plugin. Holdfast's times include the reservation and `holdfast-announce`.
-//! While many sandboxes start, every process waits for a CPU, so `/bin/true` is timed before each call as a baseline.
+//! Each IPAM plugin runs under the bridge plugin. Holdfast's times include the reservation and
+//! `holdfast-announce`. While many sandboxes start, every process waits for a CPU, so `/bin/true`
+//! is timed before each call as a baseline.
 
 mod at_rest;
 #[path = "../process_usage.rs"]
@@ -74,7 +77,10 @@ async fn measure(options: Options, directory: PathBuf) {
     holdfast_test_support::run(copy.arg(cluster.directory.join("node1/disk/opt/cni/bin")))
         .expect(0);
     cluster
-        .on(1, "mkdir /etc/cni/net.d/whereabouts.d; echo {} > /etc/cni/net.d/whereabouts.d/whereabouts.conf")
+        .on(
+            1,
+            "mkdir /etc/cni/net.d/whereabouts.d; echo {} > /etc/cni/net.d/whereabouts.d/whereabouts.conf",
+        )
         .expect(0);
     // whereabouts accepts no other type than its own name, so all three are called by that.
     cluster
@@ -113,7 +119,8 @@ fn read_times(cluster: &Cluster, file: &str) -> Vec<Duration> {
         .collect()
 }
 
-/// The times that `timed` has noted of a command since it was last asked, and those of a program that does nothing.
+/// The times that `timed` has noted of a command since it was last asked, and those of a program
+/// that does nothing.
 fn timed(cluster: &Cluster, command: &str) -> String {
     let [plugin, nothing] =
         [command, "true"].map(|what| spread(read_times(cluster, &format!("/run/times.{what}"))));
@@ -121,7 +128,8 @@ fn timed(cluster: &Cluster, command: &str) -> String {
     format!("{plugin} (/bin/true: {nothing})")
 }
 
-/// One call after the other, on a Node that does nothing else. Each ADD is of another sandbox of one Pod.
+/// One call after the other, on a Node that does nothing else. Each ADD is of another sandbox of
+/// one Pod.
 async fn time_calls(cluster: &Cluster) {
     cluster.apply(&[pod("quiet", "lan", "node1")]);
     cluster.running("quiet").await;
@@ -148,7 +156,8 @@ async fn time_calls(cluster: &Cluster) {
     cluster.kube("delete pod/quiet");
 }
 
-/// The first ADD of an interface with an IPAMClaim, and of one without, in turn. Each call has an interface of its own.
+/// The first ADD of an interface with an IPAMClaim, and of one without, in turn. Each call has an
+/// interface of its own.
 async fn time_claims(cluster: &Cluster) {
     const CALLS: usize = 30;
     const ROUNDS: usize = 5;
@@ -225,7 +234,8 @@ async fn time_claims(cluster: &Cluster) {
     cluster.kube("delete pods,ipamclaims --all");
 }
 
-/// The first ADD of a Pod that gets its predecessor's IP back, and of a plain Pod, in turn. It uses the pool `vms`.
+/// The first ADD of a Pod that gets its predecessor's IP back, and of a plain Pod, in turn. It uses
+/// the pool `vms`.
 async fn time_returning_pods(cluster: &Cluster) {
     const CALLS: usize = 30;
     const ROUNDS: usize = 5;
@@ -376,7 +386,8 @@ async fn start_pods(
         "{plugin:13} all Running after {took:.1?}; ADD {adds}; {in_order} of {pods} at base + ordinal"
     );
     cluster.kube("delete statefulset/web --cascade=foreground");
-    // The kubelet removes sandboxes once a minute, with another DEL. That must not fall into the next plugin's time.
+    // The kubelet removes sandboxes once a minute, with another DEL. That must not fall into the
+    // next plugin's time.
     let left = r#"ctr --namespace k8s.io containers list --quiet 'labels."io.kubernetes.pod.namespace"==default'"#;
     cluster
         .on(1, &format!("while [ -n \"$({left})\" ]; do sleep 1; done"))

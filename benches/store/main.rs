@@ -1,5 +1,6 @@
-//! What a grant costs a replica after it is committed: the ledger applies it, and sled stores it with its history and
-//! the digest. Other measurements are the cost of a question about a long history, and how long the ledger is locked.
+//! What a grant costs a replica after it is committed: the ledger applies it, and sled stores it
+//! with its history and the digest. Other measurements are the cost of a question about a long
+//! history, and how long the ledger is locked.
 
 use std::fs;
 use std::net::IpAddr;
@@ -153,7 +154,8 @@ fn apply(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Owners all over a large ledger release their addresses and get them back, so that no two changed rows are neighbours.
+/// Owners all over a large ledger release their addresses and get them back, so that no two changed
+/// rows are neighbours.
 fn scattered(criterion: &mut Criterion) {
     const OWNERS: u64 = 200_000;
     let dir = tempfile::tempdir().unwrap();
@@ -209,7 +211,8 @@ fn is_asked_for(name: &str) -> bool {
         .all(|filter| name.contains(&filter))
 }
 
-/// How long this thread was on a CPU so far, and how many bytes the process handed to the system, as Linux counts them.
+/// How long this thread was on a CPU so far, and how many bytes the process handed to the system,
+/// as Linux counts them.
 fn spent() -> (Duration, u64) {
     let stat = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanoseconds = stat
@@ -241,7 +244,8 @@ fn say(what: &str, mut took: Vec<Duration>) {
     );
 }
 
-/// How many addresses are held at a time while a history is made. Each of them has many holders, one after the other.
+/// How many addresses are held at a time while a history is made. Each of them has many holders,
+/// one after the other.
 const HELD: u64 = 20_000;
 
 /// Makes a history of this many changes, and measures that and questions about it.
@@ -405,7 +409,8 @@ fn put_egress(n: u64) -> Action {
     })
 }
 
-/// A ledger of 200 pools, 100,000 cooling addresses, 10,000 reservations, and some Nodes and Egresses.
+/// A ledger of 200 pools, 100,000 cooling addresses, 10,000 reservations, and some Nodes and
+/// Egresses.
 fn large(dir: &Path) -> Granting {
     let mut granting = Granting::new(dir);
     let put = |n: u64| {
@@ -576,8 +581,8 @@ fn kinds(round: u64) -> Vec<(&'static str, Vec<Action>)> {
     ]
 }
 
-/// Asks for the usage of all pools, some at a time, until `end` is set. Returns the longest time that it had the ledger
-/// locked.
+/// Asks for the usage of all pools, some at a time, until `end` is set. Returns the longest time
+/// that it had the ledger locked.
 fn read_usages(store: &Store, end: &AtomicBool) -> Duration {
     let pools: Vec<PoolId> = (0..POOLS)
         .map(|n| pool_id(PoolKind::IpPool, &pool_name(n)))
@@ -597,7 +602,8 @@ fn read_usages(store: &Store, end: &AtomicBool) -> Duration {
     longest
 }
 
-/// How long an entry of each kind has the ledger locked while others read, and how long the readers have it locked.
+/// How long an entry of each kind has the ledger locked while others read, and how long the readers
+/// have it locked.
 fn longest_hold(_: &mut Criterion) {
     if !is_asked_for("longest hold of the lock") {
         return;

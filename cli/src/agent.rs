@@ -52,7 +52,8 @@ pub struct AgentArgs {
     )]
     #[arg(required_unless_present = "cleanup")]
     endpoints: Vec<EndpointUrl>,
-    /// Resolve these replica host names to these IPs instead of using DNS; TLS still verifies the names
+    /// Resolve these replica host names to these IPs instead of using DNS; TLS still verifies the
+    /// names
     #[arg(long, env = "HOLDFAST_RESOLVE", value_name = "NAME=IP,...")]
     resolve: Option<Hosts>,
     /// CA bundle that verifies the replicas. Without it, connections are plaintext
@@ -78,7 +79,8 @@ pub struct AgentArgs {
         requires = "client_certificate"
     )]
     client_key: Option<PathBuf>,
-    /// Directory of the agent's journal, spool and sockets. If you change it, set ipam.agentDir in each network
+    /// Directory of the agent's journal, spool and sockets. If you change it, set ipam.agentDir in
+    /// each network
     #[arg(long, env = "HOLDFAST_AGENT_DIR", value_name = "DIR", default_value = Options::DATA_DIR)]
     agent_dir: PathBuf,
     /// Directory for runtime state. It must be emptied when the Node reboots, and only then
@@ -95,15 +97,18 @@ pub struct AgentArgs {
     /// Install the CNI plugins from this binary's directory, and the network configurations
     #[arg(long, env = "HOLDFAST_INSTALL")]
     install: bool,
-    /// Remove the network configurations, and the plugins once the last attachment is gone; overrides --install
+    /// Remove the network configurations, and the plugins once the last attachment is gone;
+    /// overrides --install
     #[arg(long, env = "HOLDFAST_UNINSTALL")]
     uninstall: bool,
-    /// The DaemonSet of this agent. A stopping agent reads it from the API server. If it is deleted, or has turned IPAM
-    /// or the gateway off, the agent removes the networks or the gateway's rules from this Node
+    /// The DaemonSet of this agent. A stopping agent reads it from the API server. If it is
+    /// deleted, or has turned IPAM or the gateway off, the agent removes the networks or the
+    /// gateway's rules from this Node
     #[arg(long, env = "HOLDFAST_DAEMONSET", value_name = "NAMESPACE/NAME")]
     daemonset: Option<DaemonSetName>,
-    /// Policy for the outbound traffic of selected Pods after --daemonset has removed the gateway. pass: it leaves as that of any
-    /// other Pod; drop: the rules stay and drop it, until --cleanup or a reboot
+    /// Policy for the outbound traffic of selected Pods after --daemonset has removed the gateway.
+    /// pass: it leaves as that of any other Pod; drop: the rules stay and drop it, until --cleanup
+    /// or a reboot
     #[arg(
         long,
         env = "HOLDFAST_EGRESS_AFTER_REMOVAL",
@@ -158,13 +163,16 @@ struct GatewayArgs {
     /// Host egress IPs, and route and SNAT the traffic of selected Pods
     #[arg(long, env = "HOLDFAST_AGENT_GATEWAY")]
     egress_gateway: bool,
-    /// Only host egress IPs, for Cilium's egress gateway: no tunnel, SNAT, policy routing or witnesses. Experimental
+    /// Only host egress IPs, for Cilium's egress gateway: no tunnel, SNAT, policy routing or
+    /// witnesses. Experimental
     #[arg(long, env = "HOLDFAST_EGRESS_CILIUM", requires = "egress_gateway")]
     egress_cilium: bool,
-    /// Remove the gateway's nftables tables, routing rules, routes, IPs and tunnel from this Node, and exit
+    /// Remove the gateway's nftables tables, routing rules, routes, IPs and tunnel from this Node,
+    /// and exit
     #[arg(long)]
     cleanup: bool,
-    /// The interface for egress IPs that are not in any interface's subnet, and the trunk for the VLANs of pools
+    /// The interface for egress IPs that are not in any interface's subnet, and the trunk for the
+    /// VLANs of pools
     #[arg(
         long,
         env = "HOLDFAST_EGRESS_INTERFACE",
@@ -173,8 +181,8 @@ struct GatewayArgs {
     )]
     #[arg(value_parser = parse_interface_name)]
     egress_interface: Option<String>,
-    /// The interface from which the Node's own BGP daemon advertises routed egress IPs (those outside the Node's
-    /// subnets). The agent creates it if it is missing
+    /// The interface from which the Node's own BGP daemon advertises routed egress IPs (those
+    /// outside the Node's subnets). The agent creates it if it is missing
     #[arg(
         long,
         env = "HOLDFAST_EGRESS_ROUTE_LINK",
@@ -192,8 +200,8 @@ struct GatewayArgs {
     )]
     #[arg(value_parser = parse_cidr, requires = "egress_gateway")]
     egress_except: Vec<IpNet>,
-    /// Policy for outbound traffic from a Pod IP that the controller has not sent yet. pass: forward it, unless a
-    /// selected Pod is starting on this Node; drop: always drop it
+    /// Policy for outbound traffic from a Pod IP that the controller has not sent yet. pass:
+    /// forward it, unless a selected Pod is starting on this Node; drop: always drop it
     #[arg(
         long,
         env = "HOLDFAST_UNKNOWN_PODS",
@@ -202,8 +210,8 @@ struct GatewayArgs {
     )]
     #[arg(value_parser = ["pass", "drop"], requires = "egress_gateway")]
     unknown_pods: String,
-    /// Policy for this Node's egress IPs while there is no leader. witnesses: keep them as long as the witnesses vouch
-    /// for the lease; drop: release them; keep: keep them without fencing
+    /// Policy for this Node's egress IPs while there is no leader. witnesses: keep them as long as
+    /// the witnesses vouch for the lease; drop: release them; keep: keep them without fencing
     #[arg(
         long,
         env = "HOLDFAST_LEASE_WITHOUT_QUORUM",
@@ -212,8 +220,8 @@ struct GatewayArgs {
     )]
     #[arg(value_parser = ["witnesses", "drop", "keep"], requires = "egress_gateway")]
     lease_without_quorum: String,
-    /// block: SNAT each Pod to its own range of source ports, and to shared ones when that is full; keep: preserve
-    /// source ports, at the risk of collisions after a failover
+    /// block: SNAT each Pod to its own range of source ports, and to shared ones when that is full;
+    /// keep: preserve source ports, at the risk of collisions after a failover
     #[arg(
         long,
         env = "HOLDFAST_SOURCE_PORTS",
@@ -222,8 +230,8 @@ struct GatewayArgs {
     )]
     #[arg(value_parser = ["block", "keep"], requires = "egress_gateway")]
     source_ports: String,
-    /// How long the Node keeps its egress IPs while the agent restarts, up to 10m and capped by the controller's
-    /// --egress-restart-lease. With 0s, a stopping agent releases them
+    /// How long the Node keeps its egress IPs while the agent restarts, up to 10m and capped by the
+    /// controller's --egress-restart-lease. With 0s, a stopping agent releases them
     #[arg(
         long,
         env = "HOLDFAST_RESTART_LEASE",
@@ -250,8 +258,8 @@ struct GatewayArgs {
     )]
     #[arg(value_parser = value_parser!(u32).range(1..1 << 24), requires = "egress_gateway")]
     tunnel_vni: u32,
-    /// The fwmark bits that the agent may use: 3 to 8 contiguous bits. Three marks are reserved, plus one for each pool
-    /// gateway
+    /// The fwmark bits that the agent may use: 3 to 8 contiguous bits. Three marks are reserved,
+    /// plus one for each pool gateway
     #[arg(
         long,
         env = "HOLDFAST_MARK_MASK",
@@ -416,7 +424,8 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         .iter()
         .map(|url| url.as_ref().to_owned())
         .collect();
-    // This connects to nothing. It refuses endpoints that do not fit the credentials, before anything is changed.
+    // This connects to nothing. It refuses endpoints that do not fit the credentials, before
+    // anything is changed.
     Client::with_access(&endpoints, &access)?;
     let installation = Installation {
         task: match (args.uninstall, args.install) {

@@ -1,7 +1,8 @@
 //! Cleans up a Node when its agent stops for good.
 //!
-//! Networks and drop rules outlive the agent, so that a restart or a crash disturbs no Pod. A stopping agent therefore
-//! asks the API server whether its DaemonSet will start a successor. Without a clear answer, it removes nothing.
+//! Networks and drop rules outlive the agent, so that a restart or a crash disturbs no Pod. A
+//! stopping agent therefore asks the API server whether its DaemonSet will start a successor.
+//! Without a clear answer, it removes nothing.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -20,7 +21,8 @@ use crate::failure::Failure;
 
 /// With the gateway's shutdown, this must fit into the Pod's termination grace period.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The volume of the Node's CNI configuration directory. With `agent.ipam=false`, the chart makes it an `emptyDir`.
+/// The volume of the Node's CNI configuration directory. With `agent.ipam=false`, the chart makes
+/// it an `emptyDir`.
 const CNI_CONF_VOLUME: &str = "cni-conf";
 
 /// The Namespace and the name of the agents' DaemonSet.
@@ -116,7 +118,8 @@ async fn read_daemon_set(
         .map_err(|error| cause(&error))
 }
 
-/// The abilities of the next agent. Its options may come from anywhere, so only its privileges prove what it cannot do.
+/// The abilities of the next agent. Its options may come from anywhere, so only its privileges
+/// prove what it cannot do.
 #[derive(Debug, PartialEq, Eq)]
 struct Successor {
     can_install_networks: bool,

@@ -41,23 +41,24 @@ enum Verb {
     Serve(Box<config::Flags>),
     /// Run the node agent for CNI IPAM and the Egress gateway
     ///
-    /// The agent serves the holdfast-ipam CNI plugin and, with --egress-gateway, hosts egress IPs. Every option except
-    /// --cleanup can also be set as an environment variable.
+    /// The agent serves the holdfast-ipam CNI plugin and, with --egress-gateway, hosts egress IPs.
+    /// Every option except --cleanup can also be set as an environment variable.
     Agent(Box<agent::AgentArgs>),
     /// Run a local three-replica controller on manifest files
     ///
-    /// No Kubernetes cluster is needed. The replicas run in one process and talk gRPC over loopback. The manifests are
-    /// applied as the set `dev`, and again whenever a file changes; objects that are removed from the files are
-    /// deleted. Each change is printed with its revision, time and cause.
+    /// No Kubernetes cluster is needed. The replicas run in one process and talk gRPC over
+    /// loopback. The manifests are applied as the set `dev`, and again whenever a file changes;
+    /// objects that are removed from the files are deleted. Each change is printed with its
+    /// revision, time and cause.
     ///
-    /// With --kubernetes, the controller watches the cluster of the current kubeconfig instead and writes its
-    /// allocations back. It refuses to start if another controller serves that cluster.
+    /// With --kubernetes, the controller watches the cluster of the current kubeconfig instead and
+    /// writes its allocations back. It refuses to start if another controller serves that cluster.
     Dev(dev::DevArgs),
     /// Create or renew the CA and the mTLS certificates
     ///
-    /// Run this daily. It renews certificates that have less than a third of their lifetime left, and leaves valid ones
-    /// alone. Replicas reload their certificates without a restart. The first run also generates a value for
-    /// --cluster-token.
+    /// Run this daily. It renews certificates that have less than a third of their lifetime left,
+    /// and leaves valid ones alone. Replicas reload their certificates without a restart. The first
+    /// run also generates a value for --cluster-token.
     Certs(Box<commands::certs::CertsArgs>),
     #[command(flatten)]
     Ask(Box<commands::Verb>),
@@ -74,7 +75,8 @@ enum Verb {
     Version,
 }
 
-/// The clap command. Its help depends on whether the binary runs as `holdfast` or as the kubectl plugin.
+/// The clap command. Its help depends on whether the binary runs as `holdfast` or as the kubectl
+/// plugin.
 pub fn command() -> clap::Command {
     let command = command_line::checked(Holdfast::command());
     if plugin::is_plugin() {

@@ -40,7 +40,8 @@ pub fn command_name() -> &'static str {
     }
 }
 
-/// Adapts the help to the plugin. `explain` is the usage of that subcommand, which cannot be read back from clap.
+/// Adapts the help to the plugin. `explain` is the usage of that subcommand, which cannot be read
+/// back from clap.
 pub fn adapt_help_for_kubectl(command: Command, explain: &str) -> Command {
     let hidden = |verb: Command| verb.hide(true);
     let command = rename_in_help(command).bin_name(PLUGIN_COMMAND);
@@ -76,7 +77,8 @@ fn rename_in_help(mut command: Command) -> Command {
     command.mut_subcommands(rename_in_help)
 }
 
-/// Replaces `holdfast` where it starts a word, and not at the end of a path such as `/var/lib/holdfast`.
+/// Replaces `holdfast` where it starts a word, and not at the end of a path such as
+/// `/var/lib/holdfast`.
 fn replace_command_name(text: &StyledStr) -> String {
     let starts = [' ', '\n', '`', '('];
     starts.iter().fold(text.to_string(), |text, start| {

@@ -1,7 +1,9 @@
-//! Chooses each Pod's SNAT IP among the IPs of its Egress, and gives the Pod a block of that IP's source ports.
+//! Chooses each Pod's SNAT IP among the IPs of its Egress, and gives the Pod a block of that IP's
+//! source ports.
 //!
-//! An IP is *available* while a Node is assigned to host it. It stays available during a failover or a drain, because
-//! connections survive those, but would break if the Pod switched to another egress IP.
+//! An IP is *available* while a Node is assigned to host it. It stays available during a failover
+//! or a drain, because connections survive those, but would break if the Pod switched to another
+//! egress IP.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -100,8 +102,8 @@ impl Balancer {
         Some(if returns || evens { best } else { own })
     }
 
-    /// Adds a Pod to an egress IP, with its previous port block if that is free. Returns the Pod whose block was halved
-    /// to make room.
+    /// Adds a Pod to an egress IP, with its previous port block if that is free. Returns the Pod
+    /// whose block was halved to make room.
     pub fn add_pod(&mut self, source: IpAddr, pod: IpAddr, previous_block: u32) -> Option<IpAddr> {
         let Users { count, blocks } = self.users.entry(source).or_default();
         *count += 1;

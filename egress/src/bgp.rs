@@ -1,4 +1,5 @@
-//! The leader's side of BGP: it sends each agent the configuration of its speaker, and shows the speakers' sessions.
+//! The leader's side of BGP: it sends each agent the configuration of its speaker, and shows the
+//! speakers' sessions.
 
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,8 @@ pub struct Bgp {
     sent: HashSet<Name>,
     /// The sessions of each Node that has some.
     peers: HashMap<Name, Vec<v1::BgpPeerStatus>>,
-    /// The pools that each Node has last reported as routed, and for each pool the number of these Nodes.
+    /// The pools that each Node has last reported as routed, and for each pool the number of these
+    /// Nodes.
     routed: HashMap<Name, Vec<String>>,
     routed_counts: BTreeMap<Name, usize>,
 }
@@ -64,8 +66,8 @@ impl Bgp {
         self.sent.remove(node);
     }
 
-    /// Removes the BGP sessions from a report, so that a flapping router does not trigger a reassignment. Returns
-    /// whether the Node's routed pools have changed.
+    /// Removes the BGP sessions from a report, so that a flapping router does not trigger a
+    /// reassignment. Returns whether the Node's routed pools have changed.
     pub fn handle_report(&mut self, node: &Name, health: &mut v1::NodeHealth) -> bool {
         if health.bgp_peers.is_empty() {
             self.peers.remove(node);
@@ -100,13 +102,14 @@ impl Bgp {
         }
     }
 
-    /// The pools that are routed on some Node. A lost Node's last report still counts, because the subnets have not
-    /// changed.
+    /// The pools that are routed on some Node. A lost Node's last report still counts, because the
+    /// subnets have not changed.
     pub fn routed_pools(&self) -> impl Iterator<Item = &Name> {
         self.routed_counts.keys()
     }
 
-    /// Forgets the sessions of lost agents, and updates the metrics. Returns whether the routed pools may have changed.
+    /// Forgets the sessions of lost agents, and updates the metrics. Returns whether the routed
+    /// pools may have changed.
     pub fn prune_lost_nodes(
         &mut self,
         placements: &Placements,

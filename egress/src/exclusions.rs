@@ -1,7 +1,9 @@
-//! Computes the pools from which each Node is excluded: those that it cannot serve, or all while it is cordoned.
+//! Computes the pools from which each Node is excluded: those that it cannot serve, or all while it
+//! is cordoned.
 //!
-//! An exclusion never leaves a pool without Nodes. An egress IP is no worse off on a faulty Node than on none, and its
-//! status reports the fault. The exception is an agent that lacks a feature which the pool needs.
+//! An exclusion never leaves a pool without Nodes. An egress IP is no worse off on a faulty Node
+//! than on none, and its status reports the fault. The exception is an agent that lacks a feature
+//! which the pool needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
@@ -56,7 +58,8 @@ pub fn compute_changes(
     wanted.into_iter().take(PutExclusions::MAX).collect()
 }
 
-/// The Nodes that should get no IP of a pool, for reasons that their agents do not report as faults.
+/// The Nodes that should get no IP of a pool, for reasons that their agents do not report as
+/// faults.
 struct Unwanted<'a> {
     unsupported: &'a BTreeSet<&'a Name>,
     unready_networks: &'a BTreeSet<Name>,

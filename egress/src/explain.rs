@@ -1,4 +1,5 @@
-//! Explains a Pod's egress path for `holdfast explain`: its SNAT source IP, Egress Node and exemptions.
+//! Explains a Pod's egress path for `holdfast explain`: its SNAT source IP, Egress Node and
+//! exemptions.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -53,7 +54,8 @@ impl Explainer<'_> {
         }
     }
 
-    /// The path to a destination, or else the default path and then those for particular destinations.
+    /// The path to a destination, or else the default path and then those for particular
+    /// destinations.
     fn explain_paths(
         &self,
         pod: &PodSelection,
@@ -253,13 +255,14 @@ impl Explainer<'_> {
         let faults = self.traffic.faults_of(source).filter(move |it| {
             !it.kind.is_outage() && it.pod_node.as_ref().is_none_or(|it| it == node)
         });
-        let peer = destination.and_then(|to| self.routes.pod_name(to)).map(|pod| {
-            format!("the destination is Pod {pod}, but is not exempt: add the CNI's Pod CIDR to --egress-except")
-        });
+        let peer = destination
+            .and_then(|to| self.routes.pod_name(to))
+            .map(|pod| format!("the destination is Pod {pod}, but is not exempt: add the CNI's Pod CIDR to --egress-except"));
         faults.map(|it| it.message.clone()).chain(peer)
     }
 
-    /// A sentence on how the egress IP was chosen, with a leading space. Empty for the default mode.
+    /// A sentence on how the egress IP was chosen, with a leading space. Empty for the default
+    /// mode.
     fn explain_balance(&self, egress: &Name, node: &str, egress_node: &str) -> String {
         let zone = |node: &str| self.placements.nodes.get(node).and_then(Host::zone);
         match (
@@ -289,7 +292,8 @@ impl Explainer<'_> {
         }
     }
 
-    /// The reason why no Egress applies to a destination. The agent's `Plan::internal` has the same networks.
+    /// The reason why no Egress applies to a destination. The agent's `Plan::internal` has the same
+    /// networks.
     fn find_exemption(&self, node: &str, pod: IpAddr, to: IpAddr) -> Option<String> {
         let is_on_link = match to {
             IpAddr::V4(to) => to.is_link_local() || to >= Ipv4Addr::new(224, 0, 0, 0),
@@ -310,22 +314,26 @@ impl Explainer<'_> {
             .is_some_and(|it| it.bridged_pods.contains(&pod.to_string()));
         let reasons = [
             is_on_link.then(|| "a link-local, multicast or broadcast address".to_owned()),
-            within(&self.cluster.services).map(|it| {
-                format!("in the Service CIDR {it}; the Egress still applies to endpoints outside the cluster")
-            }),
+            within(&self.cluster.services)
+                .map(|it| format!("in the Service CIDR {it}; the Egress still applies to endpoints outside the cluster")),
             self.cluster
                 .nodes
                 .iter()
                 .find(|(_, it)| it.addresses.contains(&to))
                 .map(|(name, _)| format!("an address of Node {name}")),
             within(&self.cluster.networks).map(|it| format!("in the Pod CIDR {it}")),
-            self.placements.ranges.iter().find(|(_, it)| it.contains(&to)).map(|(pool, _)| match pool.kind {
-                PoolKind::IpPool => format!("in a range of {pool}, so it counts as a Pod IP"),
-                PoolKind::ExternalIpPool => {
-                    format!("in a range of {pool}, so it counts as an egress IP, even if it is unused")
-                }
-            }),
-            reported(|it| &it.except).map(|it| format!("in {it}, which is in the agent's --egress-except")),
+            self.placements
+                .ranges
+                .iter()
+                .find(|(_, it)| it.contains(&to))
+                .map(|(pool, _)| match pool.kind {
+                    PoolKind::IpPool => format!("in a range of {pool}, so it counts as a Pod IP"),
+                    PoolKind::ExternalIpPool => {
+                        format!("in a range of {pool}, so it counts as an egress IP, even if it is unused")
+                    }
+                }),
+            reported(|it| &it.except)
+                .map(|it| format!("in {it}, which is in the agent's --egress-except")),
             reported(|it| &it.bridged_lans)
                 .filter(|_| is_bridged)
                 .map(|it| format!("in {it}, the LAN that the Pod is bridged to")),

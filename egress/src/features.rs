@@ -1,7 +1,8 @@
 //! Version skew: finds the pools that need a feature which agents of an earlier release lack.
 //!
-//! Such an agent ignores the fields that it does not know, and reports no fault. So the leader excludes its Node from
-//! these pools, even if no other Node is left, and reports the reason in the status.
+//! Such an agent ignores the fields that it does not know, and reports no fault. So the leader
+//! excludes its Node from these pools, even if no other Node is left, and reports the reason in the
+//! status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -66,7 +67,8 @@ impl RequiredFeatures {
         let Some(feature) = self.0.get(&pool.name) else {
             return BTreeSet::new();
         };
-        // Only one Node may have reported the pool as routed. That must not move an IP off a Node where it works.
+        // Only one Node may have reported the pool as routed. That must not move an IP off a Node
+        // where it works.
         let of_pool = placements
             .addresses
             .iter()
@@ -83,7 +85,8 @@ impl RequiredFeatures {
             })
             .collect();
         let is_unsupported = |node: &Name| {
-            // Between two streams the agent's release is unknown, so an exclusion lasts until a newer agent reports.
+            // Between two streams the agent's release is unknown, so an exclusion lasts until a
+            // newer agent reports.
             let stays = || {
                 !has_health(node)
                     && placements
@@ -101,7 +104,8 @@ impl RequiredFeatures {
         unsupported.map(|(node, _)| node).collect()
     }
 
-    /// Adds the old agents' Nodes to the state of each IP that is unplaced, or blocked on one of them.
+    /// Adds the old agents' Nodes to the state of each IP that is unplaced, or blocked on one of
+    /// them.
     pub fn annotate_states(
         &self,
         placements: &Placements,
@@ -159,7 +163,8 @@ impl RequiredFeatures {
         }
     }
 
-    /// Each pool that needs a feature and selects Nodes whose agent is known to lack it, with these Nodes.
+    /// Each pool that needs a feature and selects Nodes whose agent is known to lack it, with these
+    /// Nodes.
     fn find_old_agents<'a>(
         &self,
         placements: &'a Placements,

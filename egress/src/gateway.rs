@@ -24,7 +24,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Creates a gateway that is idle until it is passed to a server and its replica becomes the leader.
+    /// Creates a gateway that is idle until it is passed to a server and its replica becomes the
+    /// leader.
     pub fn new(options: GatewayOptions) -> Gateway {
         let (view, lag_monitor, metrics, coordinator_lock, failover_blocker) = Default::default();
         Gateway {
@@ -37,7 +38,8 @@ impl Gateway {
         }
     }
 
-    /// Registers the caller's runtime as a reader of agent streams. While it lags, no agent is declared lost.
+    /// Registers the caller's runtime as a reader of agent streams. While it lags, no agent is
+    /// declared lost.
     pub fn note_stream(&self) {
         self.lag_monitor.watch_current_runtime();
     }

@@ -12,7 +12,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Missed probes count against the tunnel once the agents at both ends have reported for this long.
 const SETTLE_TIME: Duration = Duration::from_secs(4);
 
-/// An agent notices within 7 s that its gateway is gone or back. After this long, the others have noticed too.
+/// An agent notices within 7 s that its gateway is gone or back. After this long, the others have
+/// noticed too.
 const GATEWAY_SETTLE_TIME: Duration = Duration::from_secs(8);
 
 /// How many Nodes must confirm a fault before another Node loses its IPs.
@@ -26,7 +27,8 @@ struct Report {
     steady_since: Instant,
     /// The time at which each peer in `health.unreached` was first reported.
     unreachable_since: HashMap<String, Instant>,
-    /// The time since which the gateway of each pool in `health.gateway_faults` has answered, or has not.
+    /// The time since which the gateway of each pool in `health.gateway_faults` has answered, or
+    /// has not.
     gateway_since: HashMap<String, Instant>,
 }
 
@@ -161,7 +163,8 @@ impl Health {
         let Some(own) = steady(node) else {
             return Vec::new();
         };
-        // The last report of an idle agent may be older than its own failure, or than the return of its peer.
+        // The last report of an idle agent may be older than its own failure, or than the return of
+        // its peer.
         let ran_meanwhile = |peer: &&str| {
             let both = steady(peer).zip(own.unreachable_since.get(*peer));
             both.is_some_and(|(it, listed)| {
@@ -177,8 +180,8 @@ impl Health {
             .collect()
     }
 
-    /// The Nodes for which [`Health::find_path_fault`] finds a fault, by the Egress Node that they cannot reach. The key
-    /// `None` lists the Nodes with a local fault.
+    /// The Nodes for which [`Health::find_path_fault`] finds a fault, by the Egress Node that they
+    /// cannot reach. The key `None` lists the Nodes with a local fault.
     pub fn cut_off_nodes(&self, now: Instant) -> HashMap<Option<&str>, BTreeSet<&Name>> {
         let mut all = HashMap::<_, BTreeSet<_>>::new();
         for node in self.faulty_nodes() {
@@ -203,7 +206,8 @@ impl Health {
             && self.unreachable_peers(node, now).len() >= CONFIRMATIONS_MIN
     }
 
-    /// The Nodes that reach no other through the tunnel. With one peer, the fault may as well be the peer's.
+    /// The Nodes that reach no other through the tunnel. With one peer, the fault may as well be
+    /// the peer's.
     pub fn isolated_nodes(&self, now: Instant) -> BTreeSet<Name> {
         self.faulty_nodes()
             .filter(|node| self.is_isolated(node, now))
@@ -237,8 +241,8 @@ impl Health {
             .is_some_and(|it| it.find_gateway_state(pool, false).is_some())
     }
 
-    /// The fault of a Node that has lost a pool's gateway while another Node reaches its own. If all have lost it, a move
-    /// would not help.
+    /// The fault of a Node that has lost a pool's gateway while another Node reaches its own. If
+    /// all have lost it, a move would not help.
     fn find_gateway_fault(&self, node: &str, pool: &str, now: Instant) -> Option<&String> {
         let has_settled = |report: &Report, answers: bool| {
             report
@@ -254,8 +258,8 @@ impl Health {
         own.health.gateway_faults.get(pool).filter(|_| is_alone)
     }
 
-    /// The LAN that contains a pool which this Node would advertise by BGP. Hosts on that LAN could not resolve such an
-    /// IP.
+    /// The LAN that contains a pool which this Node would advertise by BGP. Hosts on that LAN could
+    /// not resolve such an IP.
     fn conflicting_lan(&self, node: &str, pool: &str) -> Option<&Lan> {
         self.latest_report(node)?
             .routed_pools
@@ -299,8 +303,8 @@ impl Health {
         format!("the tunnel does not reach {named}: open {port} (--tunnel-port) between the Nodes")
     }
 
-    /// The Node's problems that an operator should fix. An agent checks all pools, but only those matter whose
-    /// `nodeSelector` matches its Node.
+    /// The Node's problems that an operator should fix. An agent checks all pools, but only those
+    /// matter whose `nodeSelector` matches its Node.
     pub fn warnings(
         &self,
         node: &str,

@@ -1,7 +1,7 @@
 //! Measures the scheduling lag of the tokio runtimes that read the agents' streams.
 //!
-//! The leader's event loop has a thread of its own, so its ticks can be on time while heartbeats wait unread behind
-//! other work. That delay must not get an agent declared lost.
+//! The leader's event loop has a thread of its own, so its ticks can be on time while heartbeats
+//! wait unread behind other work. That delay must not get an agent declared lost.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -16,7 +16,8 @@ const PERIOD: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub struct LagMonitor(Mutex<HashMap<Id, LagProbe>>);
 
-/// An empty task. It is spawned from outside the runtime, so that it queues like a task woken by the network.
+/// An empty task. It is spawned from outside the runtime, so that it queues like a task woken by
+/// the network.
 struct LagProbe {
     runtime: Handle,
     spawned: Instant,

@@ -1,4 +1,5 @@
-//! The leader's view of one agent session: when its lease expires at the latest, and which IPs the Node may hold.
+//! The leader's view of one agent session: when its lease expires at the latest, and which IPs the
+//! Node may hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,11 +14,12 @@ use super::options::GatewayOptions;
 /// The longest time between two heartbeats of an idle agent.
 pub const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long a stopping witness is kept waiting for a set without it. The agent waits 4 s for its shutdown ack.
+/// How long a stopping witness is kept waiting for a set without it. The agent waits 4 s for its
+/// shutdown ack.
 const WITNESS_HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a Node has to close its fence for an IP, unless the lease is longer. An agent of 0.3.0 or earlier must also
-/// export the connections in this time.
+/// How long a Node has to close its fence for an IP, unless the lease is longer. An agent of 0.3.0
+/// or earlier must also export the connections in this time.
 const RELEASE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 /// How long a move waits for the connections of an IP whose fence has closed.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,7 +44,8 @@ fn is_released(carried: &Carried, address: &IpAddr) -> bool {
     carried.get(address).is_some_and(|it| it.is_released)
 }
 
-/// A Node that does not close its fence for an IP in time gets no more leases, so it loses the IP anyway.
+/// A Node that does not close its fence for an IP in time gets no more leases, so it loses the IP
+/// anyway.
 fn is_release_overdue(
     unreleased: &BTreeMap<IpAddr, Instant>,
     is_closed: impl Fn(&IpAddr) -> bool,
@@ -54,7 +57,8 @@ fn is_release_overdue(
     })
 }
 
-/// The session state that a report asks for, and its lease duration. `last_lease` is set if the agent is stopping.
+/// The session state that a report asks for, and its lease duration. `last_lease` is set if the
+/// agent is stopping.
 fn choose_session_state(
     last_lease: Option<Duration>,
     has_error: bool,
@@ -62,7 +66,8 @@ fn choose_session_state(
     may_hold: &BTreeSet<IpAddr>,
     options: &GatewayOptions,
 ) -> (SessionState, Duration) {
-    // A Node keeps its IPs through a restart only if a new agent will start, and the ledger can list them all.
+    // A Node keeps its IPs through a restart only if a new agent will start, and the ledger can
+    // list them all.
     let may_stay = !has_error && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
 
     match last_lease {
@@ -117,13 +122,16 @@ pub struct Agent {
     /// The time by which every lease of the Node has ended.
     pub lost_at: Instant,
     pub last_heartbeat: Option<Instant>,
-    /// The IPs that the Node's fence may let through. `None` until the agent reports to this leader.
+    /// The IPs that the Node's fence may let through. `None` until the agent reports to this
+    /// leader.
     pub may_hold: Option<BTreeSet<IpAddr>>,
     /// The egress IPs assigned to it. This is always a subset of `may_hold`.
     assignments: BTreeMap<IpAddr, v1::Assignment>,
-    /// The reported IPs that are no longer assigned, each with the time since which it is due for release.
+    /// The reported IPs that are no longer assigned, each with the time since which it is due for
+    /// release.
     unreleased: BTreeMap<IpAddr, Instant>,
-    /// The IPs whose epoch has changed while it hosted them, as in a restore, with the epochs that they had before.
+    /// The IPs whose epoch has changed while it hosted them, as in a restore, with the epochs that
+    /// they had before.
     pub inherited: BTreeMap<IpAddr, u64>,
     /// The hosted IPs in the last report.
     pub carried: Carried,
@@ -160,7 +168,8 @@ struct Stream {
 }
 
 impl Agent {
-    /// Starts from the ledger's session, which a previous leader may have renewed as late as `renewed`.
+    /// Starts from the ledger's session, which a previous leader may have renewed as late as
+    /// `renewed`.
     pub fn new(recorded: Option<Session>, renewed: Instant) -> Agent {
         let (may_hold, lease) = match &recorded {
             None
@@ -265,7 +274,8 @@ impl Agent {
         self.silent_since(lease) + lease / 3
     }
 
-    /// Requests a heartbeat from an idle agent, to arrive within one lease. Returns whether the agent was idle.
+    /// Requests a heartbeat from an idle agent, to arrive within one lease. Returns whether the
+    /// agent was idle.
     pub fn request_heartbeat(&mut self, lease: Duration, now: Instant) -> bool {
         let is_idle = self.activity == Activity::Idle;
         if is_idle {
@@ -285,14 +295,16 @@ impl Agent {
             .for_each(|stream| stream.needs_heartbeat = true);
     }
 
-    /// Marks the agent idle once every lease from before this term has ended. It holds no IP, but keeps its session.
+    /// Marks the agent idle once every lease from before this term has ended. It holds no IP, but
+    /// keeps its session.
     pub fn presume_idle(&mut self, now: Instant) {
         self.may_hold = Some(BTreeSet::new());
         self.activity = Activity::Idle;
         self.lost_at = now + IDLE_HEARTBEAT_INTERVAL * 2;
     }
 
-    /// Extends the deadline of an idle agent whose stream is queued for admission, because it cannot send heartbeats.
+    /// Extends the deadline of an idle agent whose stream is queued for admission, because it
+    /// cannot send heartbeats.
     pub fn keep_queued_session(&mut self, boot: &Name, now: Instant) {
         if !self.is_awake() && self.desired.as_ref().is_some_and(|it| it.boot == *boot) {
             self.activity = Activity::Idle;
@@ -308,7 +320,8 @@ impl Agent {
         )
     }
 
-    /// Whether the Node may be assigned a new IP, which requires that every later leader waits for its report.
+    /// Whether the Node may be assigned a new IP, which requires that every later leader waits for
+    /// its report.
     pub fn accepts_new_ips(&self) -> bool {
         let is_active = |session: &Option<Session>| {
             session
@@ -321,7 +334,8 @@ impl Agent {
                 .all(is_active)
     }
 
-    /// Whether this or a previous leader has sent it this placement. If so, no other Node has received it since.
+    /// Whether this or a previous leader has sent it this placement. If so, no other Node has
+    /// received it since.
     pub fn was_assigned(&self, address: IpAddr, epoch: u64) -> bool {
         self.assignments
             .get(&address)
@@ -340,7 +354,8 @@ impl Agent {
         self.assignments.get(&address)
     }
 
-    /// The last report of an IP, if it is about this assignment, or about an earlier one that this continues.
+    /// The last report of an IP, if it is about this assignment, or about an earlier one that this
+    /// continues.
     pub fn find_carried(
         &self,
         address: IpAddr,
@@ -377,10 +392,12 @@ impl Agent {
             .is_some_and(|stream| stream.is_of_earlier_release)
     }
 
-    /// Returns the stream's lease duration, or `None` while another machine or boot of this name may hold a lease.
+    /// Returns the stream's lease duration, or `None` while another machine or boot of this name
+    /// may hold a lease.
     ///
-    /// With `has_unconfirmed_set`, no IP is assigned until the witnesses have cleared all earlier leases. Then a
-    /// session from a backup need not end first, which could wait for this very agent's answer as a witness.
+    /// With `has_unconfirmed_set`, no IP is assigned until the witnesses have cleared all earlier
+    /// leases. Then a session from a backup need not end first, which could wait for this very
+    /// agent's answer as a witness.
     pub fn try_admit_stream(
         &mut self,
         identity: Identity,
@@ -415,7 +432,8 @@ impl Agent {
         Some(lease)
     }
 
-    /// Whether a new stream would get the configured lease in place of a shorter one, and this one has had a grant.
+    /// Whether a new stream would get the configured lease in place of a shorter one, and this one
+    /// has had a grant.
     pub fn has_outdated_stream(&self, lease: Duration) -> bool {
         let is_short = |it: &Stream| {
             it.lease < lease && it.last_assignment_order != 0 && it.stopping_since.is_none()
@@ -427,7 +445,8 @@ impl Agent {
         self.stream = None;
     }
 
-    /// Returns whether the heartbeat changes anything. `is_leaving` means that no new agent will start after a stop.
+    /// Returns whether the heartbeat changes anything. `is_leaving` means that no new agent will
+    /// start after a stop.
     pub fn handle_report(
         &mut self,
         report: v1::NodeReport,
@@ -509,7 +528,8 @@ impl Agent {
             state,
         };
 
-        // The first order of a stream grants a lease. Until the fence has applied it, a longer one may be in effect.
+        // The first order of a stream grants a lease. Until the fence has applied it, a longer one
+        // may be in effect.
         let may_have_longer_lease = report.obeyed == 0 || last_lease.is_some();
         let previous = self
             .desired
@@ -524,7 +544,8 @@ impl Agent {
             self.lost_at = now + with_margin(length);
         }
 
-        // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the shutdown ack.
+        // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the
+        // shutdown ack.
         let names_restart_lease = stream.is_of_earlier_release && last_lease.is_some();
         stream.pending_lease = Some((
             report.lease,
@@ -551,7 +572,8 @@ impl Agent {
         has_changed
     }
 
-    /// The IPs that the Node may hold after a report. `is_current` means that its fence has applied the last assignments.
+    /// The IPs that the Node may hold after a report. `is_current` means that its fence has applied
+    /// the last assignments.
     fn compute_may_hold(
         &self,
         carried: &Carried,
@@ -568,7 +590,8 @@ impl Agent {
             return may_hold;
         }
 
-        // Once the fence has closed for an IP, the wait is only for its connections, so it may time out.
+        // Once the fence has closed for an IP, the wait is only for its connections, so it may time
+        // out.
         let has_export_timed_out = |address: &IpAddr| {
             is_released(carried, address)
                 && self
@@ -616,7 +639,8 @@ impl Agent {
         self.last_heartbeat.map(|at| at + lease)
     }
 
-    /// Accounts for a lease that the renewer may have granted, on the current stream or an earlier one.
+    /// Accounts for a lease that the renewer may have granted, on the current stream or an earlier
+    /// one.
     pub fn record_renewal(&mut self, is_on_current_stream: bool, lease: Duration, now: Instant) {
         if self.is_leased() {
             self.lost_at = self.lost_at.max(now + with_margin(lease));
@@ -646,7 +670,8 @@ impl Agent {
         }
     }
 
-    /// `departures` are the IPs that move away from the Node, with the epochs of their next placements.
+    /// `departures` are the IPs that move away from the Node, with the epochs of their next
+    /// placements.
     pub fn set_assignments(
         &mut self,
         mut assignments: BTreeMap<IpAddr, v1::Assignment>,
@@ -695,7 +720,8 @@ impl Agent {
             .for_each(|since| *since += stall.min(now - *since));
     }
 
-    /// The next order, or `None` if it would be empty. `has_more` means that the caller will add to it.
+    /// The next order, or `None` if it would be empty. `has_more` means that the caller will add to
+    /// it.
     pub fn next_order(
         &mut self,
         has_more: bool,
@@ -710,7 +736,8 @@ impl Agent {
         let stream = self.stream.as_mut()?;
         let wanted = self.desired.as_ref()?;
 
-        // The request stays pending until the ledger covers it, or a later leader would not wait for this lease.
+        // The request stays pending until the ledger covers it, or a later leader would not wait
+        // for this lease.
         let granted = if is_covered {
             stream.pending_lease.take()
         } else {
@@ -785,7 +812,8 @@ impl Agent {
         }
     }
 
-    /// An order without lease and assignments. An agent of an earlier release must not get one before its first lease.
+    /// An order without lease and assignments. An agent of an earlier release must not get one
+    /// before its first lease.
     pub fn empty_order(&mut self) -> Option<v1::NodeOrder> {
         let stream = self.stream.as_mut()?;
         stream.last_order += 1;

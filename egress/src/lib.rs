@@ -1,8 +1,10 @@
-//! The controller side of the Egress gateway: it grants leases to the agents, and assigns egress IPs to Nodes.
+//! The controller side of the Egress gateway: it grants leases to the agents, and assigns egress
+//! IPs to Nodes.
 //!
-//! Placements and sessions are in the Raft log. The IPs that each Node actually hosts are only in the leader's memory,
-//! and agents report them again to each new leader. This crate does no authentication: the server authenticates the
-//! agents' streams. `egress/FENCING.md` explains why two Nodes never host the same IP.
+//! Placements and sessions are in the Raft log. The IPs that each Node actually hosts are only in
+//! the leader's memory, and agents report them again to each new leader. This crate does no
+//! authentication: the server authenticates the agents' streams. `egress/FENCING.md` explains why
+//! two Nodes never host the same IP.
 //!
 //! Each module depends only on those above it:
 //!
@@ -29,7 +31,8 @@
 //! | `responder` | the order in which the agents get their responses |
 //! | `term` | runs the engines for one Raft term |
 //!
-//! The modules up to the engines read no clock, do no I/O, and give the same outputs for the same inputs and seed.
+//! The modules up to the engines read no clock, do no I/O, and give the same outputs for the same
+//! inputs and seed.
 
 mod balancer;
 mod bgp;

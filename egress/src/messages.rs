@@ -65,7 +65,8 @@ pub struct Turn {
 pub enum Output {
     /// Stream outputs pass through the renewer, in order.
     Stream(u64, StreamOutput),
-    /// The runtime retries it until its outcome is certain. There is one at a time for each kind of rows.
+    /// The runtime retries it until its outcome is certain. There is one at a time for each kind of
+    /// rows.
     Propose(Rows, Box<Action>),
     /// The state of each IP of each Egress.
     Status(BTreeMap<(Name, IpAddr), Realisation>),
@@ -79,7 +80,8 @@ pub enum StreamOutput {
     /// This also closes the stream.
     Refuse(String),
     Order(Box<v1::NodeOrder>),
-    /// Lets the renewer answer the next heartbeat, if it comes before `until`. `number` is that of the last order.
+    /// Lets the renewer answer the next heartbeat, if it comes before `until`. `number` is that of
+    /// the last order.
     Delegate {
         until: Instant,
         number: u64,

@@ -1,7 +1,9 @@
-//! The leader's part of a planned move, and of the hand-over of its connections. No clock and no I/O.
+//! The leader's part of a planned move, and of the hand-over of its connections. No clock and no
+//! I/O.
 //!
 //! 1. The ledger places an IP elsewhere. Its holder keeps it until the next Node has answered.
-//! 2. The holder closes its fence, and reports the connections. It keeps them too, in case this leader fails.
+//! 2. The holder closes its fence, and reports the connections. It keeps them too, in case this
+//!    leader fails.
 //! 3. The next Node gets them with the IP, and again on each new stream.
 //! 4. It reports that it hosts the IP, and whether its import was complete. That ends the move.
 
@@ -26,12 +28,14 @@ pub struct Moves {
 
 struct Move {
     from: Name,
-    /// The next Node, and the epoch of its placement. The Node is unknown until the ledger was compared.
+    /// The next Node, and the epoch of its placement. The Node is unknown until the ledger was
+    /// compared.
     to: Option<Name>,
     epoch: u64,
     /// Whether the next Node has reported since the move began.
     has_answered: bool,
-    /// Whether a leader may have assigned this placement. If so, the connections are complete for no later one.
+    /// Whether a leader may have assigned this placement. If so, the connections are complete for
+    /// no later one.
     may_be_assigned: bool,
     /// Why the holder keeps the IP, as last logged.
     obstacle: String,
@@ -73,7 +77,8 @@ impl Moves {
         }
     }
 
-    /// Ends the moves that the ledger has overtaken. `placed` returns the epoch of an IP's placement.
+    /// Ends the moves that the ledger has overtaken. `placed` returns the epoch of an IP's
+    /// placement.
     pub fn end_obsolete(&mut self, placed: impl Fn(IpAddr) -> Option<u64>) {
         let is_obsolete = |address: &IpAddr, it: &mut Move| {
             placed(*address).is_none_or(|now| now != it.epoch && it.may_be_assigned)
@@ -90,8 +95,8 @@ impl Moves {
         }
     }
 
-    /// Directs an IP's move to its placement. If there is none, one begins from `holder`. Returns whether the next Node
-    /// must be asked for a report.
+    /// Directs an IP's move to its placement. If there is none, one begins from `holder`. Returns
+    /// whether the next Node must be asked for a report.
     pub fn direct(
         &mut self,
         address: IpAddr,
@@ -153,7 +158,8 @@ impl Moves {
         self.by_ip.remove(&address);
     }
 
-    /// Takes the connections of an IP that the reporting Node may still hold, or has released under the previous leader.
+    /// Takes the connections of an IP that the reporting Node may still hold, or has released under
+    /// the previous leader.
     pub fn receive(&mut self, node: &Name, address: IpAddr, message: v1::HandOver, now: Instant) {
         // They count only for the placement that the previous leader has named.
         if message.epoch != 0 {
@@ -174,7 +180,8 @@ impl Moves {
         }
     }
 
-    /// Discards the connections of an IP that its Node has released too late, unless they are here already.
+    /// Discards the connections of an IP that its Node has released too late, unless they are here
+    /// already.
     pub fn reject(&self, address: IpAddr, message: &v1::HandOver) {
         if message.epoch == 0
             || self

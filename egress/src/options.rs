@@ -16,8 +16,10 @@ pub struct GatewayOptions {
     pub lease: Duration,
     /// The longest lease that a restarting agent may leave to the next agent process.
     pub restart_lease: Duration,
-    /// The minimum election timeout. A new leader counts every session as renewed this long after its election.
+    /// The minimum election timeout. A new leader counts every session as renewed this long after
+    /// its election.
     pub election: Duration,
-    /// If this percentage of the agents becomes unresponsive at once, their egress IPs do not fail over.
+    /// If this percentage of the agents becomes unresponsive at once, their egress IPs do not fail
+    /// over.
     pub vanish_share: usize,
 }

@@ -12,7 +12,8 @@ use holdfast_statemachine::scheduler::zone;
 use holdfast_statemachine::{Event, Ledger, Millis, Name, PoolId, PoolKind, Range};
 use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
 
-/// With the value `true`, the Node is never chosen as a witness, and the leader no longer waits for its answers.
+/// With the value `true`, the Node is never chosen as a witness, and the leader no longer waits for
+/// its answers.
 pub const NO_WITNESS_LABEL: &str = "holdfast.dev/exclude-from-witnesses";
 
 #[derive(Default)]
@@ -170,8 +171,9 @@ impl Placements {
         }
     }
 
-    /// The pools with an address of an Egress that has destinations or a balance. An agent of the earlier release knows
-    /// no destinations, and cannot report to a new leader which Pod has which address.
+    /// The pools with an address of an Egress that has destinations or a balance. An agent of the
+    /// earlier release knows no destinations, and cannot report to a new leader which Pod has which
+    /// address.
     pub fn steered_pools(&self) -> BTreeSet<&Name> {
         let steered = self
             .addresses
@@ -264,8 +266,8 @@ impl Placements {
     }
 }
 
-/// The ranges of the ExternalIPPools, without the withheld addresses that no Egress holds. Something else answers for
-/// those, such as a load balancer, and the fence would cut it off.
+/// The ranges of the ExternalIPPools, without the withheld addresses that no Egress holds.
+/// Something else answers for those, such as a load balancer, and the fence would cut it off.
 fn list_fenced_cidrs(ledger: &Ledger) -> Vec<IpNet> {
     let tables = ledger.tables();
     let ranges = tables.pools().iter().map(|(id, row)| (id, &row.ranges));

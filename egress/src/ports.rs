@@ -1,5 +1,5 @@
-//! The SNAT source ports of an egress IP. A buddy allocator gives each Pod an exclusive block of the lower half, and the
-//! upper half is shared.
+//! The SNAT source ports of an egress IP. A buddy allocator gives each Pod an exclusive block of
+//! the lower half, and the upper half is shared.
 //!
 //! Block 2^d + i is part i of 2^d equal parts, so the halves of block b are 2b and 2b + 1.
 
@@ -9,13 +9,15 @@ use std::net::IpAddr;
 use holdfast_api::gateway::{PORT_DEPTH_MAX, SHARED_BLOCK};
 use holdfast_statemachine::Name;
 
-/// The eighths of the port range that are not shared. Only a leader of 0.2.0 gives a Pod a whole one.
+/// The eighths of the port range that are not shared. Only a leader of 0.2.0 gives a Pod a whole
+/// one.
 const LARGEST_BLOCKS: std::ops::Range<u32> = 8..12;
 
 /// The half of the shared ports that an IP's Node uses.
 ///
-/// Only that Node knows which Pod has which shared port. Its successor is sent the other half, so that late replies to those
-/// ports reach no other Pod. It keeps the first half only if it has imported all connections, and reports that.
+/// Only that Node knows which Pod has which shared port. Its successor is sent the other half, so
+/// that late replies to those ports reach no other Pod. It keeps the first half only if it has
+/// imported all connections, and reports that.
 pub struct SharedPorts {
     /// The half that the last host has used.
     block: u32,
@@ -65,8 +67,9 @@ impl SharedPorts {
         }
     }
 
-    /// Chooses the half for the IP's assigned Node. The choice is final only once that Node hosts the IP. `kept` is the
-    /// half that the Node reports to have kept, or `None` if it has not reported the IP.
+    /// Chooses the half for the IP's assigned Node. The choice is final only once that Node hosts
+    /// the IP. `kept` is the half that the Node reports to have kept, or `None` if it has not
+    /// reported the IP.
     pub fn choose_block(
         &mut self,
         node: &Name,
@@ -82,7 +85,8 @@ impl SharedPorts {
                     .is_some_and(|(then, now)| then != now)
         });
 
-        // A host that has been restarting since before this term confirms nothing, so late routes still count.
+        // A host that has been restarting since before this term confirms nothing, so late routes
+        // still count.
         let is_guess = self.is_guess && kept.is_none();
         let kept = kept.filter(|block| is_hosted && block / 2 == SHARED_BLOCK);
         let block = kept.unwrap_or(self.block ^ u32::from(self.host.is_none()));
@@ -119,7 +123,8 @@ impl PortBlocks {
         self.of_pod.get(&pod).copied()
     }
 
-    /// Gives a Pod the block that it had under an earlier leader. Returns `false` if that is not free.
+    /// Gives a Pod the block that it had under an earlier leader. Returns `false` if that is not
+    /// free.
     pub fn claim_block(&mut self, pod: IpAddr, block: u32) -> bool {
         let ancestors = (0..=PORT_DEPTH_MAX).map(|up| block >> up);
         let Some(up) = ancestors
@@ -135,8 +140,8 @@ impl PortBlocks {
         true
     }
 
-    /// Gives a Pod the largest free block, or else half of the largest block. Returns the Pod that has lost that half.
-    /// Beyond 1,024 Pods it gives nothing.
+    /// Gives a Pod the largest free block, or else half of the largest block. Returns the Pod that
+    /// has lost that half. Beyond 1,024 Pods it gives nothing.
     pub fn allocate_block(&mut self, pod: IpAddr) -> Option<IpAddr> {
         if let Some(&block) = self.free.first() {
             // So the first eight Pods take nothing from each other.

@@ -18,7 +18,8 @@ pub async fn record(node: Node, term: u64, action: Action) {
     while propose(&node, term, action.clone()).await == Proposal::Refused {}
 }
 
-/// Retries a command until its outcome is certain. Giving up earlier would leave the ledger's state unknown.
+/// Retries a command until its outcome is certain. Giving up earlier would leave the ledger's state
+/// unknown.
 pub async fn propose(node: &Node, term: u64, action: Action) -> Proposal {
     let command = Command {
         source: Source::Kubernetes,

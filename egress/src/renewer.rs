@@ -1,7 +1,9 @@
-//! The engine that renews leases. It has no state about Pods, placements or other Nodes, so load cannot delay it.
+//! The engine that renews leases. It has no state about Pods, placements or other Nodes, so load
+//! cannot delay it.
 //!
-//! It only continues a lease that the coordinator has granted, and only while each heartbeat follows the previous one
-//! within a lease. The coordinator waits longer than that before it declares a Node lost, so the two need no lock.
+//! It only continues a lease that the coordinator has granted, and only while each heartbeat
+//! follows the previous one within a lease. The coordinator waits longer than that before it
+//! declares a Node lost, so the two need no lock.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,7 +19,8 @@ pub struct Renewer {
 
 struct Delegation {
     until: Instant,
-    /// A renewal repeats the number of the last order, because it changes nothing that an agent acknowledges.
+    /// A renewal repeats the number of the last order, because it changes nothing that an agent
+    /// acknowledges.
     number: u64,
 }
 
@@ -66,8 +69,8 @@ impl Renewer {
         }
     }
 
-    /// Returns `None` if the coordinator has to answer. A stopping agent needs a restart lease or a shutdown ack from
-    /// it.
+    /// Returns `None` if the coordinator has to answer. A stopping agent needs a restart lease or a
+    /// shutdown ack from it.
     pub fn begin_renewal(
         &self,
         stream: u64,
@@ -83,8 +86,8 @@ impl Renewer {
         })
     }
 
-    /// Returns the grant. `is_leader` and `now` must be read after the heartbeat was queued for the coordinator. The
-    /// coordinator has handled all inputs from before `caught_up`.
+    /// Returns the grant. `is_leader` and `now` must be read after the heartbeat was queued for the
+    /// coordinator. The coordinator has handled all inputs from before `caught_up`.
     pub fn finish_renewal(
         &mut self,
         renewal: Renewal,

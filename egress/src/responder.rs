@@ -1,8 +1,9 @@
-//! Sends responses on the agents' streams. Those for idle agents wait in a backlog, so that renewals overtake them.
+//! Sends responses on the agents' streams. Those for idle agents wait in a backlog, so that
+//! renewals overtake them.
 //!
-//! One turn of the coordinator can have an order for each of thousands of idle agents. Each order wakes a task on the
-//! runtime of the connections, which runs its tasks in order. On a busy machine, a renewal behind all of them would
-//! come after the timeout of its stream.
+//! One turn of the coordinator can have an order for each of thousands of idle agents. Each order
+//! wakes a task on the runtime of the connections, which runs its tasks in order. On a busy
+//! machine, a renewal behind all of them would come after the timeout of its stream.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Instant;
@@ -20,7 +21,8 @@ const BATCH_MAX: usize = 64;
 #[derive(Default)]
 pub struct Responder {
     streams: HashMap<u64, Stream>,
-    /// The streams with a queued request for a heartbeat, and its time. They go first, because it has a deadline.
+    /// The streams with a queued request for a heartbeat, and its time. They go first, because it
+    /// has a deadline.
     polls: VecDeque<(u64, Instant)>,
     /// The streams with other queued orders. A stream sends all of them in its turn.
     backlog: VecDeque<u64>,

@@ -1,4 +1,5 @@
-//! One Pod IP with the SNAT IP and Egress Node of each of its Egresses, and its conversion to and from `PodRoute`.
+//! One Pod IP with the SNAT IP and Egress Node of each of its Egresses, and its conversion to and
+//! from `PodRoute`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,7 +20,8 @@ pub struct RoutedPod {
 #[derive(Clone, PartialEq)]
 pub struct PodPath {
     pub egress: Name,
-    /// The egress IP that counts the Pod as a user. It is kept while the Egress has no other IP available.
+    /// The egress IP that counts the Pod as a user. It is kept while the Egress has no other IP
+    /// available.
     pub source: Option<IpAddr>,
     /// With `None`, the traffic is dropped.
     pub exit: Option<Exit>,

@@ -17,10 +17,12 @@ pub use crate::balancer::{Exit, Sources};
 use crate::placements::Placements;
 use crate::routed_pod::{PodPath, RoutedPod, parse_selection, parse_sources};
 
-/// The placeholder Egress of an orphan that no agent has reported. It has no IP, so the Pod's traffic is dropped.
+/// The placeholder Egress of an orphan that no agent has reported. It has no IP, so the Pod's
+/// traffic is dropped.
 const UNKNOWN_EGRESS: &str = "(unknown)";
 
-/// Changes only mark the affected Pods as dirty. [`Routes::assign_sources`] then assigns their egress IPs.
+/// Changes only mark the affected Pods as dirty. [`Routes::assign_sources`] then assigns their
+/// egress IPs.
 #[derive(Default)]
 pub struct Routes {
     pods: HashMap<IpAddr, RoutedPod>,
@@ -28,29 +30,32 @@ pub struct Routes {
     pods_by_egress: Index,
     /// The Pods that run on each Node, or use it as their Egress Node.
     pods_by_node: Index,
-    /// Whether the Pods were listed from the API. Before that, they come from the agents' reports and may be
-    /// incomplete.
+    /// Whether the Pods were listed from the API. Before that, they come from the agents' reports
+    /// and may be incomplete.
     is_listed: bool,
     /// For each Node that has had all of its routes, the Pods that have changed since.
     unsent: HashMap<Name, BTreeSet<IpAddr>>,
     changed_nodes: BTreeSet<Name>,
     /// For each Node that acknowledges orders, the unacknowledged Pods with their order numbers.
     unapplied: HashMap<Name, BTreeMap<IpAddr, u64>>,
-    /// The Nodes that have applied no order of their stream, and so perhaps not the routes of their digests either.
+    /// The Nodes that have applied no order of their stream, and so perhaps not the routes of their
+    /// digests either.
     unconfirmed: HashSet<Name>,
     dirty_pods: BTreeSet<IpAddr>,
     /// The Egresses whose balance has just changed, so that their Pods are spread again.
     rebalanced: HashSet<Name>,
     /// The egress IP and port block of each Pod and Egress under a previous leader.
     previous_sources: HashMap<(IpAddr, Name), (IpAddr, u32)>,
-    /// The digests of the routes that a Node has, from its first heartbeat until they were compared with the list.
+    /// The digests of the routes that a Node has, from its first heartbeat until they were compared
+    /// with the list.
     digests: HashMap<Name, BTreeMap<IpAddr, u64>>,
-    /// The Nodes that have reported all their selected Pods. An agent that has just started knows none.
+    /// The Nodes that have reported all their selected Pods. An agent that has just started knows
+    /// none.
     reported: HashSet<Name>,
     /// The Nodes that have sent this leader any report.
     heard: HashSet<Name>,
-    /// The Nodes whose agents do not support destinations, the Pods of each Egress that are therefore blocked, and
-    /// whether those have changed.
+    /// The Nodes whose agents do not support destinations, the Pods of each Egress that are
+    /// therefore blocked, and whether those have changed.
     old_agents: HashSet<Name>,
     blocked_pods: Index,
     has_blocked_pods_changed: bool,
@@ -127,7 +132,8 @@ impl Routes {
         }
     }
 
-    /// Records that [`Routes::adopt_routes`] has seen all selected Pods of a Node, so no Egress selects its other orphans.
+    /// Records that [`Routes::adopt_routes`] has seen all selected Pods of a Node, so no Egress
+    /// selects its other orphans.
     pub fn handle_complete_report(&mut self, node: &Name) {
         self.reported.insert(node.clone());
         for address in self.pods_by_node.get(node) {
@@ -149,10 +155,12 @@ impl Routes {
         }
     }
 
-    /// Applies a list of all Pods as a difference, so that the others keep their addresses and ports.
+    /// Applies a list of all Pods as a difference, so that the others keep their addresses and
+    /// ports.
     pub fn set_all_pods(&mut self, listed: impl IntoIterator<Item = (IpAddr, PodAddress)>) {
         let mut unlisted: HashSet<IpAddr> = self.pods.keys().copied().collect();
-        // Each Node is compared with the list, because it may have routes of which this leader knows nothing.
+        // Each Node is compared with the list, because it may have routes of which this leader
+        // knows nothing.
         self.unsent.clear();
         self.is_listed = true;
         for (address, pod) in listed {
@@ -176,7 +184,8 @@ impl Routes {
         self.digests.insert(node.clone(), parsed.collect());
     }
 
-    /// Adopts the routes that a Node has from a previous leader. They are used while the API server is unreachable.
+    /// Adopts the routes that a Node has from a previous leader. They are used while the API server
+    /// is unreachable.
     pub fn adopt_routes(&mut self, node: &Name, routes: Vec<v1::PodRoute>) {
         let is_first_report = !self.heard.contains(node) && self.heard.insert(node.clone());
 
@@ -218,8 +227,9 @@ impl Routes {
         }
     }
 
-    /// Retracts a Pod's new egress IP if its Node still `used` another, or another `block` of it. An idle or restarting Node
-    /// may report after a new leader has chosen, and may be the only one that knows what the Pod had.
+    /// Retracts a Pod's new egress IP if its Node still `used` another, or another `block` of it.
+    /// An idle or restarting Node may report after a new leader has chosen, and may be the only one
+    /// that knows what the Pod had.
     fn retract_source(
         &mut self,
         address: IpAddr,
@@ -255,8 +265,8 @@ impl Routes {
         self.dirty_pods.insert(address);
     }
 
-    /// Assigns egress IPs and port blocks to the dirty Pods. The agents must have reported their routes before. Returns
-    /// whether [`Routes::explain_old_agent_drop`] may have changed.
+    /// Assigns egress IPs and port blocks to the dirty Pods. The agents must have reported their
+    /// routes before. Returns whether [`Routes::explain_old_agent_drop`] may have changed.
     pub fn assign_sources(&mut self) -> bool {
         let unsettled = std::mem::take(&mut self.dirty_pods);
         // Restore all previous assignments before making new ones.
@@ -343,7 +353,8 @@ impl Routes {
             source: *source,
             may_move,
         });
-        // An old Egress Node can serve a Pod's default, because the Pod's Node sends it nothing else.
+        // An old Egress Node can serve a Pod's default, because the Pod's Node sends it nothing
+        // else.
         let own_node = (!pod.by_destination.is_empty()).then_some(&pod.node);
         let egress_node = exit
             .map(|it| &it.node)
@@ -386,7 +397,8 @@ impl Routes {
             .map(|(namespace, name)| format!("{namespace}/{name}"))
     }
 
-    /// Records whether a Node's agent preserves source ports. If so, the Egress Nodes must preserve them too.
+    /// Records whether a Node's agent preserves source ports. If so, the Egress Nodes must preserve
+    /// them too.
     pub fn set_keeps_ports(&mut self, node: &Name, keeps: bool) {
         let nodes = &mut self.balancer.port_preserving_nodes;
         let has_changed = if keeps {
@@ -402,7 +414,8 @@ impl Routes {
         }
     }
 
-    /// The reason why an old agent blocks a Pod's traffic through an Egress. With `None`, checks any Pod.
+    /// The reason why an old agent blocks a Pod's traffic through an Egress. With `None`, checks
+    /// any Pod.
     pub fn explain_old_agent_drop(&self, egress: &Name, pod: Option<IpAddr>) -> Option<String> {
         let pod = pod.or_else(|| self.blocked_pods.0.get(egress)?.first().copied())?;
         self.pods
@@ -488,7 +501,8 @@ impl Routes {
         self.unsent.contains_key(node)
     }
 
-    /// Whether a Node has programmed a Pod's route. `None` if its agent does not acknowledge orders.
+    /// Whether a Node has programmed a Pod's route. `None` if its agent does not acknowledge
+    /// orders.
     pub fn is_applied(&self, node: &Name, pod: IpAddr) -> Option<bool> {
         let is_sent = self.pods.contains_key(&pod)
             && self.unsent.get(node).is_some_and(|it| !it.contains(&pod));
@@ -579,7 +593,8 @@ impl Routes {
         Some(self.pods.get(&address)?.to_route(address, &self.balancer))
     }
 
-    /// Adds a Pod to the indexes or removes it, and marks its route as unsent for the affected Nodes.
+    /// Adds a Pod to the indexes or removes it, and marks its route as unsent for the affected
+    /// Nodes.
     fn update_indexes(&mut self, address: IpAddr, is_in: bool) {
         let Some(pod) = self.pods.get(&address) else {
             return;

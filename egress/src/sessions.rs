@@ -1,4 +1,5 @@
-//! Failure detection and egress IP assignment for all agent sessions of one Raft term. No clock and no I/O.
+//! Failure detection and egress IP assignment for all agent sessions of one Raft term. No clock and
+//! no I/O.
 //!
 //! A Node is assigned an IP only when no other Node can still hold it (`egress/FENCING.md`).
 
@@ -29,7 +30,8 @@ pub struct Sessions {
     pub agents: BTreeMap<Name, Agent>,
     pub witnesses: WitnessSets,
     pub watchlist: Watchlist,
-    /// The Nodes that were polled, lost or recorded. The caller drains this set and sends their orders.
+    /// The Nodes that were polled, lost or recorded. The caller drains this set and sends their
+    /// orders.
     pub pending_orders: BTreeSet<Name>,
     /// No agent can miss two heartbeats before this time.
     next_expiry_check: Instant,
@@ -42,8 +44,9 @@ pub struct Sessions {
     last_mass_failure: Instant,
     /// The time by which all leases granted by previous leaders have ended, except restart leases.
     previous_grants_end: Instant,
-    /// Set from the discovery of a restore until the witnesses have cleared it, and each session of the backup is
-    /// confirmed or has ended. Until then the ledger's placements may be on Nodes that cannot take them.
+    /// Set from the discovery of a restore until the witnesses have cleared it, and each session of
+    /// the backup is confirmed or has ended. Until then the ledger's placements may be on Nodes
+    /// that cannot take them.
     is_recovering: bool,
 }
 
@@ -61,7 +64,8 @@ pub enum AddressState {
 }
 
 impl AddressState {
-    /// The Node to which its traffic is sent. That Node drops the traffic until it hosts the address.
+    /// The Node to which its traffic is sent. That Node drops the traffic until it hosts the
+    /// address.
     pub fn node(&self) -> Option<&Name> {
         match self {
             AddressState::Waiting(node, _)
@@ -175,7 +179,8 @@ impl Sessions {
         let agent = self.agents.get_mut(node)?;
         let has_more = has_more || self.moves.has_unsent(node);
         let order = agent.next_order(has_more, self.witnesses.depends_on(node), now);
-        // A witness is polled even while it gets no lease, because its own expiry may depend on its answer.
+        // A witness is polled even while it gets no lease, because its own expiry may depend on its
+        // answer.
         let mut order = order.or_else(|| {
             self.witnesses
                 .has_unsent(node, now)
@@ -234,15 +239,16 @@ impl Sessions {
         self.is_recovering |= self.witnesses.has_unconfirmed_set();
         let was_awaited = self.moves.record_report(node);
         let has_changed = agent.handle_report(report, &self.options, is_leaving, now);
-        // Once the sets are confirmed, a late report may name an IP that has since moved to another Node.
+        // Once the sets are confirmed, a late report may name an IP that has since moved to another
+        // Node.
         if is_first && self.witnesses.has_unconfirmed_set() {
             agent.inherit_leased_ips();
         }
         has_changed || was_awaited || had_unconfirmed_set != self.witnesses.has_unconfirmed_set()
     }
 
-    /// The reason why no IP could fail over now, with the remedy. A new leader first gives the witnesses time to
-    /// report.
+    /// The reason why no IP could fail over now, with the remedy. A new leader first gives the
+    /// witnesses time to report.
     pub fn failover_blocker(&self, now: Instant) -> Option<String> {
         self.witnesses
             .failover_blocker(now)
@@ -270,7 +276,8 @@ impl Sessions {
             .all(|(node, agent)| agent.may_hold.is_some() || self.overdue.contains(node))
     }
 
-    /// The sessions that differ from the ledger's. Call [`Sessions::commit_proposal`] before the next proposal.
+    /// The sessions that differ from the ledger's. Call [`Sessions::commit_proposal`] before the
+    /// next proposal.
     pub fn prepare_proposal(&mut self) -> Vec<(Name, Option<Session>)> {
         let differing = self
             .agents
@@ -306,7 +313,8 @@ impl Sessions {
         }
     }
 
-    /// Updates the watchlist after [`Sessions::assign_ips`], and requests heartbeats from the idle agents on it.
+    /// Updates the watchlist after [`Sessions::assign_ips`], and requests heartbeats from the idle
+    /// agents on it.
     pub fn update_watchlist(
         &mut self,
         placements: &Placements,

@@ -26,7 +26,8 @@ const DETAILS_MAX: usize = 3;
 pub struct AddressStates {
     /// `None` before the first update.
     all: Option<BTreeMap<(Name, IpAddr), AddressStatus>>,
-    /// The IPs that a Node was configuring before the first update, for example after its lease had lapsed.
+    /// The IPs that a Node was configuring before the first update, for example after its lease had
+    /// lapsed.
     interrupted: BTreeSet<IpAddr>,
 }
 
@@ -81,7 +82,8 @@ impl AddressStatus {
 }
 
 impl AddressStates {
-    /// Remembers the IPs whose time of transition is later than their placement. Call it until the first update.
+    /// Remembers the IPs whose time of transition is later than their placement. Call it until the
+    /// first update.
     pub fn record_interruptions(&mut self, placements: &Placements, states: &[AddressState]) {
         let all = placements.addresses.iter().zip(states);
         self.interrupted.extend(
@@ -310,7 +312,8 @@ fn name_step(before: &AddressState, now: &AddressState) -> Option<&'static str> 
     }
 }
 
-/// `after_ms` is the time in the previous state, and `down_ms` the time since the leader last knew a host.
+/// `after_ms` is the time in the previous state, and `down_ms` the time since the leader last knew
+/// a host.
 fn log_transition(item: &Item, before: Option<&AddressStatus>, state: &AddressState, now: Instant) {
     let egress = item.egress.as_str();
     let address = item.address;

@@ -10,10 +10,12 @@ use tonic::Status;
 
 use crate::messages::Hello;
 
-/// The sending half of one agent's stream. Messages are boxed, because a channel allocates its slots 32 at a time.
+/// The sending half of one agent's stream. Messages are boxed, because a channel allocates its
+/// slots 32 at a time.
 pub type Responses = mpsc::Sender<Result<Box<v1::SessionResponse>, Status>>;
 
-/// A message from the gRPC service to the [`Term`](crate::Term). A query returns `None` until the leader has the data.
+/// A message from the gRPC service to the [`Term`](crate::Term). A query returns `None` until the
+/// leader has the data.
 #[allow(missing_docs, reason = "the fields are named for what they are")]
 pub enum Event {
     Opened {

@@ -1,4 +1,5 @@
-//! The runtime of one Raft term. The renewer runs on the caller's thread, and the coordinator on one of its own.
+//! The runtime of one Raft term. The renewer runs on the caller's thread, and the coordinator on
+//! one of its own.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ use crate::responder::Responder;
 use crate::streams::Event;
 use crate::watchlist::SMALL_CLUSTER;
 
-/// The most requests that wait for the coordinator. Half are reserved for renewals, and last 100 Nodes for minutes.
+/// The most requests that wait for the coordinator. Half are reserved for renewals, and last 100
+/// Nodes for minutes.
 const QUEUE_MAX: usize = 65_536;
 /// The most changes of the ledger that are inspected. After more, it is read again in any case.
 const CHANGES_MAX: usize = 1_024;
@@ -59,7 +61,8 @@ impl Term {
         }
     }
 
-    /// Runs until it is dropped. It outlasts a lost quorum, after which the replica may lead the same term again.
+    /// Runs until it is dropped. It outlasts a lost quorum, after which the replica may lead the
+    /// same term again.
     pub async fn run(self, events: mpsc::Receiver<Event>) {
         let (requests, queued) = mpsc::channel(QUEUE_MAX);
         let (outputs, unsent) = mpsc::unbounded_channel();
@@ -116,7 +119,8 @@ impl Term {
                 }
             };
 
-            // The heartbeats of idle agents wait for a tick, because waking a thread costs more than handling one.
+            // The heartbeats of idle agents wait for a tick, because waking a thread costs more
+            // than handling one.
             let can_wait = matches!(&event, Event::Received { stream, .. } if responder.may_delay_heartbeat(*stream));
 
             let mut renewal = None;
@@ -191,7 +195,8 @@ impl Term {
         responder.handle_output(stream, output, Instant::now());
     }
 
-    /// The longest time for which a heartbeat may have waited to be read, or the request for one to be sent.
+    /// The longest time for which a heartbeat may have waited to be read, or the request for one to
+    /// be sent.
     fn measure_lag(&self, now: Instant) -> Duration {
         let of_polls = self
             .oldest_poll

@@ -1,9 +1,11 @@
-//! Sends each agent the parts of the cluster's topology that it does not have yet. No clock and no I/O.
+//! Sends each agent the parts of the cluster's topology that it does not have yet. No clock and no
+//! I/O.
 
 use holdfast_api::topology::{PARTS, split};
 use holdfast_api::v1;
 
-/// The most parts in one order for an idle agent. A stream keeps a buffer of the size of its largest message.
+/// The most parts in one order for an idle agent. A stream keeps a buffer of the size of its
+/// largest message.
 const PARTS_MAX: usize = 4;
 
 #[derive(Default)]
@@ -58,7 +60,8 @@ impl Topology {
         sent.version != self.version
     }
 
-    /// Whether routes must wait. An agent would SNAT traffic to the cluster if it had them without a topology.
+    /// Whether routes must wait. An agent would SNAT traffic to the cluster if it had them without
+    /// a topology.
     pub fn must_delay_routes(&self, sent: &SentTopology) -> bool {
         sent.version == 0 && self.version != 0
     }
@@ -112,8 +115,8 @@ mod tests {
         }
     }
 
-    /// A new leader sends its topology on a new stream. Returns the number of parts, and the agent's resulting
-    /// topology.
+    /// A new leader sends its topology on a new stream. Returns the number of parts, and the
+    /// agent's resulting topology.
     fn connect(
         agent: &mut Parts,
         whole: v1::Topology,

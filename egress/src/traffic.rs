@@ -1,6 +1,7 @@
 //! Joins the agents' measurements, and finds where the connections of each egress IP stop.
 //!
-//! These faults move no IP. They depend on what Pods send, so a tenant could otherwise drive an IP from Node to Node.
+//! These faults move no IP. They depend on what Pods send, so a tenant could otherwise drive an IP
+//! from Node to Node.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
@@ -13,7 +14,8 @@ use holdfast_statemachine::Name;
 
 use crate::routes::Routes;
 
-/// How long a report must be missing before that counts. Two agents notice the same stall up to three samples apart.
+/// How long a report must be missing before that counts. Two agents notice the same stall up to
+/// three samples apart.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(7);
 /// The most Nodes without an agent whose Pods are looked up.
 const AGENTLESS_MAX: usize = 64;
@@ -36,7 +38,8 @@ pub struct Traffic {
     complete: HashSet<Name>,
     /// The Nodes that cannot write their rules, with the error.
     rule_errors: BTreeMap<Name, String>,
-    /// The time since which a Node has had no agent, or a stall that the IP's Egress Node does not confirm.
+    /// The time since which a Node has had no agent, or a stall that the IP's Egress Node does not
+    /// confirm.
     suspected: HashMap<(Name, Option<IpAddr>), Instant>,
     faults: BTreeMap<IpAddr, BTreeSet<Fault>>,
 }
@@ -210,7 +213,8 @@ fn path_key(stall: &Stall) -> [&str; 3] {
     [&stall.address, &stall.pod_node, &stall.egress_node]
 }
 
-/// The fault behind a stall on the Egress Node. `receiver` is another Node that gets replies to its IP.
+/// The fault behind a stall on the Egress Node. `receiver` is another Node that gets replies to its
+/// IP.
 fn explain_egress_node_stall(stall: &Stall, receiver: Option<&Name>) -> Option<Fault> {
     let Stall {
         address,

@@ -1,5 +1,5 @@
-//! Selects the *watched* agents, which send fast heartbeats. All others are *idle* and send one every 10 s, which keeps
-//! the leader's load low in a large cluster.
+//! Selects the *watched* agents, which send fast heartbeats. All others are *idle* and send one
+//! every 10 s, which keeps the leader's load low in a large cluster.
 //!
 //! A *roll call* requests an immediate heartbeat from all idle agents.
 //!
@@ -14,7 +14,8 @@ use crate::lease::Agent;
 
 /// Up to this number of Nodes, every agent is watched.
 pub const SMALL_CLUSTER: usize = 64;
-/// The least time between two roll calls. Otherwise heartbeats that are late under load would cause ever more load.
+/// The least time between two roll calls. Otherwise heartbeats that are late under load would cause
+/// ever more load.
 const ROLL_CALL_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 pub struct Watchlist {
@@ -64,8 +65,9 @@ impl Watchlist {
 
     /// Starts a roll call if idle agents may have failed too, and returns whether it did.
     ///
-    /// Then the share of silent agents is known before a lease ends, and no IP is moved from one dead Node to the next.
-    /// The failure of a few watched Nodes says nothing about the idle ones, and so costs no work for each of them.
+    /// Then the share of silent agents is known before a lease ends, and no IP is moved from one
+    /// dead Node to the next. The failure of a few watched Nodes says nothing about the idle ones,
+    /// and so costs no work for each of them.
     pub fn try_begin_roll_call(
         &mut self,
         agents: &BTreeMap<Name, Agent>,

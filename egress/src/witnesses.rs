@@ -1,7 +1,9 @@
-//! The leader's side of the witness protocol: it selects the witnesses, and polls them before it declares a Node lost.
+//! The leader's side of the witness protocol: it selects the witnesses, and polls them before it
+//! declares a Node lost.
 //!
-//! Any majority of a witness set can renew a lease. The leader therefore needs answers from a *blocking quorum*, which
-//! intersects every majority. `egress/FENCING.md` has the safety argument. No clock and no I/O.
+//! Any majority of a witness set can renew a lease. The leader therefore needs answers from a
+//! *blocking quorum*, which intersects every majority. `egress/FENCING.md` has the safety argument.
+//! No clock and no I/O.
 
 mod messages;
 mod selection;
@@ -21,12 +23,14 @@ use crate::placements::{Host, NO_WITNESS_LABEL, Placements};
 
 /// A lone witness would keep its own IPs forever if it were cut off.
 const MEMBERS_MIN: usize = 2;
-/// The minimum interval between two changes of the sets, and between two roll calls for the same moment.
+/// The minimum interval between two changes of the sets, and between two roll calls for the same
+/// moment.
 const CHANGE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const ROLL_CALL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// An agent that reports or answers nothing for this long counts as silent.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A witness vouches for 5 s after an outage. One that has not stopped after this long counts as unresponsive.
+/// A witness vouches for 5 s after an outage. One that has not stopped after this long counts as
+/// unresponsive.
 const VOUCHING_MAX: Duration = Duration::from_secs(10);
 /// The key of a set that an agent has reported. Such a set never becomes current, so it needs none.
 const NO_KEY: [u8; 32] = [0; 32];
@@ -42,9 +46,11 @@ struct WitnessState {
     /// The time of its last vouch, and the time at which it first reported its current generation.
     quiet_since: Instant,
     generation_since: Instant,
-    /// The last time at which it had not vouched for a whole lease, on this stream or an earlier one.
+    /// The last time at which it had not vouched for a whole lease, on this stream or an earlier
+    /// one.
     last_quiet: Instant,
-    /// The send time of the last answered roll call, and the order number and send time of the pending one.
+    /// The send time of the last answered roll call, and the order number and send time of the
+    /// pending one.
     answered_roll_call: Option<Instant>,
     pending_roll_call: Option<(u64, Instant)>,
     has_config: bool,
@@ -59,7 +65,8 @@ pub struct WitnessSets {
     changed_at: Instant,
     /// The time by which all leases vouched for by retired sets have ended.
     retired_leases_end: Instant,
-    /// Whether this Raft cluster has recorded the sets. If not, the ledger may be restored and lack sets and sessions.
+    /// Whether this Raft cluster has recorded the sets. If not, the ledger may be restored and lack
+    /// sets and sessions.
     are_own: bool,
     /// Whether a Node that is missing from the ledger may still renew a lease through these sets.
     has_unconfirmed_set: bool,
@@ -68,7 +75,8 @@ pub struct WitnessSets {
     identities: HashMap<Name, Identity>,
     /// The time since which each member of each generation is known to be down.
     gone_since: HashMap<(u64, Name), Instant>,
-    /// While a set is unconfirmed: the Nodes that reported each generation, and the earliest time of confirmation.
+    /// While a set is unconfirmed: the Nodes that reported each generation, and the earliest time
+    /// of confirmation.
     reporters: HashMap<u64, BTreeSet<Name>>,
     earliest_confirmation: Instant,
     /// The members that an operator has excluded by a label.
@@ -116,7 +124,8 @@ impl WitnessSets {
             .map(|it| &it.node)
     }
 
-    /// Whether a failover may depend on this Node's answer, now or once the pending proposal commits.
+    /// Whether a failover may depend on this Node's answer, now or once the pending proposal
+    /// commits.
     pub fn depends_on(&self, node: &Name) -> bool {
         self.sets
             .iter()
@@ -125,7 +134,8 @@ impl WitnessSets {
             .any(|it| it.node == *node)
     }
 
-    /// Records a running agent's identity, which proves that earlier boots of its machine have ended.
+    /// Records a running agent's identity, which proves that earlier boots of its machine have
+    /// ended.
     pub fn record_identity(&mut self, node: &Name, identity: &Identity) {
         self.identities.insert(node.clone(), identity.clone());
     }
@@ -215,7 +225,8 @@ impl WitnessSets {
         if self.are_own || self.proposed.is_some() {
             return;
         }
-        // The members of a backup's set may have left long ago. If it is still in use, agents report it.
+        // The members of a backup's set may have left long ago. If it is still in use, agents
+        // report it.
         self.sets
             .retain(|it| it.key == NO_KEY || it.generation > newest);
         for set in reported {
@@ -235,9 +246,9 @@ impl WitnessSets {
         self.sets.sort_by_key(|it| it.generation);
     }
 
-    /// Records which members are gone, and starts roll calls for the leases that have ended by `overdue`. Returns
-    /// whether that confirms the sets, which cannot happen before `granted_end`, when the grants of previous leaders
-    /// end.
+    /// Records which members are gone, and starts roll calls for the leases that have ended by
+    /// `overdue`. Returns whether that confirms the sets, which cannot happen before `granted_end`,
+    /// when the grants of previous leaders end.
     pub fn update_roll_calls(
         &mut self,
         placements: &Placements,
@@ -260,8 +271,8 @@ impl WitnessSets {
             });
         }
         let is_gone = |set: &WitnessSet, member: &Witness| {
-            // Another machine may be a clone that runs beside the member. But a reported set may also name machines
-            // that were reinstalled since, or never existed.
+            // Another machine may be a clone that runs beside the member. But a reported set may
+            // also name machines that were reinstalled since, or never existed.
             let is_successor = |it: &Identity| {
                 it.boot != member.boot && (it.machine == member.machine || set.key == NO_KEY)
             };
@@ -306,7 +317,8 @@ impl WitnessSets {
         is_cleared
     }
 
-    /// Whether there was a moment at or after `since` at which no lease renewed by witnesses was valid.
+    /// Whether there was a moment at or after `since` at which no lease renewed by witnesses was
+    /// valid.
     pub fn have_cleared(&self, since: Instant, now: Instant) -> bool {
         let since = since.max(self.changed_at).max(self.retired_leases_end);
         let spans = |set: &WitnessSet| {
@@ -352,7 +364,8 @@ impl WitnessSets {
         }
     }
 
-    /// An agent that still reports overrides an operator's mark that its Node is gone. An open stream alone does not.
+    /// An agent that still reports overrides an operator's mark that its Node is gone. An open
+    /// stream alone does not.
     fn find_evidence(
         &self,
         set: &WitnessSet,
@@ -371,7 +384,8 @@ impl WitnessSets {
             .or(witness_state.map(Evidence::Agent))
     }
 
-    /// When the last lease ends that a set has vouched for. `None` while a majority of it may vouch again.
+    /// When the last lease ends that a set has vouched for. `None` while a majority of it may vouch
+    /// again.
     fn last_lease_end(&self, set: &WitnessSet, now: Instant) -> Option<Instant> {
         let last_vouches =
             set.members
@@ -398,9 +412,11 @@ impl WitnessSets {
             .any(|node| agents.get(node).is_some_and(Agent::is_stopping))
     }
 
-    /// The row to propose, if it differs from the ledger's. Call [`WitnessSets::commit_proposal`] before the next proposal.
+    /// The row to propose, if it differs from the ledger's. Call [`WitnessSets::commit_proposal`]
+    /// before the next proposal.
     ///
-    /// `blank` has the lease, a new key, and the wall-clock time as a generation that is above those of lost sets.
+    /// `blank` has the lease, a new key, and the wall-clock time as a generation that is above
+    /// those of lost sets.
     pub fn prepare_proposal(
         &mut self,
         agents: &BTreeMap<Name, Agent>,
@@ -425,8 +441,8 @@ impl WitnessSets {
             .sets
             .split_last()
             .map_or((None, &[][..]), |(last, rest)| (Some(last), rest));
-        // A retired set leaves the ledger at once, because its members may not be there to answer the next leader.
-        // That one waits for a whole lease anyway.
+        // A retired set leaves the ledger at once, because its members may not be there to answer
+        // the next leader. That one waits for a whole lease anyway.
         let mut sets = Vec::new();
         for set in earlier {
             match self.last_lease_end(set, now) {
@@ -524,7 +540,8 @@ impl WitnessSets {
         }
     }
 
-    /// The reason why no lease can be cleared, with the remedy. `None` if a blocking quorum of each set responds.
+    /// The reason why no lease can be cleared, with the remedy. `None` if a blocking quorum of each
+    /// set responds.
     pub fn failover_blocker(&self, now: Instant) -> Option<String> {
         let mut unresponsive = BTreeSet::new();
         for set in &self.sets {

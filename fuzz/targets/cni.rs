@@ -1,4 +1,5 @@
-//! Any text as what a CNI plugin reads: its configuration and variables, resolv.conf, and its agent's messages.
+//! Any text as what a CNI plugin reads: its configuration and variables, resolv.conf, and its
+//! agent's messages.
 
 #![no_main]
 

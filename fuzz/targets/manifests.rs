@@ -1,4 +1,5 @@
-//! Any bytes as a manifest file. What is read is translated and applied, and the ledger stays sound.
+//! Any bytes as a manifest file. What is read is translated and applied, and the ledger stays
+//! sound.
 
 #![no_main]
 

@@ -9,7 +9,8 @@ use holdfast_statemachine::store::Options;
 use holdfast_statemachine::{Store, snapshot};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The file with right checksums in its blocks and a right trailer, which a fuzzer would not find: raft/FORMATS.md.
+/// The file with right checksums in its blocks and a right trailer, which a fuzzer would not find:
+/// raft/FORMATS.md.
 fn sealed(file: &[u8]) -> Option<Vec<u8>> {
     let (magic, mut rest) = file.split_at_checked(12)?;
     let mut sealed = magic.to_vec();

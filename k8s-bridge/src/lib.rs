@@ -1,7 +1,8 @@
-//! The Kubernetes bridge: reconciles Kubernetes objects into ledger commands, and ledger state into object status.
+//! The Kubernetes bridge: reconciles Kubernetes objects into ledger commands, and ledger state into
+//! object status.
 //!
-//! This crate must not depend on Raft. It reaches the replicas only through the trait in [`ledger`]. Each folder uses
-//! only those above it:
+//! This crate must not depend on Raft. It reaches the replicas only through the trait in
+//! [`ledger`]. Each folder uses only those above it:
 //!
 //! | folder | purpose |
 //! |---|---|

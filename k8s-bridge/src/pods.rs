@@ -47,8 +47,8 @@ pub struct ResolvedPod {
 }
 
 impl ResolvedPod {
-    /// Fails while the leader has not observed the network of a secondary interface. Multus has read that network, and
-    /// the Pod would get an IP of its own instead of its ordinal's.
+    /// Fails while the leader has not observed the network of a secondary interface. Multus has
+    /// read that network, and the Pod would get an IP of its own instead of its ordinal's.
     pub fn check_network(&self, interface: &Name) -> Result<(), Unserved> {
         let Some(network) = self
             .unobserved_networks
@@ -63,7 +63,8 @@ impl ResolvedPod {
         )))
     }
 
-    /// The addresses that a restored Pod records and that are still to be set aside. Its ADD may overtake its reconcile.
+    /// The addresses that a restored Pod records and that are still to be set aside. Its ADD may
+    /// overtake its reconcile.
     pub fn list_preferences(&self, ledger: &Ledger) -> Vec<SetAside> {
         if !rules::returns_addresses(ledger.tables().clock().rules) {
             return Vec::new();
@@ -127,8 +128,7 @@ impl PodView {
             }
             Some((Ok(Object::IpamClaim(claim)), _)) => {
                 let remedy = if claim.spec.network.is_empty() {
-                    "set \"name\" in the network's configuration, and patch the claim's spec.network to that name"
-                        .to_owned()
+                    "set \"name\" in the network's configuration, and patch the claim's spec.network to that name".to_owned()
                 } else {
                     "if the NIC has moved, patch the claim's spec.network, and then set its status.ips to []".to_owned()
                 };
@@ -167,12 +167,14 @@ impl PodView {
         pod.spec.node_name.clone()
     }
 
-    /// Validates a Pod of `node` and returns its address request. `pod.uid` is the container runtime's, or empty.
+    /// Validates a Pod of `node` and returns its address request. `pod.uid` is the container
+    /// runtime's, or empty.
     pub async fn resolve_request(&self, node: &Name, pod: &PodRef) -> Result<PodRequest, Unserved> {
         Ok(self.resolve_pod(node, pod).await?.request)
     }
 
-    /// The name of the Pod from which a migration's target takes over its VM, and the IPs that it reports on an interface.
+    /// The name of the Pod from which a migration's target takes over its VM, and the IPs that it
+    /// reports on an interface.
     pub fn find_migration_source(
         &self,
         namespace: &Name,

@@ -87,7 +87,8 @@ impl Admission {
         self.state.lock().anonymous.len() >= self.limits.anonymous
     }
 
-    /// Closes the anonymous connections that have timed out. Returns the earliest time at which the next one can.
+    /// Closes the anonymous connections that have timed out. Returns the earliest time at which the
+    /// next one can.
     pub fn close_expired(&self) -> Instant {
         let mut state = self.state.lock();
         let now = Instant::now();
@@ -109,9 +110,11 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Counts the connection as one of this client, unless it has a client already. Returns whether it is still open.
+    /// Counts the connection as one of this client, unless it has a client already. Returns whether
+    /// it is still open.
     ///
-    /// Beyond the limit, the client with the most connections loses its newest, which may be this one.
+    /// Beyond the limit, the client with the most connections loses its newest, which may be this
+    /// one.
     pub fn authenticate(&self, client: impl FnOnce() -> String) -> bool {
         let mut state = self.admission.state.lock();
         let limit = self.admission.limits.authenticated;

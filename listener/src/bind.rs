@@ -9,8 +9,8 @@ use tokio::net::{TcpListener, TcpSocket, ToSocketAddrs};
 
 use crate::listener::BACKLOG;
 
-/// Listens on `HOST:PORT`. The host `[::]` stands for all addresses of both families, whatever `net.ipv6.bindv6only`
-/// says, and also on a kernel without IPv6.
+/// Listens on `HOST:PORT`. The host `[::]` stands for all addresses of both families, whatever
+/// `net.ipv6.bindv6only` says, and also on a kernel without IPv6.
 pub async fn bind_tcp(address: &str) -> io::Result<TcpListener> {
     let Some(wildcard) = address
         .parse::<SocketAddrV6>()
@@ -31,7 +31,8 @@ pub async fn bind_tcp(address: &str) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// tokio listens with a backlog of 128, which thousands of agents overflow. A second `listen` changes it.
+/// tokio listens with a backlog of 128, which thousands of agents overflow. A second `listen`
+/// changes it.
 async fn bind_with_backlog(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     let listener = TcpListener::bind(address).await?;
     rustix::net::listen(&listener, BACKLOG.cast_signed())?;

@@ -1,7 +1,9 @@
-//! The listening sockets of replicas and agents. No client can exhaust the process's files or lock another one out.
+//! The listening sockets of replicas and agents. No client can exhaust the process's files or lock
+//! another one out.
 //!
-//! A connection is *anonymous* until its server calls [`Ticket::authenticate`]. Anonymous connections time out, and have
-//! a limit of their own. At that limit an old one is closed and not the new one, because every client begins as anonymous.
+//! A connection is *anonymous* until its server calls [`Ticket::authenticate`]. Anonymous
+//! connections time out, and have a limit of their own. At that limit an old one is closed and not
+//! the new one, because every client begins as anonymous.
 //!
 //! This crate must never know how a client authenticates.
 //!

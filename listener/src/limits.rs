@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The file descriptors reserved for the store, other replicas, the HTTP port and outgoing connections.
+/// The file descriptors reserved for the store, other replicas, the HTTP port and outgoing
+/// connections.
 const RESERVED_FILES: usize = 1_024;
-/// Anonymous connections to an API. Thousands of agents may be in their TLS handshakes after a replica has restarted.
+/// Anonymous connections to an API. Thousands of agents may be in their TLS handshakes after a
+/// replica has restarted.
 const ANONYMOUS_MAX: usize = 4_096;
 /// Connections to an HTTP port, whose clients are a kubelet and a few Prometheus servers.
 const HTTP_MAX: usize = 128;
@@ -27,7 +29,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// For a process's main listener. Only the open file limit bounds its authenticated connections.
+    /// For a process's main listener. Only the open file limit bounds its authenticated
+    /// connections.
     pub fn api() -> Limits {
         Limits::for_api_with_file_limit(open_file_limit())
     }

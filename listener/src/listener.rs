@@ -103,9 +103,11 @@ impl<L: Accept> Listener<L> {
 }
 
 impl Listener<TcpListener> {
-    /// Stops listening, and returns the connections in the backlog. Their clients may have sent requests already.
+    /// Stops listening, and returns the connections in the backlog. Their clients may have sent
+    /// requests already.
     pub fn close(self) -> Vec<(Socket<TcpStream>, SocketAddr)> {
-        // This asks the kernel, because tokio may not have seen the newest connections. It does not block.
+        // This asks the kernel, because tokio may not have seen the newest connections. It does not
+        // block.
         let Ok(socket) = self.socket.into_std() else {
             return Vec::new();
         };

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-/// Clients with up to this many connections rank alike. Otherwise a flood of one connection from each of many addresses
-/// would push out an agent, which has two.
+/// Clients with up to this many connections rank alike. Otherwise a flood of one connection from
+/// each of many addresses would push out an agent, which has two.
 const SMALL_CLIENT_CONNECTIONS: usize = 8;
 
 /// Closes a connection.

@@ -11,13 +11,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::admission::{Admission, Ticket};
 use crate::pool::Close;
 
-/// An accepted stream. Once its listener has closed it, every operation fails with `ConnectionAborted`.
+/// An accepted stream. Once its listener has closed it, every operation fails with
+/// `ConnectionAborted`.
 pub struct Socket<S> {
     shared: Arc<Mutex<Shared<S>>>,
     ticket: Ticket,
 }
 
-/// The listener drops the stream itself, so the file is free at once, whatever the connection's task is waiting for.
+/// The listener drops the stream itself, so the file is free at once, whatever the connection's
+/// task is waiting for.
 struct Shared<S> {
     stream: Option<S>,
     /// The tasks that wait to read and to write.

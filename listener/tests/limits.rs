@@ -48,7 +48,8 @@ impl Port {
         }
     }
 
-    /// The server's end of a connection from 10.0.0.`host`, which authenticates as `client` if there is one.
+    /// The server's end of a connection from 10.0.0.`host`, which authenticates as `client` if
+    /// there is one.
     async fn connect(&mut self, host: u8, client: Option<&str>) -> Socket<DuplexStream> {
         let (near, far) = duplex(64);
         self.clients.push(far);

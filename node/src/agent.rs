@@ -53,17 +53,19 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     egress::cleanup(run_dir)
 }
 
-/// Removes the networks, so that the runtime returns to the Node's other ones. Fails while an agent is running.
+/// Removes the networks, so that the runtime returns to the Node's other ones. Fails while an agent
+/// is running.
 ///
-/// The plugins and the journal stay. Running Pods need them for their DEL, which a later agent reports.
+/// The plugins and the journal stay. Running Pods need them for their DEL, which a later agent
+/// reports.
 pub fn remove_networks(installation: &Installation, data_dir: &Path) -> io::Result<()> {
     let _alone = DirectoryLock::acquire(data_dir, "machine")?;
     installation.remove_networks()?;
     files::remove_if_exists(&Directory(data_dir.to_owned()).accepted())
 }
 
-/// Runs the agent until it fails, or until `stop` resolves. It may also be killed at any moment: that only forfeits the
-/// restart lease.
+/// Runs the agent until it fails, or until `stop` resolves. It may also be killed at any moment:
+/// that only forfeits the restart lease.
 ///
 /// The futures are boxed, so that the agent is compiled in this crate, and not in the caller's.
 #[inline(never)]

@@ -25,7 +25,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 pub const DETACH_MAX: usize = 64;
 /// How often the ledger's list is requested, even if its length matches the journal.
 pub const LIST_INTERVAL: Duration = Duration::from_mins(1);
-/// Longer than any heartbeat interval. In a large cluster, pings would cost the leader as much as heartbeats.
+/// Longer than any heartbeat interval. In a large cluster, pings would cost the leader as much as
+/// heartbeats.
 const PING_AFTER: Duration = Duration::from_secs(11);
 
 /// The endpoints and credentials of the controller's replicas.
@@ -102,10 +103,11 @@ pub struct Controller {
     pub agent: v1::AgentId,
     /// The last token read, and the client that uses it.
     client: Mutex<(Option<String>, Arc<Client>)>,
-    /// The ledger's names for the containers of attachments: see [`holdfast_api::sandbox`]. After a restart they come
-    /// from the first heartbeat, which precedes every Detach.
+    /// The ledger's names for the containers of attachments: see [`holdfast_api::sandbox`]. After a
+    /// restart they come from the first heartbeat, which precedes every Detach.
     names: Mutex<BTreeMap<AttachmentId, String>>,
-    /// `pause_ms` of the last answer to a heartbeat. It outlasts a failure, which may be due to overload.
+    /// `pause_ms` of the last answer to a heartbeat. It outlasts a failure, which may be due to
+    /// overload.
     pause_ms: AtomicU32,
     pub heartbeat_filter: Mutex<HeartbeatFilter>,
 }
@@ -153,7 +155,8 @@ impl Controller {
         ipam_pause(self.pause_ms.load(Ordering::Relaxed))
     }
 
-    /// Whether a heartbeat with this number of attachments and no problem would tell neither side anything new.
+    /// Whether a heartbeat with this number of attachments and no problem would tell neither side
+    /// anything new.
     pub fn is_heartbeat_redundant(&self, attachments: usize) -> bool {
         let pause = Duration::from_millis(self.pause_ms.load(Ordering::Relaxed).into());
         self.heartbeat_filter
@@ -272,7 +275,8 @@ impl Controller {
         }
     }
 
-    /// `conflicts`: the addresses of these attachments that another host has, each with its MAC address.
+    /// `conflicts`: the addresses of these attachments that another host has, each with its MAC
+    /// address.
     pub async fn detach(
         &self,
         ids: &[AttachmentId],

@@ -10,7 +10,8 @@ pub fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Replaces a file atomically and durably, unless it already has this content. A running binary is not disturbed.
+/// Replaces a file atomically and durably, unless it already has this content. A running binary is
+/// not disturbed.
 pub fn write_atomically(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     if fs::read(path).is_ok_and(|present| present == content) {
         return Ok(());

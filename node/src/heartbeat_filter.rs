@@ -1,7 +1,8 @@
 //! Decides which calls of `Agent.Heartbeat` an agent can skip. No clock and no I/O.
 //!
-//! In a large cluster, the leader counts the heartbeats of the gateway's stream as signs of life, which cost it much
-//! less than a call. A call that would repeat the last one then tells it nothing.
+//! In a large cluster, the leader counts the heartbeats of the gateway's stream as signs of life,
+//! which cost it much less than a call. A call that would repeat the last one then tells it
+//! nothing.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +16,11 @@ pub struct HeartbeatFilter {
 }
 
 impl HeartbeatFilter {
-    /// Whether a call that expects this number of attachments, and reports no problem, would be redundant.
+    /// Whether a call that expects this number of attachments, and reports no problem, would be
+    /// redundant.
     ///
-    /// The grant must be younger than the `pause` between two calls. So the leader waits at most two pauses for a sign of
-    /// life, and its timeout is longer than three.
+    /// The grant must be younger than the `pause` between two calls. So the leader waits at most
+    /// two pauses for a sign of life, and its timeout is longer than three.
     pub fn is_redundant(&self, attachments: usize, pause: Duration, now: Instant) -> bool {
         self.confirmed_attachments == Some(attachments)
             && self.last_grant.is_some_and(|at| now < at + pause)

@@ -1,10 +1,12 @@
 //! The journal: this Node's attachments, stored on disk.
 //!
-//! While the controller is unreachable, a sandbox may reuse the IPs of an earlier sandbox of its Pod. That is safe only
-//! while the ledger still has the earlier attachment, which two rules ensure:
+//! While the controller is unreachable, a sandbox may reuse the IPs of an earlier sandbox of its
+//! Pod. That is safe only while the ledger still has the earlier attachment, which two rules
+//! ensure:
 //!
 //! - A record is removed from disk before its release is reported to the controller.
-//! - A release is not reported until the controller knows every sandbox that was served from that record.
+//! - A release is not reported until the controller knows every sandbox that was served from that
+//!   record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -55,8 +57,8 @@ pub struct Counts {
     pub adding: usize,
 }
 
-/// An ADD in progress. Its attachment's release is not reported meanwhile, so a late response cannot bring back the
-/// record of a deleted attachment.
+/// An ADD in progress. Its attachment's release is not reported meanwhile, so a late response
+/// cannot bring back the record of a deleted attachment.
 pub struct PendingAdd<'a> {
     journal: &'a Journal,
     add: &'a Add,
@@ -120,7 +122,8 @@ impl Journal {
             .collect()
     }
 
-    /// The listed attachments whose interface has since been added with other addresses, as in a restored ledger.
+    /// The listed attachments whose interface has since been added with other addresses, as in a
+    /// restored ledger.
     pub fn find_outdated(&self, listed: &[Record]) -> Vec<AttachmentId> {
         let state = self.state.lock();
         let ips = |record: &Record| {
@@ -145,8 +148,8 @@ impl Journal {
 
     /// `expected` is [`Journal::recorded_ids`] from before the list was requested.
     ///
-    /// An attachment that only the ledger has is copied and not ended, because its sandbox may run although the journal
-    /// was lost.
+    /// An attachment that only the ledger has is copied and not ended, because its sandbox may run
+    /// although the journal was lost.
     pub fn merge_ledger_list(
         &self,
         mut expected: BTreeSet<AttachmentId>,
@@ -202,7 +205,8 @@ impl Journal {
         self.state.lock().refused.insert(id.clone());
     }
 
-    /// Removes the records of at most `limit` spooled attachments. Their release may then be reported.
+    /// Removes the records of at most `limit` spooled attachments. Their release may then be
+    /// reported.
     pub fn remove_ended_records(&self, limit: usize) -> io::Result<Vec<AttachmentId>> {
         let ended = self.directory.ended()?;
         let mut state = self.state.lock();
@@ -238,7 +242,8 @@ impl Journal {
         })
     }
 
-    /// Makes new records durable, so that their Pods can restart after a power cut without the controller.
+    /// Makes new records durable, so that their Pods can restart after a power cut without the
+    /// controller.
     pub fn sync(&self) -> io::Result<()> {
         let unsynced = std::mem::take(&mut self.state.lock().unsynced);
         let folder = self.directory.journal();
@@ -261,7 +266,8 @@ impl Journal {
         self.write_record(state, record)
     }
 
-    /// No Pod waits for a sync here. Only a power cut loses the record, and that ends its sandbox too.
+    /// No Pod waits for a sync here. Only a power cut loses the record, and that ends its sandbox
+    /// too.
     fn write_record(&self, state: &mut State, record: Record) -> io::Result<()> {
         let new = self.directory.journal().join(".new");
         let file = record.add.id.to_string();

@@ -1,7 +1,7 @@
 //! The node agent: CNI IPAM for the Node's Pods, and the data plane of the Egress gateway.
 //!
-//! This crate must never know the ledger, Raft or the Kubernetes API. It sees the controller through gRPC, and the
-//! container runtime through the plugin (`holdfast_cni`).
+//! This crate must never know the ledger, Raft or the Kubernetes API. It sees the controller
+//! through gRPC, and the container runtime through the plugin (`holdfast_cni`).
 //!
 //! | module | does |
 //! |---|---|

@@ -12,14 +12,15 @@ use crate::storage::disk::FreeSpace;
 /// The configuration of a replica.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// The replica's name, unique in the Raft cluster. It must be in `initial_members` to bootstrap a cluster.
+    /// The replica's name, unique in the Raft cluster. It must be in `initial_members` to bootstrap
+    /// a cluster.
     pub name: String,
     /// The replica's data directory. Nothing else may write there.
     pub data_dir: PathBuf,
     /// `host:port` where the other replicas reach it.
     pub address: String,
-    /// The name and `host:port` of each replica that bootstraps the Raft cluster. The first one coordinates. Only a
-    /// replica that is not a member yet reads this.
+    /// The name and `host:port` of each replica that bootstraps the Raft cluster. The first one
+    /// coordinates. Only a replica that is not a member yet reads this.
     pub initial_members: Vec<(String, String)>,
     /// A replica bootstraps a Raft cluster only with replicas that have the same token.
     pub cluster_token: String,
@@ -29,12 +30,14 @@ pub struct NodeConfig {
     pub snapshots: SnapshotPolicy,
     /// Raft's timeouts.
     pub timings: Timings,
-    /// The disk watermark in bytes. While fewer than a quorum of voters have this much free, the leader accepts only
-    /// commands that release something or report a Node's state. Below a quarter of it, the leader accepts none.
+    /// The disk watermark in bytes. While fewer than a quorum of voters have this much free, the
+    /// leader accepts only commands that release something or report a Node's state. Below a
+    /// quarter of it, the leader accepts none.
     pub disk_watermark: u64,
     /// The policy for a `data_dir` on overlayfs or tmpfs.
     pub ephemeral_storage: EphemeralStorage,
-    /// How long the leader waits, once all members support a newer cluster version, before it raises the version.
+    /// How long the leader waits, once all members support a newer cluster version, before it
+    /// raises the version.
     pub rollback_window: Duration,
     /// How free space is measured.
     pub free_space: FreeSpace,
@@ -48,17 +51,18 @@ pub struct NodeConfig {
 /// Bounds on proposals. A proposal that exceeds one is refused at once and never queued.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The maximum number of commands in one entry. An entry is applied atomically, so this bounds how long readers
-    /// wait.
+    /// The maximum number of commands in one entry. An entry is applied atomically, so this bounds
+    /// how long readers wait.
     pub entry_commands: usize,
-    /// The maximum size of one entry, in bytes. An entry must fit into one append of 3 MiB with room to spare.
+    /// The maximum size of one entry, in bytes. An entry must fit into one append of 3 MiB with
+    /// room to spare.
     pub entry_bytes: usize,
     /// The maximum number of queued commands.
     pub waiting_commands: usize,
     /// The maximum total size of the queued commands, in bytes.
     pub waiting_bytes: usize,
-    /// The maximum number of entries that are proposed and not yet applied. A second one keeps the disk busy while the
-    /// followers acknowledge the first.
+    /// The maximum number of entries that are proposed and not yet applied. A second one keeps the
+    /// disk busy while the followers acknowledge the first.
     pub entries_in_flight: usize,
 }
 
@@ -81,8 +85,8 @@ pub struct SnapshotPolicy {
     pub entries: u64,
     /// A snapshot is taken after this many bytes of log since the last one.
     pub log_bytes: u64,
-    /// Entries kept in the log before a snapshot's last one. After a short outage, a replica catches up from them and
-    /// needs no snapshot.
+    /// Entries kept in the log before a snapshot's last one. After a short outage, a replica
+    /// catches up from them and needs no snapshot.
     pub keep_entries: u64,
     /// The number of snapshot files to keep; at least 1.
     pub keep_files: usize,
@@ -104,11 +108,12 @@ impl Default for SnapshotPolicy {
 pub struct Timings {
     /// The time between two heartbeats. It should be longer than a round trip between the replicas.
     pub heartbeat: Duration,
-    /// The minimum election timeout. For this long after its last contact with a leader, a replica neither starts an
-    /// election nor votes for another. So it is also the length of the leader lease.
+    /// The minimum election timeout. For this long after its last contact with a leader, a replica
+    /// neither starts an election nor votes for another. So it is also the length of the leader
+    /// lease.
     pub election_min: Duration,
-    /// The maximum election timeout. A replica without a leader starts an election by then, if a quorum would vote for
-    /// it. A replica that has just started does not vote for this long.
+    /// The maximum election timeout. A replica without a leader starts an election by then, if a
+    /// quorum would vote for it. A replica that has just started does not vote for this long.
     pub election_max: Duration,
     /// How long opening a connection to a peer may take; well below `election_min`.
     pub connect: Duration,
@@ -118,7 +123,8 @@ pub struct Timings {
     pub housekeeping: Duration,
     /// The time between two checks of the ledger's files. Each check reads them and writes a copy.
     pub file_check: Duration,
-    /// The time between two checks of the ledger's invariants, and between two comparisons of the members' rows.
+    /// The time between two checks of the ledger's invariants, and between two comparisons of the
+    /// members' rows.
     pub row_check: Duration,
 }
 
@@ -143,15 +149,16 @@ pub enum LogWrites {
     /// raft-log's thread writes in parallel with replication to the followers.
     #[default]
     Queued,
-    /// raft-log's thread writes and the caller blocks. A simulation needs this, because its clock does not advance
-    /// while a thread outside its runtime works.
+    /// raft-log's thread writes and the caller blocks. A simulation needs this, because its clock
+    /// does not advance while a thread outside its runtime works.
     Awaited {
         /// The delay before the leader's own proposals are written, to simulate a slow disk.
         leader_delay: Duration,
     },
 }
 
-/// The maximum size of the entries in one append, which keeps the append below [`MESSAGE_BYTES_MAX`].
+/// The maximum size of the entries in one append, which keeps the append below
+/// [`MESSAGE_BYTES_MAX`].
 pub(crate) const APPEND_BYTES_MAX: usize = 3 << 20;
 /// The largest message that a replica sends or accepts, in bytes.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
@@ -232,7 +239,8 @@ impl NodeConfig {
                 "must be at least twice the heartbeat",
             );
         }
-        // A replica starts an election no sooner than a heartbeat after the minimum: see `PreVote::run_election_timer`.
+        // A replica starts an election no sooner than a heartbeat after the minimum: see
+        // `PreVote::run_election_timer`.
         if timings.election_max
             < timings.election_min + timings.heartbeat.max(Duration::from_millis(100))
         {

@@ -8,10 +8,12 @@ use holdfast_statemachine::rules::Rules;
 
 use crate::types::NodeId;
 
-/// The command that empties a replica's data directory. Unlike deleting the files, it can be undone.
+/// The command that empties a replica's data directory. Unlike deleting the files, it can be
+/// undone.
 pub(crate) const SET_ASIDE_COMMAND: &str = "`holdfast snapshot set-aside --data-dir DIR`";
 
-/// Recovery instructions for a replica whose data is unusable. A sole member has no peer to copy from.
+/// Recovery instructions for a replica whose data is unusable. A sole member has no peer to copy
+/// from.
 fn recovery_advice(name: &str) -> String {
     format!(
         "check `holdfast status`. If the other members have a leader, run {SET_ASIDE_COMMAND}, start this replica, and run \
@@ -81,8 +83,8 @@ pub enum Error {
         /// The name configured.
         name: String,
     },
-    /// The replica has voted or stored entries, and its log is gone. It must not rejoin under its old ID, because it
-    /// has forgotten its votes.
+    /// The replica has voted or stored entries, and its log is gone. It must not rejoin under its
+    /// old ID, because it has forgotten its votes.
     #[error(
         "{} is missing or empty, but this replica has used it before: if it is on a volume of its own, mount that and \
          restart. If the log is lost for good, {}",
@@ -126,8 +128,8 @@ pub enum Error {
         /// The decoder's error.
         why: String,
     },
-    /// Stored data, or data from a leader, needs a cluster version that this build does not support. It is left as it
-    /// is.
+    /// Stored data, or data from a leader, needs a cluster version that this build does not
+    /// support. It is left as it is.
     #[error(
         "this build supports cluster version {known}, but {place} is at cluster version {found}: run a newer build"
     )]
@@ -139,7 +141,8 @@ pub enum Error {
         /// The newest cluster version that this build supports.
         known: Rules,
     },
-    /// Stored data, or data that a leader sent, has a format that this build does not read. It is left as it is.
+    /// Stored data, or data that a leader sent, has a format that this build does not read. It is
+    /// left as it is.
     #[error("{place}: {source}: run a build that supports this format")]
     NewerFormat {
         /// The data that has the newer format.
@@ -299,7 +302,8 @@ impl Error {
     }
 }
 
-/// Why a proposal has no outcome. Only after [`Unknown`](ProposeError::Unknown) may its commands have been applied.
+/// Why a proposal has no outcome. Only after [`Unknown`](ProposeError::Unknown) may its commands
+/// have been applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Too many commands are waiting already. Nothing was done; try again later.
@@ -320,8 +324,9 @@ pub enum ProposeError {
         /// The limit.
         max: usize,
     },
-    /// Fewer than a quorum of the voters have enough free space for these commands. Nothing was done. Releases and
-    /// deletions still succeed while a quorum has a quarter of the watermark free.
+    /// Fewer than a quorum of the voters have enough free space for these commands. Nothing was
+    /// done. Releases and deletions still succeed while a quorum has a quarter of the watermark
+    /// free.
     #[error(
         "fewer than a quorum of replicas have {watermark} bytes of free disk space: {free:?}; free up space on their \
          disks"
@@ -332,7 +337,8 @@ pub enum ProposeError {
         /// The voters' names and their free space in bytes, where it is known.
         free: Vec<(String, Option<u64>)>,
     },
-    /// The commands may or may not be applied, now or later. Repeating them is safe, because commands are idempotent.
+    /// The commands may or may not be applied, now or later. Repeating them is safe, because
+    /// commands are idempotent.
     #[error("outcome unknown: {why}")]
     Unknown {
         /// The cause.
@@ -414,7 +420,8 @@ pub enum MemberError {
         /// The current cluster version.
         in_force: Rules,
     },
-    /// The change was not complete before the deadline. It may still complete, and repeating it is safe.
+    /// The change was not complete before the deadline. It may still complete, and repeating it is
+    /// safe.
     #[error("timed out: {why}")]
     Deadline {
         /// The step that did not finish.

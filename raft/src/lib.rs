@@ -1,8 +1,10 @@
-//! Replicates the ledger with Raft: three or five replicas agree on one log, and each applies it to its own ledger.
+//! Replicates the ledger with Raft: three or five replicas agree on one log, and each applies it to
+//! its own ledger.
 //!
-//! [`Node`] is the handle to a replica. openraft counts votes and replicates entries. This crate adds group commit,
-//! shared read indexes, pre-vote, a leader lease, leadership transfer, forwarding, bootstrap, member replacement and
-//! divergence detection. `raft/REPLICATION.md` describes the protocol, and `raft/FORMATS.md` the files and messages.
+//! [`Node`] is the handle to a replica. openraft counts votes and replicates entries. This crate
+//! adds group commit, shared read indexes, pre-vote, a leader lease, leadership transfer,
+//! forwarding, bootstrap, member replacement and divergence detection. `raft/REPLICATION.md`
+//! describes the protocol, and `raft/FORMATS.md` the files and messages.
 //!
 //! This crate must never depend on Kubernetes or on the client gRPC API.
 //!

@@ -80,8 +80,8 @@ impl Lifecycle {
 
 /// The tasks of a replica. Dropping this aborts them.
 ///
-/// The replica holds this. A task that holds the replica therefore keeps its files open until the task ends by itself,
-/// so only the bootstrap task does.
+/// The replica holds this. A task that holds the replica therefore keeps its files open until the
+/// task ends by itself, so only the bootstrap task does.
 #[derive(Debug)]
 pub(crate) struct Tasks {
     running: Mutex<JoinSet<()>>,

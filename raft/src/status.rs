@@ -42,8 +42,9 @@ pub struct Status {
     pub rules: RulesStatus,
     /// The size of the log on disk, in bytes.
     pub log_bytes: u64,
-    /// By how many milliseconds this replica's clock is ahead of the ledger's. `None` until it has applied a proposal
-    /// since the start. A proposal that it applied late counts as skew until the next one.
+    /// By how many milliseconds this replica's clock is ahead of the ledger's. `None` until it has
+    /// applied a proposal since the start. A proposal that it applied late counts as skew until the
+    /// next one.
     pub clock_skew_ms: Option<i64>,
     /// The free space on its data disk, in bytes.
     pub free_bytes: u64,
@@ -69,7 +70,8 @@ pub enum Phase {
         /// The condition that bootstrap is waiting for.
         why: String,
     },
-    /// Its data directory is empty, and the Raft cluster already exists. It waits for `member add` or `member replace`.
+    /// Its data directory is empty, and the Raft cluster already exists. It waits for `member add`
+    /// or `member replace`.
     Outside {
         /// Instructions for the operator, with the command to run.
         why: String,
@@ -121,7 +123,8 @@ pub struct MemberStatus {
     pub free_bytes: Option<u64>,
     /// Its build at the last poll. Only the leader knows it.
     pub build: Option<Build>,
-    /// Whether this replica has learned since its start that the member's ledger differs from the majority's.
+    /// Whether this replica has learned since its start that the member's ledger differs from the
+    /// majority's.
     pub diverged: bool,
 }
 
@@ -150,8 +153,8 @@ pub struct RulesStatus {
     pub in_force: Rules,
     /// The newest cluster version that this replica's build supports.
     pub known: Rules,
-    /// The reasons why the cluster version is below the newest one that any member supports. Only the leader knows
-    /// them.
+    /// The reasons why the cluster version is below the newest one that any member supports. Only
+    /// the leader knows them.
     pub held_back: Vec<HeldBack>,
 }
 
@@ -162,7 +165,8 @@ pub enum HeldBack {
     Member {
         /// Its name.
         name: String,
-        /// The newest cluster version that its build supports; `None` if it is unreachable or reports none.
+        /// The newest cluster version that its build supports; `None` if it is unreachable or
+        /// reports none.
         known: Option<Rules>,
     },
     /// An operator has set a hold.

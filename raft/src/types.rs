@@ -12,10 +12,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::telemetry::Traces;
 
-/// A replica's id. It is random and kept in the data directory, and it is never used again after that data is lost.
+/// A replica's id. It is random and kept in the data directory, and it is never used again after
+/// that data is lost.
 pub type NodeId = u64;
 
-/// A Raft cluster's ID. It begins with the time of bootstrap or restore, so a later cluster has a higher one.
+/// A Raft cluster's ID. It begins with the time of bootstrap or restore, so a later cluster has a
+/// higher one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u64);
 
@@ -66,14 +68,14 @@ pub struct SnapshotFile {
     pub path: PathBuf,
 }
 
-/// The commands of one entry. The leader encodes them once: the same bytes go to the log and to the peers, and they are
-/// decoded when the entry is applied.
+/// The commands of one entry. The leader encodes them once: the same bytes go to the log and to the
+/// peers, and they are decoded when the entry is applied.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(from = "Vec<u8>", into = "Vec<u8>")]
 pub struct Proposal {
     pub(crate) bytes: Bytes,
-    /// Set when the entry is given to the log; from then on it may be committed. Only the replica that proposed the
-    /// entry has this flag.
+    /// Set when the entry is given to the log; from then on it may be committed. Only the replica
+    /// that proposed the entry has this flag.
     pub(crate) logged: Option<Arc<AtomicBool>>,
     /// The traces of the requests in this entry. Only the proposing replica has them.
     pub(crate) traces: Traces,

@@ -34,16 +34,17 @@ const HOLDER_SEARCH_LIMIT: usize = 8;
 /// The maximum number of history records that are searched for an owner's previous addresses.
 const RELEASE_SEARCH_LIMIT: usize = 16;
 
-/// More threads than most machines have cores: building a large pool's status blocks a thread for about 100 ms, and the
-/// failover of a lost Node must not wait for that. The kernel time-slices the threads.
+/// More threads than most machines have cores: building a large pool's status blocks a thread for
+/// about 100 ms, and the failover of a lost Node must not wait for that. The kernel time-slices the
+/// threads.
 const THREADS: usize = 8;
 
 /// A bridge that is ready to run.
 pub struct Bridge {
     threads: Threads,
     client: kube::Client,
-    /// An HTTP/2 connection runs on the threads that opened it. If authentication shared the bridge's connection, the
-    /// replica's threads could end up reading all watches.
+    /// An HTTP/2 connection runs on the threads that opened it. If authentication shared the
+    /// bridge's connection, the replica's threads could end up reading all watches.
     token_client: kube::Client,
     options: Options,
     report: Arc<Report>,
@@ -93,13 +94,14 @@ impl Bridge {
         self.token_client.clone()
     }
 
-    /// A verifier of Node tokens. It caches the same API server's signing keys in the data directory.
+    /// A verifier of Node tokens. It caches the same API server's signing keys in the data
+    /// directory.
     pub fn node_tokens(&self, data_dir: &Path) -> NodeTokens {
         NodeTokens::new(self.token_client.clone(), data_dir)
     }
 
-    /// Runs whenever this replica is the leader. Returns only if the API server lacks what the mode requires and the
-    /// existing allocations were never imported.
+    /// Runs whenever this replica is the leader. Returns only if the API server lacks what the mode
+    /// requires and the existing allocations were never imported.
     pub async fn run(self, node: Node) -> Unfit {
         let Bridge {
             threads,
@@ -188,7 +190,8 @@ impl Ledger for LocalLedger {
     }
 
     fn held_before(&self, address: IpAddr) -> Option<Holder> {
-        // What was released before a restore may have been allocated again in the interval that was lost.
+        // What was released before a restore may have been allocated again in the interval that was
+        // lost.
         let search = Search {
             is_recent: true,
             ..Search::page(None, HOLDER_SEARCH_LIMIT)

@@ -1,4 +1,5 @@
-//! A controller replica: `holdfast serve`, its configuration, and the services around the Raft node.
+//! A controller replica: `holdfast serve`, its configuration, and the services around the Raft
+//! node.
 //!
 //! This crate must never know the CLI's subcommands or the node agent.
 //!

@@ -1,6 +1,7 @@
 //! Parses `--log-level`.
 //!
-//! `EnvFilter` takes any unknown word for the name of a module, so `warning` alone would turn all logging off.
+//! `EnvFilter` takes any unknown word for the name of a module, so `warning` alone would turn all
+//! logging off.
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;

@@ -32,7 +32,8 @@ pub fn start(format: Format, level: &str) -> Result<(), Error> {
     started.map_err(|error| Error::Replica(error.to_string()))
 }
 
-/// Standard error, with each record escaped and on one line. The subscriber passes a whole record to each `write`.
+/// Standard error, with each record escaped and on one line. The subscriber passes a whole record
+/// to each `write`.
 struct EscapingStderr;
 
 impl Write for EscapingStderr {

@@ -19,7 +19,8 @@ pub enum BadPath {
     Stray,
 }
 
-/// Rejects a path that is almost certainly a mistake. An existing path is accepted, whatever its name.
+/// Rejects a path that is almost certainly a mistake. An existing path is accepted, whatever its
+/// name.
 pub fn checked(path: PathBuf) -> Result<PathBuf, BadPath> {
     match find_mistake(&path) {
         Some(mistake) if path.symlink_metadata().is_err() => Err(mistake),

@@ -14,7 +14,8 @@ use crate::auth::{Bindings, Guard};
 use crate::error::Error;
 use crate::grpc::Security;
 
-/// How often the files are checked for changes. Kubernetes itself takes a minute to update those of a Secret.
+/// How often the files are checked for changes. Kubernetes itself takes a minute to update those of
+/// a Secret.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The configuration of TLS and roles.
@@ -48,7 +49,8 @@ impl SecurityConfig {
         let credentials =
             Credentials::read(files).map_err(|error| Error::Config(error.to_string()))?;
         let faults = self.check_certificate(&credentials);
-        // No peer can ever accept these faults. The others may resolve with time, and the files are reloaded.
+        // No peer can ever accept these faults. The others may resolve with time, and the files are
+        // reloaded.
         let fatal = faults
             .iter()
             .find(|fault| self.has_peers && !matches!(fault, CertificateFault::Unverified(_)));
@@ -85,8 +87,8 @@ impl SecurityConfig {
             .map_err(|error| Error::Config(error.to_string()))
     }
 
-    /// Reloads the files and the token signing keys when they change, until the future is dropped. After an error, the
-    /// previous ones stay in use.
+    /// Reloads the files and the token signing keys when they change, until the future is dropped.
+    /// After an error, the previous ones stay in use.
     pub async fn refresh(self, security: Security) {
         let keys = async {
             if let Some(node_tokens) = &security.guard.node_tokens {
@@ -138,7 +140,8 @@ impl SecurityConfig {
     }
 }
 
-/// Wraps the connections of `below` in TLS. The peers' certificates must have the same organization as this replica's.
+/// Wraps the connections of `below` in TLS. The peers' certificates must have the same organization
+/// as this replica's.
 pub fn tls_peer_connector(security: &Security, below: Connect) -> Connect {
     let security = security.clone();
     Connect::new(move |address| {

@@ -1,12 +1,13 @@
-//! `--self-repair`: the leader replaces empty members, and on Kubernetes the volumes of deleted Nodes.
+//! `--self-repair`: the leader replaces empty members, and on Kubernetes the volumes of deleted
+//! Nodes.
 
 use std::time::Duration;
 
 use holdfast_bridge::self_repair::VolumeRepair;
 use holdfast_raft::{MemberRepair, Node};
 
-/// How long a member must be empty or unreachable. Safety does not depend on it. A Node's replacement waits for it at
-/// most twice.
+/// How long a member must be empty or unreachable. Safety does not depend on it. A Node's
+/// replacement waits for it at most twice.
 const GRACE: Duration = Duration::from_secs(15);
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -27,7 +27,8 @@ use crate::{grpc, logging, self_repair};
 
 /// The timeout for transferring leadership and finishing in-flight proposals.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
-// Together with the server's grace period, this must stay below the 30 s after which Kubernetes kills a Pod.
+// Together with the server's grace period, this must stay below the 30 s after which Kubernetes
+// kills a Pod.
 const _: () = assert!(SHUTDOWN_TIMEOUT.as_secs() + grpc::GRACE.as_secs() <= 20);
 /// The timeout of one attempt to become ready or to apply the initial settings.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,8 +38,8 @@ pub async fn run(flags: Flags) -> Result<(), Error> {
     run_boxed(flags).await
 }
 
-/// An `async fn` is compiled again in each crate that awaits it, with everything that it awaits and at that crate's
-/// optimisation level. The box keeps the replica in this crate.
+/// An `async fn` is compiled again in each crate that awaits it, with everything that it awaits and
+/// at that crate's optimisation level. The box keeps the replica in this crate.
 #[inline(never)]
 fn run_boxed(flags: Flags) -> BoxFuture<'static, Result<(), Error>> {
     Box::pin(run_replica(flags))
@@ -167,7 +168,8 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     Ok(())
 }
 
-/// Serves metrics and health probes, if a listener is configured. The replica keeps running if this fails.
+/// Serves metrics and health probes, if a listener is configured. The replica keeps running if this
+/// fails.
 async fn serve_metrics(observed: MetricsServer, listener: Option<TcpListener>) {
     if let Some(listener) = listener
         && let Err(failed) = observed.serve(listener).await
@@ -176,8 +178,8 @@ async fn serve_metrics(observed: MetricsServer, listener: Option<TcpListener>) {
     }
 }
 
-/// Runs the bridge, if there is one. It returns only if the API server lacks what its mode needs and the existing
-/// allocations were never imported.
+/// Runs the bridge, if there is one. It returns only if the API server lacks what its mode needs
+/// and the existing allocations were never imported.
 async fn run_bridge(node: Node, bridge: Option<Bridge>) -> Unfit {
     match bridge {
         Some(bridge) => bridge.run(node).await,
@@ -224,7 +226,8 @@ async fn seed_when_ready(node: Node, name: String, seed: Seed) {
     }
 }
 
-/// Applies the initial settings to a newly bootstrapped cluster. In an existing cluster, warns if its settings differ.
+/// Applies the initial settings to a newly bootstrapped cluster. In an existing cluster, warns if
+/// its settings differ.
 async fn seed_settings(node: Node, seed: Seed) {
     let mut revision = node.subscribe();
     let mut leadership = node.leadership();

@@ -1,8 +1,8 @@
 //! Separate tokio runtimes for work that must not delay Raft.
 //!
-//! tokio runs tasks in the order in which they wake. Behind a long computation or thousands of agents, Raft's
-//! heartbeats would be late, and the replica would lose its leadership. Separate threads avoid that, because the kernel
-//! preempts them.
+//! tokio runs tasks in the order in which they wake. Behind a long computation or thousands of
+//! agents, Raft's heartbeats would be late, and the replica would lose its leadership. Separate
+//! threads avoid that, because the kernel preempts them.
 
 use std::panic::resume_unwind;
 use std::time::Duration;
@@ -32,10 +32,11 @@ impl Threads {
 
     /// Runs a future on these threads until it ends or is dropped.
     ///
-    /// In tokio 1.54 the thread that waited for the network runs the task that it wakes, and no other thread takes its
-    /// place meanwhile (`Builder::enable_eager_driver_handoff` would change that, and is unstable). One long
-    /// computation would thus hold up all connections, although the other threads are idle. Spawning an empty task from
-    /// outside wakes one of them, which then polls the network.
+    /// In tokio 1.54 the thread that waited for the network runs the task that it wakes, and no
+    /// other thread takes its place meanwhile (`Builder::enable_eager_driver_handoff` would change
+    /// that, and is unstable). One long computation would thus hold up all connections, although
+    /// the other threads are idle. Spawning an empty task from outside wakes one of them, which
+    /// then polls the network.
     pub async fn run<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,
@@ -64,7 +65,8 @@ impl Threads {
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        // Dropping a runtime waits for its threads, which must not happen on a thread of another one.
+        // Dropping a runtime waits for its threads, which must not happen on a thread of another
+        // one.
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }
@@ -77,8 +79,8 @@ mod tests {
 
     use super::*;
 
-    /// One task keeps its thread until another one has been woken. Timers stand in for the network, because one driver
-    /// serves both.
+    /// One task keeps its thread until another one has been woken. Timers stand in for the network,
+    /// because one driver serves both.
     #[tokio::test]
     async fn a_long_computation_holds_up_no_other_task() {
         let both = async {

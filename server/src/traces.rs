@@ -20,7 +20,8 @@ use parking_lot::Mutex;
 use tonic::Code;
 use tonic::service::Routes;
 
-/// RPCs with these path prefixes start a trace. Others, such as heartbeats, only continue their caller's trace.
+/// RPCs with these path prefixes start a trace. Others, such as heartbeats, only continue their
+/// caller's trace.
 const TRACED_PREFIXES: [&str; 4] = [
     "/holdfast.v1.Ledger/",
     "/holdfast.v1.Cluster/",
@@ -40,7 +41,8 @@ static IS_ON: AtomicBool = AtomicBool::new(false);
 pub struct Exporter(SdkTracerProvider);
 
 impl Exporter {
-    /// Traces the calls of servers that start from now on. `collector` is `host:port`. This needs a runtime.
+    /// Traces the calls of servers that start from now on. `collector` is `host:port`. This needs a
+    /// runtime.
     pub fn start(collector: &str, replica: &str) -> Result<Exporter, ExporterBuildError> {
         let exporter = SpanExporter::builder()
             .with_tonic()

@@ -74,7 +74,8 @@ pub enum BadAddress {
     Mapped(Ipv4Addr),
 }
 
-/// Parses an address (R2.11). All external input goes through here, so a text means the same wherever it appears.
+/// Parses an address (R2.11). All external input goes through here, so a text means the same
+/// wherever it appears.
 pub fn parse(text: &str) -> Result<IpAddr, BadAddress> {
     match text.parse() {
         Ok(IpAddr::V6(v6)) => v6
@@ -196,8 +197,8 @@ impl Range {
 }
 
 impl Range {
-    /// The short display form: `10.2.2.100-104`, `fd00::64-68`, `10.2.2.250-10.2.3.4`, `10.2.2.7`. The end is
-    /// abbreviated if only its last group differs from the start.
+    /// The short display form: `10.2.2.100-104`, `fd00::64-68`, `10.2.2.250-10.2.3.4`, `10.2.2.7`.
+    /// The end is abbreviated if only its last group differs from the start.
     pub fn brief(self) -> String {
         let first = self.first.to_string();
         let last = self.last.to_string();

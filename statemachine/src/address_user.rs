@@ -1,4 +1,5 @@
-//! Objects that name addresses without holding them in the ledger, such as Services (`spec/25-conflicts.md`).
+//! Objects that name addresses without holding them in the ledger, such as Services
+//! (`spec/25-conflicts.md`).
 
 use std::fmt;
 use std::net::IpAddr;

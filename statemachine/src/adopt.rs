@@ -1,5 +1,5 @@
-//! Adoption: the import of existing allocations from the Kubernetes API, before the ledger allocates any address itself
-//! (`spec/16-adoption.md`).
+//! Adoption: the import of existing allocations from the Kubernetes API, before the ledger
+//! allocates any address itself (`spec/16-adoption.md`).
 
 use std::net::IpAddr;
 
@@ -21,12 +21,13 @@ pub enum Adopt {
         /// The mode in which the controller is to run.
         mode: Mode,
     },
-    /// A batch of at most [`Adopt::ITEMS_MAX`] existing allocations. Each item is applied independently.
+    /// A batch of at most [`Adopt::ITEMS_MAX`] existing allocations. Each item is applied
+    /// independently.
     Held(Vec<AdoptItem>),
     /// All existing allocations have been reported, and waiters resume.
     End,
-    /// Revokes at most [`Adopt::ITEMS_MAX`] addresses from their holders, each named with its actual user. An address
-    /// that is named with its own holder was given up by that holder.
+    /// Revokes at most [`Adopt::ITEMS_MAX`] addresses from their holders, each named with its
+    /// actual user. An address that is named with its own holder was given up by that holder.
     Revoke(Vec<(IpAddr, Holder)>),
 }
 

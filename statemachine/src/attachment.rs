@@ -75,7 +75,8 @@ pub struct Attach {
     pub pod: PodRef,
     /// The name of the CNI network.
     pub network: Name,
-    /// The path of the sandbox's network namespace, which the ledger keeps for the agent. May be empty.
+    /// The path of the sandbox's network namespace, which the ledger keeps for the agent. May be
+    /// empty.
     pub sandbox: Name,
     /// IPPools by name, in order of preference.
     pub pools: Vec<Name>,
@@ -127,14 +128,16 @@ pub struct AgentRow {
     pub machine: Name,
     /// See [`PutAgent::boot`].
     pub boot: Name,
-    /// The fingerprints of the last [`AgentRow::DETACHED_MAX`] attachments that it detached, the oldest first.
+    /// The fingerprints of the last [`AgentRow::DETACHED_MAX`] attachments that it detached, the
+    /// oldest first.
     pub detached: VecDeque<u64>,
     /// When it was accepted.
     pub stamp: Stamp,
 }
 
 impl AgentRow {
-    /// The number of detached attachments to remember: R21.8. It is more than twice the Pods of a typical Node.
+    /// The number of detached attachments to remember: R21.8. It is more than twice the Pods of a
+    /// typical Node.
     pub const DETACHED_MAX: usize = 256;
 }
 

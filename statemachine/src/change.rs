@@ -209,7 +209,8 @@ pub enum Event {
         /// Its Node, if that is known.
         node: Option<Name>,
     },
-    /// The lost Pods of an address have ended (R19.8), or the last attachment for which it was kept (R21.20).
+    /// The lost Pods of an address have ended (R19.8), or the last attachment for which it was kept
+    /// (R21.20).
     PodsEnded {
         /// The address.
         address: IpAddr,
@@ -279,7 +280,8 @@ pub enum Event {
     Excluded {
         /// The Node.
         node: Name,
-        /// The ExternalIPPools for which it is not eligible now. Empty if it has no exclusions any more.
+        /// The ExternalIPPools for which it is not eligible now. Empty if it has no exclusions any
+        /// more.
         pools: BTreeSet<Name>,
     },
     /// A Pod that was bound already reported the addresses that it runs with: R25.8.

@@ -1,8 +1,9 @@
 //! The binary encoding of every value in sled, the Raft log, snapshots and peer messages.
 //!
-//! A value is a frame: kind (1 byte), format version of that kind (1), payload length (4, little-endian), CRC-32 of the
-//! preceding fields and the payload (4, little-endian), payload. The payload uses bincode's legacy layout, so new enum
-//! variants must go at the end. No other module uses bincode. `raft/FORMATS.md` specifies every byte.
+//! A value is a frame: kind (1 byte), format version of that kind (1), payload length (4,
+//! little-endian), CRC-32 of the preceding fields and the payload (4, little-endian), payload. The
+//! payload uses bincode's legacy layout, so new enum variants must go at the end. No other module
+//! uses bincode. `raft/FORMATS.md` specifies every byte.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -48,21 +49,23 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The cluster version that introduced each format version of this kind, version 1 first. A kind whose layout
-    /// changes gets the next version here, a reader of the previous ones, and a writer that asks which cluster version
-    /// is in effect. Rows have versions of their own, in `layouts`.
+    /// The cluster version that introduced each format version of this kind, version 1 first. A
+    /// kind whose layout changes gets the next version here, a reader of the previous ones, and a
+    /// writer that asks which cluster version is in effect. Rows have versions of their own, in
+    /// `layouts`.
     pub fn versions(self) -> &'static [Rules] {
         &[1]
     }
 
-    /// The newest format version of this kind. Values are written in it, and so far only this one is read.
+    /// The newest format version of this kind. Values are written in it, and so far only this one
+    /// is read.
     pub fn version(self) -> u8 {
         version_at(self.versions(), Rules::MAX)
     }
 }
 
-/// The format version in which a value is written under the current cluster version. `versions` are the cluster
-/// versions that introduced each version of its kind.
+/// The format version in which a value is written under the current cluster version. `versions` are
+/// the cluster versions that introduced each version of its kind.
 pub(crate) fn version_at(versions: &[Rules], cluster_version: Rules) -> u8 {
     let known = versions
         .iter()
@@ -124,7 +127,8 @@ pub enum CodecError {
         /// The computed checksum.
         found: u32,
     },
-    /// The frame is intact, but does not decode as this type. Another program wrote it, or a type changed its layout.
+    /// The frame is intact, but does not decode as this type. Another program wrote it, or a type
+    /// changed its layout.
     #[error("cannot decode {kind:?}: {why}")]
     Payload {
         /// The kind.
@@ -233,7 +237,8 @@ pub fn frame_bytes(bytes: &[u8]) -> Option<usize> {
     usize::try_from(length).ok()?.checked_add(HEADER_BYTES)
 }
 
-/// The error for a frame that is undamaged, and of a newer format version than this build reads. `None` for any other.
+/// The error for a frame that is undamaged, and of a newer format version than this build reads.
+/// `None` for any other.
 pub fn newer(kind: Kind, bytes: &[u8]) -> Option<CodecError> {
     let reads = kind.version();
     // The checksum is expensive, and only needed if the version byte is higher.
@@ -255,8 +260,9 @@ fn payload_of_version(kind: Kind, version: u8, bytes: &[u8]) -> Result<&[u8], Co
     Ok(payload)
 }
 
-/// Verifies a frame of any version and returns its payload. All versions have the same header, and the checksum covers
-/// the version byte, so a corrupt version byte is not mistaken for a newer version.
+/// Verifies a frame of any version and returns its payload. All versions have the same header, and
+/// the checksum covers the version byte, so a corrupt version byte is not mistaken for a newer
+/// version.
 fn verify_frame(kind: Kind, bytes: &[u8]) -> Result<&[u8], CodecError> {
     let found = bytes.len();
     let (Some(whole), Some(sum)) = (frame_bytes(bytes), bytes.get(6..HEADER_BYTES)) else {

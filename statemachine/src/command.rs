@@ -1,7 +1,7 @@
 //! Command payloads. Like the types of `entry`, they are serialized into the Raft log.
 //!
-//! Commands are declarative: each names an object and its desired state. They are therefore idempotent, and a client
-//! that gets no response can retry.
+//! Commands are declarative: each names an object and its desired state. They are therefore
+//! idempotent, and a client that gets no response can retry.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,8 @@ use crate::object::{PoolId, PoolKind};
 use crate::settings::Policy;
 use crate::{Family, Millis, Name, Range, Revision, Rules};
 
-/// One item of `ipRanges`, as written. R2.2 and the following rules define its allocatable addresses.
+/// One item of `ipRanges`, as written. R2.2 and the following rules define its allocatable
+/// addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RangeSpec {
     /// `{cidr}`.
@@ -301,7 +302,8 @@ pub struct PodOwner {
     pub interface: Option<Name>,
     /// The StatefulSet that it belongs to, if to any, and its ordinal there.
     pub ordinal: Option<(StatefulSetId, u32)>,
-    /// The labels of its Namespace, for pools that select Namespaces: R20.3. Ignored for a Pod of a StatefulSet.
+    /// The labels of its Namespace, for pools that select Namespaces: R20.3. Ignored for a Pod of a
+    /// StatefulSet.
     pub namespace_labels: Labels,
 }
 
@@ -324,11 +326,12 @@ pub struct Grant {
     pub owner: Owner,
     /// The kind of the pools.
     pub kind: PoolKind,
-    /// Pools by name, in order of preference. One address of each family named is granted. For a Pod of a StatefulSet,
-    /// the pools that its own annotation names: they determine which of the ordinal's addresses it uses (R7.8).
+    /// Pools by name, in order of preference. One address of each family named is granted. For a
+    /// Pod of a StatefulSet, the pools that its own annotation names: they determine which of the
+    /// ordinal's addresses it uses (R7.8).
     pub pools: Vec<Name>,
-    /// Explicitly requested addresses, at most one of each family. Other families are allocated automatically. For a
-    /// Pod of a StatefulSet, the addresses that it runs with: R25.8.
+    /// Explicitly requested addresses, at most one of each family. Other families are allocated
+    /// automatically. For a Pod of a StatefulSet, the addresses that it runs with: R25.8.
     pub addresses: Vec<IpAddr>,
 }
 
@@ -383,8 +386,8 @@ pub struct PutEgress {
     pub plural: bool,
     /// At least one. Either each has a pool of its own, or none has a pool and each has an address.
     pub items: Vec<EgressItem>,
-    /// The rest of the declaration, as canonical text of at most [`PutEgress::REST_MAX`] bytes. The ledger keeps it and
-    /// does not read it, but another text is another declaration.
+    /// The rest of the declaration, as canonical text of at most [`PutEgress::REST_MAX`] bytes. The
+    /// ledger keeps it and does not read it, but another text is another declaration.
     pub rest: Name,
 }
 
@@ -413,7 +416,8 @@ pub struct PutNode {
     pub labels: BTreeMap<Name, Name>,
     /// Whether it is `Ready`.
     pub ready: bool,
-    /// Its own capacity for egress IPs, if it says one. It is clamped to 0 to [`CAPACITY_MAX`]: R11.2.
+    /// Its own capacity for egress IPs, if it says one. It is clamped to 0 to [`CAPACITY_MAX`]:
+    /// R11.2.
     pub capacity: Option<i64>,
     /// The kubelet's state, which determines whether deleted Pods are terminated: R19.6.
     pub kubelet: Kubelet,
@@ -426,7 +430,8 @@ pub enum Extended {
     Pool {
         /// The pool.
         put: PutPool,
-        /// The addresses never to allocate: at most [`Extended::EXCLUDE_MAX`] ranges, which may overlap.
+        /// The addresses never to allocate: at most [`Extended::EXCLUDE_MAX`] ranges, which may
+        /// overlap.
         exclude: Vec<Range>,
     },
     /// A Node with its addresses.
@@ -443,7 +448,8 @@ pub enum Extended {
 impl Extended {
     /// The most exclusions of a pool. Each change of a Node inside the pool reads all of them.
     pub const EXCLUDE_MAX: usize = 1_024;
-    /// The most addresses of a Node. Cloud providers list every secondary address of its interfaces.
+    /// The most addresses of a Node. Cloud providers list every secondary address of its
+    /// interfaces.
     pub const ADDRESSES_MAX: usize = 256;
 }
 
@@ -453,12 +459,13 @@ pub const CAPACITY_MAX: i64 = 255;
 /// The state of a Node's kubelet, which determines whether deleted Pods are terminated: R19.6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kubelet {
-    /// The Node's `Ready` condition is `True`, so deleted Pods are terminated. Unlike [`PutNode::ready`], this has no
-    /// delay.
+    /// The Node's `Ready` condition is `True`, so deleted Pods are terminated. Unlike
+    /// [`PutNode::ready`], this has no delay.
     Ready,
     /// The kubelet is unreachable, so deleted Pods may still be running.
     Silent,
-    /// The kubelet is unreachable, and the taint `node.kubernetes.io/out-of-service` confirms that nothing runs.
+    /// The kubelet is unreachable, and the taint `node.kubernetes.io/out-of-service` confirms that
+    /// nothing runs.
     OutOfService,
 }
 
@@ -534,12 +541,13 @@ pub struct Unpin {
 pub struct Rebalance {
     /// The maximum number of moves; 1..=256.
     pub max_moves: u32,
-    /// The revision at which the moves were planned. If a placement changed since, the command is refused.
+    /// The revision at which the moves were planned. If a placement changed since, the command is
+    /// refused.
     pub at: Option<Revision>,
 }
 
-/// See [`Action::PutSettings`](crate::Action::PutSettings). A setting that is `None` stays as it is. What each means,
-/// and its bounds: R13.1.
+/// See [`Action::PutSettings`](crate::Action::PutSettings). A setting that is `None` stays as it
+/// is. What each means, and its bounds: R13.1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSettings {
     /// See [`Settings::policy`](crate::row::Settings::policy).
@@ -594,7 +602,8 @@ pub struct Gone {
 pub struct Observe {
     /// An IPPool.
     pub pool: Name,
-    /// Other allocators' allocations, and anyone's StatefulSet reservations, that the ledger does not have yet.
+    /// Other allocators' allocations, and anyone's StatefulSet reservations, that the ledger does
+    /// not have yet.
     pub entries: Vec<Observed>,
     /// Addresses that others held, and hold no longer.
     pub gone: Vec<IpAddr>,

@@ -64,7 +64,8 @@ pub enum ConflictReason {
     UnknownPool,
     /// The address is not allocatable from the pool.
     Outside,
-    /// The ordinal has another address of the family, and the API names no Pod that runs with this one.
+    /// The ordinal has another address of the family, and the API names no Pod that runs with this
+    /// one.
     OrdinalHolds {
         /// The address that it has.
         address: IpAddr,
@@ -88,7 +89,8 @@ pub enum ConflictReason {
         /// The lowest address that it holds.
         address: IpAddr,
     },
-    /// The command that adopts it would be refused. That can be a `PutEgress`, or ending what another source reported.
+    /// The command that adopts it would be refused. That can be a `PutEgress`, or ending what
+    /// another source reported.
     Refused {
         /// The rejection's code.
         code: Name,

@@ -13,7 +13,8 @@ pub struct DryRun {
 }
 
 impl DryRun {
-    /// Starts after the entry at `index`. `now` is the time that a leader would put on the next entry.
+    /// Starts after the entry at `index`. `now` is the time that a leader would put on the next
+    /// entry.
     pub fn new(ledger: Ledger, index: u64, now: Millis) -> DryRun {
         DryRun { ledger, index, now }
     }

@@ -1,7 +1,7 @@
 //! Raft log entries, their commands, and the actions that a command can request.
 //!
-//! These types are serialized into the log, so new enum variants go at the end. The golden files in `tests/` catch a
-//! change that would make an old log unreadable.
+//! These types are serialized into the log, so new enum variants go at the end. The golden files in
+//! `tests/` catch a change that would make an old log unreadable.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -40,8 +40,9 @@ pub struct Entry {
 pub struct Command {
     /// The sender. An object that another source manages is not overwritten: R1.12.
     pub source: Source,
-    /// If set, the command is refused in an entry of any other term (`StaleTerm`). The bridge's commands carry the term
-    /// in which their replica won, so that the late command of a deposed leader changes nothing.
+    /// If set, the command is refused in an entry of any other term (`StaleTerm`). The bridge's
+    /// commands carry the term in which their replica won, so that the late command of a deposed
+    /// leader changes nothing.
     pub only_in_term: Option<u64>,
     /// The operation that a command requests.
     pub action: Action,
@@ -78,7 +79,8 @@ pub enum Action {
     Pin(Pin),
     /// Ends a pin; moves nothing.
     Unpin(Unpin),
-    /// Moves the IPs of zonal Egresses apart and evens out the Nodes' load, by a bounded number of moves.
+    /// Moves the IPs of zonal Egresses apart and evens out the Nodes' load, by a bounded number of
+    /// moves.
     Rebalance(Rebalance),
     /// Changes settings; those not named stay.
     PutSettings(PutSettings),
@@ -88,7 +90,8 @@ pub enum Action {
     Observe(Observe),
     /// Imports the existing allocations from the Kubernetes API on a first start.
     Adopt(Adopt),
-    /// Raises the cluster version. Only a leader proposes it, once all members support the new version.
+    /// Raises the cluster version. Only a leader proposes it, once all members support the new
+    /// version.
     RaiseRules(RaiseRules),
     /// Records an operator's confirmation that nothing runs on a Node.
     Fence(Fence),
@@ -104,18 +107,22 @@ pub enum Action {
     Attach(Attach),
     /// Records that an interface of a Pod's sandbox was removed.
     Detach(Detach),
-    /// Begins, changes or ends sessions of agents. Only a leader proposes it, because fencing rests on it.
+    /// Begins, changes or ends sessions of agents. Only a leader proposes it, because fencing rests
+    /// on it.
     PutSessions(PutSessions),
-    /// Replaces the witness sets, since cluster version 2. Only a leader proposes it, because fencing rests on it.
+    /// Replaces the witness sets, since cluster version 2. Only a leader proposes it, because
+    /// fencing rests on it.
     PutWitnesses(Witnesses),
-    /// Sets the pools for which Nodes are not eligible, since cluster version 2. Only a leader proposes it.
+    /// Sets the pools for which Nodes are not eligible, since cluster version 2. Only a leader
+    /// proposes it.
     PutExclusions(PutExclusions),
-    /// Declares a pool with exclusions, a Node with addresses or a zonal Egress, since cluster version 2. The commands
-    /// that it extends keep their layout, so that older logs stay readable.
+    /// Declares a pool with exclusions, a Node with addresses or a zonal Egress, since cluster
+    /// version 2. The commands that it extends keep their layout, so that older logs stay readable.
     Extended(Extended),
     /// Another host answered a probe for a Pod's address, since cluster version 2.
     Decline(Decline),
-    /// Gives an interface of a Pod's sandbox the addresses of an IPAMClaim, since cluster version 3.
+    /// Gives an interface of a Pod's sandbox the addresses of an IPAMClaim, since cluster
+    /// version 3.
     AttachClaim(AttachClaim),
     /// Sets addresses aside for owners that may return, since cluster version 4.
     SetAside(Vec<SetAside>),

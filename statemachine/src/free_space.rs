@@ -29,8 +29,9 @@ pub struct Run {
 
 /// The state of one pool's addresses: held, cooling, or a reservation's headroom.
 ///
-/// Headroom is specified by a block's last address, its owner and a count. It covers the addresses after the block, up
-/// to the next held one. So no address is ever the headroom of two reservations, whatever the order of updates.
+/// Headroom is specified by a block's last address, its owner and a count. It covers the addresses
+/// after the block, up to the next held one. So no address is ever the headroom of two
+/// reservations, whatever the order of updates.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FreeSpace {
     /// The ranges, in allocation order.
@@ -136,8 +137,8 @@ impl FreeSpace {
         }
     }
 
-    /// Replaces the set of withheld addresses: R25.2. Parts outside the pool's ranges are ignored. Returns whether it
-    /// changed.
+    /// Replaces the set of withheld addresses: R25.2. Parts outside the pool's ranges are ignored.
+    /// Returns whether it changed.
     pub fn set_withheld(&mut self, withheld: &[Range]) -> bool {
         let mut is_changed = false;
         for span in &mut self.spans {
@@ -202,7 +203,8 @@ impl FreeSpace {
         self.idle
     }
 
-    /// Records that a block of `owner` ends at `last`, and wants `want` addresses of headroom after it.
+    /// Records that a block of `owner` ends at `last`, and wants `want` addresses of headroom after
+    /// it.
     pub fn set_tail(&mut self, last: IpAddr, owner: &StatefulSetId, want: u32) {
         if let Some(span) = self.span_mut(last) {
             span.set_tail(number(last), owner, want);
@@ -259,8 +261,8 @@ impl FreeSpace {
         Range::new(family.address(first)?, family.address(last)?)
     }
 
-    /// Whether the block that ends at `last` can grow by `count` addresses. They must be free, in the same range, and
-    /// neither leaving, nor cooling, nor another's headroom.
+    /// Whether the block that ends at `last` can grow by `count` addresses. They must be free, in
+    /// the same range, and neither leaving, nor cooling, nor another's headroom.
     pub fn is_open_behind(&self, last: IpAddr, count: u128) -> bool {
         self.span(last)
             .is_some_and(|span| span.is_available_after(number(last), count))
@@ -276,7 +278,8 @@ impl FreeSpace {
         self.spans.iter().map(|span| span.range)
     }
 
-    /// Usable addresses, held or not, without [`idle`](FreeSpace::idle) ones. Saturates at `u128::MAX`: R3.38.
+    /// Usable addresses, held or not, without [`idle`](FreeSpace::idle) ones. Saturates at
+    /// `u128::MAX`: R3.38.
     pub fn total(&self) -> u128 {
         self.total - self.idle
     }
@@ -341,8 +344,8 @@ impl FreeSpace {
             .unwrap_or(0)
     }
 
-    /// Finds `n` addresses in one pass, as R4.14 and R4.25 say, and changes nothing. The runs come in the order of the
-    /// ranges, ascending in each.
+    /// Finds `n` addresses in one pass, as R4.14 and R4.25 say, and changes nothing. The runs come
+    /// in the order of the ranges, ascending in each.
     pub fn search(
         &self,
         pass: Pass,
@@ -378,7 +381,8 @@ impl FreeSpace {
         }
     }
 
-    /// Picks `n` scattered addresses: the lowest that are not cooling, then the longest cooled (R4.25).
+    /// Picks `n` scattered addresses: the lowest that are not cooling, then the longest cooled
+    /// (R4.25).
     fn pick_longest_cooled(&self, layers: &[(&Span, Cow<'_, RunSet>)], n: u32) -> Option<Vec<Run>> {
         let wanted = usize::try_from(n).ok()?;
         let mut found: BTreeSet<(usize, IpAddr)> = BTreeSet::new();

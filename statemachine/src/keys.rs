@@ -1,4 +1,5 @@
-//! Order-preserving encoding of key components. sled sorts keys bytewise, which matches the order of the values.
+//! Order-preserving encoding of key components. sled sorts keys bytewise, which matches the order
+//! of the values.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -49,8 +50,8 @@ impl<A: KeyBytes, B: KeyBytes> KeyBytes for (A, B) {
     }
 }
 
-/// A text ends with two zero bytes, and a zero inside it is followed by 0xff. So a text sorts before every longer one
-/// that begins with it, whatever follows either.
+/// A text ends with two zero bytes, and a zero inside it is followed by 0xff. So a text sorts
+/// before every longer one that begins with it, whatever follows either.
 impl KeyBytes for Name {
     fn encode_to(&self, bytes: &mut Vec<u8>) {
         for byte in self.bytes() {

@@ -1,7 +1,8 @@
 //! The row kinds, each declared once with its key, table and storage tag.
 //!
-//! To add a kind, add a line to `row_kinds` with the next free tag, its row type to `row`, its layout to `layouts`, its
-//! indexes to `ledger::derived`, and its message to the protobuf API. The compiler finds every other place.
+//! To add a kind, add a line to `row_kinds` with the next free tag, its row type to `row`, its
+//! layout to `layouts`, its indexes to `ledger::derived`, and its message to the protobuf API. The
+//! compiler finds every other place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -39,8 +40,8 @@ pub trait Kind: Clone + PartialEq + Sized {
     fn set(tables: &mut Tables, key: &Self::Key, row: Option<&Self>) -> Option<Self>;
 }
 
-/// The rows of one kind. They are in a [`PackedMap`] if there may be one for each address and they are read one by
-/// one. Attachments are not, because all those of a Node are read for each new one.
+/// The rows of one kind. They are in a [`PackedMap`] if there may be one for each address and they
+/// are read one by one. Attachments are not, because all those of a Node are read for each new one.
 pub(crate) trait Table<K, R> {
     fn set(&mut self, key: &K, row: Option<&R>) -> Option<R>;
     fn get_cloned(&self, key: &K) -> Option<R>;
@@ -120,8 +121,8 @@ macro_rules! row_kinds {
                     $( .chain(self.$table.iter_from(Bound::Unbounded).map(|(key, row)| (Key::$kind(key), Row::$kind(row)))) )*
             }
 
-            /// Appends the frame of a row as it is stored under the current cluster version; `false` if the row is not
-            /// there.
+            /// Appends the frame of a row as it is stored under the current cluster version;
+            /// `false` if the row is not there.
             pub(crate) fn encode_row(&self, key: &Key, bytes: &mut Vec<u8>) -> Result<bool, CodecError> {
                 let cluster_version = self.clock().rules;
                 match key {
@@ -133,7 +134,8 @@ macro_rules! row_kinds {
             }
         }
 
-        /// Does `$then` with a key and a row of one kind, or `$otherwise` if they do not belong together.
+        /// Does `$then` with a key and a row of one kind, or `$otherwise` if they do not belong
+        /// together.
         macro_rules! with_row {
             ($pair:expr, |$k:ident, $r:ident| $then:expr, $otherwise:expr) => {
                 match $pair {
@@ -158,7 +160,8 @@ macro_rules! row_kinds {
         pub(crate) use with_key;
 
         impl Key {
-            /// The tag that rows of this kind are stored under. No tag is ever used again for another kind.
+            /// The tag that rows of this kind are stored under. No tag is ever used again for
+            /// another kind.
             pub fn tag(&self) -> u8 {
                 match self { $( Key::$kind(_) => $tag, )* }
             }
@@ -335,7 +338,8 @@ impl Tables {
             .take_while(move |(id, _)| id.node == *node)
     }
 
-    /// Whether a reservation was adopted and never declared, so that its ordinals are kept though nothing wants them.
+    /// Whether a reservation was adopted and never declared, so that its ordinals are kept though
+    /// nothing wants them.
     pub fn is_adopted(&self, id: &StatefulSetId) -> bool {
         let told = self
             .reservations

@@ -2,11 +2,13 @@
 //!
 //! To change a layout:
 //!
-//! 1. In [`layouts`], replace the kind's version with the cluster version that introduces the new layout.
+//! 1. In [`layouts`], replace the kind's version with the cluster version that introduces the new
+//!    layout.
 //! 2. Give the previous layout its own type, and name it after the new version.
 //! 3. Write the conversions between the two types, in both directions.
 //!
-//! A previous layout stays readable forever. It is also written while the cluster version is below the new one.
+//! A previous layout stays readable forever. It is also written while the cluster version is below
+//! the new one.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -25,10 +27,12 @@ use crate::witness::Witnesses;
 
 /// The versioned encoding of a row type.
 pub(crate) trait Layouts: Serialize + DeserializeOwned {
-    /// The cluster version that introduced each layout, version 1 first. The last layout is that of this type itself.
+    /// The cluster version that introduced each layout, version 1 first. The last layout is that of
+    /// this type itself.
     const SINCE: &'static [Rules];
 
-    /// Appends the frame of the row, in the newest layout that the current cluster version supports.
+    /// Appends the frame of the row, in the newest layout that the current cluster version
+    /// supports.
     fn encode(&self, cluster_version: Rules, bytes: &mut Vec<u8>) -> Result<(), CodecError>;
 
     /// The row in a frame, whatever its layout.
@@ -40,8 +44,9 @@ fn is_layout_introduced_by(since: &[Rules], version: u8, rules: Rules) -> bool {
     since.get(usize::from(version).wrapping_sub(1)) == Some(&rules)
 }
 
-/// For each type of row: the cluster version that introduced its layout, then its previous layouts, the oldest first.
-/// Each previous layout has the cluster version that introduced it, and the type with that layout.
+/// For each type of row: the cluster version that introduced its layout, then its previous layouts,
+/// the oldest first. Each previous layout has the cluster version that introduced it, and the type
+/// with that layout.
 macro_rules! layouts {
     ($( $(#[$attribute:meta])* $row:ty: $newest:literal $(, formerly $since:literal as $former:ty)*; )*) => { $(
         $(#[$attribute])*
@@ -57,7 +62,8 @@ macro_rules! layouts {
             }
 
             fn decode(frame: &[u8]) -> Result<$row, CodecError> {
-                // The version is not checked yet. `decode_version` checks the whole frame before it reads it.
+                // The version is not checked yet. `decode_version` checks the whole frame before it
+                // reads it.
                 $( if frame.get(1).is_some_and(|version| is_layout_introduced_by(Self::SINCE, *version, $since)) {
                     return codec::decode_version::<$former>(Kind::Row, frame[1], frame).map(<$row>::from);
                 } )*

@@ -1,18 +1,20 @@
 //! The IPAM state machine, or ledger: IP allocations, and the assignment of egress IPs to Nodes.
 //!
-//! [`Ledger`] is a pure, synchronous, deterministic state machine. One function changes it, [`Ledger::apply`]. It takes
-//! one [`Entry`] of a totally ordered log and returns an outcome for each of its commands. [`Store`] keeps the ledger's
-//! rows in sled, in atomic batches of whole entries.
+//! [`Ledger`] is a pure, synchronous, deterministic state machine. One function changes it,
+//! [`Ledger::apply`]. It takes one [`Entry`] of a totally ordered log and returns an outcome for
+//! each of its commands. [`Store`] keeps the ledger's rows in sled, in atomic batches of whole
+//! entries.
 //!
 //! `statemachine/spec` specifies every command. Comments cite its rules by number, such as R4.3.
 //!
-//! This crate must never know about Raft, tokio, Kubernetes, a clock or randomness: two replicas that apply the same
-//! entries must hold the same rows, byte for byte.
+//! This crate must never know about Raft, tokio, Kubernetes, a clock or randomness: two replicas
+//! that apply the same entries must hold the same rows, byte for byte.
 //!
-//! Each module depends only on those before it in this order: `address`; `owner_kind`, `object`, `holder`, `mode`,
-//! `settings`, `stamp`, `address_user`; `tenant_denial`, `withheld`, `waiting`, `codec`, `conflict`; `command`,
-//! `selector_text`, `adopt`, `attachment`, `set_aside`, `session`, `witness`, `entry`; `outcome`, `change`; `row`,
-//! `layouts`, `packed`, `kinds`; then `free_space` and `scheduler`, `ledger`, `dry_run`, and `store`.
+//! Each module depends only on those before it in this order: `address`; `owner_kind`, `object`,
+//! `holder`, `mode`, `settings`, `stamp`, `address_user`; `tenant_denial`, `withheld`, `waiting`,
+//! `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`, `set_aside`, `session`,
+//! `witness`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then `free_space`
+//! and `scheduler`, `ledger`, `dry_run`, and `store`.
 
 pub mod address;
 pub mod address_user;

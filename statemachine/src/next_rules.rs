@@ -1,6 +1,7 @@
 //! A mock cluster version 5 for the upgrade tests, with one new command and one new row layout.
 //!
-//! A build with the `next-rules` feature stands in for the next release. No other build includes this module.
+//! A build with the `next-rules` feature stands in for the next release. No other build includes
+//! this module.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

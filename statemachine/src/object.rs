@@ -41,8 +41,8 @@ impl fmt::Display for PoolId {
     }
 }
 
-/// A StatefulSet's identity; also that of its reservation. Its reservation on a network is named `SET@NETWORK`: R24.1.
-/// The reservation of an IPAMClaim is named `ipamclaim:NAME`: R26.1.
+/// A StatefulSet's identity; also that of its reservation. Its reservation on a network is named
+/// `SET@NETWORK`: R24.1. The reservation of an IPAMClaim is named `ipamclaim:NAME`: R26.1.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StatefulSetId {
     /// Namespace.

@@ -1,5 +1,5 @@
-//! Command results: outcomes and rejections. They are structured, so callers never parse text. R15.12 and the following
-//! rules specify them.
+//! Command results: outcomes and rejections. They are structured, so callers never parse text.
+//! R15.12 and the following rules specify them.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -45,7 +45,8 @@ pub struct Granted {
     pub first: IpAddr,
     /// The number of addresses.
     pub count: u32,
-    /// The ordinal of the first address; the next addresses belong to the next ordinals. `None` outside a reservation.
+    /// The ordinal of the first address; the next addresses belong to the next ordinals. `None`
+    /// outside a reservation.
     pub ordinal: Option<u32>,
     /// The grant's id: the revision of the first.
     pub revision: Revision,
@@ -67,7 +68,8 @@ impl Granted {
         }
     }
 
-    /// Appends a single address to `runs`, merging it into the last run if it continues that: R15.14.
+    /// Appends a single address to `runs`, merging it into the last run if it continues that:
+    /// R15.14.
     pub(crate) fn append_to_runs(self, runs: &mut Vec<Granted>) {
         if let Some(run) = runs.last_mut()
             && run.pool == self.pool
@@ -127,7 +129,8 @@ pub enum Note {
         /// The number of skipped objects.
         objects: u32,
     },
-    /// A retired pool of this name still has allocated addresses. It is removed when the last is released.
+    /// A retired pool of this name still has allocated addresses. It is removed when the last is
+    /// released.
     Retired {
         /// The number of allocated addresses.
         held: u64,

@@ -1,5 +1,5 @@
-//! Pool spec validation, and the allocatable addresses of a pool (`spec/02-pools.md`; for mode `antrea`, R17.3 to
-//! R17.6).
+//! Pool spec validation, and the allocatable addresses of a pool (`spec/02-pools.md`; for mode
+//! `antrea`, R17.3 to R17.6).
 
 #[cfg(test)]
 mod tests;
@@ -25,7 +25,8 @@ pub fn usable(put: &PutPool) -> Result<Vec<Range>, Rejection> {
     usable_in(Mode::Standalone, put)
 }
 
-/// The usable addresses, as disjoint ranges of one family, in allocation order: R2.1, R2.7 to R2.10. There may be none.
+/// The usable addresses, as disjoint ranges of one family, in allocation order: R2.1, R2.7 to
+/// R2.10. There may be none.
 ///
 /// `Malformed` names the first invalid field: R2.13, R2.14, R2.15.
 pub fn usable_in(mode: Mode, put: &PutPool) -> Result<Vec<Range>, Rejection> {
@@ -53,8 +54,8 @@ pub fn usable_in(mode: Mode, put: &PutPool) -> Result<Vec<Range>, Rejection> {
     Ok(ranges)
 }
 
-/// The family of the pool: that of the first address in its ranges that can be read. A pool that [`usable`] accepts
-/// always has one, even if it has no usable address.
+/// The family of the pool: that of the first address in its ranges that can be read. A pool that
+/// [`usable`] accepts always has one, even if it has no usable address.
 pub fn family(put: &PutPool) -> Option<Family> {
     put.ranges.iter().find_map(|range| match range {
         RangeSpec::Cidr(text) => parse_cidr(text).ok().map(|cidr| cidr.whole.family()),
@@ -70,7 +71,8 @@ pub fn network(cidr: &str) -> Option<Range> {
     parse_cidr(cidr).ok().map(|cidr| cidr.whole)
 }
 
-/// The gateway as an address, if there is one that can be read. Two spellings of one gateway are the same: R2.17.
+/// The gateway as an address, if there is one that can be read. Two spellings of one gateway are
+/// the same: R2.17.
 pub fn gateway(put: &PutPool) -> Option<IpAddr> {
     put.subnet
         .as_ref()
@@ -105,7 +107,8 @@ struct Cidr {
 }
 
 impl Cidr {
-    /// The network in which the address lies. `None` if the prefix is longer than an address of its family. R2.12
+    /// The network in which the address lies. `None` if the prefix is longer than an address of its
+    /// family. R2.12
     fn containing(address: IpAddr, prefix_length: u32) -> Option<Cidr> {
         let family = Family::of(address);
         let host_bits = u32::from(family.bits()).checked_sub(prefix_length)?;
@@ -182,7 +185,8 @@ impl ParsedRange {
         Range::new(family.address(first)?, family.address(last)?)
     }
 
-    /// Whether it is an IPv4 CIDR whose last address is, or is taken for, a broadcast address: R2.4, R2.5.
+    /// Whether it is an IPv4 CIDR whose last address is, or is taken for, a broadcast address:
+    /// R2.4, R2.5.
     fn ends_in_broadcast(&self, kind: PoolKind, subnet: Option<&ParsedSubnet>) -> bool {
         let Some(prefix_length) = self.prefix_length else {
             return false;
@@ -360,8 +364,8 @@ fn check_ranges(items: &[ParsedRange], subnet: Option<&ParsedSubnet>) -> Result<
 
 /// Names the first item that overlaps with an earlier one, and the first of those earlier ones.
 fn check_overlap(items: &[ParsedRange]) -> Result<(), Rejection> {
-    // The items before the first overlap are disjoint. So an item overlaps with any of them only if it does with a
-    // neighbour.
+    // The items before the first overlap are disjoint. So an item overlaps with any of them only if
+    // it does with a neighbour.
     let mut before: BTreeMap<IpAddr, &ParsedRange> = BTreeMap::new();
     for item in items {
         let below = before.range(..=item.whole.last());

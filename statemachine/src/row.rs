@@ -1,4 +1,5 @@
-//! The ledger's rows: its persistent state, from which everything else is derived. `kinds` has their keys.
+//! The ledger's rows: its persistent state, from which everything else is derived. `kinds` has
+//! their keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -85,8 +86,8 @@ pub struct RunningRow {
     pub addresses: Vec<IpAddr>,
 }
 
-/// When an address of a pool was last granted or freed. This is a row of its own because the [`PoolRow`] is long and
-/// seldom changes.
+/// When an address of a pool was last granted or freed. This is a row of its own because the
+/// [`PoolRow`] is long and seldom changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolUse {
     /// When an address of it was last granted, bound or freed, or the [`PoolRow`] was last stamped.
@@ -159,7 +160,8 @@ impl CoolingRow {
 /// The lost Pods that may still run with an address, whoever holds it now: R19.2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostRow {
-    /// In the order in which they were lost. There is at least one, and at most [`LostRow::PODS_MAX`].
+    /// In the order in which they were lost. There is at least one, and at most
+    /// [`LostRow::PODS_MAX`].
     pub pods: Vec<LostPod>,
 }
 
@@ -183,7 +185,8 @@ pub struct LostPod {
     pub until: Millis,
 }
 
-/// A StatefulSet's reservation. Its addresses are in [`GrantRow`]s, and its Pods in [`OrdinalRow`]s.
+/// A StatefulSet's reservation. Its addresses are in [`GrantRow`]s, and its Pods in
+/// [`OrdinalRow`]s.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReservationRow {
     /// The source that declared it, or first bound a Pod to it.
@@ -194,7 +197,8 @@ pub struct ReservationRow {
     pub spec: Option<ReserveSpec>,
     /// The `when_deleted` of the last spec.
     pub when_deleted: Retention,
-    /// Everything that the reservation waits for, and the revision of the first wait. The list is never empty.
+    /// Everything that the reservation waits for, and the revision of the first wait. The list is
+    /// never empty.
     pub waiting: Option<(Revision, Vec<Waiting>)>,
     /// When any of the above last changed.
     pub stamp: Stamp,
@@ -222,8 +226,8 @@ pub struct OrdinalRow {
     pub pod: Option<BoundPod>,
     /// Its retention, if that is limited in time.
     pub retained: Option<Retained>,
-    /// When any of the above last changed. It is compared with the stamps of grants to find the address that a Pod
-    /// started with.
+    /// When any of the above last changed. It is compared with the stamps of grants to find the
+    /// address that a Pod started with.
     pub stamp: Stamp,
     /// The retention inherited from a previous StatefulSet of this name: R6.16. Never `Retain`.
     pub left: Option<Retention>,
@@ -234,7 +238,8 @@ pub struct OrdinalRow {
 pub struct Retained {
     /// The end of the retention.
     pub until: Millis,
-    /// The duration that the rule gave, in milliseconds. If the rule gives another one, the retention restarts.
+    /// The duration that the rule gave, in milliseconds. If the rule gives another one, the
+    /// retention restarts.
     pub for_ms: Millis,
 }
 
@@ -266,15 +271,17 @@ pub struct EgressRow {
     pub stamp: Stamp,
 }
 
-/// The rest of an Egress's declaration, which the ledger keeps and does not read. This is a row of its own because the
-/// [`EgressRow`] changes with every placement.
+/// The rest of an Egress's declaration, which the ledger keeps and does not read. This is a row of
+/// its own because the [`EgressRow`] changes with every placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EgressRest {
-    /// Canonical text of at most [`PutEgress::REST_MAX`](crate::command::PutEgress::REST_MAX) bytes. It is never empty.
+    /// Canonical text of at most [`PutEgress::REST_MAX`](crate::command::PutEgress::REST_MAX)
+    /// bytes. It is never empty.
     pub text: Name,
 }
 
-/// The topology that an Egress's IPs are spread over, in addition to Nodes: R11.44. Most Egresses have no such row.
+/// The topology that an Egress's IPs are spread over, in addition to Nodes: R11.44. Most Egresses
+/// have no such row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EgressSpread {
     /// The zones of the Nodes.
@@ -366,7 +373,8 @@ pub struct AdoptionRow {
     pub conflicts: Vec<Conflict>,
     /// The total number of conflicts.
     pub conflicts_total: u64,
-    /// Fingerprints of the other conflicts, until the adoption has ended. They keep one from being counted twice.
+    /// Fingerprints of the other conflicts, until the adoption has ended. They keep one from being
+    /// counted twice.
     pub others: BTreeSet<u64>,
     /// When any of the above last changed.
     pub stamp: Stamp,

@@ -1,15 +1,18 @@
-//! The cluster version (`rules` in code), which keeps replicas of different builds deterministic (R13.7 to R13.10).
+//! The cluster version (`rules` in code), which keeps replicas of different builds deterministic
+//! (R13.7 to R13.10).
 //!
-//! Every rule, command and row layout belongs to the version that introduced it. The active version is replicated state
-//! ([`Clock::rules`](crate::row::Clock::rules)). All replicas follow it, even those that support a higher one.
+//! Every rule, command and row layout belongs to the version that introduced it. The active version
+//! is replicated state ([`Clock::rules`](crate::row::Clock::rules)). All replicas follow it, even
+//! those that support a higher one.
 //!
-//! - A changed rule is a branch at the place where it applies. The condition is a function of this module, named after
-//!   the change.
+//! - A changed rule is a branch at the place where it applies. The condition is a function of this
+//!   module, named after the change.
 //! - A command declares its version in [`Action::rules`], and is rejected below it.
 //! - A row layout declares its version in `layouts`, and any other format in
 //!   [`codec::Kind::versions`](crate::codec::Kind::versions).
 //!
-//! `raft/FORMATS.md` describes how to add a version, and `docs/operations/upgrade.md` how a cluster moves to it.
+//! `raft/FORMATS.md` describes how to add a version, and `docs/operations/upgrade.md` how a cluster
+//! moves to it.
 
 pub use crate::Rules;
 use crate::command::Extended;
@@ -19,14 +22,15 @@ use crate::outcome::Rejection;
 /// The highest cluster version that this build supports.
 pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 5 } else { 4 };
 
-/// With cluster version 5, a named owner's address comes from the last of the pools that it names, instead of the
-/// first.
+/// With cluster version 5, a named owner's address comes from the last of the pools that it names,
+/// instead of the first.
 #[cfg(feature = "next-rules")]
 pub fn last_pool_first(in_force: Rules) -> bool {
     in_force >= 5
 }
 
-/// From cluster version 4 on, an owner gets back the addresses that are set aside for it: `spec/27-returning-owners.md`.
+/// From cluster version 4 on, an owner gets back the addresses that are set aside for it:
+/// `spec/27-returning-owners.md`.
 pub fn returns_addresses(in_force: Rules) -> bool {
     in_force >= 4
 }
@@ -36,7 +40,8 @@ pub fn withholds_named_addresses(in_force: Rules) -> bool {
     in_force >= 4
 }
 
-/// From cluster version 3 on, only a Pod's own attachment takes the place of its record as a lost Pod: R19.14.
+/// From cluster version 3 on, only a Pod's own attachment takes the place of its record as a lost
+/// Pod: R19.14.
 pub fn keeps_pod_lost_until_own_attach(in_force: Rules) -> bool {
     in_force >= 3
 }
@@ -56,19 +61,20 @@ pub fn supports_ipam_claims(in_force: Rules) -> bool {
     in_force >= 3
 }
 
-/// From cluster version 3 on, no leader mistakes the Egress of a Cilium policy for that of a deleted object.
+/// From cluster version 3 on, no leader mistakes the Egress of a Cilium policy for that of a
+/// deleted object.
 pub fn supports_cilium_policies(in_force: Rules) -> bool {
     in_force >= 3
 }
 
-/// From version 2 on, a StatefulSet has a reservation for each network, and its ordinals take over the addresses that
-/// their first Pods have: R24.1 to R24.8.
+/// From version 2 on, a StatefulSet has a reservation for each network, and its ordinals take over
+/// the addresses that their first Pods have: R24.1 to R24.8.
 pub fn reserves_by_network(in_force: Rules) -> bool {
     in_force >= 2
 }
 
-/// Since cluster version 2, the addresses of a subnet and of Nodes are withheld, and what a Pod runs with counts:
-/// `spec/25-conflicts.md`.
+/// Since cluster version 2, the addresses of a subnet and of Nodes are withheld, and what a Pod
+/// runs with counts: `spec/25-conflicts.md`.
 pub fn avoids_conflicts(in_force: Rules) -> bool {
     in_force >= 2
 }
@@ -78,9 +84,9 @@ pub fn knows_zones(in_force: Rules) -> bool {
     in_force >= 2
 }
 
-/// Adapts an action to a cluster version. Every Node has addresses, so below cluster version 2 it is declared without
-/// them, and a zonal Egress works wherever its addresses are. A pool keeps its exclusions and is refused, because
-/// somebody asked for them.
+/// Adapts an action to a cluster version. Every Node has addresses, so below cluster version 2 it
+/// is declared without them, and a zonal Egress works wherever its addresses are. A pool keeps its
+/// exclusions and is refused, because somebody asked for them.
 pub fn fitted(action: Action, in_force: Rules) -> Action {
     match action {
         Action::Extended(Extended::Node { put, .. }) if !avoids_conflicts(in_force) => {
@@ -93,12 +99,14 @@ pub fn fitted(action: Action, in_force: Rules) -> Action {
     }
 }
 
-/// From cluster version 2 on, an entry without commands moves the ledger's time by any amount: R1.7.
+/// From cluster version 2 on, an entry without commands moves the ledger's time by any amount:
+/// R1.7.
 pub fn empty_entry_takes_any_time(in_force: Rules) -> bool {
     in_force >= 2
 }
 
-/// From cluster version 2 on, the audit trail takes over the changes that the feed drops for their number.
+/// From cluster version 2 on, the audit trail takes over the changes that the feed drops for their
+/// number.
 pub fn keeps_audit_trail(in_force: Rules) -> bool {
     in_force >= 2
 }
@@ -122,8 +130,8 @@ pub fn gate(action: &Action, in_force: Rules) -> Result<(), Rejection> {
     })
 }
 
-/// The version above [`NEWEST`] that an entry of this term with these commands would activate. This build must not
-/// apply such an entry: R13.10.
+/// The version above [`NEWEST`] that an entry of this term with these commands would activate. This
+/// build must not apply such an entry: R13.10.
 pub fn beyond(term: u64, commands: &[Command]) -> Option<Rules> {
     let raised = commands.iter().filter_map(|command| match &command.action {
         Action::RaiseRules(raise) if command.only_in_term.is_none_or(|meant| meant == term) => {

@@ -1,17 +1,18 @@
-//! A run-length encoded set of integers that finds the lowest run of a given length in one tree descent.
+//! A run-length encoded set of integers that finds the lowest run of a given length in one tree
+//! descent.
 
 #[cfg(test)]
 mod tests;
 
-/// The maximum number of runs in a leaf, and of children of an inner node. It is small in tests, so that small sets
-/// have several levels.
+/// The maximum number of runs in a leaf, and of children of an inner node. It is small in tests, so
+/// that small sets have several levels.
 const NODE_CAPACITY: usize = if cfg!(test) { 4 } else { 32 };
 
 /// A set of `u128`, kept as disjoint inclusive runs, no two of which touch.
 ///
-/// It is a B-tree. The leaves hold the runs in ascending order, and an inner node knows the lowest number and the
-/// longest run below each child. A run takes 32 bytes, and the leaves have some room to spare. Counts are exact, except
-/// that the set of all 2^128 numbers counts as `u128::MAX`.
+/// It is a B-tree. The leaves hold the runs in ascending order, and an inner node knows the lowest
+/// number and the longest run below each child. A run takes 32 bytes, and the leaves have some room
+/// to spare. Counts are exact, except that the set of all 2^128 numbers counts as `u128::MAX`.
 #[derive(Clone, Debug, Default)]
 pub struct RunSet {
     root: Node,
@@ -54,8 +55,8 @@ impl RunSet {
         RunSet::default()
     }
 
-    /// Adds `first..=last`, which is nothing if `first > last`. Returns whether anything changed. O(log n) for each run
-    /// that it touches.
+    /// Adds `first..=last`, which is nothing if `first > last`. Returns whether anything changed.
+    /// O(log n) for each run that it touches.
     pub fn insert(&mut self, first: u128, last: u128) -> bool {
         if first > last {
             return false;
@@ -80,8 +81,8 @@ impl RunSet {
         true
     }
 
-    /// Removes `first..=last`, which is nothing if `first > last`. Returns whether anything changed. O(log n) for each
-    /// run that it touches.
+    /// Removes `first..=last`, which is nothing if `first > last`. Returns whether anything
+    /// changed. O(log n) for each run that it touches.
     pub fn remove(&mut self, first: u128, last: u128) -> bool {
         let mut changed = false;
         while let Some(run) = self.root.run_from(first)
@@ -120,7 +121,8 @@ impl RunSet {
         self.run_from(x).filter(|&(first, _)| first <= x)
     }
 
-    /// The run that holds `from`, or else the next one after it. The run is whole, even if it begins before `from`.
+    /// The run that holds `from`, or else the next one after it. The run is whole, even if it
+    /// begins before `from`.
     pub fn run_from(&self, from: u128) -> Option<(u128, u128)> {
         self.root.run_from(from).map(|run| (run.first, run.last))
     }
@@ -144,8 +146,8 @@ impl RunSet {
         self.root.len() == 0
     }
 
-    /// The lowest `s >= from` such that `s ..= s + n - 1` are all in the set. It may lie inside a run that begins
-    /// before `from`. `None` if there is none, or if `n` is 0. O(log n).
+    /// The lowest `s >= from` such that `s ..= s + n - 1` are all in the set. It may lie inside a
+    /// run that begins before `from`. `None` if there is none, or if `n` is 0. O(log n).
     pub fn lowest_run(&self, n: u128, from: u128) -> Option<u128> {
         self.root.lowest_run(n.checked_sub(1)?, from)
     }
@@ -207,8 +209,8 @@ impl Node {
         match self {
             Node::Leaf(runs) => runs.get(runs.partition_point(|run| run.last < x)).copied(),
             Node::Inner(children) => {
-                // If the child that could hold x has no such run, the next child begins with it. So there are two
-                // descents at most.
+                // If the child that could hold x has no such run, the next child begins with it. So
+                // there are two descents at most.
                 children[child_index(children, x)..]
                     .iter()
                     .take(2)
@@ -229,7 +231,8 @@ impl Node {
                 clipped.find(|run| run.span() >= span).map(|run| run.first)
             }
             Node::Inner(children) => {
-                // Only the first child can have a run that `from` makes too short. So there are two descents at most.
+                // Only the first child can have a run that `from` makes too short. So there are two
+                // descents at most.
                 let mut long = children[child_index(children, from)..]
                     .iter()
                     .filter(|child| child.span >= span);
@@ -238,9 +241,9 @@ impl Node {
         }
     }
 
-    /// Replaces the run that begins at `at`, if there is one, by `with`. The new runs must ascend and lie before the
-    /// next run, and there may be one more of them than are replaced. Returns the upper half if the node became too
-    /// large. May leave the node empty.
+    /// Replaces the run that begins at `at`, if there is one, by `with`. The new runs must ascend
+    /// and lie before the next run, and there may be one more of them than are replaced. Returns
+    /// the upper half if the node became too large. May leave the node empty.
     fn replace(&mut self, at: u128, with: [Option<Run>; 2]) -> Option<Child> {
         match self {
             Node::Leaf(runs) => {
@@ -327,7 +330,8 @@ fn split_if_full<T>(items: &mut Vec<T>) -> Option<Vec<T>> {
     Some(upper)
 }
 
-/// Joins the child with a neighbour if it is less than half full, and both together leave room for growth.
+/// Joins the child with a neighbour if it is less than half full, and both together leave room for
+/// growth.
 fn merge_if_underfull(children: &mut Vec<Child>, place: usize) {
     let len = |place: usize| {
         children

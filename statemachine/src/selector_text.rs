@@ -28,7 +28,8 @@ enum BadRequirement {
 }
 
 impl fmt::Display for Selector {
-    /// Prints kubectl syntax that parses back to an equivalent selector. An empty selector prints nothing.
+    /// Prints kubectl syntax that parses back to an equivalent selector. An empty selector prints
+    /// nothing.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let labels = self
             .match_labels

@@ -1,5 +1,6 @@
-//! The sessions of egress gateway agents and the Node liveness derived from them (`spec/22-sessions.md`), and the pools
-//! from which a Node is excluded (`spec/23-witnesses-and-exclusions.md`).
+//! The sessions of egress gateway agents and the Node liveness derived from them
+//! (`spec/22-sessions.md`), and the pools from which a Node is excluded
+//! (`spec/23-witnesses-and-exclusions.md`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,25 +14,28 @@ use crate::{Millis, Name};
 pub struct PutSessions {
     /// The new source of Node liveness.
     pub liveness: Liveness,
-    /// At most [`PutSessions::MAX`] Nodes, each with its session. `None` ends a session. Those of other Nodes stay.
+    /// At most [`PutSessions::MAX`] Nodes, each with its session. `None` ends a session. Those of
+    /// other Nodes stay.
     pub sessions: Vec<(Name, Option<Session>)>,
 }
 
 impl PutSessions {
-    /// How many sessions one command names at most. With [`Session::HOLDS_MAX`], this keeps it below 1 MiB.
+    /// How many sessions one command names at most. With [`Session::HOLDS_MAX`], this keeps it
+    /// below 1 MiB.
     pub const MAX: usize = 32;
 }
 
 /// See [`Action::PutExclusions`](crate::Action::PutExclusions).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutExclusions {
-    /// At most [`PutExclusions::MAX`] Nodes, each with the names of the ExternalIPPools for which it is not eligible.
-    /// An empty set removes the Node's row. The rows of other Nodes stay.
+    /// At most [`PutExclusions::MAX`] Nodes, each with the names of the ExternalIPPools for which
+    /// it is not eligible. An empty set removes the Node's row. The rows of other Nodes stay.
     pub nodes: Vec<(Name, BTreeSet<Name>)>,
 }
 
 impl PutExclusions {
-    /// How many Nodes one command names at most. With [`PutExclusions::POOLS_MAX`], this keeps it below 1 MiB.
+    /// How many Nodes one command names at most. With [`PutExclusions::POOLS_MAX`], this keeps it
+    /// below 1 MiB.
     pub const MAX: usize = 32;
     /// How many pools one Node is excluded from at most.
     pub const POOLS_MAX: usize = 64;
@@ -56,7 +60,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// How many addresses a restarting agent holds at most. Static ones come on top of the Node's capacity.
+    /// How many addresses a restarting agent holds at most. Static ones come on top of the Node's
+    /// capacity.
     pub const HOLDS_MAX: usize = 1024;
 }
 
@@ -120,7 +125,8 @@ impl Liveness {
     }
 }
 
-/// The liveness of a Node. Only a live Node gets new egress IPs; the other states differ in whether it keeps its own.
+/// The liveness of a Node. Only a live Node gets new egress IPs; the other states differ in whether
+/// it keeps its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
     /// It is live.

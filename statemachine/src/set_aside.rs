@@ -1,4 +1,5 @@
-//! Commands and rows that keep an address for an owner that is absent (`spec/27-returning-owners.md`).
+//! Commands and rows that keep an address for an owner that is absent
+//! (`spec/27-returning-owners.md`).
 
 use std::net::IpAddr;
 
@@ -9,7 +10,8 @@ use crate::holder::{Holder, PodRef};
 use crate::object::PoolId;
 use crate::{Millis, Name};
 
-/// How long addresses wait for an owner that a restore or a pool's deletion has separated from them: seven days.
+/// How long addresses wait for an owner that a restore or a pool's deletion has separated from
+/// them: seven days.
 pub const RETURN_PERIOD: Millis = 7 * 24 * 60 * 60 * 1000;
 
 /// The maximum number of addresses in one `SetAside` or `ReleaseSetAside`.
@@ -29,7 +31,8 @@ pub struct SetAside {
     pub duration: Millis,
     /// Whether others are refused the address even if the pool has no other: R4.22.
     pub strict: bool,
-    /// The holder, or previous holder, that gives the address up. An address with any other is skipped.
+    /// The holder, or previous holder, that gives the address up. An address with any other is
+    /// skipped.
     pub from: Option<Holder>,
 }
 

@@ -12,7 +12,8 @@ pub enum Policy {
     /// A placement stays while it is possible. An address without a Node goes where the ring says.
     #[default]
     Sticky,
-    /// As `Sticky`, but an address without a Node goes to the eligible Node with the fewest addresses.
+    /// As `Sticky`, but an address without a Node goes to the eligible Node with the fewest
+    /// addresses.
     Spread,
     /// All placements are recomputed from nothing, as Antrea does.
     ConsistentHash,
@@ -41,19 +42,22 @@ pub struct Settings {
     pub history_age: Millis,
     /// The maximum replicas of one StatefulSet; 1..=100,000.
     pub max_replicas: u32,
-    /// The percentage of a pool's Nodes that must be not ready for placements to stay on them; 1..=100.
+    /// The percentage of a pool's Nodes that must be not ready for placements to stay on them;
+    /// 1..=100.
     pub unready_share: u32,
     /// The budget of an entry (R18.1); 1..=65,536.
     pub entry_changes: u32,
     /// The cluster version is not raised above this, unless it is 0.
     pub rules_hold: Rules,
-    /// How long at most an address is kept because a lost Pod may run with it, in milliseconds; up to a year (R19.6).
+    /// How long at most an address is kept because a lost Pod may run with it, in milliseconds; up
+    /// to a year (R19.6).
     pub lost_pod_age: Millis,
 }
 
 impl Settings {
-    /// The default settings. A Node can host 255 egress IPs, and Kubernetes also stops evicting Pods at 55 %. A Node
-    /// can be partitioned over a long weekend before anyone notices, so lost Pods count for a week.
+    /// The default settings. A Node can host 255 egress IPs, and Kubernetes also stops evicting
+    /// Pods at 55 %. A Node can be partitioned over a long weekend before anyone notices, so lost
+    /// Pods count for a week.
     pub const DEFAULT: Settings = Settings {
         policy: Policy::Sticky,
         default_capacity: 255,

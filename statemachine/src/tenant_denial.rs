@@ -1,4 +1,5 @@
-//! Why a pool denies addresses to a Namespace: its Namespace selector or its quota (`spec/20-tenants.md`).
+//! Why a pool denies addresses to a Namespace: its Namespace selector or its quota
+//! (`spec/20-tenants.md`).
 
 use serde::{Deserialize, Serialize};
 

@@ -7,17 +7,20 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{Millis, Name};
 
-/// The witness sets that every leader must know: R23.1. See [`Action::PutWitnesses`](crate::Action::PutWitnesses).
+/// The witness sets that every leader must know: R23.1. See
+/// [`Action::PutWitnesses`](crate::Action::PutWitnesses).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Witnesses {
     /// The ID of the Raft cluster that wrote the row. A restored cluster has another one.
     pub cluster: u64,
-    /// At most [`Witnesses::SETS_MAX`] sets. The last one is current, and earlier ones are being retired.
+    /// At most [`Witnesses::SETS_MAX`] sets. The last one is current, and earlier ones are being
+    /// retired.
     pub sets: Vec<WitnessSet>,
 }
 
 impl Witnesses {
-    /// How many sets are recorded at most. With [`WitnessSet::MEMBERS_MAX`], this keeps the row below 256 KiB.
+    /// How many sets are recorded at most. With [`WitnessSet::MEMBERS_MAX`], this keeps the row
+    /// below 256 KiB.
     pub const SETS_MAX: usize = 16;
 }
 
@@ -28,7 +31,8 @@ pub struct WitnessSet {
     pub generation: u64,
     /// The lease that its members vouch for, in milliseconds.
     pub lease: Millis,
-    /// The secret that authenticates their messages. It must not reach an event, an export or a log line: R23.4.
+    /// The secret that authenticates their messages. It must not reach an event, an export or a log
+    /// line: R23.4.
     #[serde(serialize_with = "redact_in_text")]
     pub key: [u8; 32],
     /// At most [`WitnessSet::MEMBERS_MAX`] agents.
@@ -40,7 +44,8 @@ impl WitnessSet {
     pub const MEMBERS_MAX: usize = 5;
 }
 
-/// An export writes rows as JSON, and readers may call it. The log and the store use a binary format.
+/// An export writes rows as JSON, and readers may call it. The log and the store use a binary
+/// format.
 fn redact_in_text<S: Serializer>(key: &[u8; 32], serializer: S) -> Result<S::Ok, S::Error> {
     if serializer.is_human_readable() {
         [0; 32]

@@ -1,7 +1,7 @@
-//! The bytes of everything that is stored or logged, as checked in under `tests/golden/`: one line a value, its name
-//! and its frame in hexadecimal. A change of format shows as a difference here, and old bytes must go on decoding to
-//! the same values: a changed line means that the kind needs a new version and a reader of the previous one, not a new
-//! file.
+//! The bytes of everything that is stored or logged, as checked in under `tests/golden/`: one line
+//! a value, its name and its frame in hexadecimal. A change of format shows as a difference here,
+//! and old bytes must go on decoding to the same values: a changed line means that the kind needs a
+//! new version and a reader of the previous one, not a new file.
 //!
 //! New values get lines by `cargo xtask generate`, which adds those
 //! missing and leaves the others as they are.

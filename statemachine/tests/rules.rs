@@ -1,4 +1,5 @@
-//! Checks `statemachine/spec` against the code: every cited rule exists, and every rule is cited by a test.
+//! Checks `statemachine/spec` against the code: every cited rule exists, and every rule is cited by
+//! a test.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -313,7 +313,8 @@ fn a_snapshot_of_a_later_release_is_saved_if_its_checksums_are_right() {
         .holdfast(&["settings", "set", "--policy", "spread"])
         .expect(0);
 
-    // An idle replica sends its newest snapshot again, so that file stands in for a later release's.
+    // An idle replica sends its newest snapshot again, so that file stands in for a later
+    // release's.
     let save_changed = |change: &dyn Fn(&[u8]) -> Vec<u8>| loop {
         let find_newest = || {
             group

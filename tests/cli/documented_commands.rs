@@ -33,7 +33,8 @@ fn list_files(directory: &Path, files: &mut Vec<PathBuf>) {
 
 /// What follows each `holdfast` that begins a command, and whether that is within a sentence.
 fn list_commands(text: &str, is_page: bool) -> Vec<(String, bool)> {
-    // A backslash continues a line in a shell and in a Rust string. A comment may wrap within a code span.
+    // A backslash continues a line in a shell and in a Rust string. A comment may wrap within a
+    // code span.
     let joined = text.split("\\\n").map(str::trim_start).collect::<String>();
     let unwrapped = joined
         .lines()

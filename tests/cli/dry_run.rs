@@ -149,7 +149,8 @@ fn equals_the_real_run(dev: &Dev, line: &str, text: &str) {
     );
 }
 
-/// A controller with `objects` in the default set. Its entries are small, so that most work takes several.
+/// A controller with `objects` in the default set. Its entries are small, so that most work takes
+/// several.
 fn start() -> Dev {
     let nothing = manifests("{apiVersion: v1, kind: Namespace, metadata: {name: default}}");
     let dev = Dev::start(nothing.path());

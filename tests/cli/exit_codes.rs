@@ -94,8 +94,8 @@ fn unreachable_replicas_exit_with_3() {
     }
 }
 
-/// Whether the headers of an HTTP/2 request have arrived. The preface has 24 bytes. A frame begins with its length in
-/// three bytes and its type, which is 1 for headers.
+/// Whether the headers of an HTTP/2 request have arrived. The preface has 24 bytes. A frame begins
+/// with its length in three bytes and its type, which is 1 for headers.
 fn has_headers(received: &[u8]) -> bool {
     let mut rest = received.get(24..).unwrap_or_default();
     while let [a, b, c, kind, ..] = *rest {

@@ -1,4 +1,5 @@
-//! The command's help and completion scripts, and documents that have to keep up with their sources.
+//! The command's help and completion scripts, and documents that have to keep up with their
+//! sources.
 
 use std::process::Command;
 

@@ -1,4 +1,5 @@
-//! Each limit of the reference on what a user declares, at its maximum and above, in a manifest and by gRPC.
+//! Each limit of the reference on what a user declares, at its maximum and above, in a manifest and
+//! by gRPC.
 
 use holdfast_api::v1::command::Action;
 use holdfast_api::{Client, v1};

@@ -1,4 +1,5 @@
-//! Errors in manifests name the file, the document, the field, its value and what is allowed. Nothing is applied then.
+//! Errors in manifests name the file, the document, the field, its value and what is allowed.
+//! Nothing is applied then.
 
 use std::process::Stdio;
 

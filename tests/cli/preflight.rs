@@ -8,8 +8,8 @@ use std::process::Command;
 use holdfast_test_support::{Ran, command, run};
 use serde_json::{Value, json};
 
-/// The items of each list by its resource, or the status code with which that list fails. Under `pods` may be the
-/// message with which admission rejects a Pod.
+/// The items of each list by its resource, or the status code with which that list fails. Under
+/// `pods` may be the message with which admission rejects a Pod.
 #[derive(Clone)]
 struct Cluster {
     minor: &'static str,

@@ -11,7 +11,8 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-/// Who calls, from the one who may do the least to the one who may do the most. The last one is a replica.
+/// Who calls, from the one who may do the least to the one who may do the most. The last one is a
+/// replica.
 const CALLERS: [&str; 7] = [
     "nobody", "stranger", "node", "viewer", "operator", "admin", "replicas",
 ];
@@ -48,8 +49,8 @@ async fn may(channel: &Channel, path: &str) -> bool {
     let answer = client
         .server_streaming(request, path, ProstCodec::<(), ()>::default())
         .await;
-    // A replica that may call is refused all the same if it does not name the cluster's token, and so is a Node that
-    // does not ask about itself.
+    // A replica that may call is refused all the same if it does not name the cluster's token, and
+    // so is a Node that does not ask about itself.
     let is_refused = |status: &Status| {
         matches!(
             status.code(),

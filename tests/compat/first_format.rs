@@ -1,4 +1,5 @@
-//! A data directory of commit 19a7e00, which preceded the first release, is recognised and migrated.
+//! A data directory of commit 19a7e00, which preceded the first release, is recognised and
+//! migrated.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -65,7 +66,8 @@ fn migrate(data: &Path) -> Ran {
     run(command().args(["migrate", "--data-dir"]).arg(data))
 }
 
-/// The words of each line of a table, without its header, and with times to the second as 19a7e00 printed them.
+/// The words of each line of a table, without its header, and with times to the second as 19a7e00
+/// printed them.
 fn rows(table: &str) -> Vec<Vec<String>> {
     let words = |word: &str| match word.split_once('T') {
         Some((date, time)) if date.starts_with("20") => vec![date.to_owned(), time[..8].to_owned()],
@@ -139,7 +141,8 @@ fn check_migrated_data(data: &Path) {
         let then = rows(table);
         assert_eq!(now.len(), then.len(), "{words}: {now:?}");
         for (now, then) in now.iter().zip(&then) {
-            // Tables have gained columns, a cool-down has ended since, and reasons are worded differently.
+            // Tables have gained columns, a cool-down has ended since, and reasons are worded
+            // differently.
             let is_kept = |column: usize| match words {
                 // The largest free run of a /64 is now shown as `2^53+`.
                 "pool list" => column != 6 && (column != 5 || then[1] != "pods-v6"),

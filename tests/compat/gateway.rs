@@ -1,4 +1,5 @@
-//! The JSON fields that the CLI adds for a controller with an Egress gateway. No protobuf message names them.
+//! The JSON fields that the CLI adds for a controller with an Egress gateway. No protobuf message
+//! names them.
 //!
 //! A real gateway needs Kubernetes, so a mock answers here.
 

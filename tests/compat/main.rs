@@ -1,5 +1,5 @@
-//! What was released keeps working. `releases/` has one directory for each release, which `cargo xtask record` wrote
-//! and which never changes.
+//! What was released keeps working. `releases/` has one directory for each release, which
+//! `cargo xtask record` wrote and which never changes.
 //!
 //! | file of a release | has | checked by |
 //! |---|---|---|
@@ -9,7 +9,8 @@
 //! | `paths.rs` | the public Rust paths | the compiler |
 //!
 //! `gateway` has the JSON fields that the CLI prints only for a controller with an Egress gateway.
-//! `first_format` checks `releases/19a7e00`, which is no release: only its data has to open, by `holdfast migrate`.
+//! `first_format` checks `releases/19a7e00`, which is no release: only its data has to open, by
+//! `holdfast migrate`.
 
 mod first_format;
 mod gateway;

@@ -85,7 +85,8 @@ impl Stored {
             assert_has(&ask(words).json(), released, words, words != "status");
         }
         ask("check");
-        // A store that is set aside is rebuilt from snapshot and log, so the answers alone would not show that.
+        // A store that is set aside is rebuilt from snapshot and log, so the answers alone would
+        // not show that.
         let names = data
             .read_dir()
             .expect("a directory")
@@ -103,7 +104,8 @@ impl Stored {
     }
 }
 
-/// A restored ledger has another cluster ID and higher epochs, and gives another reason for what waits.
+/// A restored ledger has another cluster ID and higher epochs, and gives another reason for what
+/// waits.
 fn forget_what_a_restore_changes(answer: &mut Value) {
     match answer {
         Value::Object(fields) => {
@@ -115,7 +117,8 @@ fn forget_what_a_restore_changes(answer: &mut Value) {
     }
 }
 
-/// Asserts that `now` has every field of `released`, which may have fewer. With `values`, these must be equal too.
+/// Asserts that `now` has every field of `released`, which may have fewer. With `values`, these
+/// must be equal too.
 pub fn assert_has(now: &Value, released: &Value, path: &str, values: bool) {
     match (now, released) {
         (Value::Object(now), Value::Object(released)) => {
@@ -123,7 +126,8 @@ pub fn assert_has(now: &Value, released: &Value, path: &str, values: bool) {
                 let now = now
                     .get(name)
                     .unwrap_or_else(|| panic!("{path}: the field {name} is gone"));
-                // The header names the replica and the time of the response. A message is for people.
+                // The header names the replica and the time of the response. A message is for
+                // people.
                 let is_stable = !["header", "message"].contains(&name.as_str());
                 assert_has(
                     now,
@@ -185,7 +189,8 @@ fn an_archive_is_restored() {
     }
 }
 
-/// After a reboot and without a controller, only the journal knows the addresses of the Node's Pods.
+/// After a reboot and without a controller, only the journal knows the addresses of the Node's
+/// Pods.
 #[test]
 fn an_agent_answers_from_its_journal() {
     // Each ADD first waits for the controller, so all releases are tried at once.

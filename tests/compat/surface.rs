@@ -41,7 +41,8 @@ fn command_line(command: &clap::Command, path: &str, lines: &mut Lines) {
                 .get_env()
                 .map(|variable| format!("variable {path} {}", variable.display())),
         );
-        // Clap does not know the variables that a subcommand reads by itself, but the help names them.
+        // Clap does not know the variables that a subcommand reads by itself, but the help names
+        // them.
         let help = argument
             .get_help()
             .map(ToString::to_string)
@@ -156,7 +157,8 @@ fn crds(lines: &mut Lines) {
     }
 }
 
-/// The documented reasons. The tests of `k8s/objects` check that they are exactly those of the code.
+/// The documented reasons. The tests of `k8s/objects` check that they are exactly those of the
+/// code.
 fn events_and_conditions(lines: &mut Lines) {
     let text = fs::read_to_string(Path::new(ROOT).join("k8s/objects/src/reasons/list.yaml"))
         .expect("reads");
@@ -182,8 +184,8 @@ fn events_and_conditions(lines: &mut Lines) {
     }
 }
 
-/// The constants in our API group, read from the source because some are private. They include what the bridge only
-/// writes, such as the annotation of its Lease.
+/// The constants in our API group, read from the source because some are private. They include what
+/// the bridge only writes, such as the annotation of its Lease.
 fn qualified_names(path: &Path, lines: &mut Lines) {
     if path.is_dir() {
         for entry in path.read_dir().expect("a directory") {

@@ -32,10 +32,11 @@ pub fn all_serve(calls: &Calls, names: &[String], event: u64) -> bool {
 
 /// Checks four things:
 /// - All ledgers are sound and equal.
-/// - A command is in the ledger if its caller was told that it was applied, and is not if the caller was told that it
-///   was not.
+/// - A command is in the ledger if its caller was told that it was applied, and is not if the
+///   caller was told that it was not.
 /// - A read that was not confirmed is not older than its replica said.
-/// - The order of the log is one in which a single server could have done all calls (linearizability).
+/// - The order of the log is one in which a single server could have done all calls
+///   (linearizability).
 pub fn check(clients: &[Client], calls: &Calls) -> Result<(), String> {
     let digests: Vec<u128> = clients
         .iter()
@@ -80,8 +81,8 @@ pub fn check(clients: &[Client], calls: &Calls) -> Result<(), String> {
     order(calls, &in_log)
 }
 
-/// A replica says how old a read without a confirmation may be. The read then shows every command whose caller had its
-/// answer by that time.
+/// A replica says how old a read without a confirmation may be. The read then shows every command
+/// whose caller had its answer by that time.
 fn ages(calls: &Calls) -> Result<(), String> {
     let mut done: Vec<(Duration, u64, &str)> = Vec::new();
     for (name, write) in &calls.writes {
@@ -113,8 +114,8 @@ fn ages(calls: &Calls) -> Result<(), String> {
 }
 
 fn order(calls: &Calls, in_log: &BTreeMap<String, u64>) -> Result<(), String> {
-    // A command that began after another had ended must be in a later entry. `highest` has the highest entry of all
-    // commands that had ended by each event.
+    // A command that began after another had ended must be in a later entry. `highest` has the
+    // highest entry of all commands that had ended by each event.
     let mut ended: Vec<(u64, u64, &str)> = Vec::new();
     for (name, write) in &calls.writes {
         if let (Some((event, Fate::Done(_))), Some(index)) = (&write.answer, in_log.get(name)) {
@@ -149,8 +150,8 @@ fn order(calls: &Calls, in_log: &BTreeMap<String, u64>) -> Result<(), String> {
             ));
         }
     }
-    // A command is applied before its deadline or never. So a command that began after that deadline is in a later
-    // entry.
+    // A command is applied before its deadline or never. So a command that began after that
+    // deadline is in a later entry.
     let mut by_begin: Vec<(Duration, u64, &str)> = calls
         .writes
         .iter()

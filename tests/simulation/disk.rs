@@ -11,8 +11,8 @@ pub struct Disk {
     dir: PathBuf,
     /// The writes to each file since it was last synced, in order.
     unsynced: BTreeMap<PathBuf, Vec<Undo>>,
-    /// How long each file can be by the writes that were seen. A longer file was written by a call that is not taken
-    /// over.
+    /// How long each file can be by the writes that were seen. A longer file was written by a call
+    /// that is not taken over.
     sizes: BTreeMap<PathBuf, u64>,
     /// The trouble to come, and the number of steps until then.
     next_trouble: Option<(u32, Trouble)>,
@@ -24,23 +24,25 @@ pub struct Disk {
     died: Option<Death>,
     /// Which writes fail because the disk is full.
     full: Full,
-    /// Whether a write failed that a replica cannot do without, which is any but those to snapshots.
+    /// Whether a write failed that a replica cannot do without, which is any but those to
+    /// snapshots.
     has_refused: bool,
     /// The steps so far.
     pub steps: u64,
 }
 
-/// What counts as a step of a machine: each write, sync, truncation, renaming and removal of some files, and perhaps
-/// each message.
+/// What counts as a step of a machine: each write, sync, truncation, renaming and removal of some
+/// files, and perhaps each message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Steps {
-    /// Those of all files but the ledger's store. sled's own threads write that at times that no seed determines.
+    /// Those of all files but the ledger's store. sled's own threads write that at times that no
+    /// seed determines.
     #[default]
     WithoutLedger,
     /// Those of all files.
     Disk,
-    /// Those of all files, and each message that the machine sends. This is everything by which a crash can differ from
-    /// one a moment earlier.
+    /// Those of all files, and each message that the machine sends. This is everything by which a
+    /// crash can differ from one a moment earlier.
     DiskAndMessages,
 }
 
@@ -95,8 +97,9 @@ struct Undo {
 }
 
 impl Disk {
-    /// Restarts in this directory, which is empty or as the last process left it. The last process's writes that were
-    /// not synced may still be lost, unless a power cut has decided that already. `lost` says so.
+    /// Restarts in this directory, which is empty or as the last process left it. The last
+    /// process's writes that were not synced may still be lost, unless a power cut has decided that
+    /// already. `lost` says so.
     pub fn begin(&mut self, dir: &Path, lost: bool) {
         let unsynced = if lost {
             BTreeMap::new()
@@ -144,8 +147,8 @@ impl Disk {
         self.dir.with_extension("remains")
     }
 
-    /// Has to be called before each step. Returns `true` if the machine dies at it, and an error number if the step
-    /// fails.
+    /// Has to be called before each step. Returns `true` if the machine dies at it, and an error
+    /// number if the step fails.
     pub fn step(
         &mut self,
         path: &Path,
@@ -175,7 +178,8 @@ impl Disk {
         Ok(false)
     }
 
-    /// Has to be called before each message that the machine sends. Returns `true` if the machine dies at it.
+    /// Has to be called before each message that the machine sends. Returns `true` if the machine
+    /// dies at it.
     pub fn message(&mut self, mut random: impl FnMut() -> u64) -> bool {
         self.died.is_none() && self.counted == Steps::DiskAndMessages && self.count(&mut random)
     }

@@ -1,11 +1,13 @@
-//! Crashes at every step of Raft cluster bootstrap, snapshot installation, leadership transfer and membership changes.
+//! Crashes at every step of Raft cluster bootstrap, snapshot installation, leadership transfer and
+//! membership changes.
 //!
-//! Two crashes of a machine differ only if it has written or sent something in between. So one crash before each write,
-//! sync, truncation, renaming, removal and message stands for a crash at any moment.
+//! Two crashes of a machine differ only if it has written or sent something in between. So one
+//! crash before each write, sync, truncation, renaming, removal and message stands for a crash at
+//! any moment.
 //!
-//! Each operation runs once to count the steps of each machine, and then once for each step that is tried. By default
-//! these are a few, evenly spread. `cargo xtask soak` tries all of them, each with a killed process and with a power
-//! cut.
+//! Each operation runs once to count the steps of each machine, and then once for each step that is
+//! tried. By default these are a few, evenly spread. `cargo xtask soak` tries all of them, each
+//! with a killed process and with a power cut.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -165,7 +167,8 @@ impl Crash {
     }
 }
 
-/// Does each piece of work once, on as many threads as there are processors, and returns the results.
+/// Does each piece of work once, on as many threads as there are processors, and returns the
+/// results.
 fn all<T: Copy + Send + Sync, R: Send>(work: &[T], each: impl Fn(T) -> R + Sync) -> Vec<(T, R)> {
     let next = AtomicUsize::new(0);
     let done = Mutex::new(Vec::new());
@@ -182,7 +185,8 @@ fn all<T: Copy + Send + Sync, R: Send>(work: &[T], each: impl Fn(T) -> R + Sync)
     done.into_inner()
 }
 
-/// Whatever step of an operation a replica crashes at, the cluster completes the operation, and nothing is lost.
+/// Whatever step of an operation a replica crashes at, the cluster completes the operation, and
+/// nothing is lost.
 #[test]
 fn a_crash_at_any_step_of_a_change_is_harmless() {
     let tries_all = crate::number("HOLDFAST_SOAK", 0) > 0;
@@ -244,7 +248,8 @@ fn a_crash_at_any_step_of_a_change_is_harmless() {
     if let Some(violation) = failed.first() {
         panic!("{violation}");
     }
-    // Threads outside of the simulation's control make some runs shorter than the one that was counted.
+    // Threads outside of the simulation's control make some runs shorter than the one that was
+    // counted.
     assert!(
         in_time * 10 > runs.len() * 8,
         "too few crashes to show anything"

@@ -67,7 +67,8 @@ pub struct Host {
     pub view: Arc<Mutex<View>>,
     /// The ID of the replica that has last started on its disk.
     pub disk_owner: Arc<Mutex<NodeId>>,
-    /// The time up to which it has run. That is behind the simulation's time while the host is paused.
+    /// The time up to which it has run. That is behind the simulation's time while the host is
+    /// paused.
     clock: Duration,
     dir: PathBuf,
     runtime: Option<Runtime>,

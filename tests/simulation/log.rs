@@ -36,8 +36,8 @@ fn open(dir: &Path) -> LogStore {
         .unwrap_or_else(|error| panic!("the log does not open: {error}"))
 }
 
-/// Makes one random call as Raft would, and notes what the log acknowledges. Only acknowledgements before the power cut
-/// count.
+/// Makes one random call as Raft would, and notes what the log acknowledges. Only acknowledgements
+/// before the power cut count.
 async fn call(
     log: &mut LogStore,
     term: u64,
@@ -114,7 +114,8 @@ async fn check(log: &mut LogStore, acknowledged: &Acknowledged) {
     for (index, term) in (0..).zip(&acknowledged.entries) {
         let there = entries.iter().find(|entry| entry.log_id.index == index);
         let terms = there.map(|entry| entry.log_id.leader_id.term);
-        // The last entry may be gone, or be its replacement, if the power was cut while it was replaced.
+        // The last entry may be gone, or be its replacement, if the power was cut while it was
+        // replaced.
         let is_last = index + 1 == acknowledged.entries.len() as u64;
         let may_differ = is_last && terms.is_none_or(|found| found > *term);
         assert!(
@@ -124,8 +125,9 @@ async fn check(log: &mut LogStore, acknowledged: &Acknowledged) {
     }
 }
 
-/// Raft votes, and counts entries for a quorum, once the log has acknowledged them. They must survive a power cut. So
-/// raft-log 0.4.6 has to sync before it completes a callback (`FlushWorker::run_inner` in chunked-wal 0.2.3).
+/// Raft votes, and counts entries for a quorum, once the log has acknowledged them. They must
+/// survive a power cut. So raft-log 0.4.6 has to sync before it completes a callback
+/// (`FlushWorker::run_inner` in chunked-wal 0.2.3).
 #[test]
 fn what_the_log_acknowledged_survives_a_power_cut() {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -152,7 +154,8 @@ fn what_the_log_acknowledged_survives_a_power_cut() {
                     .block_on(log.get_log_state())
                     .expect("the log state is read")
                     .last_log_id;
-                // Entries that were not acknowledged may have survived, too. They count from now on.
+                // Entries that were not acknowledged may have survived, too. They count from now
+                // on.
                 let entries = runtime
                     .block_on(log.try_get_log_entries(0..))
                     .expect("the read succeeds");
@@ -192,8 +195,9 @@ fn what_the_log_acknowledged_survives_a_power_cut() {
     assert!(cuts > 200, "{cuts} power cuts are too few to show anything");
 }
 
-/// raft-log 0.4.6 removes a purged file only once the record of the purge is on disk (`RaftLog::flush`). Otherwise a power
-/// cut could leave a log whose beginning is missing and was never purged, and the replica would not start.
+/// raft-log 0.4.6 removes a purged file only once the record of the purge is on disk
+/// (`RaftLog::flush`). Otherwise a power cut could leave a log whose beginning is missing and was
+/// never purged, and the replica would not start.
 #[test]
 fn a_log_file_is_removed_once_its_purge_is_on_disk() {
     const ENTRIES: u64 = 40;
@@ -269,8 +273,9 @@ fn a_log_file_is_removed_once_its_purge_is_on_disk() {
     );
 }
 
-/// A process that is killed between a write and its sync leaves an entry that only the kernel has. The next process
-/// acknowledges that entry without writing it again, so opening the log has to sync it.
+/// A process that is killed between a write and its sync leaves an entry that only the kernel has.
+/// The next process acknowledges that entry without writing it again, so opening the log has to
+/// sync it.
 #[test]
 fn what_the_log_had_when_it_was_opened_survives_a_power_cut() {
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -1,8 +1,8 @@
 //! The machines of a simulation. Each has a clock, random numbers and a disk of its own.
 //!
-//! The code under test gets the time, random numbers and files from libc. This file replaces those functions of libc,
-//! for the threads that belong to a machine and for the files in its directory. All other threads and files get what
-//! the kernel returns.
+//! The code under test gets the time, random numbers and files from libc. This file replaces those
+//! functions of libc, for the threads that belong to a machine and for the files in its directory.
+//! All other threads and files get what the kernel returns.
 
 #![allow(unsafe_code, reason = "this file replaces functions of libc")]
 #![allow(
@@ -23,8 +23,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::{Disk, Write};
 
-/// Where the machines' monotonic clocks begin. That is later than any kernel's clock, so a thread that waits for a
-/// machine's time by the kernel's clock never wakes by itself.
+/// Where the machines' monotonic clocks begin. That is later than any kernel's clock, so a thread
+/// that waits for a machine's time by the kernel's clock never wakes by itself.
 const ORIGIN: Duration = Duration::from_secs(1 << 30);
 /// How far apart the monotonic clocks of two machines are. Code that compares them fails visibly.
 const APART: Duration = Duration::from_secs(1 << 20);
@@ -41,8 +41,8 @@ pub struct Machine {
     /// By how many milliseconds its wall clock is ahead.
     skew: AtomicI64,
     random: AtomicU64,
-    /// Whether the machine has died. Its threads run until the simulation turns it off, but no other machine hears of
-    /// it.
+    /// Whether the machine has died. Its threads run until the simulation turns it off, but no
+    /// other machine hears of it.
     is_dead: AtomicBool,
     disk: Mutex<Disk>,
     panics: Mutex<Vec<String>>,
@@ -57,7 +57,8 @@ static DISKS: Mutex<BTreeMap<PathBuf, &'static Machine>> = Mutex::new(BTreeMap::
 static IN_USE: AtomicBool = AtomicBool::new(false);
 
 impl Machine {
-    /// The `number`th machine of a simulation. It is never freed, because threads may still point to it.
+    /// The `number`th machine of a simulation. It is never freed, because threads may still point
+    /// to it.
     pub fn new(number: u32, seed: u64, dir: Option<&Path>) -> &'static Machine {
         let machine: &Machine = Box::leak(Box::new(Machine {
             began: ORIGIN + APART * number,
@@ -137,7 +138,8 @@ impl Machine {
         )
     }
 
-    /// Sets its time to that of the tokio runtime on this thread. That time moves on only when no task is ready.
+    /// Sets its time to that of the tokio runtime on this thread. That time moves on only when no
+    /// task is ready.
     pub fn follow_runtime(&self) {
         let now = tokio::time::Instant::now().into_std();
         let since_origin = now.saturating_duration_since(origin());
@@ -206,7 +208,8 @@ fn file(fd: c_int) -> Option<(&'static Machine, PathBuf)> {
     }
     let mut buffer = [0_u8; 512];
     let link = format!("/proc/self/fd/{fd}\0");
-    // SAFETY: both pointers are valid for the call, which writes at most the length that it is given.
+    // SAFETY: both pointers are valid for the call, which writes at most the length that it is
+    // given.
     let length = unsafe {
         libc::readlink(
             link.as_ptr().cast(),
@@ -237,7 +240,8 @@ fn failed(errno: c_int) -> c_int {
     -1
 }
 
-/// Has to be called before each step of a machine's disk. `Err` is the error number if the step fails.
+/// Has to be called before each step of a machine's disk. `Err` is the error number if the step
+/// fails.
 fn step(machine: &'static Machine, path: &Path, write: Option<Write>) -> Result<(), c_int> {
     let mut disk = machine.disk();
     if disk.step(path, write, || machine.random())? {
@@ -340,8 +344,8 @@ pub extern "C" fn writev(fd: c_int, parts: *const libc::iovec, count: c_int) -> 
     }
 }
 
-/// Notes that the writes to a file are synced. The kernel is not asked to sync, because the files need not survive this
-/// process.
+/// Notes that the writes to a file are synced. The kernel is not asked to sync, because the files
+/// need not survive this process.
 fn sync(fd: c_int, call: c_long) -> c_int {
     let Some((machine, path)) = file(fd) else {
         // SAFETY: this is the system call that libc's function makes, with the caller's arguments.

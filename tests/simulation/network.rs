@@ -1,7 +1,7 @@
 //! The network of a simulation. Its links have a latency and a rate, and they can be cut.
 //!
-//! Connections behave as over TCP: they lose and reorder nothing. What is sent while a link is cut arrives after the
-//! link is mended, if both ends still exist.
+//! Connections behave as over TCP: they lose and reorder nothing. What is sent while a link is cut
+//! arrives after the link is mended, if both ends still exist.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -126,8 +126,8 @@ impl Network {
             .unwrap_or_default()
     }
 
-    /// Loses all connections between two machines without a word to either. This is what a firewall does that forgets
-    /// them. New ones can be opened.
+    /// Loses all connections between two machines without a word to either. This is what a firewall
+    /// does that forgets them. New ones can be opened.
     pub fn lose_connections(&self, one: usize, other: usize) {
         for pipe in &self.0.lock().pipes {
             let mut pipe = pipe.lock();
@@ -138,8 +138,8 @@ impl Network {
         }
     }
 
-    /// Accepts connections to a machine from now on. The machine knows none of its earlier connections, so it resets
-    /// them.
+    /// Accepts connections to a machine from now on. The machine knows none of its earlier
+    /// connections, so it resets them.
     pub fn listen(&self, machine: usize) -> mpsc::UnboundedReceiver<io::Result<Stream>> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut inner = self.0.lock();
@@ -176,8 +176,8 @@ impl Network {
         answered.await.map_err(|_| reset())?
     }
 
-    /// Turns a machine off. If `resets` is set, its kernel resets its connections. Otherwise the other ends hear
-    /// nothing, as after a power cut.
+    /// Turns a machine off. If `resets` is set, its kernel resets its connections. Otherwise the
+    /// other ends hear nothing, as after a power cut.
     pub fn turn_off(&self, machine: usize, resets: bool) {
         let mut inner = self.0.lock();
         inner.listeners.remove(&machine);

@@ -11,8 +11,8 @@ use crate::network::Link;
 use crate::schedule::Schedule;
 use crate::workload::Fate;
 
-/// While a replica receives and installs a snapshot it may be killed, lose its power, meet a full disk or be asked to
-/// stop, at any step of its disk. It starts again and catches up.
+/// While a replica receives and installs a snapshot it may be killed, lose its power, meet a full
+/// disk or be asked to stop, at any step of its disk. It starts again and catches up.
 ///
 /// By default every third step is tried. `cargo xtask soak` tries all of them.
 #[test]
@@ -51,8 +51,8 @@ fn the_installation_of_a_snapshot_may_end_at_any_step() {
     );
 }
 
-/// Runs a cluster in which this fault occurs at this step of a follower's disk while it installs a snapshot. Returns
-/// `false` if the snapshot was installed before that step.
+/// Runs a cluster in which this fault occurs at this step of a follower's disk while it installs a
+/// snapshot. Returns `false` if the snapshot was installed before that step.
 fn ends_at(trouble: Trouble, step: u32) -> bool {
     let has_come = AtomicUsize::new(0);
     // With one seed, all runs take the same steps up to their trouble.
@@ -74,8 +74,8 @@ fn ends_at(trouble: Trouble, step: u32) -> bool {
     has_come.into_inner() > 0
 }
 
-/// A follower gets a snapshot over a slow link while the log moves on. It goes on with the entries after the snapshot, and
-/// the leader is not deposed.
+/// A follower gets a snapshot over a slow link while the log moves on. It goes on with the entries
+/// after the snapshot, and the leader is not deposed.
 #[test]
 fn a_follower_behind_a_slow_link_catches_up_while_the_log_moves_on() {
     crate::run(1, |schedule: &mut Schedule| {
@@ -93,7 +93,8 @@ fn a_follower_behind_a_slow_link_catches_up_while_the_log_moves_on() {
             },
         );
         let began = schedule.purged(leader);
-        // No snapshot brings it this close: one is taken every 40 entries, and sending it takes longer than that.
+        // No snapshot brings it this close: one is taken every 40 entries, and sending it takes
+        // longer than that.
         schedule.until("the follower catches up", |schedule| {
             schedule.applied(follower) + 20 > schedule.applied(leader)
         })?;
@@ -109,9 +110,9 @@ fn a_follower_behind_a_slow_link_catches_up_while_the_log_moves_on() {
     });
 }
 
-/// A follower has acknowledged an entry, and the leader loses its power before its own sync. That follower is
-/// unreachable at the next election, so the entry is lost. No caller was told that it is applied, and the follower has
-/// not applied it.
+/// A follower has acknowledged an entry, and the leader loses its power before its own sync. That
+/// follower is unreachable at the next election, so the entry is lost. No caller was told that it
+/// is applied, and the follower has not applied it.
 #[test]
 fn an_entry_that_the_leader_has_not_synced_does_not_count_it() {
     let cut = Link {
@@ -153,7 +154,8 @@ fn an_entry_that_the_leader_has_not_synced_does_not_count_it() {
     });
 }
 
-/// A new commit index waits for the next entries. If none come, it does not wait for the next heartbeat.
+/// A new commit index waits for the next entries. If none come, it does not wait for the next
+/// heartbeat.
 #[test]
 fn followers_learn_of_the_last_commit_before_the_next_heartbeat() {
     crate::run(9, |schedule: &mut Schedule| {
@@ -176,7 +178,8 @@ fn followers_learn_of_the_last_commit_before_the_next_heartbeat() {
     });
 }
 
-/// A restarted voter keeps its promise to the leader that it followed. It does not help to elect another one beside it.
+/// A restarted voter keeps its promise to the leader that it followed. It does not help to elect
+/// another one beside it.
 #[test]
 fn a_restarted_voter_elects_nobody_beside_its_leader() {
     crate::run(6, |schedule: &mut Schedule| {
@@ -215,8 +218,8 @@ fn a_restarted_voter_elects_nobody_beside_its_leader() {
     });
 }
 
-/// One of five replicas is down, and the leader reaches only one of the others. That one hears the leader, and still
-/// helps the remaining two to elect another.
+/// One of five replicas is down, and the leader reaches only one of the others. That one hears the
+/// leader, and still helps the remaining two to elect another.
 #[test]
 fn a_leader_that_too_few_replicas_follow_makes_way() {
     crate::run_with(7, 5, |schedule: &mut Schedule| {
@@ -285,7 +288,8 @@ fn a_long_snapshot_in_an_idle_group_does_not_depose_the_leader() {
     });
 }
 
-/// A follower that is being sent a snapshot hears of its leader meanwhile, and counts for the leader's quorum.
+/// A follower that is being sent a snapshot hears of its leader meanwhile, and counts for the
+/// leader's quorum.
 #[test]
 fn a_follower_counts_for_the_quorum_while_it_is_sent_a_snapshot() {
     crate::run(5, |schedule: &mut Schedule| {
@@ -330,7 +334,8 @@ fn a_follower_counts_for_the_quorum_while_it_is_sent_a_snapshot() {
     });
 }
 
-/// A leader behind links whose round trip is longer than a heartbeat still knows that it is followed, and commits.
+/// A leader behind links whose round trip is longer than a heartbeat still knows that it is
+/// followed, and commits.
 #[test]
 fn a_leader_behind_slow_links_leads() {
     crate::run(8, |schedule: &mut Schedule| {
@@ -359,7 +364,8 @@ fn a_leader_behind_slow_links_leads() {
     });
 }
 
-/// The leader hears how far a follower is whose answers take longer than a heartbeat, although the log moves on.
+/// The leader hears how far a follower is whose answers take longer than a heartbeat, although the
+/// log moves on.
 #[test]
 fn the_leader_knows_how_far_a_slow_follower_is() {
     crate::run(9, |schedule: &mut Schedule| {
@@ -420,8 +426,8 @@ fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
     });
 }
 
-/// The caller of a promotion gives up between its two steps, and asks again. Once that is answered, the cluster needs
-/// none of its previous two voters any more.
+/// The caller of a promotion gives up between its two steps, and asks again. Once that is answered,
+/// the cluster needs none of its previous two voters any more.
 #[test]
 fn a_repeated_promotion_is_complete_when_it_is_answered() {
     crate::run(4, |schedule: &mut Schedule| {
@@ -467,7 +473,8 @@ fn a_repeated_promotion_is_complete_when_it_is_answered() {
     });
 }
 
-/// A replacement that times out and is requested again does not give the new replica a vote before it has caught up.
+/// A replacement that times out and is requested again does not give the new replica a vote before
+/// it has caught up.
 #[test]
 fn a_repeated_replacement_waits_for_the_new_replica() {
     crate::run(4, |schedule: &mut Schedule| {
@@ -515,9 +522,9 @@ fn a_repeated_replacement_waits_for_the_new_replica() {
     });
 }
 
-/// Connections are lost without a word while a large entry is on its way. The leader notices and sends it again. The
-/// entry is committed in time, although nothing but the answers to pings distinguishes a dead connection from a slow
-/// one.
+/// Connections are lost without a word while a large entry is on its way. The leader notices and
+/// sends it again. The entry is committed in time, although nothing but the answers to pings
+/// distinguishes a dead connection from a slow one.
 #[test]
 fn a_large_entry_is_sent_again_if_its_connection_is_lost() {
     crate::run(10, |schedule: &mut Schedule| {
@@ -553,8 +560,8 @@ fn a_large_entry_is_sent_again_if_its_connection_is_lost() {
     });
 }
 
-/// During a transfer of leadership calls wait, and none fails that can wait for long enough. One election is enough, and
-/// the successor is the replica that was asked for.
+/// During a transfer of leadership calls wait, and none fails that can wait for long enough. One
+/// election is enough, and the successor is the replica that was asked for.
 #[test]
 fn a_transfer_of_leadership_fails_no_call() {
     crate::run(11, |schedule: &mut Schedule| {
@@ -574,8 +581,8 @@ fn a_transfer_of_leadership_fails_no_call() {
                     schedule.term()
                 ));
             }
-            // The voters' promise to the previous leader lasts for 700 ms, and nobody waits for its end. Each message
-            // takes up to 10 ms.
+            // The voters' promise to the previous leader lasts for 700 ms, and nobody waits for its
+            // end. Each message takes up to 10 ms.
             if elected.saturating_sub(began) > Duration::from_millis(200) {
                 return Err(format!("nobody led from {began:?} to {elected:?}"));
             }
@@ -585,7 +592,8 @@ fn a_transfer_of_leadership_fails_no_call() {
     });
 }
 
-/// Five voters need a third vote for the successor, which comes once the promises to the previous leader have run out.
+/// Five voters need a third vote for the successor, which comes once the promises to the previous
+/// leader have run out.
 #[test]
 fn five_replicas_transfer_leadership_by_one_election() {
     crate::run_with(12, 5, |schedule: &mut Schedule| {
@@ -602,8 +610,8 @@ fn five_replicas_transfer_leadership_by_one_election() {
     });
 }
 
-/// The third replica does not hear the leader, so it votes for the successor at once. The leader hears of that election
-/// late, and must have stopped leading before.
+/// The third replica does not hear the leader, so it votes for the successor at once. The leader
+/// hears of that election late, and must have stopped leading before.
 #[test]
 fn a_leader_resigns_before_its_successor_stands() {
     crate::run(13, |schedule: &mut Schedule| {

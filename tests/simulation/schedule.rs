@@ -53,7 +53,8 @@ pub struct Schedule {
     mends: Vec<(Duration, usize, usize)>,
     /// The host that has lost its data and is not replaced yet.
     lost: Option<usize>,
-    /// The previous id of its replica, if that is removed and another one is added. Otherwise it is replaced.
+    /// The previous id of its replica, if that is removed and another one is added. Otherwise it is
+    /// replaced.
     removed: Option<NodeId>,
     /// The host that was requested to replace it.
     replaced_by: Option<usize>,
@@ -123,7 +124,8 @@ impl Schedule {
     /// Injects random faults, lets the cluster recover, and checks it.
     pub fn run(self) -> Report {
         self.report(|schedule| {
-            // A follower's answer takes two steps, so the leader's sync ends before it in some runs and after it in others.
+            // A follower's answer takes two steps, so the leader's sync ends before it in some runs
+            // and after it in others.
             let steps = [0, 1, 5][schedule.dice.below(3)];
             schedule.delay_leader_syncs(STEP * steps);
             schedule.trouble()?;
@@ -398,7 +400,8 @@ impl Schedule {
                 ));
             }
         }
-        // A leader of an earlier term has yet to hear of the newest one, and will be deposed rightly.
+        // A leader of an earlier term has yet to hear of the newest one, and will be deposed
+        // rightly.
         let is_newest = |term: u64| term == self.highest_term;
         let calm = leader.filter(|(host, term)| {
             is_newest(*term) && self.is_well(*host) && self.has_quorum(*host)
@@ -473,8 +476,8 @@ impl Schedule {
         Ok((leader, (leader + 1) % self.hosts.len()))
     }
 
-    /// Waits until the cluster is formed and cuts off a follower until it needs a snapshot to catch up. Returns the
-    /// leader and that follower.
+    /// Waits until the cluster is formed and cuts off a follower until it needs a snapshot to catch
+    /// up. Returns the leader and that follower.
     pub fn follower_that_needs_a_snapshot(&mut self) -> Result<(usize, usize), String> {
         let (leader, follower) = self.formed()?;
         self.set_all_links(
@@ -613,7 +616,8 @@ impl Schedule {
                 Some(began) => began,
                 None => *last.insert(self.world.history.calls().event()),
             };
-            // The cluster has recovered once each client has had a command applied that began after the faults.
+            // The cluster has recovered once each client has had a command applied that began after
+            // the faults.
             if checks::all_serve(&self.world.history.calls(), &self.world.names, began) {
                 return Ok(());
             }

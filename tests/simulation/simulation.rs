@@ -1,14 +1,16 @@
 //! Simulates a three-replica Raft cluster with a seeded network, disks and clocks.
 //!
-//! All three replicas run in this process, each on a simulated machine of its own. A machine has a clock, random
-//! numbers, a disk whose unsynced writes may be lost or cut short, and links that may be cut, slow or late. The
-//! replicas' code, openraft, raft-log, sled, gRPC and the files are the real ones.
+//! All three replicas run in this process, each on a simulated machine of its own. A machine has a
+//! clock, random numbers, a disk whose unsynced writes may be lost or cut short, and links that may
+//! be cut, slow or late. The replicas' code, openraft, raft-log, sled, gRPC and the files are the
+//! real ones.
 //!
-//! The seed determines what goes wrong. It does not determine when blocking threads and sled's own threads run. So most
-//! seeds that fail will fail again, but not all.
+//! The seed determines what goes wrong. It does not determine when blocking threads and sled's own
+//! threads run. So most seeds that fail will fail again, but not all.
 //!
-//! `HOLDFAST_SCHEDULES` is the number of seeds that are run, 3 by default, and `HOLDFAST_SEED` is the first one. This
-//! runs a seed that failed again: `HOLDFAST_SEED=… cargo xtask simulation --seeds 1`.
+//! `HOLDFAST_SCHEDULES` is the number of seeds that are run, 3 by default, and `HOLDFAST_SEED` is
+//! the first one. This runs a seed that failed again:
+//! `HOLDFAST_SEED=… cargo xtask simulation --seeds 1`.
 //!
 //! | file | what it does |
 //! |---|---|

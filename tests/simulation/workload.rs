@@ -12,7 +12,8 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::dice::Dice;
 use crate::machine::Machine;
 
-/// All calls of a simulation. One thread runs all machines, so the calls' beginnings and ends have an order.
+/// All calls of a simulation. One thread runs all machines, so the calls' beginnings and ends have
+/// an order.
 #[derive(Clone, Default)]
 pub struct History(Arc<Mutex<Calls>>);
 

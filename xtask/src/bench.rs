@@ -1,4 +1,5 @@
-//! `cargo xtask bench`: one benchmark, or the three whose rows make the table of docs/performance.md.
+//! `cargo xtask bench`: one benchmark, or the three whose rows make the table of
+//! docs/performance.md.
 
 use std::path::PathBuf;
 
@@ -16,7 +17,8 @@ const WITH_SERVERS: [&str; 5] = ["gateway", "cluster", "bridge", "status_bytes",
 
 #[derive(Args)]
 pub struct Bench {
-    /// The benchmark's name in benches/Cargo.toml [default: fleet, gateway and cluster, which take about 45 minutes]
+    /// The benchmark's name in benches/Cargo.toml [default: fleet, gateway and cluster, which take
+    /// about 45 minutes]
     name: Option<String>,
     /// Measure this holdfast binary instead
     #[arg(long, value_name = "FILE")]
@@ -62,7 +64,8 @@ impl Bench {
         Ok(())
     }
 
-    /// Checks, installs and builds everything first, so that no compiler runs between two measurements.
+    /// Checks, installs and builds everything first, so that no compiler runs between two
+    /// measurements.
     fn prepare(&self, sh: &Shell, names: &[&str]) -> Result<()> {
         let has = |name: &str| names.contains(&name);
         if has("gateway") {

@@ -1,7 +1,7 @@
 //! Builds the binaries and the image that the test tiers run.
 //!
-//! Every build here but the static one names the whole workspace. So dependencies have the features of
-//! `cargo test --workspace`, and are compiled once for each profile.
+//! Every build here but the static one names the whole workspace. So dependencies have the features
+//! of `cargo test --workspace`, and are compiled once for each profile.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::process::CommandExt;
@@ -11,7 +11,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use xshell::{Shell, cmd};
 
-/// Cargo's target directory, however it is configured. xtask itself runs from its `debug` directory.
+/// Cargo's target directory, however it is configured. xtask itself runs from its `debug`
+/// directory.
 pub fn target_dir() -> PathBuf {
     let xtask = std::env::current_exe().expect("Linux knows the path of a process");
     xtask
@@ -28,8 +29,9 @@ pub fn profile_dir(profile: &str) -> PathBuf {
 
 /// The `holdfast` that the tiers test: the debug build, or a link to `HOLDFAST_TEST_BINARY`.
 ///
-/// Tests look for the CNI plugins, `holdfast-next` and the image beside that path. So the link gets a directory of its
-/// own, in which the debug build supplies the programs that the other build lacks.
+/// Tests look for the CNI plugins, `holdfast-next` and the image beside that path. So the link gets
+/// a directory of its own, in which the debug build supplies the programs that the other build
+/// lacks.
 pub fn binary_under_test(sh: &Shell) -> Result<PathBuf> {
     let Some(other) = sh.var_os("HOLDFAST_TEST_BINARY") else {
         return Ok(profile_dir("debug").join("holdfast"));
@@ -78,7 +80,8 @@ pub fn build_next_release(sh: &Shell) -> Result<()> {
     .run()?)
 }
 
-/// Builds these binaries and benchmarks with the release profile. `cargo bench --workspace` then compiles nothing.
+/// Builds these binaries and benchmarks with the release profile. `cargo bench --workspace` then
+/// compiles nothing.
 pub fn build_release(sh: &Shell, binaries: &[&str], benchmarks: &[&str]) -> Result<()> {
     let binaries = binaries.iter().flat_map(|name| ["--bin", *name]);
     let benchmarks = benchmarks.iter().flat_map(|name| ["--bench", *name]);
@@ -94,7 +97,8 @@ pub fn build_image(sh: &Shell, binary: &Path) -> Result<()> {
         .run()?)
 }
 
-/// Builds the image of the binary under test. The debug build gets plugins that are not optimised either.
+/// Builds the image of the binary under test. The debug build gets plugins that are not optimised
+/// either.
 pub fn build_test_image(sh: &Shell) -> Result<()> {
     let sh = &sh.clone();
     let binary = PathBuf::from(sh.var("HOLDFAST_TEST_BINARY")?);
@@ -104,7 +108,8 @@ pub fn build_test_image(sh: &Shell) -> Result<()> {
     build_image(sh, &binary)
 }
 
-/// Builds statically linked CNI plugins with the dev profile, and returns their directory below cargo's `target_dir`.
+/// Builds statically linked CNI plugins with the dev profile, and returns their directory below
+/// cargo's `target_dir`.
 pub fn build_static_plugins(sh: &Shell, target_dir: &Path) -> Result<PathBuf> {
     // With `--target`, the flags do not apply to procedural macros, which cannot be static.
     let host = cmd!(sh, "rustc --print host-tuple").read()?;

@@ -1,4 +1,5 @@
-//! The chart's copies of the kustomize manifests. Helm reads nothing outside a chart, and Flux drops symlinks.
+//! The chart's copies of the kustomize manifests. Helm reads nothing outside a chart, and Flux
+//! drops symlinks.
 
 use std::collections::BTreeSet;
 

@@ -75,8 +75,11 @@ impl Dist {
         }
         sh.copy_file("LICENSE", &staged)?;
         let tarball = out.join(format!("{platform}.tar.gz"));
-        cmd!(sh, "tar --create --gzip --sort=name --owner=0 --group=0 --file {tarball} --directory {work} {platform}")
-            .run()?;
+        cmd!(
+            sh,
+            "tar --create --gzip --sort=name --owner=0 --group=0 --file {tarball} --directory {work} {platform}"
+        )
+        .run()?;
 
         let binary = staged.join("holdfast");
         let image = out.join(format!("{platform}.oci.tar"));
@@ -117,7 +120,8 @@ fn read_architecture(sh: &Shell, binary: &Path) -> Result<&'static str> {
 /// Builds the stripped, statically linked binaries, and returns their directory.
 pub fn build_static(sh: &Shell) -> Result<PathBuf> {
     let target = cmd!(sh, "rustc --print host-tuple").read()?;
-    // With `--target`, the flags do not apply to build scripts and procedural macros, which cannot be static.
+    // With `--target`, the flags do not apply to build scripts and procedural macros, which cannot
+    // be static.
     let packages =
         ["holdfast", "holdfast-cni", "holdfast-announce"].map(|name| format!("--package={name}"));
     cmd!(

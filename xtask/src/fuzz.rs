@@ -91,7 +91,8 @@ fn seed_corpus(sh: &Shell, target: &str, pathspecs: &[&str]) -> Result<()> {
         .try_for_each(|(at, input)| sh.write_file(corpus.join(format!("seed-{at}")), input))?)
 }
 
-/// The inputs in a file: its lines, its named lines of hexadecimal bytes, a release's backup, or else all of it.
+/// The inputs in a file: its lines, its named lines of hexadecimal bytes, a release's backup, or
+/// else all of it.
 fn read_seed_inputs(sh: &Shell, file: &str) -> Result<Vec<Vec<u8>>> {
     let bytes = |line: &str| {
         let (_, hex) = line.split_once(' ')?;

@@ -1,4 +1,5 @@
-//! Checks the links of all Markdown files, and the Markdown paths that source files and manifests name.
+//! Checks the links of all Markdown files, and the Markdown paths that source files and manifests
+//! name.
 
 use std::path::Path;
 
@@ -46,7 +47,8 @@ fn references_as_links(sh: &Shell, pages: &str) -> Result<String> {
         if path.starts_with("//") || path.contains(".md.in") {
             continue;
         }
-        // Code may name a page relative to its own directory or to another page, so a suffix matches too.
+        // Code may name a page relative to its own directory or to another page, so a suffix
+        // matches too.
         let path = path.trim_start_matches(['.', '/']);
         let exact = pages.lines().find(|page| *page == path);
         match exact.or_else(|| pages.lines().find(|page| Path::new(page).ends_with(path))) {

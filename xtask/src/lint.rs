@@ -33,7 +33,8 @@ pub fn run_quick_lints(sh: &Shell) -> Result<()> {
     cmd!(sh, "{tools}/shellcheck").args(scripts.lines()).run()?;
     cmd!(sh, "{tools}/actionlint -shellcheck {tools}/shellcheck").run()?;
 
-    // cargo-deny reads the crates of all platforms. The advisories would need a database from the network.
+    // cargo-deny reads the crates of all platforms. The advisories would need a database from the
+    // network.
     cmd!(sh, "cargo fetch --locked").run()?;
     Ok(cmd!(
         sh,
@@ -44,7 +45,11 @@ pub fn run_quick_lints(sh: &Shell) -> Result<()> {
 
 pub fn run_clippy(sh: &Shell) -> Result<()> {
     // `--all-targets` would leave out the tests that have `test = false`.
-    cmd!(sh, "cargo clippy --workspace --lib --bins --benches --test * {FEATURES} --locked -- -D warnings").run()?;
+    cmd!(
+        sh,
+        "cargo clippy --workspace --lib --bins --benches --test * {FEATURES} --locked -- -D warnings"
+    )
+    .run()?;
     Ok(cmd!(
         sh,
         "cargo clippy --locked --package holdfast-statemachine --features next-rules -- -D warnings"

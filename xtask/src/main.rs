@@ -51,11 +51,13 @@ enum Task {
     Kernel(TestArgs),
     /// Test tier: real kubelets, containerd and CNI plugins
     Kubelet(TestArgs),
-    /// Test tier: upgrades from the releases, also by Helm on real kubelets, and to a simulated next one
+    /// Test tier: upgrades from the releases, also by Helm on real kubelets, and to a simulated
+    /// next one
     Upgrade(TestArgs),
     /// Test tier: push the artifacts of `dist` to a registry on loopback, and install from there
     Registry(TestArgs),
-    /// Test tier: the Raft simulation's scenarios and many seeds, and more cases against the ledger's model
+    /// Test tier: the Raft simulation's scenarios and many seeds, and more cases against the
+    /// ledger's model
     Simulation {
         /// How many seeds to run, from `HOLDFAST_SEED` on. The gateway runs ten times as many
         #[arg(long, default_value_t = tiers::SEEDS)]
@@ -81,7 +83,8 @@ enum Task {
         #[arg(default_value = releases::LAST)]
         commit: String,
     },
-    /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck, actionlint, and check links, versions and the chart's files
+    /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck, actionlint, and check links, versions
+    /// and the chart's files
     Lint,
     /// Install the pinned tools into the cache. Other tasks install what they need on demand
     Tools {
@@ -90,7 +93,8 @@ enum Task {
     },
     /// Install the system packages that the tiers need, with apt-get
     Packages,
-    /// Regenerate the CRDs, reference pages, alerts, dashboards, the chart's files, golden rulesets and new golden bytes
+    /// Regenerate the CRDs, reference pages, alerts, dashboards, the chart's files, golden rulesets
+    /// and new golden bytes
     Generate,
     /// Redraw docs/images/terminal.svg from a real run of `holdfast`
     Screenshot,
@@ -228,7 +232,8 @@ fn soak(sh: &Shell, only: Option<&str>, args: &[String]) -> Result<()> {
     {
         tier.prepare(sh)?;
         if args.is_empty() {
-            // The long outage is a case of the Egress tier, and must not drop out of the soak unnoticed.
+            // The long outage is a case of the Egress tier, and must not drop out of the soak
+            // unnoticed.
             tier.require_match(
                 sh,
                 (tier.name == tiers::EGRESS.name)
@@ -257,9 +262,11 @@ fn generate(sh: &Shell) -> Result<()> {
         let crds = cmd!(sh, "cargo run --locked -- crds {group}").read()?;
         sh.write_file(Path::new("deploy/crds").join(file), crds + "\n")?;
     }
-    // With this variable, the tests that compare a generated file write it first. Golden bytes are only ever added.
+    // With this variable, the tests that compare a generated file write it first. Golden bytes are
+    // only ever added.
     let _bless = sh.push_env("HOLDFAST_BLESS", "1");
-    // A filter applies to all targets of a command, and the tests of the target `golden` have other names.
+    // A filter applies to all targets of a command, and the tests of the target `golden` have other
+    // names.
     cmd!(
         sh,
         "cargo test --workspace --locked --no-fail-fast --test golden"
@@ -288,7 +295,8 @@ fn record_release(sh: &Shell, directory: &Path) -> Result<()> {
     prerequisites::check(tiers::UPGRADE.prerequisites)?;
     tools::install(sh, tiers::KUBELET.tools)?;
     build::build_binaries(sh)?;
-    // The compatibility tests treat every directory as a release, so move it into place only when complete.
+    // The compatibility tests treat every directory as a release, so move it into place only when
+    // complete.
     let draft = build::target_dir().join("record");
     sh.remove_path(&draft)?;
     sh.cmd(build::profile_dir("debug").join("record"))

@@ -136,7 +136,8 @@ pub fn install(sh: &Shell, prerequisites: &[Prerequisite]) -> Result<()> {
         let install =
             cmd!(sh, "apt-get install --yes --quiet --no-install-recommends").args(&missing);
         without_services(sh, || Ok(install.run()?))?;
-        // The tests start routers in their own namespaces. The machine must not become one at its next boot.
+        // The tests start routers in their own namespaces. The machine must not become one at its
+        // next boot.
         for (package, service) in [("bird2", "bird"), ("frr", "frr")] {
             if missing.contains(&package) && which("systemctl").is_some() {
                 cmd!(sh, "systemctl disable {service}").run()?;
@@ -152,7 +153,8 @@ pub fn install(sh: &Shell, prerequisites: &[Prerequisite]) -> Result<()> {
     Ok(())
 }
 
-/// Keeps Debian's packages from starting their services, unless the machine has its own policy for that.
+/// Keeps Debian's packages from starting their services, unless the machine has its own policy for
+/// that.
 fn without_services(sh: &Shell, install: impl FnOnce() -> Result<()>) -> Result<()> {
     const POLICY: &str = "/usr/sbin/policy-rc.d";
     if sh.path_exists(POLICY) {

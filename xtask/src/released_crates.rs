@@ -1,7 +1,8 @@
 //! Type-checks the crates of a release against today's libraries.
 //!
-//! Each of those crates uses the others as any program of that time would. So an error is a change that breaks such
-//! programs. The only exception is a wire or stored format that has grown, if the changelog lists its type.
+//! Each of those crates uses the others as any program of that time would. So an error is a change
+//! that breaks such programs. The only exception is a wire or stored format that has grown, if the
+//! changelog lists its type.
 
 use std::path::Path;
 
@@ -136,7 +137,8 @@ fn collect_errors(release: &Shell) -> Result<Vec<Diagnostic>> {
         errors.push(error);
     }
 
-    // A build script that fails, or a compiler that is killed, leaves crates unchecked without any diagnostic.
+    // A build script that fails, or a compiler that is killed, leaves crates unchecked without any
+    // diagnostic.
     let is_explained = log
         .lines()
         .filter(|line| line.starts_with("error"))
@@ -148,7 +150,8 @@ fn collect_errors(release: &Shell) -> Result<Vec<Diagnostic>> {
     Ok(errors)
 }
 
-/// Replaces the trait in `impl Alias for Type` with the path that the file imports under that alias.
+/// Replaces the trait in `impl Alias for Type` with the path that the file imports under that
+/// alias.
 fn resolve_trait_alias(file: &str, line: &str) -> String {
     let aliases = file.lines().filter_map(|import| {
         import
@@ -247,7 +250,8 @@ fn split_paths(code: &str) -> impl Iterator<Item = &str> {
         .filter(|word| word.contains(char::is_uppercase) && *word != "None")
 }
 
-/// Whether a path names the listed type or one of its variants. rustc prints the crate only if the name is ambiguous.
+/// Whether a path names the listed type or one of its variants. rustc prints the crate only if the
+/// name is ambiguous.
 fn refers_to(path: &str, listed: &str) -> bool {
     let name = path
         .split("::")

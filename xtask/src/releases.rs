@@ -14,8 +14,9 @@ pub const OLDER: &str = "9183eb3 727ea03 9f02e8c";
 
 /// Unpacks a release into a new directory, and returns a shell there.
 ///
-/// Cargo in that shell uses this checkout's profiles and build directory, so it reuses each dependency whose version
-/// and features are unchanged. Its binaries go into the release's own `target`.
+/// Cargo in that shell uses this checkout's profiles and build directory, so it reuses each
+/// dependency whose version and features are unchanged. Its binaries go into the release's own
+/// `target`.
 pub fn unpack(sh: &Shell, commit: &str, directory: &Path) -> Result<Shell> {
     sh.remove_path(directory)?;
     let archive = sh.create_dir(directory)?.join("source.tar");
@@ -39,7 +40,8 @@ pub fn unpack(sh: &Shell, commit: &str, directory: &Path) -> Result<Shell> {
     Ok(release)
 }
 
-/// Makes the directory `released/COMMIT` in `tools`, with `holdfast`, its CNI plugins, its image and its `deploy`.
+/// Makes the directory `released/COMMIT` in `tools`, with `holdfast`, its CNI plugins, its image
+/// and its `deploy`.
 pub fn install(sh: &Shell, commit: &str, work: &Path, tools: &Path) -> Result<()> {
     let release = unpack(sh, commit, &work.join(commit))?;
     release.set_var("HOLDFAST_COMMIT", commit);

@@ -1,4 +1,5 @@
-//! Runs `holdfast` on a small healthy cluster, and draws its output as the README's terminal picture.
+//! Runs `holdfast` on a small healthy cluster, and draws its output as the README's terminal
+//! picture.
 
 use std::io::{self, BufRead, BufReader};
 use std::process::{Child, Command, Stdio};

@@ -10,7 +10,8 @@ use crate::prerequisites::{
 use crate::tools::{self, Tool};
 use crate::{build, dist};
 
-/// The packages of Debian's kernels. `HOLDFAST_KERNEL_PACKAGE` chooses the one that the kernel tier boots.
+/// The packages of Debian's kernels. `HOLDFAST_KERNEL_PACKAGE` chooses the one that the kernel tier
+/// boots.
 pub const LINUX_6_1: &str = "linux-image-amd64";
 pub const LINUX_6_12: &str = "linux-image-6.12-amd64";
 /// How many seeds of Raft's simulation its tier runs. The first tier runs three.
@@ -269,7 +270,8 @@ impl Tier {
         Ok(self.cargo_test(sh).arg("--").args(args).run()?)
     }
 
-    /// Whether the arguments select a test of a prepared tier. A test binary succeeds if they select none.
+    /// Whether the arguments select a test of a prepared tier. A test binary succeeds if they
+    /// select none.
     pub fn has_match(&self, sh: &Shell, args: &[String]) -> Result<bool> {
         Ok(!self.list_tests(sh, args)?.is_empty())
     }

@@ -135,7 +135,8 @@ impl Tool {
                     .collect();
                 go_build(sh, Path::new("xtask/go"), &packages, out)
             }
-            // conda-forge's Prometheus has no promtool. Newer distributions have a package for it alone.
+            // conda-forge's Prometheus has no promtool. Newer distributions have a package for it
+            // alone.
             Tool::Promtool => {
                 install_from_debian(sh, "promtool", &["promtool", "prometheus"], work, out)
             }
@@ -210,7 +211,8 @@ pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
     Ok(())
 }
 
-/// Installs conda packages and moves these binaries out of the environment, whose libraries they do not need.
+/// Installs conda packages and moves these binaries out of the environment, whose libraries they do
+/// not need.
 fn install_from_conda(
     sh: &Shell,
     packages: &str,
@@ -261,8 +263,8 @@ fn go_build(sh: &Shell, module: &Path, packages: &[&str], out: &Path) -> Result<
     Ok(build.envs(environment).run()?)
 }
 
-/// Takes a program from `PATH` or its absolute path, or else from the first of these packages that exists. The package
-/// is not installed, because that would start a server.
+/// Takes a program from `PATH` or its absolute path, or else from the first of these packages that
+/// exists. The package is not installed, because that would start a server.
 fn install_from_debian(
     sh: &Shell,
     program: &str,
@@ -293,7 +295,8 @@ fn install_from_debian(
     Ok(sh.copy_file(Path::new("/usr/bin").join(program).strip_prefix("/")?, out)?)
 }
 
-/// Makes a directory with the plugin and its CRDs. `go install` refuses this module, which replaces a dependency.
+/// Makes a directory with the plugin and its CRDs. `go install` refuses this module, which replaces
+/// a dependency.
 fn build_whereabouts(sh: &Shell, out: &Path) -> Result<()> {
     require_go()?;
     cmd!(sh, "go mod download {WHEREABOUTS}").run()?;

@@ -15,20 +15,22 @@ use crate::tls::Credentials;
 /// How long opening a connection may take by default.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How a client connects and authenticates. The default is plaintext, which a replica accepts only if it runs without
-/// TLS.
+/// How a client connects and authenticates. The default is plaintext, which a replica accepts only
+/// if it runs without TLS.
 #[derive(Clone, Default)]
 pub struct Access {
     /// The CA bundle and the client certificate. Without them the connection is plaintext.
     pub credentials: Option<Arc<Credentials>>,
-    /// The token of a Kubernetes ServiceAccount or user. It is used if the client has no certificate.
+    /// The token of a Kubernetes ServiceAccount or user. It is used if the client has no
+    /// certificate.
     pub token: Option<String>,
     /// The transport below TLS.
     pub connect: Connect,
     /// How long opening a connection may take, 1 s by default.
     pub connect_timeout: Option<Duration>,
-    /// How much longer it may take if TCP has connected in time, and only the TLS handshake is slow. A client that
-    /// gives up on a busy replica wastes the replica's work, and adds another handshake to it.
+    /// How much longer it may take if TCP has connected in time, and only the TLS handshake is
+    /// slow. A client that gives up on a busy replica wastes the replica's work, and adds another
+    /// handshake to it.
     pub handshake_timeout: Option<Duration>,
     /// How long a connection may be silent before it is pinged, 5 s by default.
     pub ping_after: Option<Duration>,

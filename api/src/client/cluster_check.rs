@@ -10,14 +10,16 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{AttemptError, Client, ClientError};
 
-/// How long to wait for the other endpoints once one has responded. A hanging endpoint costs this much.
+/// How long to wait for the other endpoints once one has responded. A hanging endpoint costs this
+/// much.
 const SLOW_ENDPOINT_GRACE: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// Checks that the endpoints belong to one Raft cluster, and prefers the first of them that answers.
+    /// Checks that the endpoints belong to one Raft cluster, and prefers the first of them that
+    /// answers.
     ///
-    /// Later calls name that cluster, so a replica of another one refuses them even if it is down or slow now.
-    /// If nothing listens yet, the client is returned as it is.
+    /// Later calls name that cluster, so a replica of another one refuses them even if it is down
+    /// or slow now. If nothing listens yet, the client is returned as it is.
     pub async fn verify_single_cluster(mut self) -> Result<Client, ClientError> {
         let mut answers = self.fetch_all_cluster_ids().await;
         let mut clusters: BTreeMap<String, Vec<usize>> = BTreeMap::new();

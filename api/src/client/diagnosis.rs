@@ -1,7 +1,8 @@
 //! Finds out why a connection broke, if the two sides disagree about TLS or HTTP/2.
 //!
-//! The failed call does not reveal the cause. In TLS 1.3 a server rejects a client certificate after the client's
-//! handshake has ended, and hyper reports whichever of its reads and writes fails first.
+//! The failed call does not reveal the cause. In TLS 1.3 a server rejects a client certificate
+//! after the client's handshake has ended, and hyper reports whichever of its reads and writes
+//! fails first.
 
 use std::io::ErrorKind;
 
@@ -10,7 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::access::Access;
 use crate::tls;
 
-/// The first bytes that an HTTP/2 client sends: the preface and an empty SETTINGS frame (RFC 9113, section 3.4).
+/// The first bytes that an HTTP/2 client sends: the preface and an empty SETTINGS frame (RFC 9113,
+/// section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// The diagnosis of a plain HTTP server.

@@ -22,7 +22,8 @@ pub struct DryRun {
 }
 
 impl Client {
-    /// Starts a dry run on the first replica that responds. Its copy of the ledger has every acknowledged write.
+    /// Starts a dry run on the first replica that responds. Its copy of the ledger has every
+    /// acknowledged write.
     pub async fn dry_run(&self) -> Result<DryRun, ClientError> {
         let open = |channel, request: Request<()>| async move {
             let (requests, sent) = unbounded();

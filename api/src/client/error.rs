@@ -7,7 +7,8 @@ use tonic::{Code, Status};
 use crate::failure::failure;
 use crate::v1::failure::Reason;
 
-/// Why a call failed. Nothing was written, except perhaps after [`FateUnknown`](ClientError::FateUnknown).
+/// Why a call failed. Nothing was written, except perhaps after
+/// [`FateUnknown`](ClientError::FateUnknown).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     /// An endpoint is neither `host:port` nor a URL.
@@ -127,7 +128,8 @@ impl fmt::Display for Tried<'_> {
 }
 
 impl ClientError {
-    /// The exit code of the `holdfast` command: 1 refused, 2 usage error, 3 unreachable, 4 outcome unknown.
+    /// The exit code of the `holdfast` command: 1 refused, 2 usage error, 3 unreachable, 4 outcome
+    /// unknown.
     pub fn exit_code(&self) -> u8 {
         match self {
             ClientError::NotFound { .. }

@@ -34,10 +34,11 @@ use crate::v1::failure::Reason;
 use crate::v1::gateway_client::GatewayClient;
 use crate::v1::ledger_client::LedgerClient;
 
-/// The request header that names the Raft cluster for which a call is meant. A replica of another one refuses the call.
+/// The request header that names the Raft cluster for which a call is meant. A replica of another
+/// one refuses the call.
 pub const CLUSTER_HEADER: &str = "holdfast-cluster";
-/// The request header by which a caller of `SnapshotSave` accepts a snapshot of any cluster version. Without it, the
-/// snapshot comes in an envelope that releases before 0.4.0 accept.
+/// The request header by which a caller of `SnapshotSave` accepts a snapshot of any cluster
+/// version. Without it, the snapshot comes in an envelope that releases before 0.4.0 accept.
 pub const ANY_SNAPSHOT_HEADER: &str = "holdfast-any-snapshot";
 
 /// The pause between two rounds over all endpoints.
@@ -48,13 +49,14 @@ const BACKGROUND_BACKOFF: ExponentialBackoff = ExponentialBackoff {
     max: Duration::from_millis(1_600),
     jitter: 0.5,
 };
-/// The timeout per endpoint in the first round, so that a hanging replica costs little. Later rounds allow more.
+/// The timeout per endpoint in the first round, so that a hanging replica costs little. Later
+/// rounds allow more.
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pages are far smaller than this, but an explanation names every Node.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// A client of the controller. Every replica accepts every request, so a dead endpoint costs only one attempt. Clones
-/// share the connections, but each has its own preferred endpoint.
+/// A client of the controller. Every replica accepts every request, so a dead endpoint costs only
+/// one attempt. Clones share the connections, but each has its own preferred endpoint.
 #[derive(Debug)]
 pub struct Client {
     endpoints: Arc<[Target]>,
@@ -84,25 +86,29 @@ impl Clone for Client {
     }
 }
 
-/// How to retry a call. While there is no leader, every replica says so, and a new one is elected within seconds. Calls
-/// therefore go on until the deadline, unless no endpoint can be connected to at all.
+/// How to retry a call. While there is no leader, every replica says so, and a new one is elected
+/// within seconds. Calls therefore go on until the deadline, unless no endpoint can be connected to
+/// at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RetryPolicy {
     /// The call is about the replica that answers. Each endpoint is tried once.
     Never,
     /// The call changes nothing, so it is retried even if it has arrived.
     Read,
-    /// The call is retried only if it has not arrived. Else the caller learns that it may have been applied.
+    /// The call is retried only if it has not arrived. Else the caller learns that it may have been
+    /// applied.
     Write,
-    /// Applying the call twice is the same as applying it once. It is retried even if no endpoint can be connected to.
+    /// Applying the call twice is the same as applying it once. It is retried even if no endpoint
+    /// can be connected to.
     Idempotent,
-    /// As `Idempotent`, with exponential backoff and jitter. Every Node makes the call, so thousands may be retrying at
-    /// once.
+    /// As `Idempotent`, with exponential backoff and jitter. Every Node makes the call, so
+    /// thousands may be retrying at once.
     Background,
 }
 
 impl RetryPolicy {
-    /// The timeout for one endpoint. `left` is shared between this endpoint and the `others` after it.
+    /// The timeout for one endpoint. `left` is shared between this endpoint and the `others` after
+    /// it.
     fn attempt_timeout(self, round: usize, left: Duration, others: usize) -> Duration {
         let share = left / u32::try_from(others + 1).unwrap_or(u32::MAX);
         match self {
@@ -154,7 +160,8 @@ impl AttemptError {
 }
 
 impl Client {
-    /// A plaintext client of the replicas at these endpoints, each `host:port` or a URL. It connects on first use.
+    /// A plaintext client of the replicas at these endpoints, each `host:port` or a URL. It
+    /// connects on first use.
     pub fn new<E: AsRef<str>>(
         endpoints: impl IntoIterator<Item = E>,
     ) -> Result<Client, ClientError> {
@@ -201,8 +208,8 @@ impl Client {
         Ok(self)
     }
 
-    /// Makes this client and its clones close their connection to the first endpoint of `lender`, and use that of
-    /// `lender` until the result is dropped. Both must have the same certificates.
+    /// Makes this client and its clones close their connection to the first endpoint of `lender`,
+    /// and use that of `lender` until the result is dropped. Both must have the same certificates.
     #[must_use]
     pub fn borrow_connection(&self, lender: &Client) -> Arc<Channel> {
         let lent = &lender.endpoints[0];
@@ -219,7 +226,8 @@ impl Client {
         self.endpoints.iter().map(|endpoint| endpoint.name.as_str())
     }
 
-    /// Proposes commands. A proposal that may have arrived is not retried: the error is [`ClientError::FateUnknown`].
+    /// Proposes commands. A proposal that may have arrived is not retried: the error is
+    /// [`ClientError::FateUnknown`].
     pub async fn propose(
         &self,
         request: v1::ProposeRequest,
@@ -227,8 +235,9 @@ impl Client {
         self.propose_with_policy(RetryPolicy::Write, request).await
     }
 
-    /// Proposes commands, and retries until there is a response or the deadline passes. This is safe because every
-    /// command is idempotent. After a retry, a result may say `unchanged` although the first attempt made the change.
+    /// Proposes commands, and retries until there is a response or the deadline passes. This is
+    /// safe because every command is idempotent. After a retry, a result may say `unchanged`
+    /// although the first attempt made the change.
     pub async fn propose_repeatedly(
         &self,
         request: v1::ProposeRequest,
@@ -242,7 +251,8 @@ impl Client {
         repeat: RetryPolicy,
         request: v1::ProposeRequest,
     ) -> Result<v1::ProposeResponse, ClientError> {
-        // A follower would forward the proposal to a leader that hangs. A linearizable read waits for the next one.
+        // A follower would forward the proposal to a leader that hangs. A linearizable read waits
+        // for the next one.
         if self.leader_may_hang.swap(false, Ordering::Relaxed) {
             self.get_settings(v1::GetSettingsRequest::default()).await?;
         }
@@ -273,8 +283,8 @@ impl Client {
             .await
     }
 
-    /// Takes a snapshot on the first replica that answers, and returns its file in parts. The timeout counts until the
-    /// first part.
+    /// Takes a snapshot on the first replica that answers, and returns its file in parts. The
+    /// timeout counts until the first part.
     pub async fn snapshot_save(
         &self,
         stale: bool,
@@ -321,7 +331,8 @@ impl Client {
         request
     }
 
-    /// Asks an endpoint for the ID of its Raft cluster. `None` if it has none yet, or withholds it from this client.
+    /// Asks an endpoint for the ID of its Raft cluster. `None` if it has none yet, or withholds it
+    /// from this client.
     async fn fetch_cluster_id(
         &self,
         endpoint: &Target,
@@ -416,7 +427,8 @@ impl Client {
                     tried.clear();
                 }
                 let others = self.endpoints.len() - step - 1;
-                // A write cannot move on from an endpoint that hangs, so it goes only to one that responds.
+                // A write cannot move on from an endpoint that hangs, so it goes only to one that
+                // responds.
                 let may_hang =
                     self.endpoints.len() > 1 && !endpoint.is_responsive.load(Ordering::Relaxed);
                 let probed = if repeat == RetryPolicy::Write && may_hang {
@@ -521,7 +533,8 @@ calls! {
     explain(ExplainRequest) -> ExplainResponse, ledger, Read;
     /// Returns the past holders of an IP, and the past Nodes of an egress IP.
     history(HistoryRequest) -> HistoryResponse, ledger, Read;
-    /// The status of the first replica that answers. To ask a certain replica, create a client with only its endpoint.
+    /// The status of the first replica that answers. To ask a certain replica, create a client with
+    /// only its endpoint.
     status(StatusRequest) -> StatusResponse, cluster, Never;
     /// Lists the members.
     member_list(MemberListRequest) -> MemberListResponse, cluster, Read;

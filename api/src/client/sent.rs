@@ -6,11 +6,12 @@ use std::io;
 use tokio::time::error::Elapsed;
 use tonic::Status;
 
-/// Whether it is certain that the server has not acted on the call, and never will. Either there was no connection, or
-/// the connection closed before the call was written to it, or the server has rejected the call unread.
+/// Whether it is certain that the server has not acted on the call, and never will. Either there
+/// was no connection, or the connection closed before the call was written to it, or the server has
+/// rejected the call unread.
 ///
-/// In the second case hyper 1.12 reports an error that is "canceled", because it still has the whole request
-/// (`client::dispatch::Envelope::drop`, `client::conn::http2::SendRequest`).
+/// In the second case hyper 1.12 reports an error that is "canceled", because it still has the
+/// whole request (`client::dispatch::Envelope::drop`, `client::conn::http2::SendRequest`).
 #[must_use]
 pub fn never_sent(status: &Status) -> bool {
     let is_unread = |error: &hyper::Error| error.is_canceled() || is_refused_by_http2(error);
@@ -34,11 +35,13 @@ pub fn with_causes(status: &Status) -> String {
     text
 }
 
-/// Whether the server has promised by `GOAWAY` or `REFUSED_STREAM` not to process the call: RFC 9113, section 8.7.
+/// Whether the server has promised by `GOAWAY` or `REFUSED_STREAM` not to process the call: RFC
+/// 9113, section 8.7.
 ///
-/// h2 0.4 fails a call with the server's `GOAWAY` only if its stream is above the last one that the server accepts
-/// (`Streams::recv_go_away`), or if hyper has not begun to send its body (`ClientTask::poll`). hyper does not expose
-/// h2's type, so the text decides. If the text changes, the outcome of such calls is unknown, and a test below fails.
+/// h2 0.4 fails a call with the server's `GOAWAY` only if its stream is above the last one that the
+/// server accepts (`Streams::recv_go_away`), or if hyper has not begun to send its body
+/// (`ClientTask::poll`). hyper does not expose h2's type, so the text decides. If the text changes,
+/// the outcome of such calls is unknown, and a test below fails.
 fn is_refused_by_http2(error: &hyper::Error) -> bool {
     error.source().map(ToString::to_string).is_some_and(|text| {
         text.starts_with("connection error received: ")
@@ -67,8 +70,8 @@ pub(super) fn is_broken_connection(status: &Status) -> bool {
     status.source().is_some() && !is_connect_error(status) && !causes(status).any(is_late)
 }
 
-/// tonic 0.14 applies the connect timeout outside of its `ConnectError`. A timeout on an open connection has an OS
-/// error code instead of `Elapsed`.
+/// tonic 0.14 applies the connect timeout outside of its `ConnectError`. A timeout on an open
+/// connection has an OS error code instead of `Elapsed`.
 fn is_connect_timeout(cause: &(dyn Error + 'static)) -> bool {
     let cause = cause
         .downcast_ref::<io::Error>()
@@ -104,8 +107,8 @@ mod tests {
         bytes
     }
 
-    /// The status of a call whose connection ends. With `frames`, the call is written to the connection first, as
-    /// stream 1, and the server then sends these.
+    /// The status of a call whose connection ends. With `frames`, the call is written to the
+    /// connection first, as stream 1, and the server then sends these.
     async fn call_on_one_that_ends(frames: Option<Vec<u8>>) -> Status {
         let (near, mut far): (DuplexStream, DuplexStream) = tokio::io::duplex(1 << 16);
         let handshake =

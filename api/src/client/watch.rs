@@ -28,9 +28,9 @@ impl Watch {
         }
     }
 
-    /// Waits for the next changes. After a lost connection, the watch resumes at any endpoint. It fails only if no
-    /// endpoint answers within the client's timeout, if the next changes are no longer kept, if the cluster was restored,
-    /// or if the request is not allowed.
+    /// Waits for the next changes. After a lost connection, the watch resumes at any endpoint. It
+    /// fails only if no endpoint answers within the client's timeout, if the next changes are no
+    /// longer kept, if the cluster was restored, or if the request is not allowed.
     pub async fn next(&mut self) -> Result<WatchResponse, ClientError> {
         loop {
             let stream = match &mut self.stream {
@@ -83,7 +83,8 @@ async fn open_watch_stream(
     }
 }
 
-/// Returns once all responding endpoints belong to another Raft cluster than the one that the client first found.
+/// Returns once all responding endpoints belong to another Raft cluster than the one that the
+/// client first found.
 async fn wait_for_cluster_change(client: &Client) -> ClientError {
     let Some(own) = client.cluster.as_ref().and_then(|it| it.to_str().ok()) else {
         return pending().await;

@@ -70,7 +70,8 @@ impl Credentials {
         })
     }
 
-    /// Reads the files again, and returns whether they had changed. After an error, what was read before stays in use.
+    /// Reads the files again, and returns whether they had changed. After an error, what was read
+    /// before stays in use.
     pub fn refresh(&self) -> Result<bool, CredentialError> {
         let Some(files) = &self.files else {
             return Ok(false);
@@ -89,14 +90,15 @@ impl Credentials {
         self.current().pem.expires
     }
 
-    /// Why others will reject this certificate from a replica that advertises `address`, given the replicas'
-    /// organization.
+    /// Why others will reject this certificate from a replica that advertises `address`, given the
+    /// replicas' organization.
     pub fn faults_as_replica(&self, address: &str, organization: &str) -> Vec<CertificateFault> {
         replica_check::find_certificate_faults(&self.current().pem, address, organization)
     }
 
-    /// Runs the client handshake. The server's certificate must be signed by a trusted CA and be valid for the host of
-    /// `address`. If `group` is given, it must be one of the certificate's organizations.
+    /// Runs the client handshake. The server's certificate must be signed by a trusted CA and be
+    /// valid for the host of `address`. If `group` is given, it must be one of the certificate's
+    /// organizations.
     pub async fn secure<S>(
         &self,
         stream: S,
@@ -127,8 +129,8 @@ impl Credentials {
         Ok(stream)
     }
 
-    /// Runs the server handshake, and returns the client's identity if it presented a certificate. A client without one
-    /// may still send a token.
+    /// Runs the server handshake, and returns the client's identity if it presented a certificate.
+    /// A client without one may still send a token.
     pub async fn accept<S>(&self, stream: S) -> io::Result<(server::TlsStream<S>, Option<Identity>)>
     where
         S: AsyncRead + AsyncWrite + Unpin,

@@ -95,7 +95,8 @@ impl Pem {
                 why,
             })?;
         }
-        // During a rotation the old CA may expire while its successor is valid, so the latest expiry counts.
+        // During a rotation the old CA may expire while its successor is valid, so the latest
+        // expiry counts.
         let mut expires = expiry_times(&authorities.path, &trusted)?.into_iter().max();
         let mut path = authorities.path;
         let mut contents = vec![authorities.text];
@@ -144,8 +145,8 @@ fn read_pem_file(path: &Path) -> Result<PemText, CredentialError> {
     })
 }
 
-/// The PEM parser silently skips a block whose first line is indented, has a byte order mark, or continues the last
-/// line of the previous block, as after `cat` of files without a final newline.
+/// The PEM parser silently skips a block whose first line is indented, has a byte order mark, or
+/// continues the last line of the previous block, as after `cat` of files without a final newline.
 fn normalize_pem(text: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(text)
         .replace('\u{feff}', "\n")

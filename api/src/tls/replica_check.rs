@@ -24,8 +24,8 @@ pub enum CertificateFault {
         "a replica's certificate needs the organization (O) {0}, which is its --replica-organization"
     )]
     Organization(String),
-    /// It has expired, is for another host, or does not chain to the CA bundle. Others may have another clock, another
-    /// name for the host or another bundle.
+    /// It has expired, is for another host, or does not chain to the CA bundle. Others may have
+    /// another clock, another name for the host or another bundle.
     #[error("it does not verify with the CA bundle for the advertised address: {0}")]
     Unverified(String),
 }

@@ -6,7 +6,8 @@ use clap::{Arg, Command};
 
 /// Moves the names of subcommands in front of the flags that precede them.
 ///
-/// Clap would refuse `--endpoints A pool list`, and would take the `list` of `grant --endpoints A list` for an owner.
+/// Clap would refuse `--endpoints A pool list`, and would take the `list` of
+/// `grant --endpoints A list` for an owner.
 pub fn move_subcommands_first(root: &Command, words: Vec<OsString>) -> Vec<OsString> {
     let mut words = words.into_iter().peekable();
     let mut names: Vec<OsString> = words.next().into_iter().collect();

@@ -1,12 +1,14 @@
 //! Finds `HOLDFAST_*` variables that have no effect.
 //!
-//! They only cause a warning: after a rollback, a Pod may still have the variables of a newer release.
+//! They only cause a warning: after a rollback, a Pod may still have the variables of a newer
+//! release.
 
 use std::collections::BTreeSet;
 
 use clap::Command;
 
-/// A subcommand, another component's variable that is easily mistaken for its own, and the correct variable.
+/// A subcommand, another component's variable that is easily mistaken for its own, and the correct
+/// variable.
 const CONFUSABLE_VARIABLES: [(&str, &str, &str); 5] = [
     ("agent", "HOLDFAST_EGRESS_GATEWAY", "HOLDFAST_AGENT_GATEWAY"),
     (
@@ -26,7 +28,8 @@ const CONFUSABLE_VARIABLES: [(&str, &str, &str); 5] = [
 const SIMILARITY_MIN: f64 = 0.8;
 const PREFIX: &str = "HOLDFAST_";
 
-/// Returns a warning for each variable that no subcommand reads, or that is set instead of the subcommand's own.
+/// Returns a warning for each variable that no subcommand reads, or that is set instead of the
+/// subcommand's own.
 pub fn unused_variable_warnings(command: &Command, subcommand: Option<&str>) -> Vec<String> {
     let known = known_env_variables(command);
     let warning = |name: &str| {

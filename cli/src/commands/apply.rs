@@ -32,15 +32,15 @@ pub struct ApplyArgs {
     prune: bool,
     /// The set that owns these objects
     ///
-    /// An object that belongs to another set or to Kubernetes is refused, not overwritten. The others are still
-    /// applied.
+    /// An object that belongs to another set or to Kubernetes is refused, not overwritten. The
+    /// others are still applied.
     #[arg(long, default_value = "default", value_name = "NAME", value_parser = parse_set_name)]
     set: String,
     /// Warn about unknown fields instead of rejecting the files
     ///
-    /// Use this for manifests from a newer Kubernetes. It also ignores wrong types in fields that Holdfast does not
-    /// use, and takes the last of duplicate keys. A misspelt kind or a wrong API version is still an error, because
-    /// --prune would otherwise delete the object.
+    /// Use this for manifests from a newer Kubernetes. It also ignores wrong types in fields that
+    /// Holdfast does not use, and takes the last of duplicate keys. A misspelt kind or a wrong API
+    /// version is still an error, because --prune would otherwise delete the object.
     #[arg(long)]
     lenient: bool,
 }
@@ -79,7 +79,8 @@ impl Declared {
         Ok(declared)
     }
 
-    /// The objects of this source that the plan does not declare, with their UIDs, in deletion order.
+    /// The objects of this source that the plan does not declare, with their UIDs, in deletion
+    /// order.
     fn objects_to_prune(&self, source: &Source, plan: &Plan) -> Vec<(ObjectId, Name)> {
         let of_source = |it: &v1::Declaration| it.source == source.to_string();
         let gone = self
@@ -89,8 +90,8 @@ impl Declared {
         let mut gone: Vec<(ObjectId, Name)> = gone
             .map(|(id, it)| (id.clone(), it.uid.as_str().into()))
             .collect();
-        // Egresses go first, so that none is moved before it is deleted. Pools go last: one that still has holders
-        // would be retired.
+        // Egresses go first, so that none is moved before it is deleted. Pools go last: one that
+        // still has holders would be retired.
         gone.sort_by_key(|(id, _)| match id {
             ObjectId::Egress(_) => 0,
             ObjectId::Pod(..) => 1,
@@ -102,8 +103,8 @@ impl Declared {
     }
 }
 
-/// Deletes the objects of the source that the plan does not declare, unless somebody redeclared them since `before` was
-/// read.
+/// Deletes the objects of the source that the plan does not declare, unless somebody redeclared
+/// them since `before` was read.
 async fn prune(
     target: &mut Target,
     source: &Source,
@@ -135,8 +136,8 @@ async fn prune(
         if again.is_empty() {
             break;
         }
-        // Applying the plan may have moved an Egress or granted a reservation its addresses. Neither is a new
-        // declaration, so those objects are tried again.
+        // Applying the plan may have moved an Egress or granted a reservation its addresses.
+        // Neither is a new declaration, so those objects are tried again.
         let now = Declared::read(target).await?;
         let is_same = |id: &ObjectId| {
             now.objects.contains_key(id) && now.objects.get(id) == before.objects.get(id)

@@ -99,7 +99,8 @@ pub struct ClientArguments {
     )]
     #[arg(hide_possible_values = true, value_name = "table|json|yaml")]
     pub output: Format,
-    /// Connect to this controller StatefulSet by port-forwarding through the API server [default: holdfast/holdfast]
+    /// Connect to this controller StatefulSet by port-forwarding through the API server [default:
+    /// holdfast/holdfast]
     #[arg(
         long,
         global = true,
@@ -110,8 +111,8 @@ pub struct ClientArguments {
     kubernetes: Option<Namespaced>,
     #[command(flatten)]
     kubeconfig: Kubeconfig,
-    /// Secret with the client certificate, in the controller's namespace [default: the first readable one of
-    /// holdfast-admin, holdfast-operator and holdfast-viewer]
+    /// Secret with the client certificate, in the controller's namespace [default: the first
+    /// readable one of holdfast-admin, holdfast-operator and holdfast-viewer]
     #[arg(long, global = true, help_heading = "Kubernetes", value_name = "NAME")]
     #[arg(conflicts_with_all = ["service_account", "client_certificate", "token_file"])]
     secret: Option<String>,
@@ -213,7 +214,8 @@ impl ClientArguments {
         }
     }
 
-    /// The replicas of a StatefulSet. Certificate and token files override the credentials stored in the cluster.
+    /// The replicas of a StatefulSet. Certificate and token files override the credentials stored
+    /// in the cluster.
     async fn resolve_via_kubernetes(
         &self,
         group: &Namespaced,
@@ -295,8 +297,8 @@ pub fn parse_positive_duration(text: &str) -> Result<Duration, BadDuration> {
 /// The consistency of a read.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct ReadOptions {
-    /// Read from the replica's local state, without a quorum, and report how stale it may be. By default, reads are
-    /// linearizable
+    /// Read from the replica's local state, without a quorum, and report how stale it may be. By
+    /// default, reads are linearizable
     #[arg(long)]
     pub stale: bool,
 }
@@ -324,8 +326,8 @@ impl ReadOptions {
         }
     }
 
-    /// Reads a list page by page. The header is that of the first page, so that a watch from its revision on misses
-    /// nothing.
+    /// Reads a list page by page. The header is that of the first page, so that a watch from its
+    /// revision on misses nothing.
     pub async fn fetch_all_pages<T>(
         self,
         mut page: impl AsyncFnMut(

@@ -88,7 +88,8 @@ impl Destination {
     }
 }
 
-/// Opens a backup that can be read only once: `-` or a pipe. `None` for a regular file, or if there is nothing.
+/// Opens a backup that can be read only once: `-` or a pipe. `None` for a regular file, or if there
+/// is nothing.
 pub fn open_if_stream(path: &Path) -> io::Result<Option<File>> {
     if path == "-" {
         return Ok(Some(io::stdin().as_fd().try_clone_to_owned()?.into()));
@@ -101,7 +102,8 @@ pub fn open_if_stream(path: &Path) -> io::Result<Option<File>> {
         .transpose()
 }
 
-/// Creates a temporary file, and removes unlocked ones, which a killed process has left in the directory.
+/// Creates a temporary file, and removes unlocked ones, which a killed process has left in the
+/// directory.
 pub fn create_partial(directory: &Path) -> io::Result<NamedTempFile> {
     let is_partial = |it: &DirEntry| {
         it.file_name().to_string_lossy().starts_with(PARTIAL_PREFIX)
@@ -127,7 +129,8 @@ pub fn create_partial(directory: &Path) -> io::Result<NamedTempFile> {
     Ok(file)
 }
 
-/// Creates a temporary file in `TMPDIR`, or in `/dev/shm`, which a container with a read-only root can still write.
+/// Creates a temporary file in `TMPDIR`, or in `/dev/shm`, which a container with a read-only root
+/// can still write.
 pub fn create_spool_file() -> io::Result<NamedTempFile> {
     create_partial(&std::env::temp_dir()).or_else(|error| {
         let advice = |_| {

@@ -18,7 +18,8 @@ use super::{kubernetes, overview};
 use crate::failure::{Failure, join_escaped_lines};
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long `status` waits for the other endpoints once one has answered. A hanging endpoint costs this much.
+/// How long `status` waits for the other endpoints once one has answered. A hanging endpoint costs
+/// this much.
 const STATUS_GRACE: Duration = Duration::from_secs(3);
 
 /// See `holdfast member --help`.
@@ -44,7 +45,8 @@ Example:
     Promote(NameArgs),
     /// Remove a member permanently
     ///
-    /// A leader transfers leadership first. The command is refused if the remaining voters would have no quorum.
+    /// A leader transfers leadership first. The command is refused if the remaining voters would
+    /// have no quorum.
     Remove(NameArgs),
     /// Change a member's address; the member must already listen there
     Update(AddressArgs),
@@ -359,8 +361,8 @@ async fn await_leader(arguments: &ClientArguments, client: &Client) -> Result<St
     }
 }
 
-/// The findings of a replica. Digests that differ, from its own rows or from another replica at the same index, are
-/// findings, too.
+/// The findings of a replica. Digests that differ, from its own rows or from another replica at the
+/// same index, are findings, too.
 fn collect_findings<'a>(
     it: &v1::CheckResponse,
     all: impl IntoIterator<Item = &'a v1::CheckResponse>,

@@ -18,7 +18,8 @@ pub struct CrdsArgs {
     /// Only the CRDs of this API group
     #[arg(value_parser = crds::GROUPS)]
     group: Option<String>,
-    /// Upgrade Holdfast's CRDs in the cluster instead. Missing CRDs, Antrea's and those of a Helm release are skipped
+    /// Upgrade Holdfast's CRDs in the cluster instead. Missing CRDs, Antrea's and those of a Helm
+    /// release are skipped
     #[arg(long)]
     upgrade: bool,
     #[command(flatten)]

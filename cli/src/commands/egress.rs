@@ -20,10 +20,10 @@ use crate::failure::Failure;
 pub enum EgressVerb {
     /// List egress IPs with their Nodes, or the reason why they have none
     ///
-    /// With the Egress gateway, the leader adds live state, so it must be among the endpoints. If it does not respond
-    /// within 5s (1s with --stale), only the ledger's assignments are shown. In JSON, the live state is each address's
-    /// `realised` and each Egress's `selectedPods`. --watch then polls every second, and ignores changes to PACKETS
-    /// alone.
+    /// With the Egress gateway, the leader adds live state, so it must be among the endpoints. If
+    /// it does not respond within 5s (1s with --stale), only the ledger's assignments are shown. In
+    /// JSON, the live state is each address's `realised` and each Egress's `selectedPods`. --watch
+    /// then polls every second, and ignores changes to PACKETS alone.
     #[command(after_long_help = "\
 Columns:
   STATE       Placed, Pinned, Unplaced (no eligible Node), Waiting (no IP) or Static (no pool)

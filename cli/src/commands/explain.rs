@@ -33,8 +33,8 @@ const KINDS: [(&str, &str); 11] = [
 /// See `holdfast explain --help`.
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
-    /// An IP, or the name of a pool, StatefulSet, IPAMClaim, Pod, Egress, Node or owner, optionally preceded by its kind and a
-    /// space or slash
+    /// An IP, or the name of a pool, StatefulSet, IPAMClaim, Pod, Egress, Node or owner, optionally
+    /// preceded by its kind and a space or slash
     #[arg(value_name = "NAME", num_args = 1..=2, required = true)]
     what: Vec<String>,
     /// For a Pod: explain its traffic to this destination IP, which may be exempt from SNAT
@@ -114,8 +114,8 @@ pub fn format_explanation(it: &v1::Explanation) -> String {
     text
 }
 
-/// Selects the Pod to query the gateway for. The ledger finds a bare name in every Namespace, but the gateway needs
-/// one.
+/// Selects the Pod to query the gateway for. The ledger finds a bare name in every Namespace, but
+/// the gateway needs one.
 fn select_pod(what: &str, kind: &str, found: &[v1::Explanation]) -> Option<Namespaced> {
     if !["", POD].contains(&kind) {
         return None;
@@ -131,7 +131,8 @@ fn select_pod(what: &str, kind: &str, found: &[v1::Explanation]) -> Option<Names
         .ok()
 }
 
-/// Adds the gateway's answer to the Pod's item. The ledger has none for a Pod whose address is from another IPAM.
+/// Adds the gateway's answer to the Pod's item. The ledger has none for a Pod whose address is from
+/// another IPAM.
 fn join_pod_egress(
     found: Vec<v1::Explanation>,
     egress: Option<(Namespaced, v1::PodEgress)>,
@@ -166,7 +167,8 @@ fn join_pod_egress(
     items
 }
 
-/// Adds what the agents have confirmed of an Egress or of one of its IPs. The ledger only knows the assignment.
+/// Adds what the agents have confirmed of an Egress or of one of its IPs. The ledger only knows the
+/// assignment.
 fn add_hosting_state(explanation: &mut v1::Explanation, all: &[v1::RealisedAddress]) {
     for it in all
         .iter()

@@ -16,8 +16,8 @@ pub struct ExportArgs {
     reading: ReadOptions,
     /// Dump the ledger's raw rows instead, one JSON value per line
     ///
-    /// Use this for bug reports, or with --stale and one endpoint to diff replicas. The format may change between
-    /// releases.
+    /// Use this for bug reports, or with --stale and one endpoint to diff replicas. The format may
+    /// change between releases.
     #[arg(long)]
     rows: bool,
 }

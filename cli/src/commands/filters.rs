@@ -11,8 +11,8 @@ use super::output::eprint_line;
 
 /// The first pool or Node among these filters that the ledger does not have.
 ///
-/// Holders are not checked, because an empty list is how a script learns that one is gone. A caller without permission,
-/// such as a Node, gets `None`.
+/// Holders are not checked, because an empty list is how a script learns that one is gone. A caller
+/// without permission, such as a Node, gets `None`.
 pub async fn find_unknown_filter(
     client: &Client,
     of: &[v1::Reference],
@@ -30,7 +30,8 @@ pub async fn find_unknown_filter(
     None
 }
 
-/// Fails if a list is empty because a filter names nothing. With `--watch` it only warns, as the object may yet come.
+/// Fails if a list is empty because a filter names nothing. With `--watch` it only warns, as the
+/// object may yet come.
 pub async fn check_filters_if_empty<T>(
     client: &Client,
     of: &[v1::Reference],

@@ -14,7 +14,8 @@ use crate::failure::Failure;
 pub const REFRESH: Duration = Duration::from_secs(1);
 /// The cell text if the leader has not reported a value.
 pub const UNKNOWN: &str = "unknown";
-/// The timeout for reaching the leader. It may not be among the endpoints, and the ledger's response is already there.
+/// The timeout for reaching the leader. It may not be among the endpoints, and the ledger's
+/// response is already there.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout after a stale read, which must work without a leader.
 const STALE_LEADER_TIMEOUT: Duration = Duration::from_secs(1);

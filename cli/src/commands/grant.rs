@@ -29,10 +29,12 @@ struct NewGrant {
     /// The owner: any name, such as that of a VM
     #[arg(required = true)]
     owner: Option<String>,
-    /// The IPPool or ExternalIPPool to allocate from; repeat it to try several in order, or for dual stack
+    /// The IPPool or ExternalIPPool to allocate from; repeat it to try several in order, or for
+    /// dual stack
     #[arg(long = "pool", value_name = "POOL", required = true)]
     pools: Vec<String>,
-    /// The kind of the pools; only needed to select an ExternalIPPool that has the same name as an IPPool
+    /// The kind of the pools; only needed to select an ExternalIPPool that has the same name as an
+    /// IPPool
     #[arg(long, value_enum)]
     kind: Option<PoolKind>,
     /// Allocate this IP instead of the lowest free one; at most one per address family
@@ -220,7 +222,8 @@ pub async fn run_release(arguments: &ClientArguments, args: ReleaseArgs) -> Resu
     .await
 }
 
-/// Releasing an owner that holds nothing succeeds, so `release 10.0.0.5` would look as if it had freed that IP.
+/// Releasing an owner that holds nothing succeeds, so `release 10.0.0.5` would look as if it had
+/// freed that IP.
 async fn reject_ip_as_owner(client: &Client, name: &str) -> Result<(), Failure> {
     let held = async |kind| {
         fetch(client, &[reference(kind, name)], ReadOptions::default())

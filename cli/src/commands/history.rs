@@ -22,7 +22,8 @@ pub struct HistoryArgs {
     /// The ordinal, with --reservation
     #[arg(long, requires = "reservation")]
     ordinal: Option<u32>,
-    /// Show only what held at this time: RFC 3339 with a zone, such as 2026-03-01T14:05:09+01:00, or @SECONDS since 1970
+    /// Show only what held at this time: RFC 3339 with a zone, such as 2026-03-01T14:05:09+01:00,
+    /// or @SECONDS since 1970
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<Timestamp>,
     /// The maximum number of rows
@@ -68,7 +69,8 @@ struct Of {
 )]
 struct BadTime(#[source] jiff::Error);
 
-/// A time without a zone is refused, because the log that it comes from may not be in the local one.
+/// A time without a zone is refused, because the log that it comes from may not be in the local
+/// one.
 fn parse_time(text: &str) -> Result<Timestamp, BadTime> {
     let parsed = match text.strip_prefix('@') {
         Some(seconds)
@@ -178,7 +180,8 @@ fn history_table(items: &[v1::Interval], gaps: &[v1::history_coverage::Gap]) -> 
     table
 }
 
-/// The time that was asked for, if no record of it can be missing. All times have one format, which sorts as text.
+/// The time that was asked for, if no record of it can be missing. All times have one format, which
+/// sorts as text.
 fn find_covered_time(coverage: &v1::HistoryCoverage) -> Option<&String> {
     let v1::HistoryCoverage {
         since,

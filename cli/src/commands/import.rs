@@ -22,7 +22,8 @@ pub struct ImportArgs {
     /// The Multus network: NAMESPACE/NAME, or NAME for the default namespace
     #[arg(required_unless_present = "range", conflicts_with = "range")]
     network: Option<Namespaced>,
-    /// Import the default Pod network instead, with this range for each IP family: a CIDR, or FIRST-LAST/LENGTH
+    /// Import the default Pod network instead, with this range for each IP family: a CIDR, or
+    /// FIRST-LAST/LENGTH
     #[arg(long, requires = "pool", value_parser = import::checked_range)]
     range: Vec<String>,
     /// The gateway of a subnet whose configuration names none
@@ -31,7 +32,8 @@ pub struct ImportArgs {
     /// The name of the IPPool; further ones get -2, -3 and so on [default: the network's name]
     #[arg(long, value_name = "NAME", value_parser = parse_pool_name)]
     pool: Option<String>,
-    /// A copy of the file on the Nodes from which whereabouts takes further keys, such as its `configuration_path`
+    /// A copy of the file on the Nodes from which whereabouts takes further keys, such as its
+    /// `configuration_path`
     #[arg(long, value_name = "FILE", conflicts_with = "range")]
     flat_file: Option<PathBuf>,
     /// Carry out the plan, unless it has conflicts

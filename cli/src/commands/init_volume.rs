@@ -10,7 +10,8 @@ use clap::Args;
 use super::restore::DataDir;
 use crate::failure::Failure;
 
-/// The bits that the kubelet requires on a volume with an `fsGroup`: setgid, and full access for owner and group.
+/// The bits that the kubelet requires on a volume with an `fsGroup`: setgid, and full access for
+/// owner and group.
 const MODE: u32 = 0o2770;
 
 /// See `holdfast init-volume --help`.
@@ -39,7 +40,8 @@ pub fn run(InitVolumeArgs { data_dir, group }: &InitVolumeArgs) -> Result<(), Fa
         .map_err(failed)
 }
 
-/// Changes a directory after its entries, so that an interrupted run is repeated. Symlinks are not followed.
+/// Changes a directory after its entries, so that an interrupted run is repeated. Symlinks are not
+/// followed.
 fn grant_to_group(path: &Path, group: u32) -> io::Result<()> {
     let found = path.symlink_metadata()?;
     if found.is_dir() {

@@ -1,4 +1,5 @@
-//! Loads the manifests of `apply` and `dev`, and checks them in advance against the gRPC, Raft and ledger limits.
+//! Loads the manifests of `apply` and `dev`, and checks them in advance against the gRPC, Raft and
+//! ledger limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -32,7 +33,8 @@ pub struct Input {
 }
 
 impl Input {
-    /// Reads manifests and translates them. What is skipped or ignored, and every warning, goes to standard error.
+    /// Reads manifests and translates them. What is skipped or ignored, and every warning, goes to
+    /// standard error.
     pub fn read(paths: &[PathBuf], source: &Source, lenient: bool) -> Result<Input, Failure> {
         let strictness = if lenient {
             Strictness::Lenient
@@ -86,7 +88,8 @@ impl Input {
         Err(Failure::Refused(why))
     }
 
-    /// Plans again for the objects that the source has declared before, so that a mistake releases no block.
+    /// Plans again for the objects that the source has declared before, so that a mistake releases
+    /// no block.
     pub fn adapt_to_ledger(
         &mut self,
         source: &Source,
@@ -112,7 +115,8 @@ impl Input {
         Ok(())
     }
 
-    /// Checks the limit that only the controller knows. A StatefulSet may keep the replicas that it has: R5.6.
+    /// Checks the limit that only the controller knows. A StatefulSet may keep the replicas that it
+    /// has: R5.6.
     pub async fn check_settings(&self, client: &Client) -> Result<(), Failure> {
         let settings = client
             .get_settings(v1::GetSettingsRequest::default())
@@ -260,7 +264,8 @@ fn field_problem(action: &Action, field: &str, value: String, allowed: &str) -> 
     }
 }
 
-/// The object of a kind that is named `name` or `namespace/name`. A reservation's `@network` is not in the file.
+/// The object of a kind that is named `name` or `namespace/name`. A reservation's `@network` is not
+/// in the file.
 fn object_ref(kind: &str, name: &str) -> ObjectRef {
     let name = name.split_once('@').map_or(name, |(set, _)| set);
     let (namespace, name) = name

@@ -135,7 +135,8 @@ fn print_omitted_count(total: u64, listed: usize, what: &str) -> Result<(), Fail
     }
 }
 
-/// Qualifies the summary line: "all written" says nothing about changes that the bridge has not seen.
+/// Qualifies the summary line: "all written" says nothing about changes that the bridge has not
+/// seen.
 fn format_stale_watches(watches: &[v1::WatchStatus]) -> String {
     match watches.iter().filter(|watch| !watch.up).count() {
         0 => String::new(),
@@ -143,7 +144,8 @@ fn format_stale_watches(watches: &[v1::WatchStatus]) -> String {
     }
 }
 
-/// The kinds whose watches are down, by error: `Namespace since T, Pod since T: no route; Egress since T: denied`.
+/// The kinds whose watches are down, by error:
+/// `Namespace since T, Pod since T: no route; Egress since T: denied`.
 fn format_failed_watches(watches: &[v1::WatchStatus]) -> Option<String> {
     let mut by_error = BTreeMap::<&str, Vec<String>>::new();
     for watch in watches.iter().filter(|watch| !watch.up) {

@@ -21,7 +21,8 @@ const REREAD_INTERVAL: Duration = Duration::from_millis(250);
 pub trait ListView: ToJson {
     /// The columns.
     const HEADERS: &'static [&'static str];
-    /// The column that changes all the time, if there is one. `--watch` prints no line for that alone.
+    /// The column that changes all the time, if there is one. `--watch` prints no line for that
+    /// alone.
     const VOLATILE_COLUMN: Option<&'static str> = None;
     /// How often `--watch` reads a list that changes without the ledger.
     const REFRESH: Option<Duration> = None;
@@ -48,7 +49,8 @@ pub struct ListOptions {
     pub reading: ReadOptions,
     /// Keep running and print changes, at most four times per second
     ///
-    /// With -o json, each line has a `change` (present, changed or gone) and an `item`, which for gone is the name.
+    /// With -o json, each line has a `change` (present, changed or gone) and an `item`, which for
+    /// gone is the name.
     #[arg(short, long)]
     pub watch: bool,
     /// Print the table without its header line

@@ -93,20 +93,26 @@ pub struct Nothing {}
 pub enum Verb {
     /// Apply manifests directly to the ledger
     ///
-    /// Use this with a controller that does not watch the Kubernetes API: kubectl does not show these objects.
+    /// Use this with a controller that does not watch the Kubernetes API: kubectl does not show
+    /// these objects.
     ///
-    /// The supported kinds are Namespace, Node, Pod, StatefulSet (apps/v1), NetworkAttachmentDefinition, IPAMClaim, and
-    /// IPPool, ExternalIPPool and Egress (crd.antrea.io/v1beta1). Other kinds are skipped with a note. A file may have
-    /// several documents and List objects. Objects are applied kind by kind, whatever the order of the files.
+    /// The supported kinds are Namespace, Node, Pod, StatefulSet (apps/v1),
+    /// NetworkAttachmentDefinition, IPAMClaim, and IPPool, ExternalIPPool and Egress
+    /// (crd.antrea.io/v1beta1). Other kinds are skipped with a note. A file may have several
+    /// documents and List objects. Objects are applied kind by kind, whatever the order of the
+    /// files.
     ///
-    /// Encodings, numbers and booleans are read as kubectl reads them, and a v1alpha2 IPPool is converted. The files of
-    /// kustomize and Helm themselves are skipped: pipe the output of those tools into `apply -f -`.
+    /// Encodings, numbers and booleans are read as kubectl reads them, and a v1alpha2 IPPool is
+    /// converted. The files of kustomize and Helm themselves are skipped: pipe the output of those
+    /// tools into `apply -f -`.
     ///
-    /// If any file is invalid, nothing is applied. Each error names the file, the document, the field, its value and
-    /// what is allowed. Unknown fields are errors; all Kubernetes and Antrea fields are known, even unused ones.
+    /// If any file is invalid, nothing is applied. Each error names the file, the document, the
+    /// field, its value and what is allowed. Unknown fields are errors; all Kubernetes and Antrea
+    /// fields are known, even unused ones.
     ///
-    /// These only cause a warning: a misspelt, invalid or misplaced annotation; a CIDR with host bits set (its network
-    /// is used); and two Egresses with the same static IP (both are recorded).
+    /// These only cause a warning: a misspelt, invalid or misplaced annotation; a CIDR with host
+    /// bits set (its network is used); and two Egresses with the same static IP (both are
+    /// recorded).
     #[command(after_help = "\
 Examples:
   holdfast apply -f pools.yaml -f apps/
@@ -115,20 +121,22 @@ Examples:
     Apply(Client<WithDryRun<apply::ApplyArgs>>),
     /// Print all IPPools, ExternalIPPools and Egresses as manifests
     ///
-    /// The output is one v1 List, sorted by kind and name, in YAML unless -o json is given. It is built from the ledger
-    /// alone, so with the Egress gateway the `IPAssigned` condition of an assigned Egress is Unknown.
+    /// The output is one v1 List, sorted by kind and name, in YAML unless -o json is given. It is
+    /// built from the ledger alone, so with the Egress gateway the `IPAssigned` condition of an
+    /// assigned Egress is Unknown.
     Export(Client<export::ExportArgs>),
     /// Show controller health, nearly full pools and pending allocations
     ///
-    /// Every endpoint is queried. The table is followed by the members, the pools that are at least 90% used, pending
-    /// allocations, egress IPs without a Node, and the earliest certificate expiry. Warnings report a missing leader,
-    /// full disks, a diverged ledger and clock skew.
+    /// Every endpoint is queried. The table is followed by the members, the pools that are at least
+    /// 90% used, pending allocations, egress IPs without a Node, and the earliest certificate
+    /// expiry. Warnings report a missing leader, full disks, a diverged ledger and clock skew.
     ///
-    /// For the leader's Kubernetes bridge it shows the phase, the write backlog, the last error and failed watches. It
-    /// also lists objects that cannot be written, are refused or keep being changed by another writer, and conflicts
-    /// found while importing existing allocations.
+    /// For the leader's Kubernetes bridge it shows the phase, the write backlog, the last error and
+    /// failed watches. It also lists objects that cannot be written, are refused or keep being
+    /// changed by another writer, and conflicts found while importing existing allocations.
     ///
-    /// JSON output has no `header`. It lists the endpoints that did not respond under `unreachable`.
+    /// JSON output has no `header`. It lists the endpoints that did not respond under
+    /// `unreachable`.
     #[command(after_long_help = "\
 Columns:
   LAG       committed log entries that the replica has not applied yet
@@ -141,7 +149,8 @@ Columns:
     Reservation(Noun<reservation::ReservationVerb>),
     /// Show or release the IPs that wait for absent owners
     ///
-    /// An IP is set aside after a restore, after a Pod with holdfast.dev/when-deleted, and during a pool's cool-down.
+    /// An IP is set aside after a restore, after a Pod with holdfast.dev/when-deleted, and during a
+    /// pool's cool-down.
     SetAside(Noun<set_aside::SetAsideVerb>),
     /// Show egress IPs and the Nodes that host them
     Egress(Noun<egress::EgressVerb>),
@@ -149,7 +158,8 @@ Columns:
     Node(Noun<node::NodeVerb>),
     /// Allocate an IP to a named owner, or list allocated IPs
     ///
-    /// The owner gets one IP for each address family of the pools. Repeating the command returns the same IPs.
+    /// The owner gets one IP for each address family of the pools. Repeating the command returns
+    /// the same IPs.
     #[command(after_help = "\
 Examples:
   holdfast grant vm-7 --pool pods                        allocate the lowest free IP
@@ -162,11 +172,13 @@ Examples:
     Release(Client<grant::ReleaseArgs>),
     /// Show past owners of an IP, or the Nodes that hosted it
     ///
-    /// Each row is an interval during which an IP was held, attached to a Pod's container or assigned to a Node, or a
-    /// Pod was bound to an ordinal. It has the time, revision and cause of both ends. The newest comes first.
+    /// Each row is an interval during which an IP was held, attached to a Pod's container or
+    /// assigned to a Node, or a Pod was bound to an ordinal. It has the time, revision and cause of
+    /// both ends. The newest comes first.
     ///
-    /// A row `Gap` is an interval that a restore has lost. Standard error says where the history begins, if that could
-    /// matter. JSON has both under `coverage`, and `truncated` if there are more rows than --limit.
+    /// A row `Gap` is an interval that a restore has lost. Standard error says where the history
+    /// begins, if that could matter. JSON has both under `coverage`, and `truncated` if there are
+    /// more rows than --limit.
     #[command(after_help = "\
 Examples:
   holdfast history 10.0.0.7
@@ -174,22 +186,24 @@ Examples:
     History(Client<history::HistoryArgs>),
     /// Show an object's IPs, what it is waiting for, and why
     ///
-    /// KIND is address, pool, ippool, externalippool, statefulset, reservation, pod, egress, node or owner. Without it,
-    /// every object with that name is shown. An object that the Kubernetes bridge refused is not in the ledger:
-    /// `holdfast status` shows the reason.
+    /// KIND is address, pool, ippool, externalippool, statefulset, reservation, pod, egress, node
+    /// or owner. Without it, every object with that name is shown. An object that the Kubernetes
+    /// bridge refused is not in the ledger: `holdfast status` shows the reason.
     ///
-    /// For an Egress, the output shows the ledger's assignment, not the state of the Nodes' datapath. Each Node is
-    /// listed as eligible or with the first check that it fails: `NotReady`, `NoAgent`, `NotLinux`, `SelectorMismatch`,
-    /// `Drained`, `Excluded`, `AtCapacity` or `NotOnRing` (under consistent-hash, other Nodes own all its ring points).
+    /// For an Egress, the output shows the ledger's assignment, not the state of the Nodes'
+    /// datapath. Each Node is listed as eligible or with the first check that it fails: `NotReady`,
+    /// `NoAgent`, `NotLinux`, `SelectorMismatch`, `Drained`, `Excluded`, `AtCapacity` or
+    /// `NotOnRing` (under consistent-hash, other Nodes own all its ring points).
     ///
-    /// With the Egress gateway, any scheduled Pod that has not terminated can be explained, whichever IPAM it uses. The
-    /// output names the Egress that selects the Pod, and shows for each Pod IP the SNAT source IP, the Egress Node, the
-    /// source ports, whether the Pod's Node has the rule, the tunnel state, and whether the destination is exempt. In
-    /// JSON this is the item's `egress`. A Pod name without a namespace means the only such Pod in the ledger or, if
-    /// the ledger has nothing of that name, the Pod in `default`.
+    /// With the Egress gateway, any scheduled Pod that has not terminated can be explained,
+    /// whichever IPAM it uses. The output names the Egress that selects the Pod, and shows for each
+    /// Pod IP the SNAT source IP, the Egress Node, the source ports, whether the Pod's Node has the
+    /// rule, the tunnel state, and whether the destination is exempt. In JSON this is the item's
+    /// `egress`. A Pod name without a namespace means the only such Pod in the ledger or, if the
+    /// ledger has nothing of that name, the Pod in `default`.
     ///
-    /// If the gateway is off, or the leader does not respond within 5s (1s with --stale), only the ledger is read. A
-    /// Pod that is not in the ledger then gives exit code 1.
+    /// If the gateway is off, or the leader does not respond within 5s (1s with --stale), only the
+    /// ledger is read. A Pod that is not in the ledger then gives exit code 1.
     #[command(
         override_usage = format!("holdfast {EXPLAIN_USAGE}"),
         after_help = "\
@@ -202,11 +216,12 @@ Examples:
     Explain(Client<explain::ExplainArgs>),
     /// Stream changes to the ledger, with their causes
     ///
-    /// After a lost connection, the watch resumes on another replica without a gap. To resume a watch that has exited,
-    /// pass the last revision that it printed to --after. The exit code is 1 if that history has been compacted.
+    /// After a lost connection, the watch resumes on another replica without a gap. To resume a
+    /// watch that has exited, pass the last revision that it printed to --after. The exit code is 1
+    /// if that history has been compacted.
     ///
-    /// Filters can be repeated and combined: a change is printed if any of them matches. With -o json, each line is one
-    /// change.
+    /// Filters can be repeated and combined: a change is printed if any of them matches. With -o
+    /// json, each line is one change.
     Watch(Client<watch::WatchArgs>),
     /// Move all egress IPs off a Node and stop assigning new ones to it
     ///
@@ -238,36 +253,42 @@ Examples:
     Snapshot(snapshot::SnapshotArgs),
     /// Recover from quorum loss with the data of one surviving replica
     ///
-    /// This creates a new Raft cluster whose only member is the stopped replica. Start that replica as before, then
-    /// start the others with empty data directories and add them with `holdfast member add`. With --kubernetes, the
-    /// command does all of this for the StatefulSet.
+    /// This creates a new Raft cluster whose only member is the stopped replica. Start that replica
+    /// as before, then start the others with empty data directories and add them with
+    /// `holdfast member add`. With --kubernetes, the command does all of this for the StatefulSet.
     ///
-    /// Writes that only the lost replicas had are lost. Keep those replicas from starting with their old data: they
-    /// exit once they reach the new cluster, but until then a majority of them can allocate the same IPs.
+    /// Writes that only the lost replicas had are lost. Keep those replicas from starting with
+    /// their old data: they exit once they reach the new cluster, but until then a majority of them
+    /// can allocate the same IPs.
     Recover(restore::RecoverArgs),
     /// Convert a data directory of commit 19a7e00
     ///
-    /// The replica must have been stopped cleanly. It becomes the only member of a new Raft cluster, with all its rows
-    /// and history. The original files move to the subdirectory replaced-TIME. Start that replica as before, then start
-    /// the others with empty data directories and add them with `holdfast member add`.
+    /// The replica must have been stopped cleanly. It becomes the only member of a new Raft
+    /// cluster, with all its rows and history. The original files move to the subdirectory
+    /// replaced-TIME. Start that replica as before, then start the others with empty data
+    /// directories and add them with `holdfast member add`.
     Migrate(restore::MigrateArgs),
     /// Verify the ledger's integrity and compare it across replicas
     ///
-    /// Each endpoint checks the ledger's invariants and recomputes its digest. The rows of all members are then
-    /// compared at one log index, which needs the operator role. A member that differs from the majority stops. The
-    /// exit code is 1 if a problem is found or a voter could not be compared.
+    /// Each endpoint checks the ledger's invariants and recomputes its digest. The rows of all
+    /// members are then compared at one log index, which needs the operator role. A member that
+    /// differs from the majority stops. The exit code is 1 if a problem is found or a voter could
+    /// not be compared.
     ///
-    /// JSON output has the comparison under `group`, and the endpoints that did not respond under `unreachable`.
+    /// JSON output has the comparison under `group`, and the endpoints that did not respond under
+    /// `unreachable`.
     Check(Client<Nothing>),
     /// Check that a cluster meets Holdfast's requirements
     ///
-    /// Preflight only reads from the cluster. It prints a remedy for each failed check, and exits with 1 if there is
-    /// one. Describe the planned install with flags; each names its Helm chart value. Free CPU and memory, volume
-    /// sizes, and whether a provisioner is running are not checked.
+    /// Preflight only reads from the cluster. It prints a remedy for each failed check, and exits
+    /// with 1 if there is one. Describe the planned install with flags; each names its Helm chart
+    /// value. Free CPU and memory, volume sizes, and whether a provisioner is running are not
+    /// checked.
     ///
-    /// The kernel, runtime and CNI checks only warn unless --egress-gateway or --ipam needs them, and the storage and
-    /// Node checks only warn with --cluster. These five also warn if you lack the RBAC permissions to run them, except
-    /// that --egress-gateway must read the Nodes. In JSON, a warning has `fit: true` and its remedy in `warning`.
+    /// The kernel, runtime and CNI checks only warn unless --egress-gateway or --ipam needs them,
+    /// and the storage and Node checks only warn with --cluster. These five also warn if you lack
+    /// the RBAC permissions to run them, except that --egress-gateway must read the Nodes. In JSON,
+    /// a warning has `fit: true` and its remedy in `warning`.
     #[command(after_help = "\
 A check fails if:
   Kubernetes    it is older than 1.31
@@ -287,13 +308,14 @@ Examples:
     Preflight(preflight::PreflightArgs),
     /// Move a network from whereabouts or host-local without renumbering
     ///
-    /// This reads the IPs of running Pods from their network-status annotation and `status.podIPs`, and prints a plan:
-    /// the IPPools for the network's ranges, the new configuration, each holder, and conflicts. The exit code is 1 if
-    /// there are conflicts.
+    /// This reads the IPs of running Pods from their network-status annotation and `status.podIPs`,
+    /// and prints a plan: the IPPools for the network's ranges, the new configuration, each holder,
+    /// and conflicts. The exit code is 1 if there are conflicts.
     ///
-    /// With --apply it creates the pools, waits until the controller has recorded every holder, and then switches the
-    /// network to holdfast-ipam, together with all networks that have the same ranges. For the default network it names
-    /// the pools in the holders' Namespaces instead. No Pod is restarted.
+    /// With --apply it creates the pools, waits until the controller has recorded every holder, and
+    /// then switches the network to holdfast-ipam, together with all networks that have the same
+    /// ranges. For the default network it names the pools in the holders' Namespaces instead. No
+    /// Pod is restarted.
     #[command(after_help = "\
 Examples:
   holdfast import shop/storage                       show the plan
@@ -307,7 +329,8 @@ Examples:
     Crds(crds::CrdsArgs),
     /// Make a hostPath volume writable for a replica
     ///
-    /// The chart runs this as root in an init container, because the kubelet does not apply fsGroup to such a volume.
+    /// The chart runs this as root in an init container, because the kubelet does not apply fsGroup
+    /// to such a volume.
     InitVolume(init_volume::InitVolumeArgs),
 }
 

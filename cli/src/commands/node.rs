@@ -25,8 +25,9 @@ use crate::failure::Failure;
 pub enum NodeVerb {
     /// List Nodes with their egress IP count and capacity, agent, and reported problems
     ///
-    /// With the Egress gateway, the leader adds each agent's session (`session` in JSON), so it must be among the
-    /// endpoints. --watch then polls every second, and ignores changes to LEASE alone.
+    /// With the Egress gateway, the leader adds each agent's session (`session` in JSON), so it
+    /// must be among the endpoints. --watch then polls every second, and ignores changes to LEASE
+    /// alone.
     #[command(after_long_help = "\
 Columns:
   AGENT       whether an agent is registered for the Node; it may not be running now
@@ -68,12 +69,12 @@ With the Egress gateway:
     },
     /// Declare that a Node is powered off or isolated, and release the IPs that its Pods held
     ///
-    /// All attachments on the Node end, and IPs that were kept because its Pods might still be running are released, so
-    /// replacement Pods can start. First make sure that the Node is really down: a Pod that keeps running would share
-    /// its IP with the next owner.
+    /// All attachments on the Node end, and IPs that were kept because its Pods might still be
+    /// running are released, so replacement Pods can start. First make sure that the Node is really
+    /// down: a Pod that keeps running would share its IP with the next owner.
     ///
-    /// The command is refused for a Ready Node, and the fence is lifted when the Node is Ready again. To move egress
-    /// IPs, use `holdfast drain`.
+    /// The command is refused for a Ready Node, and the fence is lifted when the Node is Ready
+    /// again. To move egress IPs, use `holdfast drain`.
     Fence {
         /// The Node
         #[arg(value_parser = parse_object_name)]

@@ -38,7 +38,8 @@ pub fn exit_on_closed_stdout() {
 
 /// Writes one or more lines to standard output, with a final newline.
 ///
-/// If the pipe is closed, as by `head`, the subcommand still finishes its work and has its own exit code.
+/// If the pipe is closed, as by `head`, the subcommand still finishes its work and has its own exit
+/// code.
 pub fn print_lines(text: impl Display) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     match writeln!(out, "{}", escape::lines(text)).and_then(|()| out.flush()) {
@@ -64,7 +65,8 @@ pub fn eprint_lines(text: impl Display) {
     drop(writeln!(std::io::stderr(), "{}", escape::lines(text)));
 }
 
-/// A YAML document. An escape would change an unquoted value, so a document that needs one is written as JSON.
+/// A YAML document. An escape would change an unquoted value, so a document that needs one is
+/// written as JSON.
 fn to_yaml_or_json(value: &impl Serialize) -> Result<String, Failure> {
     let yaml = text::to_yaml(value)?;
     Ok(if escape::lines(&yaml) == yaml {
@@ -93,8 +95,8 @@ pub fn print_stream_value(format: Format, value: &impl Serialize) -> Result<(), 
     print_lines(format_args!("---\n{}", to_yaml_or_json(value)?.trim_end()))
 }
 
-/// A message in protobuf's JSON, with two differences for the sake of `jq`. 64-bit integers are numbers: none of ours
-/// exceeds 2^53. Fields that are 0, false or empty are written, too.
+/// A message in protobuf's JSON, with two differences for the sake of `jq`. 64-bit integers are
+/// numbers: none of ours exceeds 2^53. Fields that are 0, false or empty are written, too.
 pub enum Json {
     /// One message.
     Message(DynamicMessage),

@@ -1,4 +1,5 @@
-//! The Egress gateway section of `holdfast explain POD`: the source IP of the Pod's traffic, and why.
+//! The Egress gateway section of `holdfast explain POD`: the source IP of the Pod's traffic, and
+//! why.
 
 use std::net::IpAddr;
 
@@ -8,7 +9,8 @@ use tonic::Code;
 use super::names::Namespaced;
 use super::output;
 
-/// Fetches a Pod's egress state from the leader. If there is none that the user expects, prints the reason.
+/// Fetches a Pod's egress state from the leader. If there is none that the user expects, prints the
+/// reason.
 pub async fn fetch(client: &Client, pod: &Namespaced, to: Option<IpAddr>) -> Option<v1::PodEgress> {
     let Namespaced { namespace, name } = pod.clone();
     let destination = to.map(|to| to.to_string()).unwrap_or_default();
@@ -32,13 +34,16 @@ fn missing_egress_warning(
 ) -> Option<String> {
     match answer {
         Ok(v1::ExplainPodResponse { pod: Some(_) }) => None,
-        Ok(_) => to.map(|to| {
-            format!("--to {to} is ignored: the Egress gateway is off, or Pod {pod} is missing, unscheduled or finished")
-        }),
-        Err(ClientError::Other { code: Code::Unimplemented, .. }) => {
-            to.map(|to| format!("--to {to} is ignored: the controller is too old to explain Egress traffic"))
+        Ok(_) => {
+            to.map(|to| format!("--to {to} is ignored: the Egress gateway is off, or Pod {pod} is missing, unscheduled or finished"))
         }
-        Err(error) => Some(format!("only the ledger was read, because the Egress gateway did not answer: {error}")),
+        Err(ClientError::Other {
+            code: Code::Unimplemented,
+            ..
+        }) => to.map(|to| format!("--to {to} is ignored: the controller is too old to explain Egress traffic")),
+        Err(error) => Some(format!(
+            "only the ledger was read, because the Egress gateway did not answer: {error}"
+        )),
     }
 }
 

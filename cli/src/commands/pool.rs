@@ -43,8 +43,8 @@ Columns:
     },
     /// Draw a map of a pool's allocated IPs
     ///
-    /// In a large pool, each cell covers several IPs and its shade shows how many are allocated. With -o json or -o
-    /// yaml, the output is that of `pool get`.
+    /// In a large pool, each cell covers several IPs and its shade shows how many are allocated.
+    /// With -o json or -o yaml, the output is that of `pool get`.
     Map {
         /// The pool
         #[arg(value_parser = parse_object_name)]

@@ -25,8 +25,9 @@ pub struct WithDryRun<T: Args> {
     pub args: T,
     /// Print what would happen, and change nothing
     ///
-    /// A replica runs the command on a copy of its ledger. The results and the exit code are those of the real command,
-    /// and every change that would follow is listed. The viewer role is enough.
+    /// A replica runs the command on a copy of its ledger. The results and the exit code are those
+    /// of the real command, and every change that would follow is listed. The viewer role is
+    /// enough.
     #[arg(long)]
     pub dry_run: bool,
 }
@@ -97,8 +98,8 @@ impl Target {
         }
     }
 
-    /// Prints the results of commands, and the changes of a dry run. Fails with the text of `refusal` if one was
-    /// rejected.
+    /// Prints the results of commands, and the changes of a dry run. Fails with the text of
+    /// `refusal` if one was rejected.
     pub fn print_outcome(
         self,
         format: Format,
@@ -113,7 +114,8 @@ impl Target {
     }
 }
 
-/// Proposes declarative commands in bounded batches. A batch without an answer is repeated, which is safe for them.
+/// Proposes declarative commands in bounded batches. A batch without an answer is repeated, which
+/// is safe for them.
 pub async fn declare(
     client: &Client,
     source: &Source,
@@ -159,7 +161,8 @@ fn split_into_batches(actions: &[Action]) -> Vec<&[Action]> {
     batches
 }
 
-/// Proposes an operator's command once. If its outcome is unknown, it is not retried and the exit code is 4.
+/// Proposes an operator's command once. If its outcome is unknown, it is not retried and the exit
+/// code is 4.
 pub async fn propose_operation(
     arguments: &ClientArguments,
     operation: Operation,
@@ -266,7 +269,8 @@ fn print_dry_run(
         .try_for_each(|change| output::print_line(format_args!("  {}", change.text)))
 }
 
-/// Ends the dry run, so that the replica frees its copy without waiting for a slow reader of the output.
+/// Ends the dry run, so that the replica frees its copy without waiting for a slow reader of the
+/// output.
 fn end_dry_run(run: DryRun) -> (v1::Header, Vec<v1::Change>) {
     (run.header, run.changes)
 }

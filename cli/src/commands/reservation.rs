@@ -35,7 +35,8 @@ RETAINED counts the ordinals that keep IPs without using them, and shows until w
     },
     /// Show one reservation with the IPs and Pod of each ordinal
     ///
-    /// An IP marked (former) has been replaced by one from another pool, and is kept while a Pod may still use it.
+    /// An IP marked (former) has been replaced by one from another pool, and is kept while a Pod
+    /// may still use it.
     Get {
         #[command(flatten)]
         name: StatefulSetName,
@@ -44,8 +45,8 @@ RETAINED counts the ordinals that keep IPs without using them, and shows until w
     },
     /// Release the retained IPs of a StatefulSet
     ///
-    /// This also works after the StatefulSet and its namespace are deleted. It is refused (`StillNeeded`) for an
-    /// ordinal that a Pod uses or that is within the StatefulSet's replicas.
+    /// This also works after the StatefulSet and its namespace are deleted. It is refused
+    /// (`StillNeeded`) for an ordinal that a Pod uses or that is within the StatefulSet's replicas.
     Release {
         #[command(flatten)]
         name: StatefulSetName,
@@ -229,8 +230,8 @@ async fn find_network_reservations(
     })
 }
 
-/// Releases retained addresses. One command releases at most one log entry's worth, so it is repeated until none is
-/// left.
+/// Releases retained addresses. One command releases at most one log entry's worth, so it is
+/// repeated until none is left.
 async fn release_retained(
     arguments: &ClientArguments,
     name: Namespaced,

@@ -99,7 +99,8 @@ impl<T: Message + Name> Responses<T> {
         }
     }
 
-    /// Prints a row for each response and a warning for each unreachable endpoint, or all of it as JSON or YAML.
+    /// Prints a row for each response and a warning for each unreachable endpoint, or all of it as
+    /// JSON or YAML.
     pub fn print(
         &self,
         arguments: &ClientArguments,

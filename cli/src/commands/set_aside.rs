@@ -134,7 +134,8 @@ pub async fn run(arguments: &ClientArguments, verb: SetAsideVerb) -> Result<(), 
     }
 }
 
-/// Frees nothing if one of the named IPs is not set aside, because the ledger would skip it silently.
+/// Frees nothing if one of the named IPs is not set aside, because the ledger would skip it
+/// silently.
 async fn release_addresses(arguments: &ClientArguments, args: ReleaseArgs) -> Result<(), Failure> {
     let client = arguments.client().await?;
     let (_, listed) = fetch(

@@ -25,7 +25,8 @@ pub enum SettingsVerb {
     },
     /// Change the given settings and keep the others
     ///
-    /// The command is refused (`WouldUnplace`) if an egress IP would lose its Node, unless --force is given.
+    /// The command is refused (`WouldUnplace`) if an egress IP would lose its Node, unless --force
+    /// is given.
     Set(WithDryRun<SetArgs>),
 }
 
@@ -44,37 +45,45 @@ pub struct SetArgs {
 struct Named {
     /// How egress IPs are assigned to Nodes [initially: sticky]
     ///
-    /// sticky: an IP stays on its Node while that Node is eligible. spread: the same, but an unassigned IP goes to the
-    /// Node with the fewest. consistent-hash: all assignments are recomputed on every change, as in Antrea.
+    /// sticky: an IP stays on its Node while that Node is eligible. spread: the same, but an
+    /// unassigned IP goes to the Node with the fewest. consistent-hash: all assignments are
+    /// recomputed on every change, as in Antrea.
     #[arg(long, value_parser = POLICIES)]
     policy: Option<String>,
     /// The most egress IPs on a Node without a max-egress-ips annotation, 0 to 255 [initially: 255]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=255))]
     default_capacity: Option<u32>,
-    /// The number of latest changes to keep, and of older history records, 1000 to 100000000 [initially: 1000000]
+    /// The number of latest changes to keep, and of older history records, 1000 to 100000000
+    /// [initially: 1000000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1_000..=100_000_000))]
     history_rows: Option<u64>,
     /// How long to keep history, at least 60s [initially: 90d]
     #[arg(long, value_name = "DURATION", value_parser = parse_history_age)]
     history_age: Option<String>,
-    /// The most replicas per StatefulSet, 1 to 100000; existing larger ones are kept [initially: 10000]
+    /// The most replicas per StatefulSet, 1 to 100000; existing larger ones are kept [initially:
+    /// 10000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     max_replicas: Option<u32>,
-    /// Suspend Egress failover while at least this percentage of a pool's Nodes is not ready, 1 to 100 [initially: 55]
+    /// Suspend Egress failover while at least this percentage of a pool's Nodes is not ready, 1 to
+    /// 100 [initially: 55]
     ///
-    /// It applies only if at least three of the Nodes, or all of them, are not ready. In that case it is more likely
-    /// that status reporting has failed than that the Nodes have.
+    /// It applies only if at least three of the Nodes, or all of them, are not ready. In that case
+    /// it is more likely that status reporting has failed than that the Nodes have.
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=100))]
     unready_share: Option<u32>,
-    /// The most changes per log entry, 1 to 65536; larger work continues in later entries [initially: 200]
+    /// The most changes per log entry, 1 to 65536; larger work continues in later entries
+    /// [initially: 200]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=65_536))]
     entry_changes: Option<u32>,
-    /// Do not raise the cluster version above N, even if all replicas support it; 0 removes the hold [initially: none]
+    /// Do not raise the cluster version above N, even if all replicas support it; 0 removes the
+    /// hold [initially: none]
     #[arg(long, value_name = "N")]
     rules_hold: Option<u32>,
-    /// The longest that an IP is kept for a deleted Pod that may still be running, 0s to 365d [initially: 7d]
+    /// The longest that an IP is kept for a deleted Pod that may still be running, 0s to 365d
+    /// [initially: 7d]
     ///
-    /// A change applies to Pods that are lost afterwards. It does not limit how long an attachment keeps an IP.
+    /// A change applies to Pods that are lost afterwards. It does not limit how long an attachment
+    /// keeps an IP.
     #[arg(long, value_name = "DURATION", value_parser = parse_lost_pod_age)]
     lost_pod_age: Option<String>,
 }

@@ -27,8 +27,8 @@ pub struct SnapshotArgs {
     take: Local,
 }
 
-/// The flags of `take`, for `snapshot` without a subcommand. The subcommands do not inherit them, because some have
-/// other flags of the same names.
+/// The flags of `take`, for `snapshot` without a subcommand. The subcommands do not inherit them,
+/// because some have other flags of the same names.
 #[derive(Clone, Debug)]
 struct Local(ClientArguments);
 
@@ -58,7 +58,8 @@ enum SnapshotVerb {
     Take(ClientArguments),
     /// Save a verified backup of all acknowledged writes to a file
     Save {
-        /// The file or pipe to write, or - for standard output; it is written only after the backup is verified
+        /// The file or pipe to write, or - for standard output; it is written only after the backup
+        /// is verified
         file: PathBuf,
         /// Save the local state of the first replica that responds; this needs no quorum
         #[arg(long)]
@@ -76,9 +77,9 @@ enum SnapshotVerb {
     },
     /// Restore a snapshot file or an archive into a new Raft cluster
     ///
-    /// With --data-dir, this prepares one replica in an empty directory, and needs no running controller. Start that
-    /// replica, then add the others with `holdfast member add`. With --kubernetes, it restores all replicas of the
-    /// StatefulSet.
+    /// With --data-dir, this prepares one replica in an empty directory, and needs no running
+    /// controller. Start that replica, then add the others with `holdfast member add`. With
+    /// --kubernetes, it restores all replicas of the StatefulSet.
     Restore(RestoreArgs),
     /// Move a stopped replica's data to the subdirectory replaced-TIME, so that it starts empty
     SetAside {
@@ -157,8 +158,8 @@ async fn save_snapshot(
     Ok(summary)
 }
 
-/// Verifies a received snapshot. One from a later release is kept if its checksums are right, so that an upgrade of the
-/// controller stops no backup. `None` if not even its header can be read.
+/// Verifies a received snapshot. One from a later release is kept if its checksums are right, so
+/// that an upgrade of the controller stops no backup. `None` if not even its header can be read.
 fn verify_backup(path: &Path) -> Result<Option<Contents>, Failure> {
     match Contents::read(path) {
         Err(Error::NewerRules { .. } | Error::NewerFormat { .. }) => {

@@ -12,7 +12,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Connects, and fails if another controller serves the cluster. The Lease of a killed controller lasts for 30 s.
+    /// Connects, and fails if another controller serves the cluster. The Lease of a killed
+    /// controller lasts for 30 s.
     pub async fn connect_if_lease_is_free() -> Result<Cluster, Failure> {
         let client = Kubeconfig::default().client().await?;
         let is_served = group_lease::serving(&client, |holder| {

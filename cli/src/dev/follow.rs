@@ -65,8 +65,8 @@ impl Applier {
             .await
     }
 
-    /// Proposes the commands that have changed since the last call, and deletes the objects that are no longer
-    /// declared.
+    /// Proposes the commands that have changed since the last call, and deletes the objects that
+    /// are no longer declared.
     pub async fn apply(&mut self, mut input: Input) -> Result<Outcome, Failure> {
         input.check_settings(&self.client).await?;
         self.await_writes().await?;
@@ -135,7 +135,8 @@ pub struct FileWatcher {
 
 impl FileWatcher {
     pub fn start(paths: &[PathBuf]) -> Result<FileWatcher, Failure> {
-        // A capacity of one is enough: the notification stands for any number of writes since the last read.
+        // A capacity of one is enough: the notification stands for any number of writes since the
+        // last read.
         let (sender, written) = mpsc::channel(1);
         let mut watcher =
             notify::recommended_watcher(move |event: notify::Result<notify::Event>| {

@@ -51,7 +51,8 @@ pub struct DevArgs {
     /// Store the replicas' data in this directory [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// The three listen addresses [default: 127.0.0.1:7601 to 7603 if all are free, otherwise any free ports]
+    /// The three listen addresses [default: 127.0.0.1:7601 to 7603 if all are free, otherwise any
+    /// free ports]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     listen: Vec<HostPort>,
     /// How egress IPs are assigned to Nodes; see `settings set`
@@ -73,7 +74,8 @@ pub struct DevArgs {
         value_name = "table|json|yaml"
     )]
     output: Format,
-    /// Log level (error, warn, info, debug or trace) or tracing filter directives; logs go to standard error
+    /// Log level (error, warn, info, debug or trace) or tracing filter directives; logs go to
+    /// standard error
     #[arg(
         long,
         env = "HOLDFAST_LOG_LEVEL",

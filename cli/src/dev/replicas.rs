@@ -75,7 +75,8 @@ impl Replicas {
         for ready in join_all(replicas.nodes.iter().map(|node| node.ready(deadline))).await {
             ready.map_err(|error| Failure::Replica(error.to_string()))?;
         }
-        // A new cluster raises its version. If that comes first, the same manifests always get the same revisions.
+        // A new cluster raises its version. If that comes first, the same manifests always get the
+        // same revisions.
         for node in &replicas.nodes {
             let mut revisions = node.subscribe();
             let raised = revisions.wait_for(|_| node.store().meta().rules == NEWEST);
@@ -143,7 +144,8 @@ impl Replicas {
     /// Stops the replicas, and removes their data if it is temporary.
     pub async fn stop(mut self) -> Result<(), Failure> {
         self.bridges.shutdown().await;
-        // No replica is left to take over. The leader stops first, so that it does not report unreachable followers.
+        // No replica is left to take over. The leader stops first, so that it does not report
+        // unreachable followers.
         self.nodes.sort_by_key(|node| node.leads_now().is_none());
         for node in &self.nodes {
             node.stop().await;
@@ -157,8 +159,8 @@ impl Replicas {
     }
 }
 
-/// Binds the first that applies: the addresses recorded in the data directory, the requested ones, the defaults if all
-/// are free, or any free ports.
+/// Binds the first that applies: the addresses recorded in the data directory, the requested ones,
+/// the defaults if all are free, or any free ports.
 async fn bind_listeners(
     root: &Path,
     requested: &[HostPort],

@@ -1,7 +1,7 @@
 //! The queue of streams that wait for their `Welcome`.
 //!
-//! A waiting stream costs nothing, and has no timeout. One is admitted for each first heartbeat that has been handled,
-//! so a slow leader admits slowly, and no agent gives up halfway.
+//! A waiting stream costs nothing, and has no timeout. One is admitted for each first heartbeat
+//! that has been handled, so a slow leader admits slowly, and no agent gives up halfway.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

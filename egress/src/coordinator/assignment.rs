@@ -29,7 +29,8 @@ impl Coordinator {
             self.admit_stream(&node, turn.now);
             self.due.insert(node);
         }
-        // Until every agent has reported or is lost, routes and status stay as the previous leader left them.
+        // Until every agent has reported or is lost, routes and status stay as the previous leader
+        // left them.
         if self.sessions.are_holders_known() {
             self.is_round_due |= !self.states.is_initialized();
             self.update_route_sources(&states);
@@ -47,7 +48,8 @@ impl Coordinator {
                 .shared_ports
                 .entry(it.address)
                 .or_insert_with(|| previous.remove(&it.address).unwrap_or_default());
-            // A Node that stops hosting an IP may lose its connections, even if it gets the IP back.
+            // A Node that stops hosting an IP may lose its connections, even if it gets the IP
+            // back.
             let is_hosted = state.host().is_some();
             if !is_hosted {
                 shared.forget_host();
@@ -109,8 +111,8 @@ impl Coordinator {
         }
     }
 
-    /// Records the shared ports that a Node has used. The IPs' states do not always show them, because the leader may
-    /// have revoked an IP before it hears that the Node has hosted it.
+    /// Records the shared ports that a Node has used. The IPs' states do not always show them,
+    /// because the leader may have revoked an IP before it hears that the Node has hosted it.
     pub(super) fn record_used_ports(&mut self, node: &Name, report: &v1::NodeReport) {
         let Some(agent) = self.sessions.agents.get(node) else {
             return;
@@ -140,7 +142,8 @@ impl Coordinator {
         }
     }
 
-    /// An agent of 0.3.0 or earlier does not name its shared ports, and cuts its list only at its limit.
+    /// An agent of 0.3.0 or earlier does not name its shared ports, and cuts its list only at its
+    /// limit.
     pub(super) fn complete_earlier_hand_overs(&self, hand_overs: &mut [v1::HandOver]) {
         let is_whole = hand_overs
             .iter()

@@ -1,7 +1,8 @@
-//! The coordinator engine: admits agents, grants first leases, detects lost Nodes, assigns IPs and routes Pods.
+//! The coordinator engine: admits agents, grants first leases, detects lost Nodes, assigns IPs and
+//! routes Pods.
 //!
-//! A *turn* is a batch of inputs, a read of the ledger if it needs one, and [`Coordinator::finish_turn`].
-//! A slow turn delays failovers and new Pods, but no renewal.
+//! A *turn* is a batch of inputs, a read of the ledger if it needs one, and
+//! [`Coordinator::finish_turn`]. A slow turn delays failovers and new Pods, but no renewal.
 //!
 //! | file | does |
 //! |---|---|
@@ -52,8 +53,8 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
 /// Above this lag of the agents' streams, unwatched agents are served only once per review.
 const LAG_MAX: Duration = Duration::from_millis(100);
 
-/// Whether a leader may serve agents from this ledger. Until its import ends, a restored one has the Egresses of its
-/// backup, so the agents must continue as in an outage.
+/// Whether a leader may serve agents from this ledger. Until its import ends, a restored one has
+/// the Egresses of its backup, so the agents must continue as in an outage.
 pub fn may_serve_agents(ledger: &Ledger) -> bool {
     ledger.tables().adoption().is_some_and(|row| row.complete)
 }
@@ -103,11 +104,12 @@ pub struct Coordinator {
     /// Whether the IPs must be reassigned, and the Nodes that may have a pending order.
     has_changed: bool,
     due: BTreeSet<Name>,
-    /// The same for unwatched agents, whose updates are deferred to the next review and rate-limited.
+    /// The same for unwatched agents, whose updates are deferred to the next review and
+    /// rate-limited.
     has_deferred_change: bool,
     deferred: BTreeSet<Name>,
-    /// The streams left in the current round. A round ends before the next begins, or frequent changes would starve
-    /// some streams.
+    /// The streams left in the current round. A round ends before the next begins, or frequent
+    /// changes would starve some streams.
     round: Vec<Name>,
     is_round_due: bool,
 }
@@ -175,8 +177,8 @@ impl Coordinator {
         }
     }
 
-    /// `is_pod_running` returns whether the API has an agent's Pod, by its UID, without a `deletionTimestamp`. `now`
-    /// must be read after the input was taken from its queue.
+    /// `is_pod_running` returns whether the API has an agent's Pod, by its UID, without a
+    /// `deletionTimestamp`. `now` must be read after the input was taken from its queue.
     pub fn handle_input(
         &mut self,
         input: Input,

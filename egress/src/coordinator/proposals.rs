@@ -20,7 +20,8 @@ use crate::sessions::Sessions;
 const FIRST_SESSIONS_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl Coordinator {
-    /// Keeps kubelet liveness until every Node with a placement has a session, so that enabling sessions moves no IP.
+    /// Keeps kubelet liveness until every Node with a placement has a session, so that enabling
+    /// sessions moves no IP.
     pub(super) fn desired_liveness(&self, now: Instant) -> Liveness {
         let waits = |place: &Place| matches!(place, Place::On(node) if self.sessions.agents.get(node).is_none_or(|it| !it.accepts_new_ips()));
         let is_early = || {
@@ -53,7 +54,8 @@ impl Coordinator {
             now, wall_clock, ..
         }: Turn,
     ) {
-        // Once this cluster has recorded witnesses, the next leader cannot tell that the ledger was restored.
+        // Once this cluster has recorded witnesses, the next leader cannot tell that the ledger was
+        // restored.
         let is_early = !self.placements.has_version_2 || self.sessions.has_sessions_of_backup();
         if is_early || self.pending_proposals.contains(&Rows::Witnesses) {
             return;
@@ -157,7 +159,8 @@ impl Coordinator {
             }
             (Rows::Witnesses, Proposal::Committed) => self.sessions.witnesses.commit_proposal(now),
             (Rows::Exclusions, Proposal::Committed) => self.ledger_copy = LedgerCopy::Stale,
-            // A refused entry that would end a session must not block the Node's lease while nothing can fail over.
+            // A refused entry that would end a session must not block the Node's lease while
+            // nothing can fail over.
             (Rows::Sessions, Proposal::Refused) => self.sessions.withdraw_proposal(),
             (Rows::Witnesses, Proposal::Refused) => self.sessions.witnesses.withdraw_proposal(),
             (Rows::Exclusions, Proposal::Refused) => {}

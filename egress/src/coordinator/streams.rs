@@ -1,5 +1,5 @@
-//! The leader's end of the agents' streams: accepts them, handles each heartbeat (`NodeReport`), and sends leases and
-//! updates (`NodeOrder`).
+//! The leader's end of the agents' streams: accepts them, handles each heartbeat (`NodeReport`),
+//! and sends leases and updates (`NodeOrder`).
 
 use std::time::{Duration, Instant};
 
@@ -73,7 +73,8 @@ impl Coordinator {
         if self.has_deferred_change {
             self.propose_sessions(now);
         }
-        // During a proposal, more agents would only wait for the ledger, and give up. With full disks it never ends.
+        // During a proposal, more agents would only wait for the ledger, and give up. With full
+        // disks it never ends.
         let is_writing = self.pending_proposals.contains(&Rows::Sessions)
             && self.last_proposal == Proposal::Committed;
         while !is_writing && let Some(node) = self.admission.next_node(now) {
@@ -199,9 +200,9 @@ impl Coordinator {
         self.due.insert(node.clone());
     }
 
-    /// Returns whether no new agent will start if this one stops. An agent that stops while its Pod is not being
-    /// deleted was stopped by its Node, which may be down for minutes. The stop is removed from the report until the
-    /// watch has had time to show a deletion.
+    /// Returns whether no new agent will start if this one stops. An agent that stops while its Pod
+    /// is not being deleted was stopped by its Node, which may be down for minutes. The stop is
+    /// removed from the report until the watch has had time to show a deletion.
     fn detect_shutdown(
         &mut self,
         node: &Name,
@@ -216,8 +217,8 @@ impl Coordinator {
         {
             return true;
         }
-        // Until the Pods are listed, the stop may as well be an upgrade. A Cilium policy cannot follow its IP before then,
-        // and a move would break all its connections.
+        // Until the Pods are listed, the stop may as well be an upgrade. A Cilium policy cannot
+        // follow its IP before then, and a move would break all its connections.
         let is_for_policy =
             |(it, host): (&Item, &Name)| host == node && it.egress.starts_with(EGRESS_PREFIX);
         let may_be_shutdown =
@@ -236,7 +237,8 @@ impl Coordinator {
             .as_ref()
             .is_some_and(|uid| may_be_shutdown() && (self.cluster.is_none() || is_pod_running(uid)))
         {
-            // A restart lease may be granted now, so no later report may count as an ordinary heartbeat.
+            // A restart lease may be granted now, so no later report may count as an ordinary
+            // heartbeat.
             *deadline = now;
             return false;
         }
@@ -307,8 +309,9 @@ impl Coordinator {
         self.health.handle_report(node, health, idle, now) || has_new_peers
     }
 
-    /// Schedules an assignment after an agent's state has changed. A new leader does not watch the Node of a static IP
-    /// yet, and its first order would revoke that IP unless the assignment runs first.
+    /// Schedules an assignment after an agent's state has changed. A new leader does not watch the
+    /// Node of a static IP yet, and its first order would revoke that IP unless the assignment runs
+    /// first.
     fn request_reassignment(&mut self, node: &Name) {
         self.has_deferred_change = true;
         let may_hold = self
@@ -346,8 +349,8 @@ impl Coordinator {
         }
     }
 
-    /// After the first grant, delegates a watched Node to the renewer for as long as the coordinator would renew its
-    /// lease too.
+    /// After the first grant, delegates a watched Node to the renewer for as long as the
+    /// coordinator would renew its lease too.
     fn update_delegation(
         &mut self,
         node: &Name,

@@ -1,4 +1,5 @@
-//! Reviews the faults that change no assignment, and passes them to the status, to Events and to `Describe`.
+//! Reviews the faults that change no assignment, and passes them to the status, to Events and to
+//! `Describe`.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -66,7 +67,8 @@ impl Coordinator {
         );
     }
 
-    /// Emits the warnings that a report adds. One that only changes its text, as with Pod churn, is not new.
+    /// Emits the warnings that a report adds. One that only changes its text, as with Pod churn, is
+    /// not new.
     pub(super) fn emit_new_warnings(&mut self, node: &Name, report: &v1::NodeReport) {
         let before = self
             .health

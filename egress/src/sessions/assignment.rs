@@ -1,4 +1,5 @@
-//! Decides which Node is assigned each egress IP. A Node gets an IP only when no other Node can still hold it.
+//! Decides which Node is assigned each egress IP. A Node gets an IP only when no other Node can
+//! still hold it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -169,7 +170,8 @@ impl Sessions {
             );
         }
 
-        // Continuing an assignment is always safe, and stopping it helps only if nothing else delays the move.
+        // Continuing an assignment is always safe, and stopping it helps only if nothing else
+        // delays the move.
         if let Some((holder, previous)) = self.find_previous_placement(it, survey)
             && let Some(why) = self.find_reason_to_stay(it, holder, survey)
         {
@@ -214,7 +216,8 @@ impl Sessions {
         )
     }
 
-    /// The Node to which this leader has assigned the IP in an earlier epoch, if it can go on hosting it.
+    /// The Node to which this leader has assigned the IP in an earlier epoch, if it can go on
+    /// hosting it.
     fn find_previous_placement<'a>(
         &'a self,
         it: &Item,
@@ -304,7 +307,8 @@ impl Sessions {
         }
     }
 
-    /// During a recovery, leaves an IP on the Node that has hosted it through the outage, and returns that Node.
+    /// During a recovery, leaves an IP on the Node that has hosted it through the outage, and
+    /// returns that Node.
     ///
     /// If several Nodes claim the IP, only one is right, so no claim revokes another.
     fn keep_inherited_ip<'a>(
@@ -383,7 +387,8 @@ impl Sessions {
         }
     }
 
-    /// The Node of a static egress IP. Another Node cannot take the IP, or block it, by listing it too.
+    /// The Node of a static egress IP. Another Node cannot take the IP, or block it, by listing it
+    /// too.
     fn find_static_host<'a>(
         address: IpAddr,
         owner: &Owner,

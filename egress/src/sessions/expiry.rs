@@ -1,4 +1,5 @@
-//! Decides when a Node is lost: after its lease and the margin, and only once the witnesses have cleared that moment.
+//! Decides when a Node is lost: after its lease and the margin, and only once the witnesses have
+//! cleared that moment.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -72,7 +73,8 @@ impl Sessions {
             suspicions.fold(now + SCAN_INTERVAL_MAX.min(lease / 3), Instant::min);
     }
 
-    /// Returns whether so many leases expire together that the fault is more likely in the leader's own network.
+    /// Returns whether so many leases expire together that the fault is more likely in the leader's
+    /// own network.
     fn detect_mass_failure(&mut self, now: Instant) -> bool {
         let count = |counts: &dyn Fn(&Agent) -> bool| {
             self.agents.values().filter(|agent| counts(agent)).count()
@@ -94,7 +96,8 @@ impl Sessions {
         is_mass_failure
     }
 
-    /// Starts the roll calls for expired leases. Returns whether the sets were confirmed, or a recovery has ended.
+    /// Starts the roll calls for expired leases. Returns whether the sets were confirmed, or a
+    /// recovery has ended.
     fn poll_witnesses(&mut self, placements: &Placements, now: Instant) -> bool {
         let last_end = self
             .agents
@@ -114,8 +117,8 @@ impl Sessions {
         has_confirmed_sets || has_recovered
     }
 
-    /// Ends the sessions of the Nodes that can have no lease, which lets their IPs move. Returns whether any session
-    /// has changed.
+    /// Ends the sessions of the Nodes that can have no lease, which lets their IPs move. Returns
+    /// whether any session has changed.
     fn end_cleared_sessions(
         &mut self,
         placements: &Placements,
@@ -129,7 +132,8 @@ impl Sessions {
             let may_return =
                 || !is_of_backup && placements.nodes.get(node).is_some_and(|host| host.is_ready);
 
-            // This leader's deadline is not enough, because the witnesses may have renewed the lease.
+            // This leader's deadline is not enough, because the witnesses may have renewed the
+            // lease.
             let is_cleared =
                 has_expired(agent, now) && self.witnesses.have_cleared(agent.lost_at, now);
             if is_cleared
@@ -140,7 +144,8 @@ impl Sessions {
                 // An unwatched Node has no placements, and may only be slow to reach a new leader.
                 agent.presume_idle(now);
             } else if is_cleared {
-                // If the fault is in the leader's own network, the agents will return, and no IP has to move.
+                // If the fault is in the leader's own network, the agents will return, and no IP
+                // has to move.
                 let placements_stay = agent.is_active() && may_return() && is_mass_failure;
                 let silent_ms = agent.last_heartbeat.map(|at| to_millis(now - at));
                 warn!(%node, silent_ms, placements_stay, "agent lease expired");
@@ -151,7 +156,8 @@ impl Sessions {
             } else if has_vanished(agent)
                 && (!may_return() || now >= self.last_mass_failure + MASS_FAILURE_GRACE)
             {
-                // The Node is not Ready, or the others have returned without it, so the fault was its own.
+                // The Node is not Ready, or the others have returned without it, so the fault was
+                // its own.
                 agent.desired = None;
             } else {
                 continue;
@@ -162,8 +168,8 @@ impl Sessions {
         has_changed
     }
 
-    /// Records the expired leases that the witnesses have not cleared, with the reason. Returns whether that has
-    /// changed.
+    /// Records the expired leases that the witnesses have not cleared, with the reason. Returns
+    /// whether that has changed.
     fn report_overdue(&mut self, now: Instant) -> bool {
         let overdue = self
             .agents

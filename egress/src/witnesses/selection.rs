@@ -33,7 +33,8 @@ impl WitnessSets {
         if fits(&eligible) {
             return None;
         }
-        // A member that is silent but not yet lost is no reason for a new set, but must not be in one.
+        // A member that is silent but not yet lost is no reason for a new set, but must not be in
+        // one.
         let is_heard = |node: &Name| {
             let is_in_time = |it: &WitnessState| {
                 now < it.last_heartbeat + RESPONSE_TIMEOUT
@@ -58,10 +59,11 @@ impl WitnessSets {
         })
     }
 
-    /// Whether to record a first set although it has no members. Only a recorded set lets a leader detect a restore.
+    /// Whether to record a first set although it has no members. Only a recorded set lets a leader
+    /// detect a restore.
     ///
-    /// The leader then stops learning an earlier cluster's sets, so it hears as many agents as for any other set, and
-    /// gives the rest a lease's time to report theirs.
+    /// The leader then stops learning an earlier cluster's sets, so it hears as many agents as for
+    /// any other set, and gives the rest a lease's time to report theirs.
     fn needs_empty_set(&self, placements: &Placements, now: Instant) -> bool {
         let is_trusted = |node: &Name| {
             placements
@@ -100,7 +102,8 @@ impl WitnessSets {
             && placements.nodes.get(&it.node).is_some_and(is_usable)
     }
 
-    /// Keeps the current members that are still eligible, and fills up from the zones with the fewest members.
+    /// Keeps the current members that are still eligible, and fills up from the zones with the
+    /// fewest members.
     fn choose_members(
         &self,
         placements: &Placements,

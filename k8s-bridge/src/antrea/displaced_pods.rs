@@ -1,7 +1,8 @@
 //! Finds Pods that the ledger binds to an address that the IPPool status assigns to another owner.
 //!
-//! Holdfast and antrea-controller can reserve the same address concurrently. A Pod that was bound in that window stops
-//! the ledger from giving the address up, although it never used it. Such a Pod is bound again.
+//! Holdfast and antrea-controller can reserve the same address concurrently. A Pod that was bound
+//! in that window stops the ledger from giving the address up, although it never used it. Such a
+//! Pod is bound again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -42,7 +43,8 @@ impl DisplacedPods<'_> {
                 .map(|(entry, _)| entry)
         };
         let taken: BTreeSet<IpAddr> = others().map(|entry| entry.address).collect();
-        // Ordinals to which another writer has given an address that the ledger has not recorded yet.
+        // Ordinals to which another writer has given an address that the ledger has not recorded
+        // yet.
         let renamed: BTreeSet<&OrdinalId> = others()
             .filter(|_| !is_observed)
             .filter_map(|entry| entry.ordinal.as_ref())
@@ -62,8 +64,9 @@ impl DisplacedPods<'_> {
         displaced
     }
 
-    /// Whether the bound Pod cannot be using an address: the status has never listed it for the ordinal, and either the
-    /// Pod has other IPs, or it has none yet and the address was granted during this leader session.
+    /// Whether the bound Pod cannot be using an address: the status has never listed it for the
+    /// ordinal, and either the Pod has other IPs, or it has none yet and the address was granted
+    /// during this leader session.
     fn was_never_used(&self, address: IpAddr, held: &ReservedAddress) -> bool {
         let Some((key, uid)) = &held.pod else {
             return true;
@@ -88,8 +91,8 @@ impl DisplacedPods<'_> {
         is_unused && !self.list.was_listed(address, &held.ordinal)
     }
 
-    /// Whether unbinding the Pod frees no address that it may use: its ordinal is within the replica range, and the Pod
-    /// has never used any of the ordinal's superseded addresses.
+    /// Whether unbinding the Pod frees no address that it may use: its ordinal is within the
+    /// replica range, and the Pod has never used any of the ordinal's superseded addresses.
     fn is_safe_to_unbind(&self, (id, ordinal): &OrdinalId) -> bool {
         let former: Option<Vec<IpAddr>> = self.ledger.read(|ledger| {
             let tables = ledger.tables();

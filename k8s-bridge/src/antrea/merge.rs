@@ -1,4 +1,5 @@
-//! Adds and removes Holdfast's entries in `status.ipAddresses`, preserving those of other writers. Pure.
+//! Adds and removes Holdfast's entries in `status.ipAddresses`, preserving those of other writers.
+//! Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,10 +20,12 @@ pub struct Merged {
     pub too_large: BTreeMap<StatefulSetId, usize>,
 }
 
-/// Removes the entries at the indexes `released`, and appends the missing ones. Everything else is preserved.
+/// Removes the entries at the indexes `released`, and appends the missing ones. Everything else is
+/// preserved.
 ///
-/// A StatefulSet's entries are added all or none, and the StatefulSet with the oldest grant goes first. StatefulSets in
-/// `held_back` are skipped. Nothing is added that makes the status larger than `largest` bytes.
+/// A StatefulSet's entries are added all or none, and the StatefulSet with the oldest grant goes
+/// first. StatefulSets in `held_back` are skipped. Nothing is added that makes the status larger
+/// than `largest` bytes.
 pub fn merge_entries(
     status: &Value,
     released: &BTreeSet<usize>,
@@ -122,7 +125,8 @@ mod tests {
         json!({"ipAddresses": list, "usage": {"total": 10, "used": 3}, "more": [1, {"b": null}]})
     }
 
-    /// The case; the list; the released places; missing entries; StatefulSets held back; the list after.
+    /// The case; the list; the released places; missing entries; StatefulSets held back; the list
+    /// after.
     type Row = (
         &'static str,
         Vec<Value>,

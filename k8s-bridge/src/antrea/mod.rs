@@ -1,8 +1,9 @@
 //! Mode `antrea`: coexistence with Antrea's IPAM.
 //!
-//! `IPPool.status.ipAddresses` has several writers: antrea-controller, Antrea's agents and Holdfast. Holdfast adds and
-//! removes only its own entries, with optimistic concurrency (`resourceVersion`), so it never overwrites another
-//! writer. Other writers' entries are recorded in the ledger, which reallocates any reservation that they displace.
+//! `IPPool.status.ipAddresses` has several writers: antrea-controller, Antrea's agents and
+//! Holdfast. Holdfast adds and removes only its own entries, with optimistic concurrency
+//! (`resourceVersion`), so it never overwrites another writer. Other writers' entries are recorded
+//! in the ledger, which reallocates any reservation that they displace.
 //!
 //! | file | purpose |
 //! |---|---|

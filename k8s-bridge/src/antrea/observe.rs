@@ -29,8 +29,8 @@ pub async fn record_foreign_entries(
     pool: &Key,
     view: &PoolView,
 ) -> Next {
-    // The ledger never takes an address from an ordinal whose Pod is bound. So displaced Pods are unbound before the
-    // observation, and bound again after it, all in one entry.
+    // The ledger never takes an address from an ordinal whose Pod is bound. So displaced Pods are
+    // unbound before the observation, and bound again after it, all in one entry.
     let (unbind, bind): (Vec<Action>, Vec<Action>) = view
         .displaced
         .iter()

@@ -135,8 +135,8 @@ impl PoolView {
         })
     }
 
-    /// Whether a reservation may be waiting for the unrecorded changes: another writer has an entry for one of its
-    /// ordinals or addresses, or addresses have become free.
+    /// Whether a reservation may be waiting for the unrecorded changes: another writer has an entry
+    /// for one of its ordinals or addresses, or addresses have become free.
     pub fn may_block_reservation(&self, ledger: &TermLedger) -> bool {
         let mut others = self
             .entries
@@ -158,8 +158,8 @@ impl PoolView {
             || !self.unobserved.gone.is_empty() && waits()
     }
 
-    /// The list with the missing entries added and the released ones removed. Also returns, for each StatefulSet with
-    /// unlisted addresses, the reason.
+    /// The list with the missing entries added and the released ones removed. Also returns, for
+    /// each StatefulSet with unlisted addresses, the reason.
     pub fn merge_with_ledger(
         &self,
         list: &SharedList,
@@ -194,7 +194,8 @@ impl PoolView {
                 Some(Ownership::Ours) => continue,
                 _ if is_displaced => UnlistedCause::Taken(*address),
                 Some(Ownership::Others) => UnlistedCause::Taken(*address),
-                // Agents refuse every allocation from a pool whose list has an address outside their ranges.
+                // Agents refuse every allocation from a pool whose list has an address outside
+                // their ranges.
                 None if !self.usable.iter().any(|range| range.contains(*address)) => {
                     UnlistedCause::Outside(*address)
                 }
@@ -237,7 +238,8 @@ impl PoolView {
 pub enum UnlistedCause {
     /// They are about to be written.
     Unwritten,
-    /// The list assigns this address to another owner. The ledger is about to record that, and to replan.
+    /// The list assigns this address to another owner. The ledger is about to record that, and to
+    /// replan.
     Taken(IpAddr),
     /// This address is outside the ranges that Antrea's allocator uses with the current spec.
     Outside(IpAddr),
@@ -279,7 +281,8 @@ impl UnlistedCause {
     }
 }
 
-/// The ranges that Antrea's allocator uses with the pool's current spec. Empty if the pool is invalid.
+/// The ranges that Antrea's allocator uses with the pool's current spec. Empty if the pool is
+/// invalid.
 fn usable_ranges(live: &Live, accepted: Accepted) -> Vec<Range> {
     let translated = live
         .object
@@ -292,8 +295,8 @@ fn usable_ranges(live: &Live, accepted: Accepted) -> Vec<Range> {
     }
 }
 
-/// All entries but those that are to be removed. The ledger needs Holdfast's own entries, too: they show which ordinals
-/// have an address already.
+/// All entries but those that are to be removed. The ledger needs Holdfast's own entries, too: they
+/// show which ordinals have an address already.
 fn build_observation(entries: &[Entry], ownership: &[Ownership]) -> Vec<Observed> {
     let observed = |it: &Entry| Observed {
         address: it.address,

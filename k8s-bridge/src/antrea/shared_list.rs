@@ -1,8 +1,8 @@
 //! Tracks which entries of `status.ipAddresses` Holdfast owns. Pure.
 //!
-//! Holdfast owns an entry if the ledger holds its address for the ordinal that it names, whoever wrote it. It still
-//! owns the entry after the ledger has released the address, until the list has been seen without it. All other entries
-//! belong to other writers.
+//! Holdfast owns an entry if the ledger holds its address for the ordinal that it names, whoever
+//! wrote it. It still owns the entry after the ledger has released the address, until the list has
+//! been seen without it. All other entries belong to other writers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,7 +21,8 @@ use super::holdings::ReservedAddress;
 pub enum Ownership {
     /// Holdfast's own: the ledger holds the address for the ordinal that the entry names.
     Ours,
-    /// Holdfast's own, but the ledger has released the address and no Pod uses it. The entry is to be removed.
+    /// Holdfast's own, but the ledger has released the address and no Pod uses it. The entry is to
+    /// be removed.
     Released,
     /// Another writer's.
     Others,
@@ -61,8 +62,9 @@ struct OwnEntry {
 impl SharedList {
     /// Returns the owner of each entry of this version.
     ///
-    /// `held` has the pool's addresses that the ledger reserves for ordinals. `was_held` looks up an earlier grant in
-    /// the ledger's history. It is called only for the first version, which a previous leader may have written.
+    /// `held` has the pool's addresses that the ledger reserves for ordinals. `was_held` looks up
+    /// an earlier grant in the ledger's history. It is called only for the first version, which a
+    /// previous leader may have written.
     pub fn classify_entries(
         &mut self,
         status: &Value,
@@ -76,7 +78,8 @@ impl SharedList {
             .as_ref()
             .is_some_and(|before| is_newer(before, version))
         {
-            // etcd was restored to an older state. Versions count up from there, so those noted here mean nothing.
+            // etcd was restored to an older state. Versions count up from there, so those noted
+            // here mean nothing.
             *self = SharedList::default();
         }
         let items = listed_items(status);
@@ -134,7 +137,8 @@ impl SharedList {
         self.own.contains_key(&(address, ordinal.clone()))
     }
 
-    /// Builds a missing entry. If it was listed before and the same Pod is still bound, it is restored unchanged.
+    /// Builds a missing entry. If it was listed before and the same Pod is still bound, it is
+    /// restored unchanged.
     pub fn build_entry(&self, address: IpAddr, held: &ReservedAddress) -> Value {
         let last = self
             .own
@@ -157,7 +161,8 @@ impl SharedList {
             .unwrap_or_else(|| build_reserved_entry(address, &held.ordinal))
     }
 
-    /// Records entries before they are written over this version, because the response may get lost.
+    /// Records entries before they are written over this version, because the response may get
+    /// lost.
     pub fn record_pending_write(&mut self, version: &Name, missing: &[Missing]) {
         for Missing {
             address,
@@ -175,7 +180,8 @@ impl SharedList {
         }
     }
 
-    /// Rolls back entries whose write failed. `listed_before` has the addresses that were listed before that write.
+    /// Rolls back entries whose write failed. `listed_before` has the addresses that were listed
+    /// before that write.
     pub fn roll_back_write(&mut self, missing: &[Missing], listed_before: &BTreeSet<IpAddr>) {
         for Missing {
             address, ordinal, ..
@@ -450,7 +456,8 @@ mod tests {
             pool.read_version(5, &[own(3, "s", 1)], &ours, true),
             [Ownership::Released]
         );
-        // So it is not mistaken for an entry that is listed already, when another writer has an equal one.
+        // So it is not mistaken for an entry that is listed already, when another writer has an
+        // equal one.
         assert_eq!(pool.read_version(6, &[], &none, false), []);
         assert_eq!(
             pool.read_version(7, &[own(2, "s", 0)], &none, false),

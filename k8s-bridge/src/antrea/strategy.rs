@@ -26,11 +26,12 @@ use crate::mirror::{Failure, Next, Pass, Strategy, put_status};
 const ATTEMPTS: usize = 16;
 /// The delay after that many conflicts, so that other writers get through.
 const CONFLICT_BACKOFF: Duration = Duration::from_millis(20);
-/// The minimum interval between two observations of one list, unless a reservation may be waiting for one. Agents
-/// change the list for each Pod, and each observation is a log entry.
+/// The minimum interval between two observations of one list, unless a reservation may be waiting
+/// for one. Agents change the list for each Pod, and each observation is a log entry.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Adds and removes Holdfast's entries in the lists of IPPools. Nothing else is written in this mode.
+/// Adds and removes Holdfast's entries in the lists of IPPools. Nothing else is written in this
+/// mode.
 pub struct Antrea {
     ledger: TermLedger,
 }
@@ -181,8 +182,8 @@ fn warn_bad_entries(pass: &mut Pass<ExtraState>, view: &PoolView) {
     pass.state.extra.bad_entries.clone_from(&view.bad_entries);
 }
 
-/// Records the StatefulSets whose addresses are not listed, so that their Reservations report it. Emits a Warning where
-/// an operator must act.
+/// Records the StatefulSets whose addresses are not listed, so that their Reservations report it.
+/// Emits a Warning where an operator must act.
 fn report_unlisted(
     pass: &Pass<ExtraState>,
     revision: Revision,

@@ -14,7 +14,8 @@ pub struct Failures {
 }
 
 impl Failures {
-    /// The maximum number of objects whose error is kept. While the API server is unreachable, every write fails.
+    /// The maximum number of objects whose error is kept. While the API server is unreachable,
+    /// every write fails.
     pub const LISTED_MAX: usize = 100;
     const REASON_BYTES_MAX: usize = 1_024;
 
@@ -36,7 +37,8 @@ impl Failures {
         }
     }
 
-    /// At most [`Failures::LISTED_MAX`] of the objects, each with the time and the reason of its newest failure.
+    /// At most [`Failures::LISTED_MAX`] of the objects, each with the time and the reason of its
+    /// newest failure.
     pub fn listed(&self) -> impl Iterator<Item = (&Key, &(Timestamp, String))> {
         self.listed.iter()
     }

@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-/// The bridge's histograms and counters, over all of its leader sessions. Histograms are in seconds.
+/// The bridge's histograms and counters, over all of its leader sessions. Histograms are in
+/// seconds.
 #[derive(Debug)]
 pub struct Metrics {
     /// The duration of a reconcile pass, including its proposals.
@@ -20,7 +21,8 @@ pub struct Metrics {
     session: Mutex<Option<Weak<dyn LoadSource>>>,
 }
 
-/// The queue lengths and rate limit usage of a leader session. A usage is above 1 while writes are throttled.
+/// The queue lengths and rate limit usage of a leader session. A usage is above 1 while writes are
+/// throttled.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Load {
     /// Objects queued for a reconcile in the `placement` lane.
@@ -35,7 +37,8 @@ pub struct Load {
     pub status_budget: f64,
     /// The usage of the rate limit for status bytes.
     pub byte_budget: f64,
-    /// The usage of the rate limit for the status bytes that Pods wait for; 0 unless tenants are rate-limited.
+    /// The usage of the rate limit for the status bytes that Pods wait for; 0 unless tenants are
+    /// rate-limited.
     pub pods_budget: f64,
 }
 

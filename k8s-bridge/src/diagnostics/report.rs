@@ -14,7 +14,8 @@ use holdfast_k8s_objects::lane::Lane;
 
 use super::metrics::Metrics;
 
-/// The state of this replica's bridge. All parts of the bridge write it. It outlives the leader sessions.
+/// The state of this replica's bridge. All parts of the bridge write it. It outlives the leader
+/// sessions.
 #[derive(Debug, Default)]
 pub struct Report {
     state: Mutex<State>,
@@ -63,7 +64,8 @@ pub struct State {
     pub watches: BTreeMap<Kind, Watch>,
     /// The reason why Reservation objects are not written, if so. The bridge works without them.
     pub reservations_not_shown: Option<String>,
-    /// The claims that the adoption skipped, if this process ran it. They are kept after a leader change.
+    /// The claims that the adoption skipped, if this process ran it. They are kept after a leader
+    /// change.
     pub passed_over: PassedOver,
 }
 
@@ -105,10 +107,12 @@ pub struct Watch {
     pub down: Option<String>,
 }
 
-/// The claims that the adoption skipped without a conflict, because they are invalid or their owner is gone.
+/// The claims that the adoption skipped without a conflict, because they are invalid or their owner
+/// is gone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PassedOver {
-    /// The first [`PassedOver::LISTED_MAX`] claims: the claiming object, and the reason for skipping it.
+    /// The first [`PassedOver::LISTED_MAX`] claims: the claiming object, and the reason for
+    /// skipping it.
     pub listed: Vec<(Key, String)>,
     /// The number of skipped claims, listed or not.
     pub total: u64,
@@ -228,7 +232,8 @@ impl Report {
         });
     }
 
-    /// Sets the phase of a lane. A lane's task may briefly outlive its leader session; its calls are then ignored.
+    /// Sets the phase of a lane. A lane's task may briefly outlive its leader session; its calls
+    /// are then ignored.
     pub fn enter_lane(&self, lane: Lane, phase: Phase) {
         self.change(|state| {
             let Some(lane) = state.lanes.get_mut(&lane) else {

@@ -114,7 +114,8 @@ impl DuplicateMonitor {
             .map(|((address, scope), pods)| (address, scope, pods))
     }
 
-    /// Whether the ledger has attached the IP to all these Pods, which it does only in a VM's live migration: R26.6.
+    /// Whether the ledger has attached the IP to all these Pods, which it does only in a VM's live
+    /// migration: R26.6.
     fn is_migration(&self, address: IpAddr, pods: &[(Key, Name)]) -> bool {
         self.ledger.read(|ledger| {
             pods.iter().all(|(_, uid)| {
@@ -174,8 +175,8 @@ impl DuplicateMonitor {
     }
 }
 
-/// Copies of a network in several Namespaces share their link. host-local gives out the same range on each Node, which
-/// is right for a bridge without an uplink.
+/// Copies of a network in several Namespaces share their link. host-local gives out the same range
+/// on each Node, which is right for a bridge without an uplink.
 fn address_uniqueness_scope(network: &str, plugin: Option<Value>, node: &Name) -> Scope {
     let Some(plugin) = plugin else {
         return Scope::Network(network.to_owned(), Some(node.clone()));

@@ -32,8 +32,8 @@ impl Event {
         }
     }
 
-    /// Marks the Event as a repetition of one that this or a previous leader emitted. `due` is its scheduled time, if
-    /// any.
+    /// Marks the Event as a repetition of one that this or a previous leader emitted. `due` is its
+    /// scheduled time, if any.
     pub fn into_repetition(self, due: Option<Timestamp>) -> Event {
         Event {
             priority: EventPriority::Remember,

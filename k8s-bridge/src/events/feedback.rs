@@ -101,7 +101,8 @@ impl Feedback {
         changed
     }
 
-    /// Warns that an owner got other IPs than it had, and counts it. Each pair is a previous IP and its replacement.
+    /// Warns that an owner got other IPs than it had, and counts it. Each pair is a previous IP and
+    /// its replacement.
     pub fn report_renumbering(&self, key: &Key, uid: &Name, pairs: &[(IpAddr, IpAddr)]) {
         let mut listed: Vec<String> = pairs
             .iter()

@@ -1,4 +1,5 @@
-//! Turns the ledger changes of one log entry into Events: one per object and occurrence, not one per address.
+//! Turns the ledger changes of one log entry into Events: one per object and occurrence, not one
+//! per address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

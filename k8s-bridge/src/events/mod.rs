@@ -6,7 +6,8 @@
 //! - `series`: deduplicates recent Events into series.
 //! - `repetition`: the schedule on which lasting warnings are repeated.
 //! - `unlisted`: in mode `antrea`, reserved addresses that an IPPool's status does not list yet.
-//! - `feedback`: the handle through which reconcilers report to Events, conditions and `holdfast status`.
+//! - `feedback`: the handle through which reconcilers report to Events, conditions and
+//!   `holdfast status`.
 //! - `reminders`: emits an Event again while its cause lasts.
 //! - `duplicates`: running Pods that show the same IP.
 //! - `node_problems`: Node problems that agents report.

@@ -1,5 +1,5 @@
-//! Events for the Node problems that agents report. They are kept only in the leader's memory, and every heartbeat
-//! repeats them.
+//! Events for the Node problems that agents report. They are kept only in the leader's memory, and
+//! every heartbeat repeats them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -69,7 +69,8 @@ impl Recorder {
         has_room
     }
 
-    /// Waits for space in the queue of repetitions, so that none is dropped when thousands fall due together.
+    /// Waits for space in the queue of repetitions, so that none is dropped when thousands fall due
+    /// together.
     pub async fn wait_for_capacity(&self) {
         // The writer ends with the leader session, and so does the caller.
         drop(self.repetitions.reserve().await);

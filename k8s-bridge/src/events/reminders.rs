@@ -1,7 +1,8 @@
-//! Repeats Warning Events for StatefulSets that are still waiting for addresses, and for rejected objects.
+//! Repeats Warning Events for StatefulSets that are still waiting for addresses, and for rejected
+//! objects.
 //!
-//! Events expire after an hour, and Holdfast sets no condition on a StatefulSet. Waiting pools and Egresses have
-//! conditions, so they need no reminders.
+//! Events expire after an hour, and Holdfast sets no condition on a StatefulSet. Waiting pools and
+//! Egresses have conditions, so they need no reminders.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use crate::events::{Event, format_waiting_note, last_repetition_due};
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Objects;
 
-/// How far a new leader looks back. It is the longest time between two scans by the previous leader.
+/// How far a new leader looks back. It is the longest time between two scans by the previous
+/// leader.
 const LOOK_BACK: Duration = Duration::from_mins(1);
 /// The most reservations in one read, because a read blocks the apply loop.
 const CHUNK: usize = 1_000;
@@ -42,8 +44,8 @@ impl Reminders {
 
     /// Re-emits Events as they fall due, until the future is dropped. It scans once per `period`.
     pub async fn run(self, period: Duration) {
-        // The previous leader may have lost what was due just before the end of its term. If it did not, the API server
-        // refuses the same Event.
+        // The previous leader may have lost what was due just before the end of its term. If it did
+        // not, the API server refuses the same Event.
         let mut after = Timestamp::now() - LOOK_BACK;
         loop {
             tokio::time::sleep(period).await;
@@ -53,7 +55,8 @@ impl Reminders {
         }
     }
 
-    /// Re-emits every Event that fell due in `(after, until]`. Blocks while the Event queue is full.
+    /// Re-emits every Event that fell due in `(after, until]`. Blocks while the Event queue is
+    /// full.
     async fn emit_due(&self, after: Timestamp, until: Timestamp) {
         let due = |since| last_repetition_due(since, until).filter(|due| *due > after);
         let refused = self
@@ -100,8 +103,8 @@ impl Reminders {
             .record(Event::new(key, uid, reason, note).into_repetition(Some(due)));
     }
 
-    /// The waiting StatefulSets whose reminder is due. A wait counts from the last change of its row, which is the same
-    /// on every leader.
+    /// The waiting StatefulSets whose reminder is due. A wait counts from the last change of its
+    /// row, which is the same on every leader.
     fn find_due_waits(
         &self,
         due: impl Fn(Timestamp) -> Option<Timestamp>,
@@ -230,7 +233,8 @@ mod tests {
         };
         assert_eq!(lines(&first), [waits(5)]);
         assert_eq!(told(&mut leader, 11, 29).await, []);
-        // Another leader would emit the same Event with the same time, so the API server can detect the duplicate.
+        // Another leader would emit the same Event with the same time, so the API server can detect
+        // the duplicate.
         assert_eq!(told(&mut elected(&ledger), 9, 12).await, first);
         declare::<StatefulSets>(&ledger, &set("small", 2));
         assert_eq!(lines(&told(&mut leader, 29, 31).await), [waits(3)]);

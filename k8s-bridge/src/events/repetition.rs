@@ -7,8 +7,8 @@ const FIRST_INTERVAL: SignedDuration = SignedDuration::from_mins(10);
 /// The longest interval. It is below the default Event TTL of one hour, so one Event always exists.
 const INTERVAL_MAX: SignedDuration = SignedDuration::from_mins(40);
 
-/// The latest scheduled repetition at or before `now`: 10, 30 and 70 minutes after `since`, and then every 40. `None`
-/// before the first.
+/// The latest scheduled repetition at or before `now`: 10, 30 and 70 minutes after `since`, and
+/// then every 40. `None` before the first.
 ///
 /// It depends on no leader state, so every leader repeats at the same times.
 pub fn last_repetition_due(since: Timestamp, now: Timestamp) -> Option<Timestamp> {

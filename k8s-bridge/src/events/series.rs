@@ -67,7 +67,8 @@ impl Series {
             .is_some_and(|it| now.duration_since(it.last) < SERIES_WINDOW)
     }
 
-    /// Increments the series of an Event. Returns `false` if there is none, and the Event must be created.
+    /// Increments the series of an Event. Returns `false` if there is none, and the Event must be
+    /// created.
     pub fn increment(&mut self, identity: &SeriesKey, now: Timestamp) -> bool {
         match self
             .written

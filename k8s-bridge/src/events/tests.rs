@@ -20,7 +20,8 @@ fn event(reason: EventReason, note: &str) -> Event {
     )
 }
 
-/// Runs a new leader's Event writer for `requests` requests. Returns the reason and the status code of each.
+/// Runs a new leader's Event writer for `requests` requests. Returns the reason and the status code
+/// of each.
 async fn written(api: &Api, events: Vec<Event>, requests: usize) -> Vec<(String, u16)> {
     let report = Arc::new(Report::default());
     let (recorder, unwritten) = Recorder::new(report.clone());

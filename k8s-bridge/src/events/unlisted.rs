@@ -1,8 +1,8 @@
 //! Mode `antrea`: reserved addresses that are not in the IPPool's status yet.
 //!
-//! Antrea's agents read reservations from `status.ipAddresses`, so Pods wait until the list has them, whatever the
-//! ledger says. Each pass over a pool records the missing addresses here, and a StatefulSet's Events and conditions
-//! take them into account.
+//! Antrea's agents read reservations from `status.ipAddresses`, so Pods wait until the list has
+//! them, whatever the ledger says. Each pass over a pool records the missing addresses here, and a
+//! StatefulSet's Events and conditions take them into account.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +52,8 @@ pub enum ListingState {
 }
 
 impl Unlisted {
-    /// Records the addresses that are missing from a pool's status at this revision. Returns the changes.
+    /// Records the addresses that are missing from a pool's status at this revision. Returns the
+    /// changes.
     pub fn record_comparison(
         &self,
         pool: &Name,

@@ -71,7 +71,8 @@ pub async fn write(unwritten: EventReceivers, objects: Arc<Objects>, report: Arc
     }
 }
 
-/// Creates one Event about an object of a kind that the cache lacks, unless this or a previous leader has done so.
+/// Creates one Event about an object of a kind that the cache lacks, unless this or a previous
+/// leader has done so.
 pub async fn create(
     client: Client,
     regarding: ObjectReference,
@@ -167,8 +168,8 @@ impl Writer {
 
     /// Returns whether the API server has the Event.
     ///
-    /// The Event's name is derived from its content. So the API server refuses what a previous leader has already
-    /// emitted, for as long as it keeps that Event.
+    /// The Event's name is derived from its content. So the API server refuses what a previous
+    /// leader has already emitted, for as long as it keeps that Event.
     async fn create(&mut self, at: Timestamp, event: Event, identity: SeriesKey) -> bool {
         let may_be_known = event.priority == EventPriority::Remember;
         let mut event = to_api_event(at, event, &self.instance);
@@ -248,7 +249,8 @@ async fn wait_for_rate_limit(rate_limit: &RateLimit) {
     sleep_until(rate_limit.reserve(Instant::now())).await;
 }
 
-/// A hash of an Event's content. Another build may compute a different one, and then emits the Event once more.
+/// A hash of an Event's content. Another build may compute a different one, and then emits the
+/// Event once more.
 fn hash_content(event: &Event) -> u64 {
     let Event {
         regarding,

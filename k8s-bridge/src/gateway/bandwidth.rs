@@ -1,4 +1,5 @@
-//! Reads an Egress's `spec.bandwidth`, and its destinations and balance annotations, from the ledger.
+//! Reads an Egress's `spec.bandwidth`, and its destinations and balance annotations, from the
+//! ledger.
 
 use holdfast_k8s_objects::opaque_fields::OpaqueFields;
 use holdfast_k8s_objects::steering::Steering;
@@ -9,7 +10,8 @@ pub fn steering(ledger: &Ledger, egress: &str) -> Steering {
     OpaqueFields::from_text(&ledger.tables().egress_rest(&egress.into())).steering
 }
 
-/// The rate of an Egress in bits per second, and its burst in bits. `None` if it has no limit, or a rate of 0.
+/// The rate of an Egress in bits per second, and its burst in bits. `None` if it has no limit, or a
+/// rate of 0.
 pub fn bandwidth(ledger: &Ledger, egress: &str) -> Option<(u64, u64)> {
     let limit = OpaqueFields::from_text(&ledger.tables().egress_rest(&egress.into())).bandwidth?;
     Some((

@@ -1,7 +1,8 @@
-//! Decides which Egress of the ledger holds the IP of a Cilium policy, and which gateway the policy should have. Pure.
+//! Decides which Egress of the ledger holds the IP of a Cilium policy, and which gateway the policy
+//! should have. Pure.
 //!
-//! Such an Egress selects no Pod, so the agents only host its IP. It is named after the first policy that requested the
-//! IP, and stays for as long as any policy requests or names it.
+//! Such an Egress selects no Pod, so the agents only host its IP. It is named after the first
+//! policy that requested the IP, and stays for as long as any policy requests or names it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -96,8 +97,9 @@ fn list_egresses<'a>(
     rows.filter(|(_, row)| row.source == Source::Kubernetes)
 }
 
-/// The pool and the IP that a policy should have. Without a choice by annotation, it keeps the IP that it names, if that
-/// is in the pool. With an invalid annotation it keeps that one whatever the pool.
+/// The pool and the IP that a policy should have. Without a choice by annotation, it keeps the IP
+/// that it names, if that is in the pool. With an invalid annotation it keeps that one whatever the
+/// pool.
 fn resolve_request(ledger: &Ledger, policy: &CiliumPolicy) -> Option<CiliumRequest> {
     let named = policy.spec.egress_gateway.address();
     match parse_cilium_request(policy) {
@@ -165,11 +167,13 @@ fn find_egress<'a>(
             }
         }
     });
-    // Two Egresses can match, if one requests the IP that the other was allocated. Prefer the holder.
+    // Two Egresses can match, if one requests the IP that the other was allocated. Prefer the
+    // holder.
     matching.min_by_key(|(_, row)| row.items[0].granted().is_none())
 }
 
-/// The Egress of each policy that requests an IP, whether or not the ledger has it yet. Each is listed once.
+/// The Egress of each policy that requests an IP, whether or not the ledger has it yet. Each is
+/// listed once.
 pub fn plan_egresses<'a>(
     ledger: &Ledger,
     policies: &[&'a CiliumPolicy],
@@ -226,8 +230,8 @@ pub fn plan_egresses<'a>(
     planned
 }
 
-/// The name of a policy's new Egress. If an IP is set aside for the policy, it is the name that gets that IP back.
-/// `named` are the IPs that policies name.
+/// The name of a policy's new Egress. If an IP is set aside for the policy, it is the name that
+/// gets that IP back. `named` are the IPs that policies name.
 fn choose_name(
     ledger: &Ledger,
     policy: &CiliumPolicy,
@@ -262,7 +266,8 @@ fn choose_name(
         return name;
     }
 
-    // An Egress of this name may hold an IP that the policy is leaving, or shares. That of a deleted policy is replaced.
+    // An Egress of this name may hold an IP that the policy is leaving, or shares. That of a
+    // deleted policy is replaced.
     let is_taken = |name: &Name| {
         tables.egresses().get(name).is_some_and(|row| {
             policy.metadata.uid.as_ref() == Some(&row.uid)
@@ -280,7 +285,8 @@ fn choose_name(
         .expect("a number is free")
 }
 
-/// The Egresses that are not planned, and whose IP no policy names. `policies` must be all of the cluster's.
+/// The Egresses that are not planned, and whose IP no policy names. `policies` must be all of the
+/// cluster's.
 pub fn find_unused_egresses(
     ledger: &Ledger,
     policies: &[&CiliumPolicy],
@@ -309,7 +315,8 @@ pub fn find_unused_egresses(
 
 /// The `spec.egressGateway` to apply to a policy. `None` if it needs no write.
 ///
-/// `realised` looks up the agents' reports of an Egress. It returns `None` until this leader has any.
+/// `realised` looks up the agents' reports of an Egress. It returns `None` until this leader has
+/// any.
 pub fn compute_gateway_update(
     ledger: &Ledger,
     live: &Live,
@@ -324,7 +331,8 @@ pub fn compute_gateway_update(
 
     let mut hosted = Ok(None);
     if let Some((egress, _)) = find_egress(ledger, policy, &request) {
-        // Until this leader has reports, it cannot tell whether the selected Node still hosts the IP.
+        // Until this leader has reports, it cannot tell whether the selected Node still hosts the
+        // IP.
         let Some(states) = realised(egress) else {
             return (None, None);
         };
@@ -334,7 +342,8 @@ pub fn compute_gateway_update(
         return (None, None);
     }
 
-    // Cilium does not notice an address that appears later, so a policy gets a new IP only with its Node.
+    // Cilium does not notice an address that appears later, so a policy gets a new IP only with its
+    // Node.
     let current = &policy.spec.egress_gateway;
     let (selector, address, error) = match hosted {
         Ok(Some((selector, address))) => (selector, Some(address), None),
@@ -352,10 +361,12 @@ pub fn compute_gateway_update(
     (Some(gateway), error)
 }
 
-/// The value of `holdfast.dev/hosted-since` for a policy whose IP is hosted, and whether the policy has another.
+/// The value of `holdfast.dev/hosted-since` for a policy whose IP is hosted, and whether the policy
+/// has another.
 ///
-/// Cilium looks for an IP only when a policy or a Node changes. So the policy must change even if the IP returns to the
-/// same Node, as after a lapsed lease. A new leader may know only an earlier time, which changes nothing.
+/// Cilium looks for an IP only when a policy or a Node changes. So the policy must change even if
+/// the IP returns to the same Node, as after a lapsed lease. A new leader may know only an earlier
+/// time, which changes nothing.
 pub(crate) fn compute_hosted_since(
     ledger: &Ledger,
     live: &Live,
@@ -415,8 +426,9 @@ fn find_host(
     }
 }
 
-/// Takes back our fields from a policy that requests no IP. The CRD requires a selector, and without an IP Cilium would
-/// send from the Node's own. So a selector that is still ours selects no Node, and a user's selector keeps the IP.
+/// Takes back our fields from a policy that requests no IP. The CRD requires a selector, and
+/// without an IP Cilium would send from the Node's own. So a selector that is still ours selects no
+/// Node, and a user's selector keeps the IP.
 fn withdraw_gateway(live: &Live, policy: &CiliumPolicy) -> Option<Value> {
     let is_ours = |field| {
         live.managers

@@ -1,4 +1,5 @@
-//! Cluster topology for the Egress gateway: Node IPs, Pod and Service CIDRs, and the Nodes of static egress IPs.
+//! Cluster topology for the Egress gateway: Node IPs, Pod and Service CIDRs, and the Nodes of
+//! static egress IPs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,8 +8,8 @@ use holdfast_k8s_objects::Node;
 use holdfast_statemachine::{Name, address};
 use ipnet::IpNet;
 
-/// A kubelet reports a graceful shutdown only by this message in its `Ready` condition (`ShutdownStatus` in
-/// `pkg/kubelet/nodeshutdown` of Kubernetes 1.36).
+/// A kubelet reports a graceful shutdown only by this message in its `Ready` condition
+/// (`ShutdownStatus` in `pkg/kubelet/nodeshutdown` of Kubernetes 1.36).
 const SHUTTING_DOWN: &str = "node is shutting down";
 
 /// The cluster topology that is sent to every Node.
@@ -20,8 +21,8 @@ pub struct Cluster {
     pub networks: Vec<IpNet>,
     /// The Service CIDRs, ascending.
     pub services: Vec<IpNet>,
-    /// The value of `holdfast.dev/static-node` by Egress: the only Node that may host a static egress IP. Invalid Node
-    /// names are kept, so that no Node matches.
+    /// The value of `holdfast.dev/static-node` by Egress: the only Node that may host a static
+    /// egress IP. Invalid Node names are kept, so that no Node matches.
     pub static_nodes: BTreeMap<Name, Name>,
 }
 

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 /// The minimum interval between two changes of one Egress's count. The count is only informational.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Admits an Egress's first change at once, and the latest of the following ones when the interval ends.
+/// Admits an Egress's first change at once, and the latest of the following ones when the interval
+/// ends.
 #[derive(Debug, Default)]
 pub struct CountRateLimit {
     /// The Egresses within their interval, each with its delayed count.

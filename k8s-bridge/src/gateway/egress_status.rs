@@ -16,7 +16,8 @@ use crate::watch::{Objects, WorkQueues};
 /// A value for each Egress. `None` until this leader session has computed them.
 type ByEgress<T> = Mutex<Option<BTreeMap<Name, T>>>;
 
-/// The gateway's status inputs in one leader session. An Egress is queued for a write whenever its inputs change.
+/// The gateway's status inputs in one leader session. An Egress is queued for a write whenever its
+/// inputs change.
 pub struct GatewayStatus {
     objects: Arc<Objects>,
     queues: Arc<WorkQueues>,

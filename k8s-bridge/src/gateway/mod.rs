@@ -1,4 +1,5 @@
-//! The interface between the Kubernetes API and the Egress gateway: Pod selection in, Egress status out.
+//! The interface between the Kubernetes API and the Egress gateway: Pod selection in, Egress status
+//! out.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -6,7 +6,8 @@ use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
 use tokio::sync::{mpsc, oneshot};
 
-/// This replica has not listed the Pods: it is not the leader, or the API server has not responded yet.
+/// This replica has not listed the Pods: it is not the leader, or the API server has not responded
+/// yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the leader has not listed the Pods yet")]
 pub struct NotListed;
@@ -19,7 +20,8 @@ pub struct ExplainRequest {
     pub reply: oneshot::Sender<Option<PodSelection>>,
 }
 
-/// The query state that the current leader session's tracker shares. It is cleared when that session ends.
+/// The query state that the current leader session's tracker shares. It is cleared when that
+/// session ends.
 #[derive(Debug, Default)]
 pub struct PodQueries {
     /// The UIDs of the hostNetwork Pods without a `deletionTimestamp`.

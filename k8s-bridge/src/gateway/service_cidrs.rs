@@ -16,16 +16,18 @@ const POLL_INTERVAL: Duration = Duration::from_mins(1);
 pub fn poll_service_cidrs(client: Client) -> impl Stream<Item = Option<Vec<IpNet>>> + Send {
     stream::unfold((client, Duration::ZERO), |(client, pause)| async move {
         tokio::time::sleep(pause).await;
-        let networks = list_service_cidrs(client.clone()).await.unwrap_or_else(|error| {
-            warn!(%error, "failed to list ServiceCIDRs; the Egress gateway keeps using the last known ones");
-            None
-        });
+        let networks = list_service_cidrs(client.clone())
+            .await
+            .unwrap_or_else(|error| {
+                warn!(%error, "failed to list ServiceCIDRs; the Egress gateway keeps using the last known ones");
+                None
+            });
         Some((networks, (client, POLL_INTERVAL)))
     })
 }
 
-/// `None` if the API server does not serve this resource, as before Kubernetes 1.33. That is not an empty list, because
-/// a proxy may answer 404 too.
+/// `None` if the API server does not serve this resource, as before Kubernetes 1.33. That is not an
+/// empty list, because a proxy may answer 404 too.
 async fn list_service_cidrs(client: Client) -> Result<Option<Vec<IpNet>>, RequestError> {
     let list =
         match with_timeout(Api::<ServiceCIDR>::all(client).list(&ListParams::default())).await {

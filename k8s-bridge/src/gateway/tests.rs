@@ -1,4 +1,5 @@
-//! Tests of the tracker with an in-memory ledger and API server, simulated informers and a paused clock.
+//! Tests of the tracker with an in-memory ledger and API server, simulated informers and a paused
+//! clock.
 
 use std::sync::Arc;
 use std::time::Duration;

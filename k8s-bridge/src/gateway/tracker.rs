@@ -1,4 +1,5 @@
-//! Updates the Pod selection from the watches and the ledger, and sends the changes to the Egress gateway.
+//! Updates the Pod selection from the watches and the ledger, and sends the changes to the Egress
+//! gateway.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -41,8 +42,8 @@ pub struct Tracker {
     findings: Arc<GatewayStatus>,
     selection: Selection,
     cluster: ClusterParts,
-    /// The rule of each Egress as the API server has it, accepted by the ledger or not, and whether all of its
-    /// annotations are valid.
+    /// The rule of each Egress as the API server has it, accepted by the ledger or not, and whether
+    /// all of its annotations are valid.
     live_rules: HashMap<Name, (Rule, bool)>,
     /// The Egresses that the API server has without a valid selector.
     selectorless: BTreeSet<Name>,
@@ -90,7 +91,8 @@ impl Tracker {
         let mut revision = self.ledger.revision();
         let mut subscribed = self.view.watch_new_subscribers();
         let mut services = poll_service_cidrs(client).boxed();
-        // Without waiting for the first attempt, each new leader would briefly withdraw the Service CIDRs.
+        // Without waiting for the first attempt, each new leader would briefly withdraw the Service
+        // CIDRs.
         let mut services_were_tried = false;
         let mut has_sent = false;
         let (explainer, mut requests) = mpsc::channel(REQUESTS_MAX);
@@ -114,7 +116,8 @@ impl Tracker {
                 Ok(()) = revision.changed() => {}
                 Ok(()) = subscribed.changed() => {}
             }
-            // The ledger goes first, or a deleted Pod could be forgotten before its attachment is known.
+            // The ledger goes first, or a deleted Pod could be forgotten before its attachment is
+            // known.
             revision.mark_unchanged();
             let (now, is_importing) = self.ledger.read(|ledger| {
                 (
@@ -138,7 +141,8 @@ impl Tracker {
         }
     }
 
-    /// Skips attachments that are newer than the session, because the watch may not have reported their Pods yet.
+    /// Skips attachments that are newer than the session, because the watch may not have reported
+    /// their Pods yet.
     fn find_orphans(&mut self, began: Revision) {
         let node_of = |address| {
             self.ledger.read(|ledger| {
@@ -151,7 +155,8 @@ impl Tracker {
         self.selection.find_orphans(node_of);
     }
 
-    /// Publishes the counts of selected Pods: to queries at once, and to the status of Egresses with a rate limit.
+    /// Publishes the counts of selected Pods: to queries at once, and to the status of Egresses
+    /// with a rate limit.
     fn publish_pod_counts(&mut self, explainer: &mpsc::Sender<ExplainRequest>) {
         let counts = self.selection.take_selected();
         self.view.update_queries(self.source, |queries| {
@@ -211,7 +216,8 @@ impl Tracker {
         }
     }
 
-    /// Reads all Egresses and attachments. Returns the revision after which changes have to be followed.
+    /// Reads all Egresses and attachments. Returns the revision after which changes have to be
+    /// followed.
     async fn read_ledger(&mut self) -> Revision {
         let (mut egresses, mut addresses) = self.selection.known_egresses_and_addresses();
         let revision = self.ledger.read(|ledger| {
@@ -237,7 +243,8 @@ impl Tracker {
         revision
     }
 
-    /// Reads the ledger's changes after a revision, at least up to `now`. Returns the last revision read.
+    /// Reads the ledger's changes after a revision, at least up to `now`. Returns the last revision
+    /// read.
     async fn read_changes(&mut self, mut after: Revision, now: Revision) -> Revision {
         while after < now {
             let Ok(changes) = self.ledger.changes(after, BATCH) else {
@@ -276,8 +283,8 @@ impl Tracker {
         self.selection.put_attachment(address, uid);
     }
 
-    /// Applies the API server's version of an Egress as well as the ledger's. Otherwise Pods would send from their
-    /// Node's address while the ledger lags or rejects their Egress.
+    /// Applies the API server's version of an Egress as well as the ledger's. Otherwise Pods would
+    /// send from their Node's address while the ledger lags or rejects their Egress.
     fn refresh_egress_rules(&mut self, name: &Name) {
         let row = self.ledger.read(|ledger| {
             let tables = ledger.tables();
@@ -292,7 +299,8 @@ impl Tracker {
             .get(name)
             .cloned()
             .map(|(written, is_readable)| match &row {
-                // Without this, a mistake in the destinations would send all traffic from the accepted IPs.
+                // Without this, a mistake in the destinations would send all traffic from the
+                // accepted IPs.
                 Some((_, accepted)) if !is_readable => Rule {
                     steering: accepted.steering.clone().into(),
                     ..written

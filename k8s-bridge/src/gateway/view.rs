@@ -1,4 +1,5 @@
-//! The state shared by a replica's bridge and Egress gateway. Either may start or stop without the other.
+//! The state shared by a replica's bridge and Egress gateway. Either may start or stop without the
+//! other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,8 +24,9 @@ pub struct Update {
     pub pods: Vec<(IpAddr, Option<PodAddress>)>,
     /// The cluster, if it has changed or the update is a snapshot.
     pub cluster: Option<Cluster>,
-    /// Whether each Node awaits a Pod: one that an Egress selects, is neither terminated nor being deleted, and has no
-    /// address or no sandbox. Lists the Nodes for which that has changed, or in a snapshot all for which it is true.
+    /// Whether each Node awaits a Pod: one that an Egress selects, is neither terminated nor being
+    /// deleted, and has no address or no sandbox. Lists the Nodes for which that has changed, or in
+    /// a snapshot all for which it is true.
     pub awaited: Vec<(Name, bool)>,
 }
 
@@ -43,7 +45,8 @@ pub(super) type BgpConflicts = BTreeMap<Name, BTreeSet<Name>>;
 /// The maximum number of warnings that are queued for Events.
 const WARNINGS_MAX: usize = 64;
 
-/// The latest term in which the gateway has published, and the data plane state of each Egress in that term.
+/// The latest term in which the gateway has published, and the data plane state of each Egress in
+/// that term.
 pub(super) type Published = Option<(u64, BTreeMap<Name, Realisations>)>;
 
 /// The gateway's view of the Kubernetes API. A replica has one for all its terms.
@@ -75,8 +78,9 @@ struct Subscription {
 }
 
 impl GatewayView {
-    /// Starts a subscription, and ends the previous one. The first update comes once this leader has listed all that it
-    /// needs. It is a snapshot, as is the first of each later leader session. A session that has ended sends nothing.
+    /// Starts a subscription, and ends the previous one. The first update comes once this leader
+    /// has listed all that it needs. It is a snapshot, as is the first of each later leader
+    /// session. A session that has ended sends nothing.
     pub fn subscribe(&self) -> mpsc::UnboundedReceiver<Update> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut subscription = self.subscription.lock();
@@ -87,8 +91,8 @@ impl GatewayView {
         receiver
     }
 
-    /// Publishes the data plane state of every egress IP. The bridge leaves the status of Egresses unchanged until the
-    /// first call for its term, so that a leader change does not show there.
+    /// Publishes the data plane state of every egress IP. The bridge leaves the status of Egresses
+    /// unchanged until the first call for its term, so that a leader change does not show there.
     pub fn publish(&self, term: u64, realised: BTreeMap<(Name, IpAddr), Realisation>) {
         let mut by_egress = BTreeMap::<Name, Realisations>::new();
         for ((egress, address), realisation) in realised {
@@ -142,18 +146,20 @@ impl GatewayView {
         receiver
     }
 
-    /// Whether this leader session's watch shows a hostNetwork Pod with this UID and without a `deletionTimestamp`,
-    /// whatever its phase. It is false if that is not known.
+    /// Whether this leader session's watch shows a hostNetwork Pod with this UID and without a
+    /// `deletionTimestamp`, whatever its phase. It is false if that is not known.
     pub fn runs_on_host(&self, pod_uid: &str) -> bool {
         self.subscription.lock().queries.on_host.contains(pod_uid)
     }
 
-    /// The number of non-terminated Pods of every Egress. It is empty until this leader has listed the Pods.
+    /// The number of non-terminated Pods of every Egress. It is empty until this leader has listed
+    /// the Pods.
     pub fn selected_pods(&self) -> BTreeMap<Name, u32> {
         self.subscription.lock().queries.selected.clone()
     }
 
-    /// Explains which Egress selects a Pod. `None` if the Pod is missing, unscheduled or terminated.
+    /// Explains which Egress selects a Pod. `None` if the Pod is missing, unscheduled or
+    /// terminated.
     pub async fn explain_pod(
         &self,
         namespace: &str,
@@ -267,8 +273,8 @@ impl GatewayView {
     }
 }
 
-/// A leader session's permit to send updates. Dropping it revokes the permit at once, whereas the session's tasks may
-/// run on until their next await. Only one exists at a time.
+/// A leader session's permit to send updates. Dropping it revokes the permit at once, whereas the
+/// session's tasks may run on until their next await. Only one exists at a time.
 pub struct Source {
     /// The view that receives the updates.
     pub view: Arc<GatewayView>,

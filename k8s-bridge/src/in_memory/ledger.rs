@@ -84,8 +84,8 @@ impl InMemory {
         }
     }
 
-    /// The agent of Node `n` attaches an interface of a Pod in Namespace `db` to the IPPool `p`. The container is named
-    /// after the UID.
+    /// The agent of Node `n` attaches an interface of a Pod in Namespace `db` to the IPPool `p`.
+    /// The container is named after the UID.
     pub fn attach(&self, name: &str, uid: &str, interface: &str) {
         let node = PutNode {
             name: "n".into(),

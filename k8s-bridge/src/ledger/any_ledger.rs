@@ -1,7 +1,8 @@
 //! A [`Ledger`] whose type is erased.
 //!
-//! Generic code is compiled in the crate that chooses its types. With this one type the bridge is compiled here, in
-//! parallel with Raft, and does not lengthen the build of the server, for which everything else waits.
+//! Generic code is compiled in the crate that chooses its types. With this one type the bridge is
+//! compiled here, in parallel with Raft, and does not lengthen the build of the server, for which
+//! everything else waits.
 
 use std::net::IpAddr;
 use std::sync::Arc;

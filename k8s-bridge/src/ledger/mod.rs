@@ -18,15 +18,16 @@ pub trait Ledger: Clone + Send + Sync + 'static {
     /// The Raft cluster's ID. `None` before the cluster is formed.
     fn cluster(&self) -> Option<String>;
 
-    /// The term in which this replica leads, from the moment when a read here shows every entry of earlier terms.
-    /// `None` while it does not lead.
+    /// The term in which this replica leads, from the moment when a read here shows every entry of
+    /// earlier terms. `None` while it does not lead.
     fn leads(&self) -> watch::Receiver<Option<u64>>;
 
-    /// Whether this replica leads `term` right now, so that no other replica can have been elected since. Unlike
-    /// [`leads`](Ledger::leads), this is never stale.
+    /// Whether this replica leads `term` right now, so that no other replica can have been elected
+    /// since. Unlike [`leads`](Ledger::leads), this is never stale.
     fn leads_now(&self, term: u64) -> bool;
 
-    /// Proposes the commands as one log entry, and waits until it is applied locally. Fails on a follower.
+    /// Proposes the commands as one log entry, and waits until it is applied locally. Fails on a
+    /// follower.
     fn propose(
         &self,
         commands: Vec<Command>,
@@ -35,16 +36,19 @@ pub trait Ledger: Clone + Send + Sync + 'static {
     /// Reads the local state. No entry is applied while `read` runs, so `read` must be short.
     fn read<T>(&self, read: impl FnOnce(&statemachine::Ledger) -> T) -> T;
 
-    /// Dry-runs a command against the local state. Returns no changes if the ledger already reflects it.
+    /// Dry-runs a command against the local state. Returns no changes if the ledger already
+    /// reflects it.
     fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection>;
 
     /// Subscribes to the local revision.
     fn revision(&self) -> watch::Receiver<Revision>;
 
-    /// The previous holder of an address, if the history still has it. Holders that were only observed do not count.
+    /// The previous holder of an address, if the history still has it. Holders that were only
+    /// observed do not count.
     fn held_before(&self, address: IpAddr) -> Option<Holder>;
 
-    /// The addresses that an owner recently gave up, latest first, each with its pool and the holder that it had.
+    /// The addresses that an owner recently gave up, latest first, each with its pool and the
+    /// holder that it had.
     fn recent_releases(&self, _owner: &Holder) -> Vec<(IpAddr, PoolId, Holder)> {
         Vec::new()
     }

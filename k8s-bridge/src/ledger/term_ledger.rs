@@ -24,7 +24,8 @@ pub struct Deposed;
 
 /// A ledger handle that proposes with `Source::Kubernetes`, in one term only.
 ///
-/// Each command names the term. An entry of another term rejects it, so a stale leader changes nothing.
+/// Each command names the term. An entry of another term rejects it, so a stale leader changes
+/// nothing.
 #[derive(Clone)]
 pub struct TermLedger {
     ledger: AnyLedger,
@@ -68,8 +69,8 @@ impl TermLedger {
 
     /// Dry-runs an action.
     ///
-    /// A preview can take milliseconds, and thousands may run in a row. It yields after each one, or network tasks
-    /// could starve for seconds.
+    /// A preview can take milliseconds, and thousands may run in a row. It yields after each one,
+    /// or network tasks could starve for seconds.
     pub async fn preview(&self, action: &Action) -> Result<Vec<Change>, Rejection> {
         let preview = self.ledger.preview(&self.build_command(action.clone()));
         tokio::task::yield_now().await;
@@ -132,7 +133,8 @@ impl TermLedger {
         self.ledger.recent_releases(owner)
     }
 
-    /// Whether addresses can be set aside and withheld: from cluster version 4, in mode `standalone`.
+    /// Whether addresses can be set aside and withheld: from cluster version 4, in mode
+    /// `standalone`.
     pub fn returns_addresses(&self) -> bool {
         self.read(|ledger| {
             let tables = ledger.tables();

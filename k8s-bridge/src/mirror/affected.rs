@@ -12,8 +12,8 @@ use crate::ledger::term_ledger::TermLedger;
 
 /// The objects whose condition reasons may be stale.
 ///
-/// A reason depends on many rows: a waiting pool names the pool that blocks it, and an unassigned Egress counts the
-/// Nodes that cannot host it.
+/// A reason depends on many rows: a waiting pool names the pool that blocks it, and an unassigned
+/// Egress counts the Nodes that cannot host it.
 #[derive(Debug, Default, PartialEq)]
 pub struct StaleReasons {
     /// Pools that wait.
@@ -71,8 +71,8 @@ impl StaleReasons {
         })
     }
 
-    /// The StatefulSets whose Reservations may have stale numbers: the waiting ones, and those with headroom, which
-    /// ends before the next held address.
+    /// The StatefulSets whose Reservations may have stale numbers: the waiting ones, and those with
+    /// headroom, which ends before the next held address.
     pub fn stateful_sets(&self, ledger: &TermLedger) -> Vec<Key> {
         if !self.pools {
             return Vec::new();
@@ -104,7 +104,8 @@ pub struct Affected {
     keys: BTreeSet<Key>,
     /// Ordinals whose pools may show another Pod, or the Pod at another address.
     ordinals: BTreeSet<(StatefulSetId, u32)>,
-    /// Addresses that are no longer restricted to their previous owner, or whose cool-down has ended.
+    /// Addresses that are no longer restricted to their previous owner, or whose cool-down has
+    /// ended.
     reopened: BTreeSet<IpAddr>,
     /// Addresses whose attachments have changed. An IPAMClaim's status names its Pod.
     reattached: BTreeSet<IpAddr>,
@@ -171,8 +172,9 @@ impl Affected {
         keys
     }
 
-    /// The Pods that need another reconcile. One that was bound before its ordinal got an address may run without it.
-    /// One that got an address for an interface may have ended before that, and no watch shows its end again.
+    /// The Pods that need another reconcile. One that was bound before its ordinal got an address
+    /// may run without it. One that got an address for an interface may have ended before that, and
+    /// no watch shows its end again.
     pub fn pods_to_reconcile(&self, ledger: &TermLedger) -> Vec<Key> {
         let attached = self.attached.iter().cloned();
         if self.granted.is_empty() {

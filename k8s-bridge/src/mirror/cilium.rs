@@ -13,7 +13,8 @@ use crate::ledger::term_ledger::TermLedger;
 /// The most writes in one pass while they fail with conflicts.
 const ATTEMPTS: usize = 4;
 
-/// Another writer's change is undone at once, however often it comes, because traffic is lost or leaks until then.
+/// Another writer's change is undone at once, however often it comes, because traffic is lost or
+/// leaks until then.
 pub async fn write_gateway<M: Default>(
     ledger: &TermLedger,
     gateway: &GatewayStatus,

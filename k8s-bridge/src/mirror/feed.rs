@@ -20,8 +20,8 @@ use crate::watch::{Objects, WorkQueues};
 
 /// The most changes that are read at once.
 const BATCH: usize = 1_000;
-/// Reasons are refreshed this long after the first change that may affect them, because one change may affect the
-/// reasons of thousands of objects.
+/// Reasons are refreshed this long after the first change that may affect them, because one change
+/// may affect the reasons of thousands of objects.
 const REASON_REFRESH_DELAY: Duration = Duration::from_secs(1);
 /// The numbers in Reservations are refreshed this long after the first change that may affect them.
 const RESERVATION_REFRESH_DELAY: Duration = Duration::from_mins(1);
@@ -99,7 +99,8 @@ impl Feed {
         }
     }
 
-    /// Processes the changes in `(after, now]`, and returns the last revision. It yields after each batch.
+    /// Processes the changes in `(after, now]`, and returns the last revision. It yields after each
+    /// batch.
     async fn process_changes(&mut self, mut after: Revision, now: Revision) -> Revision {
         while after < now {
             tokio::task::yield_now().await;
@@ -221,8 +222,8 @@ impl Feed {
         }
     }
 
-    /// Records the Events of each entry whose changes are all read. The last entry is complete if no changes follow
-    /// (`is_last`), because the ledger announces its revision entry by entry.
+    /// Records the Events of each entry whose changes are all read. The last entry is complete if
+    /// no changes follow (`is_last`), because the ledger announces its revision entry by entry.
     fn record_events(&mut self, changes: Vec<Change>, is_last: bool) {
         for change in changes {
             if self
@@ -240,7 +241,8 @@ impl Feed {
     }
 
     fn record_entry_events(&mut self) {
-        // The ledger does not know that a Pod outside a StatefulSet will ask for the same address again.
+        // The ledger does not know that a Pod outside a StatefulSet will ask for the same address
+        // again.
         for change in &mut self.entry {
             if let statemachine::Event::Declined {
                 address,
@@ -267,7 +269,8 @@ impl Feed {
         }
     }
 
-    /// The UID of an object, as it was seen or as the ledger records it. It is empty if neither has it.
+    /// The UID of an object, as it was seen or as the ledger records it. It is empty if neither has
+    /// it.
     fn uid(&self, key: &Key) -> Name {
         let recorded = || {
             self.ledger

@@ -28,7 +28,8 @@ pub async fn write_claim_status(ledger: &TermLedger, pass: &mut Pass<Option<Valu
         // Its network is missing, or another IPAM's.
         return Next::UpToDate;
     }
-    // Releases of the CRD before v0.5 prune all but `ips`, so the live status may never become the one that was sent.
+    // Releases of the CRD before v0.5 prune all but `ips`, so the live status may never become the
+    // one that was sent.
     let is_as_written = pass
         .state
         .written

@@ -1,4 +1,5 @@
-//! Writes ledger state to Kubernetes objects: their status, and the allocated IPs in an Egress's spec.
+//! Writes ledger state to Kubernetes objects: their status, and the allocated IPs in an Egress's
+//! spec.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -34,7 +34,8 @@ pub struct ObjectState<M> {
     pub status_slot: Option<Instant>,
     /// The delay of the status because of its size.
     pub pace: StatusPace,
-    /// The Namespaces whose Pods wait for the status that is about to be written, if it is written for them.
+    /// The Namespaces whose Pods wait for the status that is about to be written, if it is written
+    /// for them.
     pub awaited_by: BTreeSet<Name>,
     /// Why the spec cannot be written, if the API server does not take it.
     pub spec_refusal: Option<SpecRefusal>,
@@ -50,9 +51,9 @@ pub struct ObjectState<M> {
 impl<M: Default> ObjectState<M> {
     /// The newer of the cached version and our last response.
     pub fn resolve_newest(&mut self, cached: Arc<Live>) -> Arc<Live> {
-        // A watch delivers each version once, in order. A repeated or older version means a relist, perhaps after an
-        // etcd restore that lost our write. If the write was not lost, the next one conflicts, and the object is
-        // fetched.
+        // A watch delivers each version once, in order. A repeated or older version means a relist,
+        // perhaps after an etcd restore that lost our write. If the write was not lost, the next
+        // one conflicts, and the object is fetched.
         let is_listed_again = self.last_cached.as_ref().is_some_and(|last_cached| {
             !Arc::ptr_eq(last_cached, &cached)
                 && !is_newer(&cached.resource_version, &last_cached.resource_version)
@@ -98,7 +99,8 @@ impl<M: Default> ObjectState<M> {
         self.failures = 0;
     }
 
-    /// Records a failed request, and returns when to retry. `after` is the API server's `Retry-After`.
+    /// Records a failed request, and returns when to retry. `after` is the API server's
+    /// `Retry-After`.
     pub fn record_failure(&mut self, now: Instant, after: Option<Duration>) -> Instant {
         let pause = match after {
             Some(after) => after.mul_f64(rand::random_range(1.0..1.25)),

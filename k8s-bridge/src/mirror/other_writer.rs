@@ -7,7 +7,8 @@ use holdfast_statemachine::Name;
 /// The name of a writer that left no trace in `managedFields`.
 const UNKNOWN_WRITER: &str = "an unknown writer";
 
-/// The writer that changed the status of an object since Holdfast last wrote it. `None` if there is none.
+/// The writer that changed the status of an object since Holdfast last wrote it. `None` if there is
+/// none.
 ///
 /// `written` is the object as the last write of this leader session left it, if there was one.
 pub fn find_status_writer(there: &Live, written: Option<&Live>, cluster: &str) -> Option<Name> {
@@ -38,8 +39,8 @@ pub fn find_status_writer(there: &Live, written: Option<&Live>, cluster: &str) -
     newest_manager(others().filter(|manager| manager.time > ours))
 }
 
-/// The writer that changed the spec of an object since Holdfast last wrote anything of it. One that only removed a
-/// field left no trace.
+/// The writer that changed the spec of an object since Holdfast last wrote anything of it. One that
+/// only removed a field left no trace.
 pub fn find_spec_writer(there: &Live) -> Name {
     let ours = there
         .managers

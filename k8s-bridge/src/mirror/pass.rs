@@ -24,8 +24,8 @@ use crate::events::feedback::Feedback;
 use crate::requests::{ByteRateLimit, PodRateLimit, RateLimit};
 use crate::watch::{Objects, WorkQueues};
 
-/// The minimum interval between two status writes of one IPPool, and between two passes over a delayed one. It batches
-/// concurrent reservations, which makes the last of them visible earlier.
+/// The minimum interval between two status writes of one IPPool, and between two passes over a
+/// delayed one. It batches concurrent reservations, which makes the last of them visible earlier.
 const POOL_WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maximum interval between two passes over a delayed status.
@@ -44,7 +44,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// Allows 200 spec and 200 status writes per second, in bursts of 400. `status_rate` is in bytes per second.
+    /// Allows 200 spec and 200 status writes per second, in bursts of 400. `status_rate` is in
+    /// bytes per second.
     pub fn new(
         objects: Arc<Objects>,
         queues: Arc<WorkQueues>,
@@ -141,9 +142,10 @@ impl<M: Default> Pass<M> {
 
     /// The time until which a status write of this size is delayed. `None` if it may be sent now.
     ///
-    /// The byte rate limit delays only writes that nobody waits for and, if tenants are rate-limited, those for Pods
-    /// whose Namespaces are over their own limit. The caller retries with the newest status at the returned time, or
-    /// earlier if the object changes. `now` is when the computation of the status began.
+    /// The byte rate limit delays only writes that nobody waits for and, if tenants are
+    /// rate-limited, those for Pods whose Namespaces are over their own limit. The caller retries
+    /// with the newest status at the returned time, or earlier if the object changes. `now` is when
+    /// the computation of the status began.
     pub fn reserve_status_write(
         &mut self,
         bytes: usize,
@@ -172,8 +174,9 @@ impl<M: Default> Pass<M> {
         } else if let Some(until) = pace.reserve_write(&self.context.byte_budget, bytes, now) {
             let until = passes_at.map_or(until, |at| at.min(until));
             if self.key.kind == Kind::IpPool {
-                // A large pool's status is slow to compute, and every change triggers another pass. Passes may take a
-                // tenth of the time, but the next one may have a change that somebody waits for.
+                // A large pool's status is slow to compute, and every change triggers another pass.
+                // Passes may take a tenth of the time, but the next one may have a change that
+                // somebody waits for.
                 let pause = (now.elapsed() * 9).clamp(POOL_WRITE_INTERVAL, RECHECK_INTERVAL_MAX);
                 *not_before = Some((*not_before).unwrap_or(now).max(now + pause));
             }
@@ -219,8 +222,8 @@ impl<M: Default> Pass<M> {
         });
     }
 
-    /// Records that the API server rejects the spec of this Egress. Its status is still written, and reports that. Each
-    /// new reason emits an Event.
+    /// Records that the API server rejects the spec of this Egress. Its status is still written,
+    /// and reports that. Each new reason emits an Event.
     pub fn handle_spec_refusal(
         &mut self,
         uid: &Name,
@@ -254,7 +257,8 @@ impl<M: Default> Pass<M> {
             .map_or(Next::UpToDate, |refusal| Next::At(refusal.retry_at))
     }
 
-    /// Returns the next step, or `None` if the newest version was fetched and the caller should retry at once.
+    /// Returns the next step, or `None` if the newest version was fetched and the caller should
+    /// retry at once.
     pub async fn handle_failure(&mut self, failure: Failure) -> Option<Next> {
         if matches!(failure, Failure::Conflict) {
             self.context.feedback.report.metrics.conflicts.inc();
@@ -302,7 +306,8 @@ impl<M: Default> Pass<M> {
         }
     }
 
-    /// Records that a part is up to date. A write conflict ends once nobody has changed the part for long enough.
+    /// Records that a part is up to date. A write conflict ends once nobody has changed the part
+    /// for long enough.
     pub fn record_up_to_date(&mut self, part: Part) {
         if self.conflict_mut(part).other_writer().is_none() {
             return;
@@ -321,7 +326,8 @@ impl<M: Default> Pass<M> {
         }
     }
 
-    /// Records that another writer's change was overwritten. Emits an Event, and another if a conflict begins.
+    /// Records that another writer's change was overwritten. Emits an Event, and another if a
+    /// conflict begins.
     pub fn record_repair(&mut self, part: Part, uid: &Name, by: &Name) {
         let now = Instant::now();
         let conflict_begins = self.conflict_mut(part).record_repair(now, by);

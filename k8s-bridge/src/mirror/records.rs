@@ -1,5 +1,5 @@
-//! Writes the annotation in which StatefulSets, Pods and IPAMClaims record their IPs, and warns of owners whose IPs
-//! have changed.
+//! Writes the annotation in which StatefulSets, Pods and IPAMClaims record their IPs, and warns of
+//! owners whose IPs have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -57,7 +57,8 @@ struct Progress {
 struct LastWrite {
     value: Option<String>,
     at: Instant,
-    /// How often the same value was written before. Another client that keeps reverting it is not fought.
+    /// How often the same value was written before. Another client that keeps reverting it is not
+    /// fought.
     repeats: u32,
 }
 
@@ -113,8 +114,8 @@ fn list_held(ledger: &Ledger, key: &Key, live: &Live) -> Vec<(IpAddr, GrantRow)>
         .collect()
 }
 
-/// The record that an object should have. The entry of an empty slot stays, so that a replacement is reported. It remains
-/// a preference only while its address is set aside for the object.
+/// The record that an object should have. The entry of an empty slot stays, so that a replacement
+/// is reported. It remains a preference only while its address is set aside for the object.
 fn build_record(
     ledger: &Ledger,
     object: &Object,

@@ -11,9 +11,11 @@ use crate::ledger::term_ledger::TermLedger;
 /// The most lookups in the history for one object. They are enough to find that it was renumbered.
 const LOOKUPS_MAX: usize = 64;
 
-/// The pairs of a previous address and its replacement, among the grants after the revision `checked`.
+/// The pairs of a previous address and its replacement, among the grants after the revision
+/// `checked`.
 ///
-/// The object's record says what it had. Without an entry there, the history does, for the grants of this session.
+/// The object's record says what it had. Without an entry there, the history does, for the grants
+/// of this session.
 pub fn find_renumbered(
     ledger: &TermLedger,
     held: &[(IpAddr, GrantRow)],
@@ -63,7 +65,8 @@ fn find_previous_address(
     Some(had)
 }
 
-/// The address that is still set aside for a Pod's identity. The history has it under another Pod's name.
+/// The address that is still set aside for a Pod's identity. The history has it under another Pod's
+/// name.
 fn find_address_of_predecessor(
     ledger: &Ledger,
     address: IpAddr,

@@ -24,8 +24,8 @@ pub enum Failure {
     Gone(Absent),
     /// A conflict: the object's `resourceVersion` has changed.
     Conflict,
-    /// The API server rejects this write: a webhook or a policy refuses it or times out, or RBAC denies it. Other
-    /// writes may succeed. The duration is the `Retry-After`, if any.
+    /// The API server rejects this write: a webhook or a policy refuses it or times out, or RBAC
+    /// denies it. Other writes may succeed. The duration is the `Retry-After`, if any.
     Refused(Option<Duration>, String),
     /// Any other failure, which affects all writes.
     Unavailable(Option<Duration>, String),
@@ -63,7 +63,8 @@ pub async fn put_status(
         Ok(await_response(answer).await?.live)
     }
 
-    // With the version, the API server refuses the late request of a deposed leader once its successor has written.
+    // With the version, the API server refuses the late request of a deposed leader once its
+    // successor has written.
     let body = Body {
         api_version: key.kind.api_version(),
         kind: key.kind.name(),
@@ -111,8 +112,8 @@ pub async fn patch_spec(
 
 /// Sets or removes an annotation of the StatefulSet, Pod or IPAMClaim with this UID.
 ///
-/// The status subresource of a built-in kind accepts annotations. With it, the controller needs no permission to change
-/// what a workload runs.
+/// The status subresource of a built-in kind accepts annotations. With it, the controller needs no
+/// permission to change what a workload runs.
 pub async fn patch_annotation(
     client: &Client,
     key: &Key,
@@ -162,8 +163,9 @@ pub async fn patch_annotation(
     }
 }
 
-/// Applies `spec.egressGateway` to a Cilium policy, if the policy still has this version. So the late request of a deposed
-/// leader cannot overwrite its successor's, nor create a deleted policy again.
+/// Applies `spec.egressGateway` to a Cilium policy, if the policy still has this version. So the
+/// late request of a deposed leader cannot overwrite its successor's, nor create a deleted policy
+/// again.
 pub async fn apply_gateway(
     client: &Client,
     key: &Key,

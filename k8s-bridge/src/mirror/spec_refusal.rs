@@ -18,7 +18,8 @@ pub struct SpecRefusal {
 }
 
 impl SpecRefusal {
-    /// The backoff continues from `previous`, and is at least the API server's `after`, up to the maximum backoff.
+    /// The backoff continues from `previous`, and is at least the API server's `after`, up to the
+    /// maximum backoff.
     pub fn new(
         previous: Option<&SpecRefusal>,
         mut why: String,

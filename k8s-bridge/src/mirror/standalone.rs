@@ -1,4 +1,5 @@
-//! The write strategy of mode `standalone`, in which Holdfast owns the whole status of pools and Egresses.
+//! The write strategy of mode `standalone`, in which Holdfast owns the whole status of pools and
+//! Egresses.
 
 use std::sync::Arc;
 
@@ -51,7 +52,8 @@ impl Standalone {
             || is_newer_in("term", there, managers, cluster, self.ledger.term())
     }
 
-    /// The fields that the spec of an Egress lacks, and who removed them if somebody did. `None` if it lacks none.
+    /// The fields that the spec of an Egress lacks, and who removed them if somebody did. `None` if
+    /// it lacks none.
     fn compute_spec_patch(&self, key: &Key, live: &Live) -> Option<(Value, Option<Name>)> {
         let Ok(Object::Egress(egress)) = &live.object else {
             return None;

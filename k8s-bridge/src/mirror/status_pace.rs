@@ -44,8 +44,8 @@ impl StatusPace {
         self.is_held_back
     }
 
-    /// Records a write whose request started at `began`. Unreserved bytes are charged now: the status has grown since
-    /// the reservation, or bypassed the limit.
+    /// Records a write whose request started at `began`. Unreserved bytes are charged now: the
+    /// status has grown since the reservation, or bypassed the limit.
     pub fn record_write(&mut self, rate_limit: &ByteRateLimit, bytes: usize, began: Instant) {
         let taken = self.slot.take().map_or(0, |(_, taken)| taken);
         rate_limit.charge(began, bytes.saturating_sub(taken));
@@ -71,7 +71,8 @@ mod tests {
         pace.record_write(&rate_limit, LARGE, begin);
         assert_eq!(pace.reserve_write(&rate_limit, LARGE, at(1)), Some(at(8)));
         assert!(pace.is_held_back());
-        // Others use the rate limit meanwhile: at 8 s it is 12 s behind, of which the burst covers 8.
+        // Others use the rate limit meanwhile: at 8 s it is 12 s behind, of which the burst
+        // covers 8.
         rate_limit.reserve(begin, 19 * LARGE);
         assert_eq!(pace.reserve_write(&rate_limit, LARGE, at(8)), Some(at(13)));
         // The reserved time stays the same across passes, whatever others reserve.

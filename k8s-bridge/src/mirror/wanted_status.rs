@@ -29,15 +29,18 @@ const ATTEMPTS: usize = 2;
 #[derive(Debug)]
 pub struct WantedStatus {
     pub status: Value,
-    /// The index of the last entry that changed the rows which the status shows. `None` if there are no rows.
+    /// The index of the last entry that changed the rows which the status shows. `None` if there
+    /// are no rows.
     pub index: Option<u64>,
     /// The generation that the conditions are about.
     pub observed: Observed,
-    /// Whether the list of an IPPool has all held addresses. Otherwise entries come and go with the Pods.
+    /// Whether the list of an IPPool has all held addresses. Otherwise entries come and go with the
+    /// Pods.
     pub is_whole: bool,
 }
 
-/// `None` if the ledger neither knows nor refuses this object, or for an Egress on which the gateway has not reported.
+/// `None` if the ledger neither knows nor refuses this object, or for an Egress on which the
+/// gateway has not reported.
 pub fn wanted_status(
     ledger: &TermLedger,
     feedback: &Feedback,
@@ -187,7 +190,8 @@ struct IpPoolRead {
     is_known: bool,
 }
 
-/// Reads a pool in chunks, between which entries may be applied. All chunks are of one state of the pool.
+/// Reads a pool in chunks, between which entries may be applied. All chunks are of one state of the
+/// pool.
 fn read_ip_pool(
     ledger: &TermLedger,
     id: &PoolId,

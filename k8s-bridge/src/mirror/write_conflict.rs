@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 /// So many repairs within [`CONFLICT_WINDOW`] are a write conflict.
 const CONFLICT_REPAIRS: usize = 5;
-/// During a conflict there is one repair in this time. The conflict ends after as long without another change.
+/// During a conflict there is one repair in this time. The conflict ends after as long without
+/// another change.
 const CONFLICT_WINDOW: Duration = Duration::from_mins(1);
 
 /// Other writers' changes to one part of one object.

@@ -136,8 +136,9 @@ impl<S: Strategy> Writers<S> {
                 return;
             };
             if let Some(again) = self.busy.get_mut(&key) {
-                // The key was in both queues. A pass over the spec leads to one over the status anyway, so only a spec
-                // is queued again. Otherwise the two would alternate for ever.
+                // The key was in both queues. A pass over the spec leads to one over the status
+                // anyway, so only a spec is queued again. Otherwise the two would alternate for
+                // ever.
                 *again |= part == Part::Spec;
                 continue;
             }

@@ -7,7 +7,8 @@
 //! - a complete list of the Namespace that started after the ledger recorded the object,
 //! - API discovery without the CRD of an optional kind.
 //!
-//! A static Pod runs without its mirror Pod, so it counts as deleted only if the object stays missing.
+//! A static Pod runs without its mirror Pod, so it counts as deleted only if the object stays
+//! missing.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -38,9 +39,9 @@ const NOT_LEADER_RETRY_DELAY: Duration = Duration::from_secs(1);
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// The most objects in one entry.
 const ENTRY_MAX: usize = 256;
-/// The time within which the kubelet recreates the mirror Pod of a running static Pod. It does so at once if it sees
-/// the deletion, and otherwise at the Pod's next sync: after its `syncFrequency` of 1 min and up to half of that
-/// (`podWorkers.completeWork`).
+/// The time within which the kubelet recreates the mirror Pod of a running static Pod. It does so
+/// at once if it sees the deletion, and otherwise at the Pod's next sync: after its `syncFrequency`
+/// of 1 min and up to half of that (`podWorkers.completeWork`).
 pub(super) const MIRROR_POD_GRACE: Duration = Duration::from_mins(2);
 
 /// The Pods of Namespaces that were listed because many of their Pods may be gone.
@@ -87,15 +88,16 @@ impl Reconciler {
         loop {
             let keys = self.deletion_checks.for_lane(lane).take_due().await;
             if self.release_if_gone(keys.clone()).await.is_err() {
-                // The leader session is about to end, and this future with it. Or the replica was about to hand over
-                // the leadership, and goes on leading in the same term.
+                // The leader session is about to end, and this future with it. Or the replica was
+                // about to hand over the leadership, and goes on leading in the same term.
                 sleep(NOT_LEADER_RETRY_DELAY).await;
                 self.deletion_checks.for_lane(lane).add_all(keys);
             }
         }
     }
 
-    /// Releases the addresses of the objects that are confirmed deleted. The others are queued again.
+    /// Releases the addresses of the objects that are confirmed deleted. The others are queued
+    /// again.
     pub(crate) async fn release_if_gone(&self, keys: Vec<Key>) -> Result<(), Deposed> {
         let listed = self.list_pods(&keys).await;
         let objects: Vec<ObjectId> = keys
@@ -143,8 +145,8 @@ impl Reconciler {
         }
     }
 
-    /// The ledger's record of an object that is confirmed deleted. `None` if it exists, is not recorded, or was
-    /// requeued.
+    /// The ledger's record of an object that is confirmed deleted. `None` if it exists, is not
+    /// recorded, or was requeued.
     async fn confirm_deletion(&self, object: ObjectId, listed: &PodLists) -> Option<Gone> {
         let key = Key::of(&object);
         let (recorded, now) = self
@@ -176,7 +178,8 @@ impl Reconciler {
             .as_ref()
             .is_some_and(|found| *found == uid || is_reservation)
         {
-            // Its watch will report it. A StatefulSet with another UID inherits the reservation of the previous one.
+            // Its watch will report it. A StatefulSet with another UID inherits the reservation of
+            // the previous one.
             self.queues.reconcile.retry(key);
             return None;
         }
@@ -194,7 +197,8 @@ impl Reconciler {
             self.forget_object(&key);
         }
 
-        // A lost Pod's containers may still run. Only with its record does the ledger keep its addresses: R19.9.
+        // A lost Pod's containers may still run. Only with its record does the ledger keep its
+        // addresses: R19.9.
         let lost = self
             .find_lost_pod(&key, |recorded| *recorded == uid)
             .into_iter()
@@ -214,7 +218,8 @@ impl Reconciler {
             return None;
         }
 
-        // A Pod that the watch has not reported yet may use the addresses, and must be bound before the release.
+        // A Pod that the watch has not reported yet may use the addresses, and must be bound before
+        // the release.
         let pods_may_run = found.is_some() || is_reservation;
         if pods_may_run && !self.try_bind_unobserved_pods(&object).await {
             self.queues.reconcile.retry(key);
@@ -235,8 +240,8 @@ impl Reconciler {
         })
     }
 
-    /// The UID of the object that exists under this name, and the ledger's revision before that was looked up. `now`
-    /// is the present revision.
+    /// The UID of the object that exists under this name, and the ledger's revision before that was
+    /// looked up. `now` is the present revision.
     async fn find_live_uid(
         &self,
         key: &Key,
@@ -277,8 +282,8 @@ impl Reconciler {
         })
     }
 
-    /// An address that would be freed with an object that is gone, and a Pod that runs with it although it is another
-    /// ordinal's, as `proposals` explains.
+    /// An address that would be freed with an object that is gone, and a Pod that runs with it
+    /// although it is another ordinal's, as `proposals` explains.
     fn find_address_used_by_other_ordinal(&self, object: &ObjectId) -> Option<(IpAddr, Key)> {
         let (id, held) = self.find_ordinals_at_risk(object)?;
         let spec = self
@@ -303,7 +308,8 @@ impl Reconciler {
             })
     }
 
-    /// Binds Pods that may use addresses of a deleted object. Returns whether no other Pod can use them.
+    /// Binds Pods that may use addresses of a deleted object. Returns whether no other Pod can use
+    /// them.
     async fn try_bind_unobserved_pods(&self, object: &ObjectId) -> bool {
         let Some((id, held)) = self
             .find_ordinals_at_risk(object)

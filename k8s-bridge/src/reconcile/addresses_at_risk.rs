@@ -1,4 +1,5 @@
-//! Finds the addresses that a command would release although a Pod that no watch has reported may use them. Pure.
+//! Finds the addresses that a command would release although a Pod that no watch has reported may
+//! use them. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,11 +19,13 @@ type Ordinal = (StatefulSetId, u32);
 
 /// The addresses that an action puts at risk. `changes` are those that its entry would make.
 ///
-/// An address is at risk if its ordinal loses it, or from now on keeps it only for a time, and either has no Pod bound
-/// or has one that the action says is gone. In the latter case the Pod's successor may run already.
+/// An address is at risk if its ordinal loses it, or from now on keeps it only for a time, and
+/// either has no Pod bound or has one that the action says is gone. In the latter case the Pod's
+/// successor may run already.
 ///
-/// So is an address that is replaced without a new template. A Pod that runs with it and is bound only afterwards would
-/// seem to use the new one (R7.8), and no rollout ends that Pod before the old one is freed.
+/// So is an address that is replaced without a new template. A Pod that runs with it and is bound
+/// only afterwards would seem to use the new one (R7.8), and no rollout ends that Pod before the
+/// old one is freed.
 pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -> AddressesAtRisk {
     let leaving = ordinal_of_leaving_pod(ledger, action);
     let exposed = |ordinal: &Ordinal| {
@@ -94,7 +97,8 @@ pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -
 pub fn may_have_unobserved_pods(id: &StatefulSetId) -> bool {
     match id.owner() {
         ReservationOwner::StatefulSet(_) => true,
-        // A Pod gets its address on a network only after it is bound there. That of a claim has attachments.
+        // A Pod gets its address on a network only after it is bound there. That of a claim has
+        // attachments.
         ReservationOwner::Network { .. } | ReservationOwner::IpamClaim(_) => false,
     }
 }
@@ -121,8 +125,9 @@ fn ordinal_of_leaving_pod(ledger: &Ledger, action: &Action) -> Option<Ordinal> {
     Some((id, *held.keys().next()?))
 }
 
-/// The reservations whose changes may be cut short. An entry makes a bounded number of changes (`entry_changes`), and
-/// later entries continue the command, so the preview shows only the first part. All of their addresses are at risk.
+/// The reservations whose changes may be cut short. An entry makes a bounded number of changes
+/// (`entry_changes`), and later entries continue the command, so the preview shows only the first
+/// part. All of their addresses are at risk.
 fn find_partly_previewed(
     ledger: &Ledger,
     action: &Action,
@@ -200,7 +205,8 @@ fn find_partly_previewed_reservation<'a>(
     }
     let tables = ledger.tables();
     let row = tables.reservations().get(id)?;
-    // Beside its changes, an entry spends two for each ordinal's row and one for each 32 replicas that it looks at.
+    // Beside its changes, an entry spends two for each ordinal's row and one for each 32 replicas
+    // that it looks at.
     let rows = tables
         .ordinals()
         .keys_in((id.clone(), 0)..=(id.clone(), u32::MAX))
@@ -392,7 +398,8 @@ mod tests {
             rolled_out,
             ..spec(3)
         };
-        // No Pod is known to use an address. All are freed at once, unless Pods of an old template may still come.
+        // No Pod is known to use an address. All are freed at once, unless Pods of an old template
+        // may still come.
         let mut without = ledger(vec![pool("a", 1), pool("b", 2), reserve(spec(3))]);
         assert_eq!(found(&mut without, reserve(other(true))), lines([0, 1, 2]));
         assert_eq!(found(&mut without, reserve(other(false))), lines([]));
@@ -482,7 +489,8 @@ mod tests {
         assert_eq!(found(&mut begun, pool("b", 2)), lines([]));
     }
 
-    /// Another pool of the same name has other ranges, so all reservations that name it move, one after the other.
+    /// Another pool of the same name has other ranges, so all reservations that name it move, one
+    /// after the other.
     #[test]
     fn reservations_of_a_replaced_pool_are_at_risk() {
         let set = |name: &str| StatefulSetId {

@@ -1,4 +1,5 @@
-//! Reconciles the Cilium policies into Egresses of the ledger. `mirror/cilium.rs` writes the policies.
+//! Reconciles the Cilium policies into Egresses of the ledger. `mirror/cilium.rs` writes the
+//! policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,13 +22,15 @@ use crate::gateway::cilium::{
 };
 use crate::watch::SyncState;
 
-/// The delay before a failed proposal is retried, and before a change of a pool or of a Node's labels is noticed.
+/// The delay before a failed proposal is retried, and before a change of a pool or of a Node's
+/// labels is noticed.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// The most commands in one entry.
 const ENTRY_MAX: usize = 256;
 
 impl Reconciler {
-    /// Runs until the future is dropped. `gateway` is `None` if the controller runs without the Egress gateway.
+    /// Runs until the future is dropped. `gateway` is `None` if the controller runs without the
+    /// Egress gateway.
     pub async fn run_cilium_policies(&self, gateway: Option<Arc<GatewayStatus>>) {
         let mut versions = BTreeMap::<Key, Name>::new();
         loop {

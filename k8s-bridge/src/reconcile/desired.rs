@@ -59,8 +59,8 @@ impl Desired {
 const YIELD_EVERY: usize = 256;
 
 impl Reconciler {
-    /// Returns the deleted Pods that may still run, which the ledger must record first, and the objects' actions in
-    /// proposal order.
+    /// Returns the deleted Pods that may still run, which the ledger must record first, and the
+    /// objects' actions in proposal order.
     ///
     /// Objects that are neither cached nor known to be deleted are queued for a deletion check.
     pub(super) async fn compute_desired(&self, keys: Vec<Key>) -> (Vec<LosePod>, Vec<Desired>) {
@@ -85,8 +85,8 @@ impl Reconciler {
                         let objects = self.list_object_ids(&key);
                         lost.extend(self.find_lost_pod(&key, |recorded| *recorded == uid));
                         self.forget_object(&key);
-                        // The ledger may hold something for an earlier object of the name, whose deletion no watch
-                        // showed.
+                        // The ledger may hold something for an earlier object of the name, whose
+                        // deletion no watch showed.
                         if objects
                             .iter()
                             .filter_map(|it| self.ledger.recorded_uid(it))
@@ -114,7 +114,8 @@ impl Reconciler {
         (lost, desired)
     }
 
-    /// The IDs under which the ledger may record an object. A StatefulSet has another reservation on each network.
+    /// The IDs under which the ledger may record an object. A StatefulSet has another reservation
+    /// on each network.
     pub(super) fn list_object_ids(&self, key: &Key) -> Vec<ObjectId> {
         let mut objects = Vec::from_iter(key.object());
         if let Some(ObjectId::Reservation(id)) = key.object() {
@@ -147,8 +148,8 @@ impl Reconciler {
         behind
     }
 
-    /// Whether a Pod holds addresses outside reservations. An Attach grants these even if no watch has shown the Pod,
-    /// so another Pod of its name in the cache may be the older one.
+    /// Whether a Pod holds addresses outside reservations. An Attach grants these even if no watch
+    /// has shown the Pod, so another Pod of its name in the cache may be the older one.
     fn has_grants_outside_reservations(&self, key: &Key, uid: &Name) -> bool {
         if key.kind != Kind::Pod {
             return false;
@@ -160,8 +161,9 @@ impl Reconciler {
         })
     }
 
-    /// Whether a Pod requests fixed addresses other than its ordinal's: its template is newer than the ledger's. If it
-    /// were bound first, it would seem to use the address that its StatefulSet releases next.
+    /// Whether a Pod requests fixed addresses other than its ordinal's: its template is newer than
+    /// the ledger's. If it were bound first, it would seem to use the address that its StatefulSet
+    /// releases next.
     fn has_newer_template(&self, desired: &Desired) -> bool {
         let Action::Grant(Grant {
             owner:
@@ -186,7 +188,8 @@ impl Reconciler {
                 .is_some_and(|pod| translate::names_others(pod, |address| held.contains(address)))
     }
 
-    /// Whether a Pod must be proposed after its StatefulSet, whose command is waiting for a Pod lookup.
+    /// Whether a Pod must be proposed after its StatefulSet, whose command is waiting for a Pod
+    /// lookup.
     pub(super) fn is_waiting_for_stateful_set(&self, desired: &Desired) -> bool {
         let Action::Grant(Grant {
             owner:
@@ -213,9 +216,11 @@ impl Reconciler {
         {
             return Some(desired);
         }
-        // The object may have taken the name of one that is gone, and for which the ledger still holds something.
+        // The object may have taken the name of one that is gone, and for which the ledger still
+        // holds something.
         let object = key.object()?;
-        // An Attach may have been applied since `is_cache_stale` ran. The feed then queues the Pod again.
+        // An Attach may have been applied since `is_cache_stale` ran. The feed then queues the Pod
+        // again.
         let gone = self
             .ledger
             .recorded_uid(&object)
@@ -227,9 +232,9 @@ impl Reconciler {
         Desired::from_actions(key, None, [build_deletion(object, gone)], Vec::new())
     }
 
-    /// Drops the addresses from a bind on a network that the Pod is not attached to, and cannot have from another IPAM.
-    /// They come from an annotation that its author can write, and the ledger takes them in spite of selectors, quotas
-    /// and exclusions (R25.10).
+    /// Drops the addresses from a bind on a network that the Pod is not attached to, and cannot
+    /// have from another IPAM. They come from an annotation that its author can write, and the
+    /// ledger takes them in spite of selectors, quotas and exclusions (R25.10).
     fn without_forged_addresses(&self, mut grant: Grant, object: &Object) -> Grant {
         let (Owner::Pod(owner), Object::Pod(pod)) = (&grant.owner, object) else {
             return grant;
@@ -268,8 +273,9 @@ impl Reconciler {
         grant
     }
 
-    /// Drops the addresses from a bind unless the ledger is wrong about one. Otherwise every Pod that starts would cost
-    /// another entry and a row. A Pod is reconciled again whenever its ordinal's addresses change.
+    /// Drops the addresses from a bind unless the ledger is wrong about one. Otherwise every Pod
+    /// that starts would cost another entry and a row. A Pod is reconciled again whenever its
+    /// ordinal's addresses change.
     fn without_known_addresses(&self, mut grant: Grant) -> Grant {
         let Owner::Pod(pod) = &grant.owner else {
             return grant;
@@ -291,8 +297,9 @@ impl Reconciler {
         grant
     }
 
-    /// Whether a Pod holds addresses although it is being deleted and its Node is fenced. No kubelet is left to finish
-    /// the deletion, and its replacement may need the same address. Attachments keep the addresses until they end.
+    /// Whether a Pod holds addresses although it is being deleted and its Node is fenced. No
+    /// kubelet is left to finish the deletion, and its replacement may need the same address.
+    /// Attachments keep the addresses until they end.
     fn has_grants_on_fenced_node(&self, key: &Key, live: &Live) -> bool {
         self.is_terminating_on_fenced_node(live)
             && !self.ledger.read(|ledger| ledger.is_bound(&live.uid))
@@ -327,7 +334,8 @@ impl Reconciler {
                 .read(|ledger| !ledger.holdings_from(&id, 0, 1).is_empty())
     }
 
-    /// An object's actions and invalid annotations. An object that cannot be parsed or translated is refused.
+    /// An object's actions and invalid annotations. An object that cannot be parsed or translated
+    /// is refused.
     fn translate_object(&self, key: &Key, live: &Live) -> Option<(Vec<Action>, Vec<FieldProblem>)> {
         let object = match &live.object {
             Ok(object) => object,
@@ -440,8 +448,9 @@ fn build_deletion(object: ObjectId, uid: Name) -> Action {
         .action
 }
 
-/// Objects go kind by kind, and within a kind in the order of their creation. Pods that follow their StatefulSets go
-/// right after these, and IPAMClaims that have IPs right before. Deletions go last and kind by kind in the opposite order, Egresses first and pools last.
+/// Objects go kind by kind, and within a kind in the order of their creation. Pods that follow
+/// their StatefulSets go right after these, and IPAMClaims that have IPs right before. Deletions go
+/// last and kind by kind in the opposite order, Egresses first and pools last.
 fn proposal_order(
     desired: &Desired,
     has_newer_template: bool,

@@ -1,4 +1,5 @@
-//! Records the addresses that running Pods have from another IPAM, in pools that ask for it (R24.6).
+//! Records the addresses that running Pods have from another IPAM, in pools that ask for it
+//! (R24.6).
 
 use std::net::IpAddr;
 
@@ -36,8 +37,8 @@ fn is_interface_name(name: &str) -> bool {
     annotations::is_object_name(name) && name.len() < 16
 }
 
-/// The ordinal in which a Pod with these bindings is to keep an address, unless it has another. It would otherwise be
-/// allocated one together with the pool.
+/// The ordinal in which a Pod with these bindings is to keep an address, unless it has another. It
+/// would otherwise be allocated one together with the pool.
 fn find_waiting_ordinal(
     ledger: &Ledger,
     bindings: &[Action],
@@ -76,8 +77,9 @@ fn find_waiting_ordinal(
 }
 
 impl Reconciler {
-    /// The IPs that running Pods report in a pool that is about to import them. They are set aside before the pool is
-    /// declared, because the same log entry serves the requests that wait for it.
+    /// The IPs that running Pods report in a pool that is about to import them. They are set aside
+    /// before the pool is declared, because the same log entry serves the requests that wait for
+    /// it.
     pub(super) fn list_import_preferences(&self, key: &Key, pool: &Live) -> Vec<SetAside> {
         let is_new = is_import_enabled(pool)
             && !self
@@ -144,7 +146,8 @@ impl Reconciler {
         preferences
     }
 
-    /// A text that changes with a pool's ranges or the cluster version, which decide the IPs that it imports.
+    /// A text that changes with a pool's ranges or the cluster version, which decide the IPs that
+    /// it imports.
     fn describe_import_state(&self, pool: &Live) -> Name {
         let version = self.ledger.read(|ledger| ledger.tables().clock().rules);
         format!("{} {:?} {version}", pool.uid, pool.generation).into()
@@ -211,7 +214,8 @@ impl Reconciler {
             .then_some(Action::Adopt(Adopt::Held(items)))
     }
 
-    /// Queues all Pods once the ledger has an importing pool, and again when its ranges or the cluster version change.
+    /// Queues all Pods once the ledger has an importing pool, and again when its ranges or the
+    /// cluster version change.
     pub(super) fn queue_pods_for_import(&self, key: &Key, pool: &Live) {
         if !is_import_enabled(pool) {
             return self.importing.remove(key);

@@ -1,5 +1,5 @@
-//! Records deleted Pods whose containers may still be running. This precedes any other command about their deletion, so
-//! that the ledger does not reallocate their addresses.
+//! Records deleted Pods whose containers may still be running. This precedes any other command
+//! about their deletion, so that the ledger does not reallocate their addresses.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +20,8 @@ use crate::ledger::term_ledger::Deposed;
 const ENTRY_MAX: usize = 256;
 
 impl Reconciler {
-    /// The command for the Pod that the ledger records under `key`. `None` unless `is_gone` confirms the deletion of
-    /// its UID and its containers may still run.
+    /// The command for the Pod that the ledger records under `key`. `None` unless `is_gone`
+    /// confirms the deletion of its UID and its containers may still run.
     pub(super) fn find_lost_pod(
         &self,
         key: &Key,
@@ -49,8 +49,8 @@ impl Reconciler {
         })
     }
 
-    /// Whether the ledger has the current state of the Nodes, which decides how long it keeps the addresses of lost
-    /// Pods. Mode `antrea` watches no Nodes, and keeps none.
+    /// Whether the ledger has the current state of the Nodes, which decides how long it keeps the
+    /// addresses of lost Pods. Mode `antrea` watches no Nodes, and keeps none.
     fn are_nodes_synced(&self) -> bool {
         self.feedback.report.change(|state| {
             state
@@ -60,7 +60,8 @@ impl Reconciler {
         })
     }
 
-    /// Records lost Pods in the ledger. Returns and requeues the failed ones, whose addresses must not be freed yet.
+    /// Records lost Pods in the ledger. Returns and requeues the failed ones, whose addresses must
+    /// not be freed yet.
     pub(super) async fn record_lost_pods(
         &self,
         lost: Vec<LosePod>,

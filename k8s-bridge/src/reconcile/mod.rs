@@ -1,20 +1,21 @@
 //! Reconciles objects into the ledger: reads the latest state of both, and proposes the difference.
 //!
-//! - Desired state: `desired` translates objects into actions, and `readiness` decides whether a Node is ready.
-//!   `import` adds the addresses that Pods have from another IPAM. `ipam_claims` decides which IPs a claim requests, and
-//!   `retained_pods` whether a Pod's IPs outlive it.
-//! - Before any allocation: `recorded` sets aside the IPs that returning objects record, and `named_addresses`
-//!   withholds those that other objects name.
+//! - Desired state: `desired` translates objects into actions, and `readiness` decides whether a
+//!   Node is ready. `import` adds the addresses that Pods have from another IPAM. `ipam_claims`
+//!   decides which IPs a claim requests, and `retained_pods` whether a Pod's IPs outlive it.
+//! - Before any allocation: `recorded` sets aside the IPs that returning objects record, and
+//!   `named_addresses` withholds those that other objects name.
 //! - Lost Pods: `lost_pods` records deleted Pods whose containers may still be running.
-//! - Proposals: `proposals` previews the actions, and proposes those that cannot release an address in use.
-//! - Safety checks: `addresses_at_risk` finds addresses that a Pod may use before any watch reports it. `pod_checks`
-//!   queues lookups of such Pods, and `unobserved_pods` runs them and binds the Pods. `absence` confirms deletions with
-//!   the API server.
+//! - Proposals: `proposals` previews the actions, and proposes those that cannot release an address
+//!   in use.
+//! - Safety checks: `addresses_at_risk` finds addresses that a Pod may use before any watch reports
+//!   it. `pod_checks` queues lookups of such Pods, and `unobserved_pods` runs them and binds the
+//!   Pods. `absence` confirms deletions with the API server.
 //! - Reporting: `outcomes` reports what the ledger rejects.
 //!
-//! `pass` runs one loop per lane. The loop never blocks on the API server; safety checks run concurrently with it.
-//! `reconciler` holds the shared state. `services` has its own watch, and `cilium` its own loop, because Cilium's
-//! policies share IPs.
+//! `pass` runs one loop per lane. The loop never blocks on the API server; safety checks run
+//! concurrently with it. `reconciler` holds the shared state. `services` has its own watch, and
+//! `cilium` its own loop, because Cilium's policies share IPs.
 
 mod absence;
 mod addresses_at_risk;

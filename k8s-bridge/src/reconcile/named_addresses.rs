@@ -1,4 +1,5 @@
-//! Withholds the IPs that Services, Cilium policies, IPAMClaims and the Pods of running VMs name (R25.16).
+//! Withholds the IPs that Services, Cilium policies, IPAMClaims and the Pods of running VMs name
+//! (R25.16).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -81,7 +82,8 @@ fn list_named_addresses(live: &Live) -> Option<Vec<IpAddr>> {
 }
 
 impl Reconciler {
-    /// The objects for which the ledger withholds addresses. Those that are gone must be reconciled too.
+    /// The objects for which the ledger withholds addresses. Those that are gone must be reconciled
+    /// too.
     pub(crate) fn list_naming_objects(&self) -> Vec<Key> {
         self.ledger.read(|ledger| {
             let keys = ledger.tables().named_addresses().keys().filter_map(|user| {

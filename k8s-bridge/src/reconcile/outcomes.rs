@@ -64,8 +64,8 @@ impl Reconciler {
         }
     }
 
-    /// Warns the holders of addresses that this pool or Node withholds. For a holder that is no Kubernetes object, the
-    /// Event is about the pool or the Node.
+    /// Warns the holders of addresses that this pool or Node withholds. For a holder that is no
+    /// Kubernetes object, the Event is about the pool or the Node.
     fn warn_holders(&self, key: &Key, action: &Action) {
         for (address, holder, why) in self.ledger.read(|ledger| ledger.list_held_withheld(action)) {
             let about = match &holder {
@@ -99,7 +99,8 @@ impl Reconciler {
         message: String,
     ) {
         let Some(live) = &desired.live else {
-            // The ledger holds the name for another source, and nothing for the object that is gone.
+            // The ledger holds the name for another source, and nothing for the object that is
+            // gone.
             info!(object = %desired.key, why = message, "ignoring a deletion that does not affect the ledger");
             return self.objects.cache.forget_deleted(&desired.key);
         };
@@ -137,8 +138,8 @@ impl Reconciler {
     pub(super) fn record_refusal(&self, key: &Key, live: &Live, refusal: Refusal) {
         let now = Timestamp::now();
         let message = refusal.message.clone();
-        // A new leader finds every refusal of its predecessors again. It does not know when each began, but most
-        // refused objects were invalid from their creation.
+        // A new leader finds every refusal of its predecessors again. It does not know when each
+        // began, but most refused objects were invalid from their creation.
         let is_found_again = !self.feedback.report.is_working();
         let created = || live.object.as_ref().ok()?.metadata().creation_timestamp;
         let since = if is_found_again {
@@ -185,7 +186,8 @@ impl Reconciler {
         self.queues.queue_write(key);
     }
 
-    /// Reports and requeues an object that would free an address which the Pod of another ordinal uses.
+    /// Reports and requeues an object that would free an address which the Pod of another ordinal
+    /// uses.
     pub(super) fn defer_release(&self, key: Key, address: IpAddr, user: &Key) {
         let why = format!(
             "cannot release {address}: {user} still uses it, although it is reserved for another ordinal"

@@ -9,8 +9,8 @@ use super::reconciler::Reconciler;
 use crate::ledger::term_ledger::Deposed;
 
 impl Reconciler {
-    /// Reconciles a lane's due keys until this replica is deposed. Keys that arrive during a pass wait for the next. A
-    /// pass blocks only on the ledger, never on the API server.
+    /// Reconciles a lane's due keys until this replica is deposed. Keys that arrive during a pass
+    /// wait for the next. A pass blocks only on the ledger, never on the API server.
     pub async fn run(&self, lane: Lane) {
         loop {
             let keys = self.queues.reconcile.for_lane(lane).take_due().await;
@@ -30,14 +30,15 @@ impl Reconciler {
         }
     }
 
-    /// Proposes the actions of these objects. A command that may free addresses in use is left to a later pass, after
-    /// its Pods have been looked up in the API server.
+    /// Proposes the actions of these objects. A command that may free addresses in use is left to a
+    /// later pass, after its Pods have been looked up in the API server.
     pub async fn reconcile_keys(&self, keys: Vec<Key>) -> Result<(), Deposed> {
         let began = Instant::now();
         let is_protected = self.protect_addresses(&keys).await?;
         let (lost, mut desired) = self.compute_desired(keys.clone()).await;
         if !is_protected {
-            // Deletions and Nodes allocate nothing. They go on, because they may be what frees the disks or moves an IP.
+            // Deletions and Nodes allocate nothing. They go on, because they may be what frees the
+            // disks or moves an IP.
             desired.retain(|it| it.live.is_none() || it.key.kind == Kind::Node);
             for key in keys {
                 self.queues.reconcile.retry(key);
@@ -47,9 +48,10 @@ impl Reconciler {
         let unrecorded = self.record_lost_pods(lost).await?;
         desired.retain(|desired| !unrecorded.contains(&desired.key));
         let mut desired = desired.into_iter().peekable();
-        // Each kind is proposed by itself, because the addresses that one kind puts at risk depend on the outcomes of
-        // the kinds before it. Deletions are proposed by themselves, because a ledger whose disks are nearly full
-        // refuses an entry that takes addresses, and still accepts one that only deletes.
+        // Each kind is proposed by itself, because the addresses that one kind puts at risk depend
+        // on the outcomes of the kinds before it. Deletions are proposed by themselves, because a
+        // ledger whose disks are nearly full refuses an entry that takes addresses, and still
+        // accepts one that only deletes.
         while let Some(first) = desired.next() {
             let is_deletion = first.live.is_none();
             let kind = first.key.kind;

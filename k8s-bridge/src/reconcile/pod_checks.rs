@@ -1,8 +1,9 @@
 //! Tracks the Pod lookups that must complete before addresses are released, and their results.
 //!
-//! A lane's loop never blocks on the API server. If a command puts addresses at risk, the loop queues a lookup here and
-//! continues with other objects. `unobserved_pods` runs the lookups concurrently, one Namespace at a time. The object
-//! is then reconciled again in its latest version, and the result is valid for that one pass.
+//! A lane's loop never blocks on the API server. If a command puts addresses at risk, the loop
+//! queues a lookup here and continues with other objects. `unobserved_pods` runs the lookups
+//! concurrently, one Namespace at a time. The object is then reconciled again in its latest
+//! version, and the result is valid for that one pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,8 @@ struct State {
     lookups: BTreeMap<Key, Lookup>,
     /// The pending check of each Namespace.
     due: BTreeMap<Name, Check>,
-    /// The Namespaces with a check in progress. Lookups that arrive meanwhile are batched into the next one.
+    /// The Namespaces with a check in progress. Lookups that arrive meanwhile are batched into the
+    /// next one.
     running: BTreeSet<Name>,
     /// When each ordinal lost its Pod, since the oldest lookup.
     unbound: BTreeMap<Ordinal, u64>,
@@ -74,8 +76,8 @@ pub struct FinishedLookups {
 }
 
 impl PodChecks {
-    /// Requests a lookup of the Pods of these ordinals. An object has one lookup at a time: if one is pending, the
-    /// object is reconciled again after it anyway.
+    /// Requests a lookup of the Pods of these ordinals. An object has one lookup at a time: if one
+    /// is pending, the object is reconciled again after it anyway.
     pub fn request_lookup(&self, key: &Key, at_risk: AddressesAtRisk) {
         let mut state = self.state.lock();
         if state.lookups.contains_key(key) {
@@ -114,7 +116,8 @@ impl PodChecks {
 
     /// Consumes the object's result, and returns whether it covers all of these ordinals.
     ///
-    /// It does not cover an ordinal that has lost its Pod since the request: the Pod's successor may run already.
+    /// It does not cover an ordinal that has lost its Pod since the request: the Pod's successor
+    /// may run already.
     pub fn consume_result(&self, key: &Key, at_risk: &AddressesAtRisk) -> bool {
         let mut state = self.state.lock();
         let answered = match state.lookups.get(key) {

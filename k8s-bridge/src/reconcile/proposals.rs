@@ -25,8 +25,8 @@ const ENTRY_MAX: usize = 256;
 impl Reconciler {
     /// Proposes actions that do not depend on each other.
     ///
-    /// An action whose preview is rejected is not proposed, because its retries would fill the log. It is previewed
-    /// again once the others are applied.
+    /// An action whose preview is rejected is not proposed, because its retries would fill the log.
+    /// It is previewed again once the others are applied.
     pub(super) async fn propose(&self, mut desired: Vec<Desired>) -> Result<(), Deposed> {
         loop {
             let mut refused = Vec::new();
@@ -56,8 +56,9 @@ impl Reconciler {
         }
     }
 
-    /// The actions that can be proposed now: they change something, and free no address that a Pod may use. If that is
-    /// unknown, a Pod lookup is requested, and the object is reconciled again afterwards.
+    /// The actions that can be proposed now: they change something, and free no address that a Pod
+    /// may use. If that is unknown, a Pod lookup is requested, and the object is reconciled again
+    /// afterwards.
     async fn filter_proposable(
         &self,
         desired: Vec<Desired>,
@@ -106,9 +107,9 @@ impl Reconciler {
             .read(|ledger| addresses_at_risk(ledger, &desired.action, changes))
     }
 
-    /// An address that these changes free although the Pod of another ordinal uses it, with that Pod. That happens if
-    /// fixed addresses were swapped while no replica was watching, and the Pods got the ones that they request. `used`
-    /// caches the addresses of such Pods by Namespace.
+    /// An address that these changes free although the Pod of another ordinal uses it, with that
+    /// Pod. That happens if fixed addresses were swapped while no replica was watching, and the
+    /// Pods got the ones that they request. `used` caches the addresses of such Pods by Namespace.
     fn find_released_address_in_use(
         &self,
         changes: &[Change],
@@ -133,8 +134,8 @@ impl Reconciler {
         })
     }
 
-    /// Proposes actions as one entry, or as several if they do not fit into one. Objects that have further actions
-    /// are added to `unfinished`.
+    /// Proposes actions as one entry, or as several if they do not fit into one. Objects that have
+    /// further actions are added to `unfinished`.
     async fn propose_entry(
         &self,
         entry: Vec<Desired>,

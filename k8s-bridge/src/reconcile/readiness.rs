@@ -5,7 +5,8 @@ use std::time::Duration;
 use holdfast_k8s_objects::Node;
 use jiff::{SignedDuration, Timestamp};
 
-/// Debounces a Node's `Ready` condition. Both delays count from the condition's `lastTransitionTime`.
+/// Debounces a Node's `Ready` condition. Both delays count from the condition's
+/// `lastTransitionTime`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Readiness {
     /// How long a Node may be `NotReady` before it counts as not ready.
@@ -15,8 +16,8 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// Whether a Node counts as ready, and the delay after which to evaluate it again. `before` is the previous result,
-    /// or `None` for a new Node.
+    /// Whether a Node counts as ready, and the delay after which to evaluate it again. `before` is
+    /// the previous result, or `None` for a new Node.
     pub fn evaluate(
         self,
         node: &Node,
@@ -44,7 +45,8 @@ impl Readiness {
     }
 }
 
-/// The remainder of a span that began at `since`. If that is in the future by this clock, the whole span remains.
+/// The remainder of a span that began at `since`. If that is in the future by this clock, the whole
+/// span remains.
 fn remaining_time(since: Timestamp, span: Duration, now: Timestamp) -> Duration {
     let passed = now
         .duration_since(since)

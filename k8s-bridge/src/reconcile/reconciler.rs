@@ -20,7 +20,8 @@ pub struct Reconciler {
     pub(super) deletion_checks: LaneQueues,
     /// Lookups of Pods that may use addresses which a command would free.
     pub(super) pod_checks: PodChecks,
-    /// Pods whose status does not show their address. Each gets one Event, unless another interface has the address.
+    /// Pods whose status does not show their address. Each gets one Event, unless another interface
+    /// has the address.
     pub(super) misaddressed: SeenSet,
     /// Pods that the ledger knows and no watch has reported yet.
     pub(super) unobserved_pods: SeenSet,

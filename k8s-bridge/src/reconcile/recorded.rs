@@ -16,11 +16,12 @@ use super::reconciler::Reconciler;
 use crate::ledger::Unproposed;
 use crate::ledger::term_ledger::Deposed;
 
-/// No record is followed while this many addresses cool. A record may name pools that do not exist, so nothing else
-/// bounds them.
+/// No record is followed while this many addresses cool. A record may name pools that do not exist,
+/// so nothing else bounds them.
 const COOLING_MAX: usize = 250_000;
 
-/// The preferences of a record that the ledger still needs: those for free addresses and empty slots.
+/// The preferences of a record that the ledger still needs: those for free addresses and empty
+/// slots.
 pub fn filter_preferences(ledger: &Ledger, mut preferences: Vec<SetAside>) -> Vec<SetAside> {
     let tables = ledger.tables();
     preferences.retain_mut(|item| {
@@ -51,8 +52,8 @@ fn is_slot_taken(ledger: &Ledger, item: &SetAside) -> bool {
     })
 }
 
-/// Drops the preferences beyond the selectors and quotas of their pools, so that no tenant marks the IPs of others.
-/// Returns whether all are within them.
+/// Drops the preferences beyond the selectors and quotas of their pools, so that no tenant marks
+/// the IPs of others. Returns whether all are within them.
 pub fn limit_to_tenant(
     ledger: &Ledger,
     labels: Option<&Labels>,
@@ -80,8 +81,8 @@ pub fn limit_to_tenant(
 }
 
 impl Reconciler {
-    /// Withholds the IPs that these objects name, and sets aside those that they record. Returns `false` if that
-    /// failed, so that nothing may be allocated yet.
+    /// Withholds the IPs that these objects name, and sets aside those that they record. Returns
+    /// `false` if that failed, so that nothing may be allocated yet.
     pub(crate) async fn protect_addresses(&self, keys: &[Key]) -> Result<bool, Deposed> {
         if !self.ledger.returns_addresses() {
             return Ok(true);
@@ -147,7 +148,8 @@ impl Reconciler {
         Ok(true)
     }
 
-    /// The preferences of a record that this session has not read yet, and whether none had to be left out for now.
+    /// The preferences of a record that this session has not read yet, and whether none had to be
+    /// left out for now.
     fn read_record(&self, key: &Key, live: &Live) -> Option<(Vec<SetAside>, bool)> {
         let object = live
             .object
@@ -190,8 +192,8 @@ impl Reconciler {
         })
     }
 
-    /// The IPs in the spec of an Egress that the ledger does not know yet, if another Egress could be allocated them
-    /// first: one that waits for the same missing pool, or one of the same batch.
+    /// The IPs in the spec of an Egress that the ledger does not know yet, if another Egress could
+    /// be allocated them first: one that waits for the same missing pool, or one of the same batch.
     fn list_egress_preferences(&self, live: &Live, is_among_egresses: bool) -> Vec<SetAside> {
         let Some(Action::PutEgress(put)) = live.desired_action() else {
             return Vec::new();

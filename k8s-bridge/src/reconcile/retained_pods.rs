@@ -12,7 +12,8 @@ use holdfast_statemachine::set_aside::RetainPod;
 use super::reconciler::Reconciler;
 
 impl Reconciler {
-    /// The action that gives a Pod's own addresses its identity. `is_importing` says that it is about to get some.
+    /// The action that gives a Pod's own addresses its identity. `is_importing` says that it is
+    /// about to get some.
     pub(super) fn build_retention_action(
         &self,
         key: &Key,

@@ -1,7 +1,7 @@
 //! The IPs of Services. Their LoadBalancer and external IPs are withheld from the pools.
 //!
-//! Those that Antrea allocated from an ExternalIPPool are also imported on the first start, and held until the Service
-//! is deleted. The bridge allocates no new ones.
+//! Those that Antrea allocated from an ExternalIPPool are also imported on the first start, and
+//! held until the Service is deleted. The bridge allocates no new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -48,7 +48,8 @@ type NamedByServices = BTreeMap<AddressUser, Vec<IpAddr>>;
 
 /// A load-balancer address.
 struct LoadBalancer {
-    /// The pool that the Service's annotation names. Without the annotation the address may still be in use.
+    /// The pool that the Service's annotation names. Without the annotation the address may still
+    /// be in use.
     pool: Option<PoolId>,
     address: IpAddr,
     name: Name,
@@ -101,7 +102,8 @@ impl Services {
         Ok(())
     }
 
-    /// Withholds the IPs of Services as they change, from cluster version 4 on, until the future is dropped.
+    /// Withholds the IPs of Services as they change, from cluster version 4 on, until the future is
+    /// dropped.
     pub async fn run_watch(self, reconciler: Arc<Reconciler>) {
         let mut revision = self.ledger.revision();
         while !self.ledger.returns_addresses() {
@@ -221,7 +223,8 @@ impl Services {
         };
         let releases: Vec<Action> = gone.map(release).collect();
         for entry in releases.chunks(ENTRY_MAX) {
-            // Whatever is not released now is released after the next list, by this leader or another.
+            // Whatever is not released now is released after the next list, by this leader or
+            // another.
             if let Err(error) = self.ledger.propose(entry.to_vec()).await {
                 self.report.failed(&error);
                 return;

@@ -1,4 +1,5 @@
-//! Tests that addresses stay allocated until the API server confirms that their owners were deleted.
+//! Tests that addresses stay allocated until the API server confirms that their owners were
+//! deleted.
 
 mod attachments;
 
@@ -328,7 +329,8 @@ async fn a_list_of_pods_without_its_last_page_frees_nothing() {
     assert_eq!(fixture.held(), 1);
 }
 
-/// The fixed address of a template was changed, and its Pod was made again, while no replica looked.
+/// The fixed address of a template was changed, and its Pod was made again, while no replica
+/// looked.
 #[tokio::test]
 async fn a_pod_of_a_newer_template_does_not_keep_the_address_of_the_older_one() {
     let annotations = |address: &str| json!({POOLS: "p", FIXED: address});
@@ -364,7 +366,8 @@ async fn a_pod_of_a_newer_template_does_not_keep_the_address_of_the_older_one() 
             .reconcile_keys(vec![pod.clone(), set.clone()])
             .await
             .expect("it leads");
-        // The previous address may be in use, so a Pod lookup comes first, then the StatefulSet, and then the Pod.
+        // The previous address may be in use, so a Pod lookup comes first, then the StatefulSet,
+        // and then the Pod.
         fixture.reconcile(&set).await;
         fixture.pass(&pod).await;
         fixture.ledger.read(|ledger| {
@@ -383,7 +386,8 @@ async fn a_pod_of_a_newer_template_does_not_keep_the_address_of_the_older_one() 
     }
 }
 
-/// Two fixed addresses were exchanged, and the Pods were made again with what they name, while no replica looked.
+/// Two fixed addresses were exchanged, and the Pods were made again with what they name, while no
+/// replica looked.
 #[tokio::test]
 async fn an_address_that_another_ordinals_pod_runs_with_is_not_freed() {
     let fixture = Fixture::new();
@@ -477,8 +481,8 @@ async fn many_unlisted_pods_are_looked_up_together() {
     assert_eq!(paths, ["/api/v1/namespaces/db/pods"]);
 }
 
-/// A Pod is gone, and its successor may run unseen. While the API server is asked, the StatefulSet wants the ordinal
-/// again.
+/// A Pod is gone, and its successor may run unseen. While the API server is asked, the StatefulSet
+/// wants the ordinal again.
 #[tokio::test]
 async fn an_object_that_changes_during_a_pod_lookup_is_reconciled_in_its_latest_version() {
     let fixture = Fixture::new();

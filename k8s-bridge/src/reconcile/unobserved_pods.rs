@@ -1,8 +1,8 @@
 //! Finds and binds running Pods that no watch has reported yet.
 //!
-//! Watches of different kinds are not ordered with respect to each other. So before a StatefulSet's addresses are
-//! released, every Pod that could still use them is looked up in the API server. Pods that exist are bound to their
-//! ordinals and keep their addresses.
+//! Watches of different kinds are not ordered with respect to each other. So before a StatefulSet's
+//! addresses are released, every Pod that could still use them is looked up in the API server. Pods
+//! that exist are bound to their ordinals and keep their addresses.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -68,7 +68,8 @@ impl Reconciler {
         }
     }
 
-    /// Binds the existing Pods of these ordinals, which are all in `namespace`. Returns the errors by StatefulSet.
+    /// Binds the existing Pods of these ordinals, which are all in `namespace`. Returns the errors
+    /// by StatefulSet.
     pub(super) async fn bind_unobserved_pods(
         &self,
         namespace: &Name,
@@ -110,10 +111,12 @@ impl Reconciler {
                     let (first, rest) = entry.split_at(entry.len() / 2);
                     entries.extend([first, rest]);
                 }
-                // A replica that does not lead now may go on leading in the same term, if it could not hand over.
+                // A replica that does not lead now may go on leading in the same term, if it could
+                // not hand over.
                 Err(error) => {
                     for found in entry {
-                        // The Pod may be bound all the same, and would then stay so if no watch ever shows it.
+                        // The Pod may be bound all the same, and would then stay so if no watch
+                        // ever shows it.
                         if matches!(error, Unproposed::Again(_)) {
                             self.mark_unobserved(found);
                         }
@@ -141,7 +144,8 @@ impl Reconciler {
         }
         info!(object = %key, "found a Pod that the watch has not reported yet");
         self.unobserved_pods.insert(key, &pod.uid);
-        // The watch may never report a Pod that is deleted soon. Another reconcile then finds that it is gone.
+        // The watch may never report a Pod that is deleted soon. Another reconcile then finds that
+        // it is gone.
         self.queues.reconcile.add_after(key.clone(), WATCH_LAG_MAX);
     }
 

@@ -1,7 +1,8 @@
 //! Rate-limits status writes in bytes per second.
 //!
-//! etcd keeps every revision of an object until it is compacted, which kube-apiserver asks for every 5 minutes. So for
-//! 5 to 10 minutes each write costs the whole size of its object, in etcd and in the API server's watch cache.
+//! etcd keeps every revision of an object until it is compacted, which kube-apiserver asks for
+//! every 5 minutes. So for 5 to 10 minutes each write costs the whole size of its object, in etcd
+//! and in the API server's watch cache.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ const SHARE: u64 = 8;
 
 /// A byte rate limit on the status writes of all objects.
 ///
-/// Small statuses never wait for large ones: they have their own limit of half the rate. Their bytes also count against
-/// the total, so large ones get at least the other half.
+/// Small statuses never wait for large ones: they have their own limit of half the rate. Their
+/// bytes also count against the total, so large ones get at least the other half.
 #[derive(Debug)]
 pub struct ByteRateLimit {
     rate: u64,

@@ -1,7 +1,7 @@
 //! An optional rate limit on the status writes that Pods are waiting for.
 //!
-//! These writes bypass the byte rate limit. Without a limit of their own, a user who creates StatefulSets in a loop
-//! causes a large pool's status to be written ten times a second.
+//! These writes bypass the byte rate limit. Without a limit of their own, a user who creates
+//! StatefulSets in a loop causes a large pool's status to be written ten times a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +16,8 @@ const BURST_SECONDS: u64 = 64;
 
 /// A byte rate limit on the status writes that Pods are waiting for.
 ///
-/// Each Namespace has its own limit, so it can only delay itself. A shared limit keeps many Namespaces together from
-/// filling etcd.
+/// Each Namespace has its own limit, so it can only delay itself. A shared limit keeps many
+/// Namespaces together from filling etcd.
 #[derive(Debug)]
 pub struct PodRateLimit {
     /// The total status rate, in bytes per second.
@@ -28,7 +28,8 @@ pub struct PodRateLimit {
 }
 
 impl PodRateLimit {
-    /// `rate` is the total status rate in bytes per second. Each Namespace gets half of it, and all together twice.
+    /// `rate` is the total status rate in bytes per second. Each Namespace gets half of it, and all
+    /// together twice.
     pub fn new(rate: u64) -> PodRateLimit {
         PodRateLimit {
             rate,
@@ -37,7 +38,8 @@ impl PodRateLimit {
         }
     }
 
-    /// When a status that Pods of these Namespaces wait for may be written. One Namespace with capacity is enough.
+    /// When a status that Pods of these Namespaces wait for may be written. One Namespace with
+    /// capacity is enough.
     pub fn available_at(&self, now: Instant, bytes: usize, namespaces: &BTreeSet<Name>) -> Instant {
         let known = self.namespaces.lock();
         let of = |namespace: &Name| {

@@ -5,7 +5,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A token bucket for requests or bytes. It never blocks: each caller gets the time at which it may send.
+/// A token bucket for requests or bytes. It never blocks: each caller gets the time at which it may
+/// send.
 #[derive(Debug)]
 pub struct RateLimit {
     rate: u64,
@@ -59,8 +60,8 @@ impl RateLimit {
         self.full_at.lock().is_none_or(|at| at <= now)
     }
 
-    /// Charges units that bypassed the limit. They delay later callers by at most one burst's refill time; otherwise a
-    /// long overuse would lock everyone else out.
+    /// Charges units that bypassed the limit. They delay later callers by at most one burst's
+    /// refill time; otherwise a long overuse would lock everyone else out.
     pub fn charge(&self, now: Instant, units: u64) {
         let most = now + self.burst * 2;
         self.advance_full_at(now, |full_at| {

@@ -1,5 +1,5 @@
-//! Gives a replica another volume after its Node or its claim was deleted. The replica then starts empty, and the Raft
-//! leader replaces its member.
+//! Gives a replica another volume after its Node or its claim was deleted. The replica then starts
+//! empty, and the Raft leader replaces its member.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -31,12 +31,15 @@ use crate::events;
 
 /// How long one replica's repair may delay that of another.
 const TURN: Duration = Duration::from_mins(5);
-/// A member that does not answer for this long is reported, because it blocks every drain of a replica's Node.
+/// A member that does not answer for this long is reported, because it blocks every drain of a
+/// replica's Node.
 const OUTAGE_MAX: Duration = Duration::from_mins(5);
-/// The interval at which a lasting obstacle is reported again. The API server forgets an Event after an hour.
+/// The interval at which a lasting obstacle is reported again. The API server forgets an Event
+/// after an hour.
 const REPEAT_INTERVAL: Duration = Duration::from_mins(30);
 
-/// Repairs the volumes of the replicas in the client's default Namespace. A member has the name of its Pod.
+/// Repairs the volumes of the replicas in the client's default Namespace. A member has the name of
+/// its Pod.
 #[non_exhaustive]
 pub struct VolumeRepair {
     client: Client,
@@ -61,8 +64,8 @@ impl VolumeRepair {
         }
     }
 
-    /// Takes at most one step, for one of the members that do not answer. Without such members, it makes no request.
-    /// `is_leader` is asked right before the step.
+    /// Takes at most one step, for one of the members that do not answer. Without such members, it
+    /// makes no request. `is_leader` is asked right before the step.
     #[inline(never)]
     pub fn run_round<'a>(
         &'a mut self,

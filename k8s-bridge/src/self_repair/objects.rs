@@ -87,7 +87,8 @@ impl ReplicaObjects {
         Ok(replica)
     }
 
-    /// A Node that has just registered may lack a CSI driver's label, and a hostname may differ from the Node's name.
+    /// A Node that has just registered may lack a CSI driver's label, and a hostname may differ
+    /// from the Node's name.
     async fn is_node_deleted(&self, pin: &NodePin) -> Result<bool, RequestError> {
         if get_if_exists(&self.nodes, &pin.node).await?.is_some() {
             return Ok(false);
@@ -133,7 +134,8 @@ impl ReplicaObjects {
             .and_then(|spec| choose_free_node(&nodes, spec, &taken)))
     }
 
-    /// Each change has a precondition, so that a late request of a deposed leader touches no newer object.
+    /// Each change has a precondition, so that a late request of a deposed leader touches no newer
+    /// object.
     pub(super) async fn take_step(
         &self,
         replica: &Replica,

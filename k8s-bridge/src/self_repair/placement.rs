@@ -1,4 +1,5 @@
-//! Chooses a Node for a replica. A local volume must name its Node before the scheduler sees the Pod.
+//! Chooses a Node for a replica. A local volume must name its Node before the scheduler sees the
+//! Pod.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,10 +14,11 @@ use super::volume::HOSTNAME_LABEL;
 const ARCHITECTURE_LABEL: &str = "kubernetes.io/arch";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// The hostname of a Node that can run the Pod. `taken` has the names or hostnames of the other replicas' Nodes.
+/// The hostname of a Node that can run the Pod. `taken` has the names or hostnames of the other
+/// replicas' Nodes.
 ///
-/// An architecture on which the image is known to run comes first, then a zone without a replica, and then the newest
-/// Node, which a rolling replacement reaches last.
+/// An architecture on which the image is known to run comes first, then a zone without a replica,
+/// and then the newest Node, which a rolling replacement reaches last.
 pub(super) fn choose_free_node(
     nodes: &[Node],
     pod: &PodSpec,

@@ -1,7 +1,7 @@
 //! Decides the next step towards a usable volume for a replica. There is no I/O and no clock here.
 //!
-//! Each step follows from the objects alone, so the next leader continues where this one has stopped. No step deletes a
-//! volume or its data.
+//! Each step follows from the objects alone, so the next leader continues where this one has
+//! stopped. No step deletes a volume or its data.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
@@ -21,7 +21,8 @@ pub(super) struct Replica {
     pub(super) is_node_deleted: bool,
     /// With local storage, the claim's latest volume.
     pub(super) latest_local: Option<LocalVolume>,
-    /// The hostname of a Node that could run the replica. It is looked up only if a local volume's Node is deleted.
+    /// The hostname of a Node that could run the replica. It is looked up only if a local volume's
+    /// Node is deleted.
     pub(super) free_node: Option<String>,
 }
 
@@ -32,7 +33,8 @@ pub(super) enum Step {
     /// The replica needs a local volume on another Node, and there is none.
     WaitForFreeNode,
     CreateVolume(Box<PersistentVolume>),
-    /// Sets the reclaim policy to `Retain`. The machine may still have the data, which a provisioner would delete.
+    /// Sets the reclaim policy to `Retain`. The machine may still have the data, which a
+    /// provisioner would delete.
     RetainVolume,
     DeleteClaim,
     /// The StatefulSet controller recreates a missing claim together with its Pod.
@@ -63,14 +65,15 @@ pub(super) fn decide_next_step(replica: &Replica) -> Step {
     }
 }
 
-/// A claim is given up only if its volume's Node is deleted. A Node that is not Ready or cordoned may come back.
+/// A claim is given up only if its volume's Node is deleted. A Node that is not Ready or cordoned
+/// may come back.
 fn decide_for_bound_claim(replica: &Replica, claim: &PersistentVolumeClaim) -> Step {
     let Some(volume) = replica.volume.as_ref().filter(|_| replica.is_node_deleted) else {
         return Step::Wait;
     };
 
-    // A provisioned volume does not wait for a free Node: an autoscaler adds one only for an unbound claim, and a Node
-    // that returns under its name may lack the volume.
+    // A provisioned volume does not wait for a free Node: an autoscaler adds one only for an
+    // unbound claim, and a Node that returns under its name may lack the volume.
     match (&replica.latest_local, &replica.free_node) {
         (Some(_), None) => Step::WaitForFreeNode,
         (Some(latest), Some(node)) if latest.claim_uid().is_some() => {
@@ -81,7 +84,8 @@ fn decide_for_bound_claim(replica: &Replica, claim: &PersistentVolumeClaim) -> S
     }
 }
 
-/// A recreated claim cannot bind to the local volume of its predecessor, and no provisioner makes another.
+/// A recreated claim cannot bind to the local volume of its predecessor, and no provisioner makes
+/// another.
 fn decide_for_unbound_claim(replica: &Replica, claim: &PersistentVolumeClaim) -> Step {
     let is_released = |it: &&LocalVolume| {
         it.claim_uid()

@@ -22,8 +22,9 @@ pub(super) struct NodePin {
     pub(super) node: String,
 }
 
-/// Returns `None` for a volume that may outlive a Node. A zone without Nodes still has its disks, so a label counts only
-/// if it is the hostname, or if its value is the name of the Node for which the volume was provisioned.
+/// Returns `None` for a volume that may outlive a Node. A zone without Nodes still has its disks,
+/// so a label counts only if it is the hostname, or if its value is the name of the Node for which
+/// the volume was provisioned.
 pub(super) fn find_node_pin(
     volume: &PersistentVolume,
     claim: &PersistentVolumeClaim,
@@ -86,8 +87,9 @@ pub(super) fn uses_local_storage(claim: &PersistentVolumeClaim) -> bool {
     })
 }
 
-/// A volume of the chart's local storage. The first one of a claim is named `NAMESPACE-CLAIM`, and its successors
-/// `NAMESPACE-CLAIM-1` and so on. `deploy/chart/templates/_local-storage.tpl` follows the same convention.
+/// A volume of the chart's local storage. The first one of a claim is named `NAMESPACE-CLAIM`, and
+/// its successors `NAMESPACE-CLAIM-1` and so on. `deploy/chart/templates/_local-storage.tpl`
+/// follows the same convention.
 #[derive(Clone, Debug)]
 pub(super) struct LocalVolume {
     pub(super) volume: PersistentVolume,
@@ -119,7 +121,8 @@ impl LocalVolume {
         })
     }
 
-    /// The UID of the claim that it is or was bound to. Without one, the next claim of that name gets it.
+    /// The UID of the claim that it is or was bound to. Without one, the next claim of that name
+    /// gets it.
     pub(super) fn claim_uid(&self) -> Option<&str> {
         self.volume
             .spec
@@ -131,7 +134,8 @@ impl LocalVolume {
             .filter(|uid| !uid.is_empty())
     }
 
-    /// The next generation: the same directory on the Node with this hostname, for the next claim of the same name.
+    /// The next generation: the same directory on the Node with this hostname, for the next claim
+    /// of the same name.
     pub(super) fn build_successor(
         &self,
         claim: &PersistentVolumeClaim,

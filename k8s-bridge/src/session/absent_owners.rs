@@ -1,8 +1,9 @@
-//! Finds the addresses whose owners the API server does not have, or has under another UID, after a restore of the
-//! ledger or of etcd.
+//! Finds the addresses whose owners the API server does not have, or has under another UID, after a
+//! restore of the ledger or of etcd.
 //!
-//! A restore of the objects may follow that of the ledger, in any order. So these addresses are set aside instead of
-//! released. That is safe even if the owner exists after all, because it gets them back.
+//! A restore of the objects may follow that of the ledger, in any order. So these addresses are set
+//! aside instead of released. That is safe even if the owner exists after all, because it gets them
+//! back.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -45,8 +46,8 @@ impl AbsentOwners<'_> {
             && self.cache.sync_state(key.kind) != Some(SyncState::Denied)
     }
 
-    /// The commands for Egresses and Cilium policies. They precede the adoption of the present ones, which would
-    /// release the IPs of their predecessors.
+    /// The commands for Egresses and Cilium policies. They precede the adoption of the present
+    /// ones, which would release the IPs of their predecessors.
     pub fn plan_for_egresses(&self) -> Vec<Action> {
         let policies = self.cache.list(Kind::CiliumPolicy);
         let policies = policies.iter().filter_map(|(_, live)| as_policy(live));
@@ -170,8 +171,9 @@ impl AbsentOwners<'_> {
             .collect()
     }
 
-    /// The commands for the StatefulSets and IPAMClaims that have no object at all. One with another UID inherits its
-    /// reservation. Pods are left to the deletion checks, because agents record new ones during the list.
+    /// The commands for the StatefulSets and IPAMClaims that have no object at all. One with
+    /// another UID inherits its reservation. Pods are left to the deletion checks, because agents
+    /// record new ones during the list.
     pub fn plan_for_vanished_reservations(&self) -> Vec<Action> {
         let mut actions = Vec::new();
         for (id, row) in self.ledger.tables().reservations() {
@@ -182,8 +184,9 @@ impl AbsentOwners<'_> {
                 continue;
             }
 
-            // Outside adoption, a declared reservation takes its addresses back at once, and a waiter takes freed
-            // ones. So it is deleted first, with a retention that holds them until they are set aside.
+            // Outside adoption, a declared reservation takes its addresses back at once, and a
+            // waiter takes freed ones. So it is deleted first, with a retention that holds them
+            // until they are set aside.
             let spec = ReserveSpec {
                 when_deleted: Retention::After(RETURN_PERIOD),
                 ..ReserveSpec::clone(spec)

@@ -1,8 +1,11 @@
-//! Adoption: imports existing allocations from the Kubernetes API into the ledger on the first start.
+//! Adoption: imports existing allocations from the Kubernetes API into the ledger on the first
+//! start.
 //!
-//! Conflicting claims are reported individually, and no owner loses an address. The claims of running Pods go first.
+//! Conflicting claims are reported individually, and no owner loses an address. The claims of
+//! running Pods go first.
 //!
-//! Adoption runs again after a restore. In that case an address in use is taken from any other recorded owner.
+//! Adoption runs again after a restore. In that case an address in use is taken from any other
+//! recorded owner.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -38,7 +41,8 @@ use crate::watch::Objects;
 
 /// The most claims in one entry.
 const ENTRY_MAX: usize = 200;
-/// How long a new cluster may take to raise its version. The leader polls the members twice a second.
+/// How long a new cluster may take to raise its version. The leader polls the members twice a
+/// second.
 const VERSION_WAIT: Duration = Duration::from_secs(2);
 /// The same for a restored cluster, in which more is at stake.
 const RESTORED_VERSION_WAIT: Duration = Duration::from_secs(15);
@@ -68,8 +72,8 @@ impl Adoption {
         }
     }
 
-    /// Starts adoption unless it was started before. From then on the ledger allocates no address until adoption is
-    /// complete. Returns whether it is complete already.
+    /// Starts adoption unless it was started before. From then on the ledger allocates no address
+    /// until adoption is complete. Returns whether it is complete already.
     pub async fn begin(&self) -> Result<bool, SessionEnd> {
         if let Some(is_complete) = self
             .ledger
@@ -139,7 +143,8 @@ impl Adoption {
         }
         self.protect_listed_addresses(reconciler, services).await?;
         self.propose(Adopt::End).await?;
-        // A leader that is deposed before this does not know the result, and the next one repeats the adoption.
+        // A leader that is deposed before this does not know the result, and the next one repeats
+        // the adoption.
         self.feedback
             .report
             .change(|state| state.passed_over = passed_over);
@@ -153,7 +158,8 @@ impl Adoption {
         Ok(())
     }
 
-    /// Sets aside the addresses of the owners that a restore of etcd has removed, because they are likely to return.
+    /// Sets aside the addresses of the owners that a restore of etcd has removed, because they are
+    /// likely to return.
     pub async fn set_aside_after_etcd_restore(&self) -> Result<(), Deposed> {
         self.wait_for_optional_kinds().await;
 
@@ -187,7 +193,8 @@ impl Adoption {
         Ok(())
     }
 
-    /// A running Pod may have an address of an absent owner, so the claims of those Pods are adopted again afterwards.
+    /// A running Pod may have an address of an absent owner, so the claims of those Pods are
+    /// adopted again afterwards.
     async fn set_aside_for_absent_workloads(
         &self,
         [used, running, _, external]: [Vec<AdoptItem>; 4],
@@ -216,7 +223,8 @@ impl Adoption {
         }
     }
 
-    /// Withholds and sets aside what the listed objects name and record, before waiters and Pods get any address.
+    /// Withholds and sets aside what the listed objects name and record, before waiters and Pods
+    /// get any address.
     async fn protect_listed_addresses(
         &self,
         reconciler: &Reconciler,
@@ -241,8 +249,9 @@ impl Adoption {
         services.withhold_listed().await
     }
 
-    /// A new cluster begins at version 1, which would refuse exclusions and give out the addresses of Nodes. A restored
-    /// one has the backup's version, which may be too low to set addresses aside.
+    /// A new cluster begins at version 1, which would refuse exclusions and give out the addresses
+    /// of Nodes. A restored one has the backup's version, which may be too low to set addresses
+    /// aside.
     async fn wait_for_cluster_version(&self) {
         let is_restored = self.claims().is_restored() && self.mode == Mode::Standalone;
         let is_settled = || {
@@ -272,7 +281,8 @@ impl Adoption {
         .ok();
     }
 
-    /// Waits for the lists of IPAMClaims, Cilium policies and, from cluster version 2, networks, in mode `standalone`.
+    /// Waits for the lists of IPAMClaims, Cilium policies and, from cluster version 2, networks, in
+    /// mode `standalone`.
     async fn wait_for_optional_kinds(&self) {
         let has_networks = self
             .ledger
@@ -294,7 +304,8 @@ impl Adoption {
         }
     }
 
-    /// Adds the exclusions of a pool's object to its action, because a plain `PutPool` would drop them.
+    /// Adds the exclusions of a pool's object to its action, because a plain `PutPool` would drop
+    /// them.
     fn with_exclusions(&self, action: Action) -> Action {
         let Action::PutPool(put) = &action else {
             return action;
@@ -337,7 +348,8 @@ impl Adoption {
         let mut running = Vec::new();
         let mut external = Vec::new();
         if self.mode == Mode::Standalone {
-            // A restored ledger may refuse the entry of a Pod, so every Pod makes its own claim there.
+            // A restored ledger may refuse the entry of a Pod, so every Pod makes its own claim
+            // there.
             let is_restored = claims.is_restored();
             running = claims
                 .collect_from_running_pods(used.iter().chain(&others).filter(|_| !is_restored));
@@ -349,8 +361,9 @@ impl Adoption {
         ([used, running, others, external], left_out)
     }
 
-    /// Updates the pools of a restored ledger to their current ranges. The reconciler might first wait to bind Pods,
-    /// which adoption rejects. Nothing is at risk here, because the claims of all Pods follow.
+    /// Updates the pools of a restored ledger to their current ranges. The reconciler might first
+    /// wait to bind Pods, which adoption rejects. Nothing is at risk here, because the claims of
+    /// all Pods follow.
     async fn update_pools(&self) -> Result<(), Deposed> {
         for kind in [Kind::IpPool, Kind::ExternalIpPool] {
             let mut pools = self.objects.cache.list(kind);
@@ -377,7 +390,8 @@ impl Adoption {
         Ok(())
     }
 
-    /// Puts the ranges with claimed addresses into effect. Returns why adoption is blocked, if it is.
+    /// Puts the ranges with claimed addresses into effect. Returns why adoption is blocked, if it
+    /// is.
     async fn activate_claimed_ranges(
         &self,
         services: &Services,
@@ -398,7 +412,8 @@ impl Adoption {
             claims: self.claims(),
         };
         let ([used, running, others, external], _) = self.collect_claims(services).await;
-        // A Pod does not say which pool gave its address, so the ledger's record wins if there is one.
+        // A Pod does not say which pool gave its address, so the ledger's record wins if there is
+        // one.
         let items = [used, restored.filter_unrecorded(running), others, external].concat();
         let in_use = self.claims().list_pod_addresses();
         let (actions, outdated) = self
@@ -446,7 +461,8 @@ impl Adoption {
         Ok(gone)
     }
 
-    /// A Node that hosts an egress IP must not lose it for the labels, the selectors or a drain of the backup.
+    /// A Node that hosts an egress IP must not lose it for the labels, the selectors or a drain of
+    /// the backup.
     async fn update_egress_nodes(
         &self,
         reconciler: &Reconciler,
@@ -478,7 +494,8 @@ impl Adoption {
         Ok(())
     }
 
-    /// The gateway resumes when the adoption ends. By then no Egress of the backup may select the Pods of another.
+    /// The gateway resumes when the adoption ends. By then no Egress of the backup may select the
+    /// Pods of another.
     async fn delete_vanished_egresses(&self, reconciler: &Reconciler) -> Result<(), Deposed> {
         for failures in 0.. {
             let mut vanished = reconciler.find_unlisted();
@@ -494,7 +511,8 @@ impl Adoption {
         Ok(())
     }
 
-    /// Adopts claims into a restored ledger. Addresses in use are first revoked from any other recorded holder.
+    /// Adopts claims into a restored ledger. Addresses in use are first revoked from any other
+    /// recorded holder.
     async fn adopt_after_restore(
         &self,
         items: [Vec<AdoptItem>; 4],
@@ -594,7 +612,8 @@ impl Adoption {
         self.propose_with_retry(Action::Adopt(adopt)).await
     }
 
-    /// Proposes until there is an outcome, and reports its conflicts. Returns the rejection, if any.
+    /// Proposes until there is an outcome, and reports its conflicts. Returns the rejection, if
+    /// any.
     async fn propose_with_retry(&self, action: Action) -> Result<Option<String>, Deposed> {
         let action = self.with_exclusions(action);
         let mut failures = 0;
@@ -666,7 +685,8 @@ fn claimant_key(item: &AdoptItem) -> Key {
     }
 }
 
-/// The object whose Events report a conflict: the one whose claim failed, or the pool if that has no Events.
+/// The object whose Events report a conflict: the one whose claim failed, or the pool if that has
+/// no Events.
 fn conflict_event_target(conflict: &Conflict) -> Key {
     match &conflict.claimed_by {
         Holder::Ordinal { id, .. } => Key::stateful_set(id),

@@ -27,9 +27,9 @@ const REPEAT_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Returns once this Raft cluster holds the Lease and the mode's prerequisites are met.
 ///
-/// Before adoption has completed, it fails at once: an operator is installing the controller and can act. After that,
-/// workloads depend on the ledger, so it waits until the cause is gone. It always waits for a Lease that another Raft
-/// cluster holds.
+/// Before adoption has completed, it fails at once: an operator is installing the controller and
+/// can act. After that, workloads depend on the ledger, so it waits until the cause is gone. It
+/// always waits for a Lease that another Raft cluster holds.
 pub async fn wait_until_met(
     ledger: &AnyLedger,
     client: &Client,
@@ -117,7 +117,8 @@ async fn acquire_lease(lease: &GroupLease, report: &Report) -> Result<(), Unfit>
     }
 }
 
-/// Reports an unmet prerequisite in the log and as an Event on the replicas' Namespace, since the CRDs may be missing.
+/// Reports an unmet prerequisite in the log and as an Event on the replicas' Namespace, since the
+/// CRDs may be missing.
 struct Warning {
     recorder: Recorder,
     namespace: String,
@@ -144,8 +145,8 @@ impl Warning {
         }
     }
 
-    /// Warns if the cause is new, or if the last warning is old. The text alone may change with each heartbeat of
-    /// antrea-controller.
+    /// Warns if the cause is new, or if the last warning is old. The text alone may change with
+    /// each heartbeat of antrea-controller.
     fn emit(&mut self, unfit: &Unfit) {
         let cause = discriminant(unfit);
         if self

@@ -1,8 +1,9 @@
 //! Collects the existing allocations (claims) from Kubernetes objects, for adoption.
 //!
-//! In mode `standalone`, claims come from `IPPool.status` entries, from running Pods with an address in an IPPool, and
-//! from Egresses. In mode `antrea`, only entries for ordinals that are wanted or have a running Pod count. All other
-//! entries are observed later, like those of any other writer.
+//! In mode `standalone`, claims come from `IPPool.status` entries, from running Pods with an
+//! address in an IPPool, and from Egresses. In mode `antrea`, only entries for ordinals that are
+//! wanted or have a running Pod count. All other entries are observed later, like those of any
+//! other writer.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -114,8 +115,8 @@ impl Claims<'_> {
 
     /// The claims of running Pods with an address of an IPPool, except those already in `entries`.
     ///
-    /// An entry may have been dropped, name another owner, or belong to a pool that is not in effect. The address must
-    /// still not be allocated to another owner.
+    /// An entry may have been dropped, name another owner, or belong to a pool that is not in
+    /// effect. The address must still not be allocated to another owner.
     pub fn collect_from_running_pods<'b>(
         &self,
         entries: impl Iterator<Item = &'b AdoptItem>,
@@ -157,7 +158,8 @@ impl Claims<'_> {
             .collect()
     }
 
-    /// Whether a grant belongs to a terminated Pod, or to an ordinal that has no Pod and no longer requests this pool.
+    /// Whether a grant belongs to a terminated Pod, or to an ordinal that has no Pod and no longer
+    /// requests this pool.
     pub fn is_abandoned(&self, grant: &GrantRow) -> bool {
         match &grant.holder {
             Holder::Pod {
@@ -198,7 +200,8 @@ impl Claims<'_> {
         })
     }
 
-    /// The claims of Egresses: first those that are assigned to a Node, and otherwise the oldest first.
+    /// The claims of Egresses: first those that are assigned to a Node, and otherwise the oldest
+    /// first.
     pub fn collect_from_egresses(&self) -> Vec<AdoptItem> {
         let egresses = self.cache.list(Kind::Egress).into_iter();
         let mut items: Vec<_> = egresses
@@ -327,7 +330,8 @@ impl Claims<'_> {
             .is_some_and(|live| addresses_in_use(&live).contains(&address))
     }
 
-    /// The IPPool whose ranges in effect contain an address. In a restored ledger, pending ranges count too.
+    /// The IPPool whose ranges in effect contain an address. In a restored ledger, pending ranges
+    /// count too.
     pub(super) fn find_pool(&self, address: IpAddr) -> Option<PoolId> {
         let is_restored = self.is_restored();
         self.ledger.read(|ledger| {
@@ -375,7 +379,8 @@ pub(super) fn ranges_contain(ranges: &[Range], address: IpAddr) -> bool {
     ranges.iter().any(|range| range.contains(address))
 }
 
-/// The addresses of a claim, with their pools. For an Egress, only pool addresses that a Node hosts.
+/// The addresses of a claim, with their pools. For an Egress, only pool addresses that a Node
+/// hosts.
 pub(super) fn claimed_addresses(item: &AdoptItem) -> Vec<(PoolId, IpAddr)> {
     match item {
         AdoptItem::Address { pool, address, .. } => vec![(pool.clone(), *address)],
@@ -444,8 +449,9 @@ fn build_egress_claim(key: Key, live: &Live) -> Option<(impl Ord + use<>, AdoptI
         return None;
     };
     let named: BTreeSet<IpAddr> = put.items.iter().filter_map(|item| item.address).collect();
-    // An address counts as the user's unless a controller wrote it, because a user's address is never taken away. A
-    // controller that completes a user's list writes all of it, and is then its only writer.
+    // An address counts as the user's unless a controller wrote it, because a user's address is
+    // never taken away. A controller that completes a user's list writes all of it, and is then its
+    // only writer.
     let is_chosen = put.items.len() == 1 && addresses_were_chosen(&egress.spec, &live.managers);
     let chosen = if is_chosen {
         named.into_iter().collect()

@@ -9,7 +9,8 @@ pub enum SessionEnd {
     Deposed,
     /// A prerequisite of the mode is not met.
     Unfit(Unfit),
-    /// The session cannot continue, as after a restore of etcd or a task's failure. Another session begins in the same term.
+    /// The session cannot continue, as after a restore of etcd or a task's failure. Another session
+    /// begins in the same term.
     Failed,
 }
 

@@ -1,10 +1,12 @@
 //! Detects that etcd was restored to an earlier state.
 //!
-//! A watch cannot: the API server accepts a resourceVersion from the future, and sends nothing until etcd reaches it.
-//! But the leader writes its Lease every few seconds, so every backup has an older Lease than the last one written.
+//! A watch cannot: the API server accepts a resourceVersion from the future, and sends nothing
+//! until etcd reaches it. But the leader writes its Lease every few seconds, so every backup has an
+//! older Lease than the last one written.
 //!
-//! An API server that keeps running through the restore serves its old cache, so a list may still return a version
-//! from the future. After a restore, no watch may therefore begin at a later version than the Lease's next write.
+//! An API server that keeps running through the restore serves its old cache, so a list may still
+//! return a version from the future. After a restore, no watch may therefore begin at a later
+//! version than the Lease's next write.
 
 use std::time::Duration;
 
@@ -37,7 +39,8 @@ struct State {
     written: u64,
     /// Whether the Lease has ever gone back.
     was_restored: bool,
-    /// Whether a watch was ahead of the Lease before any restore. Leases are then in an etcd of their own.
+    /// Whether a watch was ahead of the Lease before any restore. Leases are then in an etcd of
+    /// their own.
     has_unrelated_versions: bool,
     /// The highest version at which a watch of this session began.
     watched: u64,
@@ -81,8 +84,8 @@ impl RestoreDetector {
         });
     }
 
-    /// Records a write of the Lease, whose version is etcd's newest revision. `watched` is [`Self::watched_version`]
-    /// from before the write.
+    /// Records a write of the Lease, whose version is etcd's newest revision. `watched` is
+    /// [`Self::watched_version`] from before the write.
     pub fn record_lease_write(&self, version: Option<&str>, watched: u64) {
         let revision = parse_version(version);
         self.0.send_modify(|state| {
@@ -150,7 +153,8 @@ impl RestoreDetector {
         self.0.borrow().has_unprotected_owners
     }
 
-    /// Records that those IPs are set aside, unless the lists that showed the owners are outdated already.
+    /// Records that those IPs are set aside, unless the lists that showed the owners are outdated
+    /// already.
     pub fn mark_owners_protected(&self) {
         self.0
             .send_modify(|state| state.has_unprotected_owners = state.evidence.is_some());

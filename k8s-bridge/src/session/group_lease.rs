@@ -1,14 +1,15 @@
 //! The Lease that stops two Holdfast installations from managing one Kubernetes cluster.
 //!
-//! This is not leader election, which Raft does. The holder is the Raft cluster, so a new leader continues with the
-//! Lease at once. Two installations would allocate the same addresses, so a leader acquires the Lease before any other
-//! API request, and renews it while it leads.
+//! This is not leader election, which Raft does. The holder is the Raft cluster, so a new leader
+//! continues with the Lease at once. Two installations would allocate the same addresses, so a
+//! leader acquires the Lease before any other API request, and renews it while it leads.
 //!
-//! No clocks are compared. As in `client-go` leader election, the Lease counts as expired once a candidate has seen no
-//! change to it for [`DURATION`]. The holder stops writing once its last renewal is older than `WRITES`. The difference
-//! is the request timeout, so a request sent in time completes or is abandoned before another installation acts. This
-//! is not fencing: a request can still arrive late if the network delays it for longer, or if the process is paused
-//! between the check and the send.
+//! No clocks are compared. As in `client-go` leader election, the Lease counts as expired once a
+//! candidate has seen no change to it for [`DURATION`]. The holder stops writing once its last
+//! renewal is older than `WRITES`. The difference is the request timeout, so a request sent in time
+//! completes or is abandoned before another installation acts. This is not fencing: a request can
+//! still arrive late if the network delays it for longer, or if the process is paused between the
+//! check and the send.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,12 +76,14 @@ impl GroupLease {
         }
     }
 
-    /// Reports the versions of the Lease, and the requests of [`guard`](Self::guard), to this detector.
+    /// Reports the versions of the Lease, and the requests of [`guard`](Self::guard), to this
+    /// detector.
     pub(super) fn with_restore_detector(self, restores: Arc<RestoreDetector>) -> GroupLease {
         GroupLease { restores, ..self }
     }
 
-    /// Acquires the Lease unless it is already held. The inner error is the other Raft cluster that holds it.
+    /// Acquires the Lease unless it is already held. The inner error is the other Raft cluster that
+    /// holds it.
     pub async fn take(&self) -> Result<Result<(), Holder>, String> {
         if self.writes_until.borrow().is_some() {
             Ok(Ok(()))
@@ -115,7 +118,8 @@ impl GroupLease {
         }
     }
 
-    /// Releases the Lease, so that another Raft cluster need not wait for its expiry. Failures are ignored.
+    /// Releases the Lease, so that another Raft cluster need not wait for its expiry. Failures are
+    /// ignored.
     pub async fn release(&self) {
         self.writes_until.send_replace(None);
         let released = async {
@@ -191,8 +195,8 @@ impl GroupLease {
                         .send_replace(Some(requested_at + WRITE_WINDOW));
                     return Ok(Ok(()));
                 }
-                // Somebody else wrote first: a previous leader of this Raft cluster, or another Raft cluster. The code
-                // is 422 if there was no Lease before.
+                // Somebody else wrote first: a previous leader of this Raft cluster, or another
+                // Raft cluster. The code is 422 if there was no Lease before.
                 Err(kube::Error::Api(status))
                     if matches!(status.code, 409 | 422) && conflicts < CONFLICTS_MAX =>
                 {
@@ -243,9 +247,10 @@ impl GroupLease {
         lease
     }
 
-    /// Writes the Lease over the version that was read. Without a version this creates it: the API server takes a PUT
-    /// for a Lease that does not exist, and refuses one without a version for a Lease that does. So the right to create
-    /// is needed for this name alone. A POST would need it for all names.
+    /// Writes the Lease over the version that was read. Without a version this creates it: the API
+    /// server takes a PUT for a Lease that does not exist, and refuses one without a version for a
+    /// Lease that does. So the right to create is needed for this name alone. A POST would need it
+    /// for all names.
     async fn put(&self, lease: &Lease) -> Result<(), kube::Error> {
         let params = PostParams {
             field_manager: Some(FIELD_MANAGER.to_owned()),

@@ -32,8 +32,8 @@ pub struct LaneSession {
 }
 
 impl LaneSession {
-    /// Begins as soon as the lane's own kinds are listed, and works until the term is over. Nothing is written before
-    /// all listed objects have been compared with the ledger.
+    /// Begins as soon as the lane's own kinds are listed, and works until the term is over. Nothing
+    /// is written before all listed objects have been compared with the ledger.
     pub async fn run<S: Strategy>(self, strategy: S) -> SessionEnd {
         let LaneSession {
             lane,

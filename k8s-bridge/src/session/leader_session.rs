@@ -34,7 +34,8 @@ use crate::pods::PodView;
 use crate::reconcile::{Readiness, Reconciler, Services};
 use crate::watch::{Informer, Objects, WatchEvent, WorkQueues};
 
-/// The state that the bridge's tasks share during one term. Each task gets only the parts that it uses.
+/// The state that the bridge's tasks share during one term. Each task gets only the parts that it
+/// uses.
 pub struct LeaderSession {
     ledger: TermLedger,
     objects: Arc<Objects>,
@@ -68,8 +69,8 @@ impl LeaderSession {
             queues: Arc::default(),
             feedback: Arc::new(Feedback::new(recorder, report.clone())),
         };
-        // Adoption begins before anything is listed. From then on the ledger allocates no address that a Kubernetes
-        // object already claims.
+        // Adoption begins before anything is listed. From then on the ledger allocates no address
+        // that a Kubernetes object already claims.
         let adoption = session.build_adoption(options.mode);
         let is_adopted = match adoption.begin().await {
             Ok(is_complete) => is_complete,
@@ -102,8 +103,8 @@ impl LeaderSession {
             .unzip();
         let lists = session.spawn_informers(&mut tasks, options.mode, watch_events);
         report.begin_lanes(lists.iter().map(|list| Lane::of(list.kind)));
-        // Only the first start of a Raft cluster needs the lists of all kinds at once, because claims of one kind may
-        // contradict those of another.
+        // Only the first start of a Raft cluster needs the lists of all kinds at once, because
+        // claims of one kind may contradict those of another.
         if !is_adopted {
             if !wait_for_lists(lists.clone()).await {
                 return SessionEnd::Failed;
@@ -176,7 +177,8 @@ impl LeaderSession {
         SessionEnd::Failed
     }
 
-    /// Spawns the Pod and deletion checks. They run beside the lanes, so that no lane blocks on the API server.
+    /// Spawns the Pod and deletion checks. They run beside the lanes, so that no lane blocks on the
+    /// API server.
     fn spawn_safety_checks(tasks: &mut Tasks, reconciler: &Arc<Reconciler>) {
         let pods = reconciler.clone();
         tasks.spawn(async move { pods.run_pod_checks().await });
@@ -322,7 +324,8 @@ impl LeaderSession {
         }
     }
 
-    /// Spawns the Egress gateway's tasks. Returns their findings for the mirror, and the sink for watch events.
+    /// Spawns the Egress gateway's tasks. Returns their findings for the mirror, and the sink for
+    /// watch events.
     fn spawn_gateway_tasks(
         &self,
         tasks: &mut Tasks,
@@ -417,7 +420,8 @@ where
 struct Tasks(JoinSet<()>);
 
 impl Tasks {
-    /// tokio's task code is compiled again for each type of future, so all tasks are boxed into one type.
+    /// tokio's task code is compiled again for each type of future, so all tasks are boxed into one
+    /// type.
     fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         self.0.spawn(task.boxed());
     }

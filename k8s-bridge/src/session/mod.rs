@@ -1,4 +1,5 @@
-//! The bridge's lifecycle. It runs only on the leader, and each Raft term gets a new session with fresh state.
+//! The bridge's lifecycle. It runs only on the leader, and each Raft term gets a new session with
+//! fresh state.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -58,8 +58,8 @@ impl Claims<'_> {
         items
     }
 
-    /// An IPAMClaim's entry in a pool's status, unless the claim is gone or shows other IPs. It protects the IP of a claim
-    /// whose network is missing, or that waits for its other family.
+    /// An IPAMClaim's entry in a pool's status, unless the claim is gone or shows other IPs. It
+    /// protects the IP of a claim whose network is missing, or that waits for its other family.
     pub(super) fn build_ipam_claim_item(
         &self,
         pool: &PoolId,
@@ -88,8 +88,8 @@ impl Claims<'_> {
         })
     }
 
-    /// Releases the reservations of IPAMClaims that were recreated, or got other IPs, since a backup. Their specs would
-    /// replace the IPs of the present claims when the adoption ends.
+    /// Releases the reservations of IPAMClaims that were recreated, or got other IPs, since a
+    /// backup. Their specs would replace the IPs of the present claims when the adoption ends.
     pub fn release_outdated_ipam_claims(&self) -> Vec<Action> {
         let release = |(key, live): (Key, Arc<Live>)| {
             let id = StatefulSetId::for_claim(&key.namespace, &key.name);
@@ -99,7 +99,8 @@ impl Claims<'_> {
                 && list_claim_addresses(&live)
                     .iter()
                     .any(|it| !held.contains(it));
-            // From cluster version 4, the IPs of a previous claim are set aside for its successor instead.
+            // From cluster version 4, the IPs of a previous claim are set aside for its successor
+            // instead.
             let is_previous = uid != live.uid && !self.ledger.returns_addresses();
             (is_previous || has_other_address)
                 .then_some(Action::ReleaseReservation(ReleaseReservation { id, uid }))

@@ -17,23 +17,25 @@ pub struct Options {
     pub node_grace: Duration,
     /// How long a returning Node must be `Ready` before the ledger treats it as ready.
     pub node_stable: Duration,
-    /// The rate limit on all status writes together, in bytes per second. Within [`Options::STATUS_RATES`].
+    /// The rate limit on all status writes together, in bytes per second. Within
+    /// [`Options::STATUS_RATES`].
     pub status_rate: u64,
-    /// Whether the writes that Pods wait for are rate-limited per Namespace. Otherwise they are never delayed.
+    /// Whether the writes that Pods wait for are rate-limited per Namespace. Otherwise they are
+    /// never delayed.
     pub pace_tenants: bool,
-    /// How often the leader rechecks the mode's prerequisites, and scans for Warnings to repeat. Within
-    /// [`Options::RECHECK_PERIODS`].
+    /// How often the leader rechecks the mode's prerequisites, and scans for Warnings to repeat.
+    /// Within [`Options::RECHECK_PERIODS`].
     pub recheck_period: Duration,
     /// The Egress gateway's view, if agents host egress IPs. That needs mode `standalone`.
     pub gateway: Option<Arc<GatewayView>>,
 }
 
 impl Options {
-    /// The allowed rates. With the lowest, the largest status can be written every 2 minutes. The highest is more than
-    /// an API server takes, so nothing is held back.
+    /// The allowed rates. With the lowest, the largest status can be written every 2 minutes. The
+    /// highest is more than an API server takes, so nothing is held back.
     pub const STATUS_RATES: RangeInclusive<u64> = 64 << 10..=1 << 30;
-    /// The allowed periods. Each check takes a few requests and reads all reservations. A new leader looks back for
-    /// Warnings only as far as the longest period.
+    /// The allowed periods. Each check takes a few requests and reads all reservations. A new
+    /// leader looks back for Warnings only as far as the longest period.
     pub const RECHECK_PERIODS: RangeInclusive<Duration> =
         Duration::from_secs(1)..=Duration::from_mins(1);
 }

@@ -1,4 +1,5 @@
-//! Compares existing allocations with a restored ledger, which may be older than the Kubernetes objects.
+//! Compares existing allocations with a restored ledger, which may be older than the Kubernetes
+//! objects.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -17,14 +18,16 @@ pub struct Restored<'a> {
 }
 
 impl Restored<'_> {
-    /// The grants that the ledger must revoke for the claims: R16.38. `certain` are claims of addresses that are seen
-    /// in use, and `others` the other entries of pools. Between two equally certain claims, the recorded holder wins.
+    /// The grants that the ledger must revoke for the claims: R16.38. `certain` are claims of
+    /// addresses that are seen in use, and `others` the other entries of pools. Between two equally
+    /// certain claims, the recorded holder wins.
     pub fn find_grants_to_revoke<'b>(
         &self,
         certain: Vec<&'b AdoptItem>,
         others: &'b [AdoptItem],
     ) -> Vec<(IpAddr, Holder)> {
-        // The status of a Pod shows neither its further interfaces nor an address that it has just got.
+        // The status of a Pod shows neither its further interfaces nor an address that it has just
+        // got.
         let likely = others.iter().filter(|item| is_pod_claim(item)).collect();
         let heirs = others
             .iter()
@@ -49,8 +52,8 @@ impl Restored<'_> {
         revoked
     }
 
-    /// Adds the addresses of equally certain claims to `decided`. Returns those that go to a claim which the ledger
-    /// has not recorded.
+    /// Adds the addresses of equally certain claims to `decided`. Returns those that go to a claim
+    /// which the ledger has not recorded.
     fn decide_claims<'b>(
         &self,
         claims: Vec<&'b AdoptItem>,
@@ -72,7 +75,8 @@ impl Restored<'_> {
         contested
     }
 
-    /// Whether the claimed address is recorded for a holder that is gone, and so would soon be freed.
+    /// Whether the claimed address is recorded for a holder that is gone, and so would soon be
+    /// freed.
     fn claims_abandoned_grant(&self, item: &AdoptItem) -> bool {
         let AdoptItem::Address { pool, address, .. } = item else {
             return false;
@@ -136,7 +140,8 @@ impl Restored<'_> {
                 .claims
                 .ledger
                 .read(|it| Some(it.tables().egresses().get(&put.name)?.uid.clone()));
-            // An Egress that is recorded would keep the older choice, unless it asks for its address: R16.27.
+            // An Egress that is recorded would keep the older choice, unless it asks for its
+            // address: R16.27.
             if !agrees && recorded.as_ref() == Some(&put.uid) {
                 chosen.clear();
             }
@@ -150,7 +155,8 @@ impl Restored<'_> {
         let held = self.grant(address).map(|row| row.holder);
         let is_for = |pod: &Key| claimed_pod(item).is_some_and(|(.., claimed)| claimed == *pod);
         match (held, item) {
-            // Every Pod of the ordinal's name uses its address, and the reconciler binds the present one.
+            // Every Pod of the ordinal's name uses its address, and the reconciler binds the
+            // present one.
             (Some(Holder::Ordinal { id, ordinal, .. }), _) => {
                 is_for(&Key::pod(&id.namespace, &id.pod_name(ordinal)))
             }

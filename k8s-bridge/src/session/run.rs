@@ -25,8 +25,8 @@ use crate::pods::PodView;
 /// The delay before another session in the same term.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// Runs the bridge whenever this replica leads. Returns only if a prerequisite of the mode is not met and the
-/// controller has never adopted the existing allocations.
+/// Runs the bridge whenever this replica leads. Returns only if a prerequisite of the mode is not
+/// met and the controller has never adopted the existing allocations.
 pub async fn run<L: Ledger>(
     ledger: L,
     client: Client,
@@ -37,7 +37,8 @@ pub async fn run<L: Ledger>(
     run_boxed(AnyLedger::new(ledger), client, options, report, pods).await
 }
 
-/// The box keeps the bridge's code in this crate: an `async fn` is compiled in each crate that awaits it.
+/// The box keeps the bridge's code in this crate: an `async fn` is compiled in each crate that
+/// awaits it.
 #[inline(never)]
 fn run_boxed(
     ledger: AnyLedger,
@@ -112,8 +113,9 @@ async fn run_sessions(
                 lease.release().await;
                 return unfit;
             }
-            // An entry of another term may have ended the session before this replica knows that it was deposed. Or
-            // this replica was about to hand over the leadership, and may go on leading in the same term.
+            // An entry of another term may have ended the session before this replica knows that it
+            // was deposed. Or this replica was about to hand over the leadership, and may go on
+            // leading in the same term.
             SessionEnd::Deposed => {
                 let is_deposed = leads.wait_for(|now| *now != Some(term));
                 let replica_ended = matches!(

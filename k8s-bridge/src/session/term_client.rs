@@ -1,4 +1,5 @@
-//! The Kubernetes client of one leader session. It sends writes only while this replica is the leader.
+//! The Kubernetes client of one leader session. It sends writes only while this replica is the
+//! leader.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -20,9 +21,10 @@ struct NotLeader {
 
 /// A client whose writes fail once this replica no longer leads this term. Reads pass at any time.
 ///
-/// A session ends soon after its term, but not at that very moment. A process that was paused, for example, may go on
-/// with a write before it learns that its term is over. So every poll of a write asks first whether this replica still
-/// leads. hyper-util 0.1 hands a request to its connection within such a poll, however long it took to connect.
+/// A session ends soon after its term, but not at that very moment. A process that was paused, for
+/// example, may go on with a write before it learns that its term is over. So every poll of a write
+/// asks first whether this replica still leads. hyper-util 0.1 hands a request to its connection
+/// within such a poll, however long it took to connect.
 pub fn term_client<L: Ledger>(client: &Client, ledger: L, term: u64) -> Client {
     let namespace = client.default_namespace().to_owned();
     let client = client.clone();
@@ -53,7 +55,8 @@ mod tests {
     use super::*;
     use crate::in_memory::InMemory;
 
-    /// An API server that accepts a connection only when a test says so. It counts the requests that reach it.
+    /// An API server that accepts a connection only when a test says so. It counts the requests
+    /// that reach it.
     struct Server {
         connects: watch::Sender<bool>,
         /// The requests that wait for a connection, and those that were sent.

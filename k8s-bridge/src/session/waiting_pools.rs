@@ -1,7 +1,8 @@
 //! Pools of a restored ledger whose pending ranges contain claimed addresses.
 //!
-//! Such a claim shows that the range was in effect before the restore. It must take effect again before adoption ends.
-//! Otherwise it would take effect later as an empty range, and its addresses would be allocated twice.
+//! Such a claim shows that the range was in effect before the restore. It must take effect again
+//! before adoption ends. Otherwise it would take effect later as an empty range, and its addresses
+//! would be allocated twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -31,8 +32,8 @@ impl<'a> WaitingPools<'a> {
         }
     }
 
-    /// The pool updates that put the claimed ranges into effect, and the grants to revoke after them. `in_use` has the
-    /// addresses of all Pods, and `gone` the deleted pools.
+    /// The pool updates that put the claimed ranges into effect, and the grants to revoke after
+    /// them. `in_use` has the addresses of all Pods, and `gone` the deleted pools.
     pub fn plan_activation(
         &self,
         items: &[AdoptItem],
@@ -101,7 +102,8 @@ impl<'a> WaitingPools<'a> {
         {
             let is_leaving =
                 gone.contains(&grant.pool) || !ranges_contain(self.wanted(&grant.pool), address);
-            // An address in use in a needed range is adopted again, by the pool that then has the range.
+            // An address in use in a needed range is adopted again, by the pool that then has the
+            // range.
             if is_leaving && (!in_use.contains(&address) || ranges_contain(&needed, address)) {
                 outdated.push((address, grant.holder));
             }
@@ -109,7 +111,8 @@ impl<'a> WaitingPools<'a> {
         (actions, outdated)
     }
 
-    /// Why these claims cannot be adopted yet. An address that stays in another pool's ranges does not block adoption.
+    /// Why these claims cannot be adopted yet. An address that stays in another pool's ranges does
+    /// not block adoption.
     pub fn find_blocker(&self, items: &[AdoptItem]) -> Option<String> {
         let pools = self.ledger.tables().pools();
         let stays = |address| {
@@ -144,7 +147,8 @@ impl<'a> WaitingPools<'a> {
             .collect()
     }
 
-    /// Adds, transitively, the pools whose ranges overlap the ranges that these pools request: R3.4.
+    /// Adds, transitively, the pools whose ranges overlap the ranges that these pools request:
+    /// R3.4.
     fn add_overlapping_pools(&self, mut pools: BTreeSet<PoolId>) -> BTreeSet<PoolId> {
         let tables = self.ledger.tables();
         let mut unvisited: Vec<PoolId> = pools.iter().cloned().collect();

@@ -24,11 +24,13 @@ pub struct Cache {
 #[derive(Debug, Default)]
 struct CacheState {
     live: BTreeMap<Key, Arc<Live>>,
-    /// The UIDs from delete events, until the ledger has processed them. A delete event proves that the object is gone.
+    /// The UIDs from delete events, until the ledger has processed them. A delete event proves that
+    /// the object is gone.
     deleted: BTreeMap<Key, Name>,
     /// The last Pod of each name that has left the cache, until the ledger has recorded its end.
     removed_pods: BTreeMap<Key, RemovedPod>,
-    /// When each static Pod was first found missing, until it reappears or the ledger has recorded its end.
+    /// When each static Pod was first found missing, until it reappears or the ledger has recorded
+    /// its end.
     missing: BTreeMap<Key, Instant>,
     sync_states: BTreeMap<Kind, SyncState>,
     addresses: AddressIndex,
@@ -74,7 +76,8 @@ impl ObjectLookup for Cache {
 #[derive(Clone, Debug)]
 struct RemovedPod {
     uid: Name,
-    /// Where and for how long it may still run, by its last version. `None` if its containers have stopped.
+    /// Where and for how long it may still run, by its last version. `None` if its containers have
+    /// stopped.
     remains: Option<Remains>,
 }
 
@@ -89,8 +92,8 @@ impl CacheState {
         }
     }
 
-    /// Records a Pod from its latest cached version, which may not be its final one. An unscheduled Pod may have been
-    /// scheduled since, so it is not recorded.
+    /// Records a Pod from its latest cached version, which may not be its final one. An unscheduled
+    /// Pod may have been scheduled since, so it is not recorded.
     fn record_vanished_pod(&mut self, key: &Key, latest: &Live) {
         if !matches!(&latest.object, Ok(Object::Pod(pod)) if pod.spec.node_name.is_none()) {
             self.record_deleted_pod(key, latest);
@@ -252,14 +255,14 @@ impl Cache {
         self.read(|seen| seen.deleted.get(key).cloned())
     }
 
-    /// Forgets a deletion that the ledger has processed. If another object of that name was deleted meanwhile, that
-    /// deletion is confirmed with the API server.
+    /// Forgets a deletion that the ledger has processed. If another object of that name was deleted
+    /// meanwhile, that deletion is confirmed with the API server.
     pub fn forget_deleted(&self, key: &Key) {
         self.write(|seen| seen.deleted.remove(key));
     }
 
-    /// Where and for how long a deleted Pod may still run. `None` if its containers have stopped, and
-    /// `Remains::UNKNOWN` if it was never cached.
+    /// Where and for how long a deleted Pod may still run. `None` if its containers have stopped,
+    /// and `Remains::UNKNOWN` if it was never cached.
     pub fn pod_remains(&self, key: &Key, uid: &Name) -> Option<Remains> {
         self.read(|seen| {
             match seen
@@ -319,7 +322,8 @@ impl Cache {
         self.write(|seen| {
             seen.replace(key.clone(), None);
             seen.record_deleted_pod(&key, last);
-            // The ledger holds nothing for a Namespace or a network, so it would never process the deletion.
+            // The ledger holds nothing for a Namespace or a network, so it would never process the
+            // deletion.
             if key.object().is_some() {
                 seen.deleted.insert(key, last.uid.clone());
             }

@@ -26,7 +26,8 @@ use super::work_queues::WorkQueues;
 use crate::diagnostics::report::Report;
 
 const PAGE_SIZE: u32 = 500;
-/// The timeout for the response headers of a watch. API Priority and Fairness queues a request for up to 15 s.
+/// The timeout for the response headers of a watch. API Priority and Fairness queues a request for
+/// up to 15 s.
 const WATCH_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same for a page of a list. The API server itself times out after 60 s.
 const LIST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(75);
@@ -37,15 +38,18 @@ pub struct Informer {
     pub objects: Arc<Objects>,
     pub queues: Arc<WorkQueues>,
     pub report: Arc<Report>,
-    /// Another consumer of the watch events. It needs no bound, because its reader blocks on nothing else.
+    /// Another consumer of the watch events. It needs no bound, because its reader blocks on
+    /// nothing else.
     pub watch_events: Option<mpsc::UnboundedSender<WatchEvent>>,
 }
 
 impl Informer {
-    /// Watches a kind until the future is dropped. `listed` becomes true after the first complete list.
+    /// Watches a kind until the future is dropped. `listed` becomes true after the first complete
+    /// list.
     ///
-    /// The watcher of kube-runtime 5.0 lists without a resourceVersion by default (`ListSemantic::MostRecent`). So the
-    /// list is newer than this replica's election, and never comes from a stale cache of the API server.
+    /// The watcher of kube-runtime 5.0 lists without a resourceVersion by default
+    /// (`ListSemantic::MostRecent`). So the list is newer than this replica's election, and never
+    /// comes from a stale cache of the API server.
     pub async fn watch_kind<T: Watchable>(self, listed: watch::Sender<bool>)
     where
         Watched<T>: Resource<DynamicType = ()>,
@@ -58,7 +62,8 @@ impl Informer {
             config,
         )
         .filter(|event| {
-            // An expired resourceVersion is no failure. The watcher lists again as soon as it is polled again.
+            // An expired resourceVersion is no failure. The watcher lists again as soon as it is
+            // polled again.
             let expired =
                 matches!(event, Err(watcher::Error::WatchError(status)) if status.code == 410);
             let pause = expired.then(|| {
@@ -82,7 +87,8 @@ impl Informer {
                 Ok(Event::InitApply(object)) => {
                     listed_keys.insert(object.key());
                     self.handle_apply(&object);
-                    // An unchanged version may be older than what was written, if etcd was restored to an older state.
+                    // An unchanged version may be older than what was written, if etcd was restored
+                    // to an older state.
                     self.queues.queue_write(&object.key());
                 }
                 Ok(Event::Apply(object)) => self.handle_apply(&object),
@@ -126,8 +132,9 @@ impl Informer {
 
     /// A client that reports a watch of this kind as up as soon as the API server accepts it.
     ///
-    /// The watcher of kube yields nothing when a watch resumes and no object has changed. It also waits for
-    /// ever for a response, although a proxy that answers pings may have lost the API server behind it.
+    /// The watcher of kube yields nothing when a watch resumes and no object has changed. It also
+    /// waits for ever for a response, although a proxy that answers pings may have lost the API
+    /// server behind it.
     fn build_reporting_client(&self, kind: Kind) -> Client {
         let client = self.objects.client.clone();
         let namespace = client.default_namespace().to_owned();
@@ -235,7 +242,8 @@ impl Informer {
         if key.kind != Kind::Namespace {
             return self.queues.reconcile.add(key);
         }
-        // The annotations of a Namespace may name pools for everything in it. Few changes are of annotations.
+        // The annotations of a Namespace may name pools for everything in it. Few changes are of
+        // annotations.
         let now = self.objects.cache.get(&key);
         let affected: &[Kind] =
             if namespace_annotations(before) != namespace_annotations(now.as_deref()) {

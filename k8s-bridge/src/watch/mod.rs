@@ -1,7 +1,7 @@
 //! Informers, their cache, and work queues.
 //!
-//! Reconciliation is level-triggered: a watch event only queues a key, and the worker reads the latest state of both
-//! sides. Lost, duplicate and late events are therefore harmless.
+//! Reconciliation is level-triggered: a watch event only queues a key, and the worker reads the
+//! latest state of both sides. Lost, duplicate and late events are therefore harmless.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -71,7 +71,8 @@ impl Informer {
         );
     }
 
-    /// Queues the StatefulSets whose networks annotation contains a text, together with their Pods, and all IPAMClaims.
+    /// Queues the StatefulSets whose networks annotation contains a text, together with their Pods,
+    /// and all IPAMClaims.
     pub(super) fn queue_network_users(&self, text: &str) {
         let cache = &self.objects.cache;
         self.queues.reconcile.add_all(cache.keys(Kind::IpamClaim));

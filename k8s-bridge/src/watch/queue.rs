@@ -33,15 +33,16 @@ impl Queue {
 
     pub fn add_all(&self, keys: impl IntoIterator<Item = Key>) {
         let mut keys = keys.into_iter().peekable();
-        // A consumer that is woken needlessly is scheduled on the waking thread, and may wait there. Until it has run,
-        // no other thread can wake it for a key.
+        // A consumer that is woken needlessly is scheduled on the waking thread, and may wait
+        // there. Until it has run, no other thread can wake it for a key.
         if keys.peek().is_some() {
             self.keys.lock().due.extend(keys);
             self.added.notify_one();
         }
     }
 
-    /// Makes a key due after a delay, even if it is added and taken before. The earliest of several such times counts.
+    /// Makes a key due after a delay, even if it is added and taken before. The earliest of several
+    /// such times counts.
     pub fn add_after(&self, key: Key, delay: Duration) {
         let at = Instant::now() + delay;
         let mut keys = self.keys.lock();
@@ -73,7 +74,8 @@ impl Queue {
         self.keys.lock().failures.remove(key);
     }
 
-    /// Waits until keys are due, and takes them all, sorted. There may be only one consumer at a time.
+    /// Waits until keys are due, and takes them all, sorted. There may be only one consumer at a
+    /// time.
     pub async fn take_due(&self) -> Vec<Key> {
         loop {
             let next = {

@@ -9,9 +9,9 @@ const RESET_AFTER: Duration = Duration::from_mins(5);
 
 /// The relist backoff of one watch.
 ///
-/// One expiry is normal, and its relist must not wait. If each new watch expires as well, the API server would list all
-/// objects endlessly, so these relists back off. The backoff of kube's watcher does not cover this, because each list
-/// in between counts as a success.
+/// One expiry is normal, and its relist must not wait. If each new watch expires as well, the API
+/// server would list all objects endlessly, so these relists back off. The backoff of kube's
+/// watcher does not cover this, because each list in between counts as a success.
 #[derive(Debug, Default)]
 pub struct RelistBackoff {
     last: Option<Instant>,

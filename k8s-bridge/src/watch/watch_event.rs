@@ -11,7 +11,8 @@ use holdfast_statemachine::command::Labels;
 /// An informer event. The events of one kind are in watch order.
 #[derive(Clone, Debug)]
 pub enum WatchEvent {
-    /// An object was added or updated. The labels are separate because the cache drops those of Pods.
+    /// An object was added or updated. The labels are separate because the cache drops those of
+    /// Pods.
     Version { live: Arc<Live>, labels: Labels },
     /// An object was deleted, or is missing from a relist.
     Gone { key: Key, uid: Name },

@@ -11,8 +11,8 @@ use super::queue::Queue;
 use super::seen_set::SeenSet;
 use crate::diagnostics::trace::WaitingTraces;
 
-/// The delay of a Reservation or record write. It batches changes, and lets the writes that Pods and Egresses wait for
-/// go first.
+/// The delay of a Reservation or record write. It batches changes, and lets the writes that Pods
+/// and Egresses wait for go first.
 const RESERVATION_WRITE_DELAY: Duration = Duration::from_millis(500);
 
 /// The keys that wait for a reconcile, and those that wait for a write.
@@ -28,15 +28,18 @@ pub struct WorkQueues {
     pub(crate) traces: WaitingTraces,
     /// StatefulSets whose Reservation may be stale.
     pub reservations: Queue,
-    /// Notified when the Cilium policies may need ledger actions. They share IPs, so all are reconciled at once.
+    /// Notified when the Cilium policies may need ledger actions. They share IPs, so all are
+    /// reconciled at once.
     pub cilium: Notify,
     /// StatefulSets, IPAMClaims and Egresses whose IPs or record may have changed.
     pub records: Queue,
     /// The same for Pods, of which there may be so many that the others would wait.
     pub pod_records: Queue,
-    /// The objects whose recorded IPs are set aside, by UID. Any other record must not be overwritten yet.
+    /// The objects whose recorded IPs are set aside, by UID. Any other record must not be
+    /// overwritten yet.
     pub read_records: SeenSet,
-    /// The resourceVersion of each IPAMClaim that the ledger reflects. A user's `status.ips` stays until then.
+    /// The resourceVersion of each IPAMClaim that the ledger reflects. A user's `status.ips` stays
+    /// until then.
     pub reconciled_claims: SeenSet,
 }
 
@@ -63,7 +66,8 @@ impl WorkQueues {
         }
     }
 
-    /// Queues a write of an object if the bridge writes its kind. For a StatefulSet, queues its Reservation.
+    /// Queues a write of an object if the bridge writes its kind. For a StatefulSet, queues its
+    /// Reservation.
     pub fn queue_write(&self, key: &Key) {
         if WorkQueues::MIRRORED.contains(&key.kind) {
             self.mirror.add(key.clone());

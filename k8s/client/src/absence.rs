@@ -1,7 +1,8 @@
 //! Decides whether a response proves that an object does not exist.
 //!
-//! A missing object's addresses are released, so a false positive frees an address in use. HTTP 404 alone is not
-//! enough: proxies return it too, and so does the API server for a kind that it is not currently serving.
+//! A missing object's addresses are released, so a false positive frees an address in use. HTTP 404
+//! alone is not enough: proxies return it too, and so does the API server for a kind that it is not
+//! currently serving.
 
 use kube::Resource;
 use kube::core::Status;
@@ -13,8 +14,8 @@ pub struct Absent(());
 
 /// Turns a `NotFound` for exactly this object into [`Absent`]. Every other failure stays an error.
 ///
-/// `Status::is_not_found` and `Api::get_opt` of kube 5.0 are too lax: they ignore the name, and check only the code if
-/// the reason is unknown.
+/// `Status::is_not_found` and `Api::get_opt` of kube 5.0 are too lax: they ignore the name, and
+/// check only the code if the reason is unknown.
 pub fn or_absent<K: Resource, T>(
     answer: Result<T, kube::Error>,
     resource: &K::DynamicType,
@@ -29,7 +30,8 @@ pub fn or_absent<K: Resource, T>(
     }
 }
 
-/// Whether a Status is a `NotFound` for exactly this object. `details.kind` holds the resource (`pods`).
+/// Whether a Status is a `NotFound` for exactly this object. `details.kind` holds the resource
+/// (`pods`).
 fn is_not_found_for<K: Resource>(status: &Status, resource: &K::DynamicType, name: &str) -> bool {
     let Some(details) = &status.details else {
         return false;

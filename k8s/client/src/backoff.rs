@@ -7,7 +7,8 @@ use holdfast_backoff::ExponentialBackoff;
 /// The upper bound of every delay.
 pub const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The delay after `failures` consecutive failures. It doubles up to [`PAUSE_MAX`], and half of it is jitter.
+/// The delay after `failures` consecutive failures. It doubles up to [`PAUSE_MAX`], and half of it
+/// is jitter.
 pub fn pause(failures: u32) -> Duration {
     ExponentialBackoff {
         min: Duration::from_millis(500),

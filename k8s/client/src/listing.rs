@@ -15,9 +15,9 @@ const TRIES: u32 = 4;
 
 /// Lists a whole collection and maps each object with `keep`. Fails unless every page arrives.
 ///
-/// The list has no resourceVersion, so all pages show etcd's state at the first page. A failed page is retried. If that
-/// state has been compacted (410), the list restarts: the token that the API server then offers would continue in a
-/// newer state, and miss objects that moved between pages.
+/// The list has no resourceVersion, so all pages show etcd's state at the first page. A failed page
+/// is retried. If that state has been compacted (410), the list restarts: the token that the API
+/// server then offers would continue in a newer state, and miss objects that moved between pages.
 pub async fn list_all<K, T, I>(
     api: &Api<K>,
     mut keep: impl FnMut(&K) -> I,

@@ -1,6 +1,7 @@
 //! The retry loop of a watch whose CRD or RBAC permissions may be missing, or be installed later.
 //!
-//! A proxy may answer 404 too, so a CRD counts as missing only once the API server has confirmed that.
+//! A proxy may answer 404 too, so a CRD counts as missing only once the API server has confirmed
+//! that.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{ApiResource, DynamicObject, ListParams};
@@ -33,7 +34,8 @@ pub enum Availability {
     Unknown(RequestError),
 }
 
-/// Probes an optional resource before each watch, because kube's watcher would log every refusal as a warning.
+/// Probes an optional resource before each watch, because kube's watcher would log every refusal as
+/// a warning.
 pub struct OptionalResource {
     api: Api<DynamicObject>,
     params: ListParams,
@@ -63,7 +65,8 @@ impl OptionalResource {
         }
     }
 
-    /// Probes the resource: at once the first time, and then with backoff. A notification of `wake` shortens that.
+    /// Probes the resource: at once the first time, and then with backoff. A notification of `wake`
+    /// shortens that.
     pub async fn probe_after_backoff(&mut self, wake: Option<&Notify>) -> Availability {
         if let Some(last_probe) = self.last_probe {
             // A watch that has lasted has worked, so the backoff starts again.
@@ -110,7 +113,8 @@ impl OptionalResource {
 pub async fn is_served(client: &Client, resource: &ApiResource) -> Result<bool, kube::Error> {
     match client.list_api_group_resources(&resource.api_version).await {
         Ok(served) => Ok(served.resources.iter().any(|it| it.name == resource.plural)),
-        // A group without CRDs gets the same plain 404 that a proxy might send, so only the list of groups can tell.
+        // A group without CRDs gets the same plain 404 that a proxy might send, so only the list of
+        // groups can tell.
         Err(error) => {
             let groups = client.list_api_groups().await?.groups;
             let mut versions = groups.iter().flat_map(|group| &group.versions);

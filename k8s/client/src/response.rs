@@ -54,7 +54,8 @@ pub async fn with_timeout<T>(
         .map_err(|_| RequestError::Timeout)??)
 }
 
-/// Formats an error as one line: the API server's Status, or the transport error with all of its sources.
+/// Formats an error as one line: the API server's Status, or the transport error with all of its
+/// sources.
 pub fn cause(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error {
         return format!("{} {}: {}", status.code, status.reason, status.message);

@@ -1,5 +1,5 @@
-//! The watched kinds. Objects are deserialized straight into their reduced, cached form, because 50,000 whole Pods
-//! would take hundreds of MiB.
+//! The watched kinds. Objects are deserialized straight into their reduced, cached form, because
+//! 50,000 whole Pods would take hundreds of MiB.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -125,7 +125,8 @@ impl<T: Watchable> Resource for Watched<T> {
     }
 }
 
-/// Defines a built-in kind. Its objects always parse, because the API server validates their schema.
+/// Defines a built-in kind. Its objects always parse, because the API server validates their
+/// schema.
 macro_rules! typed {
     ($marker:ident, $type:ty, $kind:expr, $plural:literal, $scope:ty, $object:expr) => {
         #[doc = concat!("All ", $plural, ".")]

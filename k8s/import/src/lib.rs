@@ -1,7 +1,9 @@
-//! Moves a network from whereabouts or host-local to `holdfast-ipam`, so that running Pods keep their addresses.
+//! Moves a network from whereabouts or host-local to `holdfast-ipam`, so that running Pods keep
+//! their addresses.
 //!
-//! This only changes Kubernetes objects, in an order that is safe. The controller does the rest: it records the
-//! addresses that Pods show in a pool with the import annotation, and their ordinals take them over (R24.6, R24.7).
+//! This only changes Kubernetes objects, in an order that is safe. The controller does the rest: it
+//! records the addresses that Pods show in a pool with the import annotation, and their ordinals
+//! take them over (R24.6, R24.7).
 //!
 //! | file | purpose |
 //! |---|---|
@@ -33,7 +35,8 @@ use holdfast_k8s_client::{
 use holdfast_k8s_objects::Object;
 use holdfast_k8s_status::{ListedAddress, left_out, listed_items};
 
-/// How long the controller may take to record the holders. Status writes of a large pool are rate limited.
+/// How long the controller may take to record the holders. Status writes of a large pool are rate
+/// limited.
 const RECORD_TIMEOUT: Duration = Duration::from_mins(2);
 /// The interval between two checks of the pools.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,8 +62,8 @@ async fn list_objects(client: &Client, request: &Request) -> Result<Vec<Object>,
     Ok(objects)
 }
 
-/// Creates the pools, waits until every Pod reports its IP and the pools have recorded it, and only then lets Pods
-/// allocate from them. Returns the plan as it was executed.
+/// Creates the pools, waits until every Pod reports its IP and the pools have recorded it, and only
+/// then lets Pods allocate from them. Returns the plan as it was executed.
 pub async fn apply(client: &Client, request: &Request, first: &Plan) -> Result<Plan, String> {
     for pool in &first.pools {
         let api = Watched::<IpPools>::api(client.clone());

@@ -21,7 +21,8 @@ const FLAT_FILE_WARNING: &str = "whereabouts also takes keys from /etc/cni/net.d
 /// The parameters of an import.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
-    /// The namespace and the name of a `NetworkAttachmentDefinition`. `None` for the default network.
+    /// The namespace and the name of a `NetworkAttachmentDefinition`. `None` for the default
+    /// network.
     pub network: Option<(Name, Name)>,
     /// The ranges of the default network, as whereabouts writes them.
     pub ranges: Vec<String>,
@@ -56,7 +57,8 @@ pub struct Holder {
 pub struct Plan {
     /// The IPPools to create.
     pub pools: Vec<Value>,
-    /// The networks or Namespaces to change once the pools have recorded the holders, as merge patches.
+    /// The networks or Namespaces to change once the pools have recorded the holders, as merge
+    /// patches.
     pub patches: Vec<Value>,
     /// The addresses that running Pods keep, ascending.
     pub holders: Vec<Holder>,
@@ -341,7 +343,8 @@ impl Plan {
         self.starting.dedup();
     }
 
-    /// The default network has no object that could name its pools, so each Namespace with a holder names them.
+    /// The default network has no object that could name its pools, so each Namespace with a holder
+    /// names them.
     fn annotate_namespaces(&mut self, pools: &[(Name, Subnet)], objects: &[Object]) {
         let names = pools
             .iter()
@@ -399,7 +402,8 @@ fn read_ipam(
     PreviousIpam::read(&plugin, gateways, flat_file)
 }
 
-/// How often a network names whereabouts or host-local, in whichever plugin and under whichever key.
+/// How often a network names whereabouts or host-local, in whichever plugin and under whichever
+/// key.
 fn count_previous_ipams(network: &Network) -> usize {
     let config = network
         .config()

@@ -1,4 +1,5 @@
-//! Reads the `ipam` section of whereabouts or host-local, and finds what `holdfast-ipam` would do differently. Pure.
+//! Reads the `ipam` section of whereabouts or host-local, and finds what `holdfast-ipam` would do
+//! differently. Pure.
 
 use std::net::IpAddr;
 

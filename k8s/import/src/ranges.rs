@@ -44,7 +44,8 @@ impl Subnet {
     }
 }
 
-/// Checks a range as whereabouts writes it. Unlike whereabouts, this refuses a `LAST` below `FIRST`.
+/// Checks a range as whereabouts writes it. Unlike whereabouts, this refuses a `LAST` below
+/// `FIRST`.
 pub fn checked_range(text: &str) -> Result<String, &'static str> {
     let is_valid = |(network, first): (IpNet, Option<IpAddr>)| {
         list_whereabouts_hosts(network).is_some()
@@ -57,7 +58,8 @@ pub fn checked_range(text: &str) -> Result<String, &'static str> {
         .ok_or(allowed)
 }
 
-/// Takes `range` and the keys that go with it. Without a `range`, whereabouts ignores those, so they stay unread.
+/// Takes `range` and the keys that go with it. Without a `range`, whereabouts ignores those, so
+/// they stay unread.
 pub fn take_whereabouts_range(section: &mut Section) -> Result<Option<Subnet>, InvalidField> {
     let parse =
         |text: &str| parse_range(text).and_then(|it| Some((it, list_whereabouts_hosts(it.0)?)));
@@ -99,7 +101,8 @@ pub fn take_whereabouts_range(section: &mut Section) -> Result<Option<Subnet>, I
     }))
 }
 
-/// Takes `subnet` and the keys that go with it. Without a `subnet`, host-local ignores those, so they stay unread.
+/// Takes `subnet` and the keys that go with it. Without a `subnet`, host-local ignores those, so
+/// they stay unread.
 pub fn take_host_local_range(section: &mut Section) -> Result<Option<Subnet>, InvalidField> {
     let parse = |text: &str| {
         text.parse()

@@ -1,4 +1,5 @@
-//! Reads a JSON object of a CNI configuration as Go does: keys in any case, and an empty value like a missing one.
+//! Reads a JSON object of a CNI configuration as Go does: keys in any case, and an empty value like
+//! a missing one.
 
 use std::net::IpAddr;
 

@@ -1,14 +1,15 @@
 //! The memory limit for parsing manifests, shared by all files and documents of one input.
 //!
-//! Sizes are slight overestimates. Most bytes stay counted after their document is dropped, so the budget also bounds
-//! the parsing time.
+//! Sizes are slight overestimates. Most bytes stay counted after their document is dropped, so the
+//! budget also bounds the parsing time.
 
 use serde_json::Value;
 
-/// The memory limit for a parsed input, in bytes. Ordinary objects reach [`FILE_MAX`](super::FILE_MAX) first, and the
-/// process stays below 1 GiB.
+/// The memory limit for a parsed input, in bytes. Ordinary objects reach
+/// [`FILE_MAX`](super::FILE_MAX) first, and the process stays below 1 GiB.
 pub const PARSED_MAX: usize = 512 << 20;
-/// The maximum nesting depth of lists and objects. The parsers, and all code that walks a value, recurse.
+/// The maximum nesting depth of lists and objects. The parsers, and all code that walks a value,
+/// recurse.
 pub(super) const NESTING_MAX: usize = 100;
 
 /// A value or a key, in a container that may be half empty.
@@ -17,7 +18,8 @@ const VALUE_BYTES: usize = 80;
 const MAP_BYTES: usize = 640;
 /// An object that is kept, with its place and its command.
 pub(super) const OBJECT_BYTES: usize = 2_048;
-/// The cost factor for text that an alias repeats. No file size bounds it, and it may be copied and escaped later.
+/// The cost factor for text that an alias repeats. No file size bounds it, and it may be copied and
+/// escaped later.
 const REPEATED_TEXT_FACTOR: usize = 8;
 
 /// An error in parsing a document.

@@ -1,4 +1,5 @@
-//! The conversions that an API server applies before validation: null labels and annotations, and v1alpha2 IPPools.
+//! The conversions that an API server applies before validation: null labels and annotations, and
+//! v1alpha2 IPPools.
 
 use holdfast_k8s_objects::problem::{FieldProblem, to_truncated_json};
 use holdfast_k8s_objects::{Kind, reference_with_kind};
@@ -22,7 +23,8 @@ pub(super) fn fill_empty_labels(object: &mut Value) {
     }
 }
 
-/// Converts an IPPool from v1alpha2, in which each range has its own subnet, to v1beta1, in which they share one.
+/// Converts an IPPool from v1alpha2, in which each range has its own subnet, to v1beta1, in which
+/// they share one.
 pub(super) fn upgrade_ip_pool(pool: &mut Value) -> Result<(), FieldProblem> {
     let object = reference_with_kind(Kind::IpPool, pool);
     let problem = |field: String, value: &Value, allowed: &str| {

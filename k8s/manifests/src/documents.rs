@@ -1,7 +1,7 @@
 //! Splits a text into documents.
 //!
-//! As in kubectl, the content decides the format. A text that begins with a brace is a stream of JSON values. If its
-//! first or second value is not JSON, the rest is YAML.
+//! As in kubectl, the content decides the format. A text that begins with a brace is a stream of
+//! JSON values. If its first or second value is not JSON, the rest is YAML.
 
 use serde::de::IgnoredAny;
 

@@ -1,4 +1,5 @@
-//! Decodes a file as kubectl does: UTF-16 if its byte order mark says so, or else UTF-8. Invalid bytes become U+FFFD.
+//! Decodes a file as kubectl does: UTF-16 if its byte order mark says so, or else UTF-8. Invalid
+//! bytes become U+FFFD.
 
 const BOM: char = '\u{feff}';
 

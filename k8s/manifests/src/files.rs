@@ -9,7 +9,8 @@ use holdfast_k8s_objects::problem::Problem;
 
 /// The maximum total size of all files, in bytes: about 50,000 objects.
 pub const FILE_MAX: u64 = 64 * 1024 * 1024;
-/// The maximum number of files in one input, so that a directory given by mistake is rejected early.
+/// The maximum number of files in one input, so that a directory given by mistake is rejected
+/// early.
 const FILES_MAX: usize = 10_000;
 /// The maximum directory depth, which ends a loop of symbolic links.
 const DEPTH_MAX: usize = 16;

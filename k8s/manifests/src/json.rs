@@ -1,4 +1,5 @@
-//! Builds a value from JSON, within the budget. `serde_json`'s own `Value` has none, and hides duplicate keys.
+//! Builds a value from JSON, within the budget. `serde_json`'s own `Value` has none, and hides
+//! duplicate keys.
 
 use std::fmt;
 

@@ -1,14 +1,15 @@
 //! Strict parsing of Kubernetes manifests. Any error rejects all files.
 //!
-//! - A path is a file, a directory or `-` (standard input). A file given by path is read whatever its name. Directories
-//!   are read recursively in name order, taking `.yaml`, `.yml` and `.json` files. Names that begin with a dot are
-//!   skipped, because a mounted ConfigMap keeps its versions there.
-//! - A file is decoded and parsed as kubectl does it (`encoding`, `documents`, `scalar`). The files of kustomize and
-//!   Helm themselves are skipped with a note (`tools`).
-//! - A file holds any number of documents. A document is an object or a list (`v1 List`, `PodList`, ...), and lists may
-//!   nest. Empty documents are skipped and not counted.
-//! - An object of an unsupported kind is skipped with a note. It is rejected if it looks like a supported kind that is
-//!   misspelt or has another API version or group (`misspelt`).
+//! - A path is a file, a directory or `-` (standard input). A file given by path is read whatever
+//!   its name. Directories are read recursively in name order, taking `.yaml`, `.yml` and `.json`
+//!   files. Names that begin with a dot are skipped, because a mounted ConfigMap keeps its versions
+//!   there.
+//! - A file is decoded and parsed as kubectl does it (`encoding`, `documents`, `scalar`). The files
+//!   of kustomize and Helm themselves are skipped with a note (`tools`).
+//! - A file holds any number of documents. A document is an object or a list (`v1 List`, `PodList`,
+//!   ...), and lists may nest. Empty documents are skipped and not counted.
+//! - An object of an unsupported kind is skipped with a note. It is rejected if it looks like a
+//!   supported kind that is misspelt or has another API version or group (`misspelt`).
 //! - Unknown fields, duplicate keys and values of the wrong type are rejected ([`Strictness`]).
 //! - The errors of all files are collected, up to 100. If there is any, no object is returned.
 //! - One `budget` bounds the whole input.
@@ -55,7 +56,8 @@ pub enum Strictness {
     /// Rejects them.
     #[default]
     Strict,
-    /// Ignores them with a note: manifests for a newer Kubernetes may have fields that this build does not know.
+    /// Ignores them with a note: manifests for a newer Kubernetes may have fields that this build
+    /// does not know.
     Lenient,
 }
 
@@ -209,7 +211,8 @@ impl Reader {
         self.read_object_or_list(place.clone(), value, None);
     }
 
-    /// `inherited` is the `apiVersion` and `kind` that a typed list implies for items that omit them.
+    /// `inherited` is the `apiVersion` and `kind` that a typed list implies for items that omit
+    /// them.
     fn read_object_or_list(
         &mut self,
         place: Place,
@@ -305,8 +308,8 @@ impl Reader {
         None
     }
 
-    /// Skips an object of an unsupported kind, or rejects it if it looks like a misspelt supported one. This holds in
-    /// lenient mode too: a skipped object is not declared, and so may be pruned.
+    /// Skips an object of an unsupported kind, or rejects it if it looks like a misspelt supported
+    /// one. This holds in lenient mode too: a skipped object is not declared, and so may be pruned.
     fn handle_unsupported_kind(
         &mut self,
         place: Place,
@@ -403,7 +406,8 @@ impl Reader {
         if self.has_stopped || self.budget.is_exhausted() && !self.problems.is_empty() {
             return;
         }
-        // A message repeats its object's name, however long that is. It is copied twice more on its way to the user.
+        // A message repeats its object's name, however long that is. It is copied twice more on its
+        // way to the user.
         drop(self.budget.charge(3 * problem.to_string().len()));
         self.has_stopped = matches!(problem, Problem::TooLarge { .. });
         self.problems.push(problem);
@@ -478,7 +482,8 @@ fn has_type_meta(value: &Value) -> bool {
 
 /// Takes the items of a list. `None` if this is an object whose kind merely ends in `List`.
 fn take_list_items(fields: &mut Map<String, Value>, item: &str) -> Option<Vec<Value>> {
-    // A list may leave out its items, but not give them under another name: nobody would notice that they are missing.
+    // A list may leave out its items, but not give them under another name: nobody would notice
+    // that they are missing.
     let is_known =
         |field: &String| ["apiVersion", "kind", "metadata", "items"].contains(&field.as_str());
     let is_list = item.is_empty() || Kind::ALL.iter().any(|kind| kind.name() == item);

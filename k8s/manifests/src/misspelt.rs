@@ -1,7 +1,7 @@
 //! Detects a misspelt `kind` or `apiVersion`.
 //!
-//! Such an object must be rejected, not skipped. A skipped object looks as if it had been removed from the files, so
-//! `apply --prune` and `dev` would delete it.
+//! Such an object must be rejected, not skipped. A skipped object looks as if it had been removed
+//! from the files, so `apply --prune` and `dev` would delete it.
 
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::spelling::closest_match;
@@ -18,10 +18,12 @@ pub(super) struct KindSuggestion {
     pub api_version: Option<&'static str>,
 }
 
-/// Suggests the supported kind that an unsupported one is a misspelling of. `None` if it is an unrelated kind.
+/// Suggests the supported kind that an unsupported one is a misspelling of. `None` if it is an
+/// unrelated kind.
 ///
-/// Other projects have kinds of the same names: Calico has an `IPPool`, `OpenKruise` a `StatefulSet`. So the group must
-/// be one of ours, too, or nearly. A group without a dot is Kubernetes' own, where nothing else has these names.
+/// Other projects have kinds of the same names: Calico has an `IPPool`, `OpenKruise` a
+/// `StatefulSet`. So the group must be one of ours, too, or nearly. A group without a dot is
+/// Kubernetes' own, where nothing else has these names.
 pub(super) fn suggest_kind(api_version: &str, kind: &str) -> Option<KindSuggestion> {
     let group = api_version.split_once('/').map_or("", |(group, _)| group);
     let names = Kind::ALL.map(Kind::name);

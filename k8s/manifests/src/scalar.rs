@@ -1,7 +1,7 @@
 //! Resolves the types of YAML scalars as kubectl does.
 //!
-//! kubectl reads YAML 1.1 with go-yaml v2 and sends JSON. So `0440` is octal, `yes` is a boolean, and `1e+06` and `2.0`
-//! arrive as integers. YAML 1.2 libraries differ in each of these.
+//! kubectl reads YAML 1.1 with go-yaml v2 and sends JSON. So `0440` is octal, `yes` is a boolean,
+//! and `1e+06` and `2.0` arrive as integers. YAML 1.2 libraries differ in each of these.
 
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! Validates field names and types against each kind's schema.
 //!
-//! This applies only to manifests. The API server has already validated the objects that it sends, and a newer one may
-//! send fields that this build does not know.
+//! This applies only to manifests. The API server has already validated the objects that it sends,
+//! and a newer one may send fields that this build does not know.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ use super::PROBLEMS_MAX;
 pub(super) struct Schemas(BTreeMap<Kind, Value>);
 
 impl Schemas {
-    /// Reports every unknown field and every value of the wrong type. Missing fields are not reported here: `objects`
-    /// checks the required ones.
+    /// Reports every unknown field and every value of the wrong type. Missing fields are not
+    /// reported here: `objects` checks the required ones.
     pub(super) fn check(&mut self, kind: Kind, object: &Value, place: &Place) -> Vec<Problem> {
         let schema = self.0.entry(kind).or_insert_with(|| build_schema(kind));
         let reference = reference_with_kind(kind, object);
@@ -64,7 +64,8 @@ fn build_schema(kind: Kind) -> Value {
             schema
         }
         Kind::IpPool | Kind::ExternalIpPool | Kind::Egress | Kind::CiliumPolicy => {
-            // A CRD leaves `apiVersion`, `kind` and `metadata` to the API server: they are the same for every kind.
+            // A CRD leaves `apiVersion`, `kind` and `metadata` to the API server: they are the same
+            // for every kind.
             let mut schema = schema_of::<Namespace>();
             let own = crds::openapi_schema(kind);
             for part in ["spec", "status"] {

@@ -1,4 +1,5 @@
-//! Recognises kustomize and Helm files, which share directories with manifests but are not Kubernetes objects.
+//! Recognises kustomize and Helm files, which share directories with manifests but are not
+//! Kubernetes objects.
 
 use std::path::Path;
 
@@ -30,7 +31,8 @@ pub(super) fn template_render_command(file: &Path, text: &str) -> Option<String>
 }
 
 fn format_apply_pipeline(command: &str, directory: &Path) -> String {
-    // Helm takes a bare `a/b` that it cannot find for the chart `b` of a repository, so a path must look like one.
+    // Helm takes a bare `a/b` that it cannot find for the chart `b` of a repository, so a path must
+    // look like one.
     let directory = Path::new(".").join(directory);
     let directory = directory.to_string_lossy();
     let is_plain = directory

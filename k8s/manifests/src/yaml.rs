@@ -1,6 +1,7 @@
 //! Builds values from the events of a YAML parser, within the budget.
 //!
-//! serde-saphyr's own deserializer bounds each document by itself, and does not type scalars as kubectl does.
+//! serde-saphyr's own deserializer bounds each document by itself, and does not type scalars as
+//! kubectl does.
 
 use std::collections::{BTreeMap, BTreeSet};
 

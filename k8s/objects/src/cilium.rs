@@ -1,4 +1,5 @@
-//! `cilium.io/v2` CiliumEgressGatewayPolicy, and the names of the ledger's Egresses that hold its IPs.
+//! `cilium.io/v2` CiliumEgressGatewayPolicy, and the names of the ledger's Egresses that hold its
+//! IPs.
 
 use std::net::IpAddr;
 
@@ -10,10 +11,12 @@ use serde_json::Value;
 use super::ObjectMeta;
 use super::metadata::null_is_default;
 
-/// The prefix of the ledger's Egresses for Cilium policies. No Kubernetes object has a colon in its name.
+/// The prefix of the ledger's Egresses for Cilium policies. No Kubernetes object has a colon in its
+/// name.
 pub const EGRESS_PREFIX: &str = POLICY_PREFIX;
 
-/// The policy for which an Egress of the ledger was made: `cilium:POLICY`, or `cilium:POLICY:2` and so on.
+/// The policy for which an Egress of the ledger was made: `cilium:POLICY`, or `cilium:POLICY:2` and
+/// so on.
 pub fn policy_name(egress: &str) -> Option<&str> {
     match EgressOwner::parse(egress) {
         EgressOwner::CiliumPolicy(policy) => Some(policy),

@@ -24,7 +24,8 @@ pub struct EgressSpec {
     /// The egress IP, in the singular form.
     #[serde(rename = "egressIP", default, skip_serializing_if = "Option::is_none")]
     pub egress_ip: Option<Name>,
-    /// The egress IPs, in the plural form. Each belongs to the pool at its index; `""` is allocated from that pool.
+    /// The egress IPs, in the plural form. Each belongs to the pool at its index; `""` is allocated
+    /// from that pool.
     #[serde(
         rename = "egressIPs",
         default,

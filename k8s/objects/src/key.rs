@@ -9,7 +9,8 @@ use holdfast_statemachine::row::{PoolId, PoolKind};
 
 use crate::Kind;
 
-/// The key of an object. Keys sort by kind, in the order of proposal to the ledger, then by namespace and name.
+/// The key of an object. Keys sort by kind, in the order of proposal to the ledger, then by
+/// namespace and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// Its kind.
@@ -83,7 +84,8 @@ impl Key {
         }
     }
 
-    /// The object's ID in the ledger. `None` for the kinds that the ledger does not record one by one.
+    /// The object's ID in the ledger. `None` for the kinds that the ledger does not record one by
+    /// one.
     pub fn object(&self) -> Option<ObjectId> {
         let namespace = self.namespace.clone();
         let name = self.name.clone();

@@ -4,8 +4,9 @@ use crate::Kind;
 
 /// A set of kinds whose objects affect each other in the ledger, but no object of another lane.
 ///
-/// Each lane has its own initial lists, work queues, loop and writers, so no lane waits for another. The failover of a
-/// lost Node must not wait for a hundred thousand Pods to be listed or reconciled.
+/// Each lane has its own initial lists, work queues, loop and writers, so no lane waits for
+/// another. The failover of a lost Node must not wait for a hundred thousand Pods to be listed or
+/// reconciled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
     /// The assignment of egress IPs to Nodes.

@@ -5,7 +5,8 @@ use jiff::Timestamp;
 
 use super::ObjectMeta;
 
-/// The label of a live migration's target. KubeVirt never removes it, so the next migration's source has it too.
+/// The label of a live migration's target. KubeVirt never removes it, so the next migration's
+/// source has it too.
 pub const MIGRATION_LABEL: &str = "kubevirt.io/migrationJobUID";
 
 /// A Pod that a VirtualMachineInstance controls.
@@ -33,7 +34,8 @@ impl Launcher {
         })
     }
 
-    /// Whether KubeVirt created this Pod as a migration's target. It never restarts a Pod, so that holds at each ADD.
+    /// Whether KubeVirt created this Pod as a migration's target. It never restarts a Pod, so that
+    /// holds at each ADD.
     pub fn is_migration_target(&self) -> bool {
         self.migration.is_some()
     }

@@ -1,7 +1,7 @@
 //! The Kubernetes types that Holdfast reads, with only the fields that it uses.
 //!
-//! Other fields are ignored here; `manifests` rejects unknown ones. A value of the wrong type is an error. `null` is
-//! treated as an absent field.
+//! Other fields are ignored here; `manifests` rejects unknown ones. A value of the wrong type is an
+//! error. `null` is treated as an absent field.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -65,8 +65,8 @@ use crate::problem::{FieldProblem, push_field, push_index};
 
 pub use crate::object_ref::ObjectRef;
 
-/// The supported kinds, in the order in which their objects are proposed to the ledger. A Namespace is never proposed:
-/// it only names the pools that its objects allocate from.
+/// The supported kinds, in the order in which their objects are proposed to the ledger. A Namespace
+/// is never proposed: it only names the pools that its objects allocate from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// `v1` Namespace.

@@ -1,4 +1,5 @@
-//! `k8s.cni.cncf.io/v1` `NetworkAttachmentDefinition`, and the annotations by which Pods join networks.
+//! `k8s.cni.cncf.io/v1` `NetworkAttachmentDefinition`, and the annotations by which Pods join
+//! networks.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,7 +15,8 @@ use super::{ObjectMeta, Pod};
 pub const NETWORKS: &str = "k8s.v1.cni.cncf.io/networks";
 /// The annotation with the network that replaces a Pod's default network.
 pub const DEFAULT_NETWORK: &str = "v1.multus-cni.io/default-network";
-/// The namespace in which Multus looks up an unqualified default network, unless `multusNamespace` overrides it.
+/// The namespace in which Multus looks up an unqualified default network, unless `multusNamespace`
+/// overrides it.
 const MULTUS_NAMESPACE: &str = "kube-system";
 /// The interfaces and addresses that Multus has set up for a Pod.
 pub const NETWORK_STATUS: &str = "k8s.v1.cni.cncf.io/network-status";
@@ -39,7 +41,8 @@ pub struct Network {
 /// `spec` of a network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct NetworkSpec {
-    /// A CNI configuration or configuration list, as JSON. If it is empty, Multus reads a file on the Node.
+    /// A CNI configuration or configuration list, as JSON. If it is empty, Multus reads a file on
+    /// the Node.
     #[serde(default, deserialize_with = "null_is_default")]
     pub config: Name,
 }
@@ -100,7 +103,8 @@ enum SelectionError {
 }
 
 impl Selection {
-    /// The networks of a Pod in this namespace, completed as Multus does. A default network comes last.
+    /// The networks of a Pod in this namespace, completed as Multus does. A default network comes
+    /// last.
     pub fn all(
         annotations: &BTreeMap<Name, Name>,
         namespace: &Name,
@@ -210,7 +214,8 @@ struct NetworkStatus {
 }
 
 impl Pod {
-    /// The Pod's addresses in [`NETWORK_STATUS`] and `status.podIPs`, without duplicates. Empty with `hostNetwork`.
+    /// The Pod's addresses in [`NETWORK_STATUS`] and `status.podIPs`, without duplicates. Empty
+    /// with `hostNetwork`.
     pub fn reported_addresses(&self) -> Vec<ReportedAddress> {
         let text = self.metadata.annotations.get(NETWORK_STATUS);
         let mut statuses: Vec<NetworkStatus> = text

@@ -27,7 +27,8 @@ impl Node {
         "projectcalico.org/IPv6Address",
     ];
 
-    /// Whether the CNI says that it is not ready here: by the condition `NetworkUnavailable`, or by Cilium's taint.
+    /// Whether the CNI says that it is not ready here: by the condition `NetworkUnavailable`, or by
+    /// Cilium's taint.
     pub fn has_unready_network(&self) -> bool {
         self.spec
             .taints

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::steering::Steering;
 use crate::{AppliedTo, Bandwidth};
 
-/// The content of `EgressRow::rest`. Its JSON is canonical, since fields are in declaration order and maps are sorted.
+/// The content of `EgressRow::rest`. Its JSON is canonical, since fields are in declaration order
+/// and maps are sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OpaqueFields {

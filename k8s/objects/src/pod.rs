@@ -23,7 +23,8 @@ pub struct Pod {
 }
 
 impl Pod {
-    /// Whether it has a sandbox with addresses. A terminated or restored Pod still reports those of an earlier one.
+    /// Whether it has a sandbox with addresses. A terminated or restored Pod still reports those of
+    /// an earlier one.
     pub fn has_sandbox(&self) -> bool {
         let is_finished = matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"));
         !is_finished && !self.status.needs_sandbox && !self.status.pod_ips.is_empty()
@@ -63,7 +64,8 @@ pub struct PodStatus {
     pub needs_sandbox: bool,
 }
 
-/// Reads the one condition that matters, so that changes of the others make no new version of a Pod.
+/// Reads the one condition that matters, so that changes of the others make no new version of a
+/// Pod.
 fn read_sandbox_condition<'de, D: Deserializer<'de>>(conditions: D) -> Result<bool, D::Error> {
     #[derive(Deserialize)]
     struct Condition {

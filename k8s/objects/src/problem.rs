@@ -48,7 +48,8 @@ pub struct FieldProblem {
     pub allowed: String,
 }
 
-/// The [`FieldProblem::value`] of a missing field. It is not valid JSON, so no real value equals it.
+/// The [`FieldProblem::value`] of a missing field. It is not valid JSON, so no real value equals
+/// it.
 const MISSING: &str = "nothing";
 
 impl FieldProblem {
@@ -98,7 +99,8 @@ impl FieldProblem {
         }
     }
 
-    /// Creates the error for a value of the wrong type. `expected` is a type name of serde or JSON Schema.
+    /// Creates the error for a value of the wrong type. `expected` is a type name of serde or JSON
+    /// Schema.
     pub fn wrong_type(
         object: &ObjectRef,
         field: impl Into<String>,
@@ -130,8 +132,8 @@ impl FieldProblem {
     }
 }
 
-/// Appends a field name to a path. Annotation and label keys go in brackets, so that their dots are not mistaken for
-/// separators.
+/// Appends a field name to a path. Annotation and label keys go in brackets, so that their dots are
+/// not mistaken for separators.
 pub fn push_field(path: &mut String, name: &str) {
     if name.contains(['.', '/']) {
         write!(path, "[{name}]").expect("a String takes all that is written");

@@ -2,8 +2,8 @@
 
 use strsim::osa_distance;
 
-/// The known name with the smallest case-insensitive edit distance to `name`; the first one wins a tie. `None` if every
-/// name differs in more than a third of its letters.
+/// The known name with the smallest case-insensitive edit distance to `name`; the first one wins a
+/// tie. `None` if every name differs in more than a third of its letters.
 pub fn closest_match<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     // No known name is nearly so long, and comparing costs the product of the lengths.
     let name = Some(name).filter(|name| name.len() <= 128)?.to_lowercase();

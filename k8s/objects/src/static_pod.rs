@@ -1,7 +1,7 @@
 //! Stable UIDs for static Pods.
 //!
-//! A static Pod keeps running when its mirror Pod is deleted. The kubelet creates a new mirror Pod with a different UID
-//! and the same hash annotation, so the hash identifies the Pod.
+//! A static Pod keeps running when its mirror Pod is deleted. The kubelet creates a new mirror Pod
+//! with a different UID and the same hash annotation, so the hash identifies the Pod.
 
 use holdfast_statemachine::Name;
 
@@ -16,8 +16,8 @@ const PREFIX: &str = "static:";
 
 /// The stable UID of the static Pod, if this is the metadata of a mirror Pod.
 ///
-/// Whoever may create a Pod can write the annotation, and the ledger finds bound Pods by their UID alone. The UID
-/// contains the namespace and the name, so that no Pod can pass for another.
+/// Whoever may create a Pod can write the annotation, and the ledger finds bound Pods by their UID
+/// alone. The UID contains the namespace and the name, so that no Pod can pass for another.
 pub fn uid(pod: &ObjectMeta) -> Option<Name> {
     let hash = pod
         .annotations

@@ -1,4 +1,5 @@
-//! An Egress's steering annotations: its destination CIDRs, how Pods are balanced over its IPs, and their source ports.
+//! An Egress's steering annotations: its destination CIDRs, how Pods are balanced over its IPs, and
+//! their source ports.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,9 +14,11 @@ const LISTED_MAX: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Steering {
-    /// `holdfast.dev/destinations`, without host bits. If it is empty, the Egress is for all destinations.
+    /// `holdfast.dev/destinations`, without host bits. If it is empty, the Egress is for all
+    /// destinations.
     pub destinations: BTreeSet<IpNet>,
-    /// `holdfast.dev/excluded-destinations`, without host bits. They override `destinations` of any length.
+    /// `holdfast.dev/excluded-destinations`, without host bits. They override `destinations` of any
+    /// length.
     pub excluded: BTreeSet<IpNet>,
     /// `holdfast.dev/balance`.
     pub balance: Balance,

@@ -6,7 +6,8 @@ use super::problem::Problem;
 
 /// A value as YAML.
 pub fn to_yaml(value: &impl Serialize) -> Result<String, Problem> {
-    // Text is quoted where YAML 1.1 would read it as something else, and a line of text is never folded.
+    // Text is quoted where YAML 1.1 would read it as something else, and a line of text is never
+    // folded.
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(value, options).map_err(|error| Problem::Unwritable {
         format: "YAML",

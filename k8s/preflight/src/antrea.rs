@@ -31,7 +31,8 @@ pub async fn check(client: &Client, mode: Mode) -> Vec<Finding> {
                 None => Finding::passed(CONTROLLER, "has never run in this cluster"),
                 Some(controller) => check_controller_is_passive(client, controller).await,
             };
-            // Without a controller there are no agents either, unless there is a configuration for them.
+            // Without a controller there are no agents either, unless there is a configuration for
+            // them.
             let of_agents = match config {
                 Ok(config) => Some(check_agents_are_passive(client, namespace, &config).await),
                 Err(why) => controller
@@ -131,7 +132,8 @@ fn check_controller_runs(controller: Option<&AntreaController>) -> Finding {
     }
 }
 
-/// In mode `antrea`, controller and agents must have the feature by which Pods get addresses of IPPools.
+/// In mode `antrea`, controller and agents must have the feature by which Pods get addresses of
+/// IPPools.
 fn check_ipam_gate(config: Result<AntreaConfig, ConfigError>) -> Finding {
     let about = format!("ConfigMap {CONFIG}");
     let config = match config {

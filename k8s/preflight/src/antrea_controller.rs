@@ -1,7 +1,9 @@
-//! Detects whether antrea-controller is running, and whether it would write the same objects as Holdfast.
+//! Detects whether antrea-controller is running, and whether it would write the same objects as
+//! Holdfast.
 //!
-//! antrea-controller also computes network policies for Antrea's agents. It may therefore run alongside mode
-//! `standalone` if the feature gates that make it write pools and Egresses are disabled.
+//! antrea-controller also computes network policies for Antrea's agents. It may therefore run
+//! alongside mode `standalone` if the feature gates that make it write pools and Egresses are
+//! disabled.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -16,7 +18,8 @@ use kube::{Api, Client, Resource, ResourceExt};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// antrea-controller counts as running if its last heartbeat is younger than this. It sends one a minute.
+/// antrea-controller counts as running if its last heartbeat is younger than this. It sends one a
+/// minute.
 const HEARTBEAT_MAX: SignedDuration = SignedDuration::from_mins(5);
 /// The ConfigMap with the configurations of Antrea's controller and agents.
 pub const CONFIG: &str = "antrea-config";
@@ -166,7 +169,8 @@ impl AntreaController {
 }
 
 impl AntreaConfig {
-    /// Whether a Pod of Antrea runs with this configuration. It reads the configuration once, when it starts.
+    /// Whether a Pod of Antrea runs with this configuration. It reads the configuration once, when
+    /// it starts.
     pub fn is_loaded_by(&self, pod: &Pod) -> bool {
         pod.metadata
             .creation_timestamp
@@ -213,7 +217,8 @@ impl AntreaConfig {
     }
 }
 
-/// GETs an object. The inner error says that it is missing, or that the API server refused the request.
+/// GETs an object. The inner error says that it is missing, or that the API server refused the
+/// request.
 async fn get_if_readable<K>(
     client: &Client,
     namespace: &str,
@@ -273,7 +278,8 @@ mod tests {
         );
     }
 
-    /// Runs the check with this configuration, changed at 10:00, and a Pod that was created at `pod`.
+    /// Runs the check with this configuration, changed at 10:00, and a Pod that was created at
+    /// `pod`.
     async fn may_write(config: Option<&str>, pod: &str) -> Option<String> {
         let server = fake_api::Api::new();
         let namespace = "/api/v1/namespaces/antrea";

@@ -7,8 +7,8 @@ use kube::{Api, Client, ResourceExt};
 
 use super::finding::Finding;
 
-/// Checks the aggregated APIs. While one is unavailable, no Namespace can be deleted, so the Pods and StatefulSets in
-/// it keep their addresses.
+/// Checks the aggregated APIs. While one is unavailable, no Namespace can be deleted, so the Pods
+/// and StatefulSets in it keep their addresses.
 pub async fn check(client: &Client) -> Vec<Finding> {
     let about = "APIServices";
     let services =

@@ -1,4 +1,5 @@
-//! Checks the BGPPolicy CRD and the RBAC permissions for it. The gateway works without them, so these only warn.
+//! Checks the BGPPolicy CRD and the RBAC permissions for it. The gateway works without them, so
+//! these only warn.
 
 use holdfast_k8s_client::{or_absent, with_timeout};
 use holdfast_k8s_objects::crds::bgp_policy::DEFINITION;

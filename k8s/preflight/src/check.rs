@@ -22,7 +22,8 @@ impl Check {
         Check { finding, required }
     }
 
-    /// A warning that objects could not be read. The controller's own account may not read them either.
+    /// A warning that objects could not be read. The controller's own account may not read them
+    /// either.
     pub(super) fn unknown(about: &str, error: &str) -> Check {
         Check::new(Finding::unknown(about, error), false)
     }

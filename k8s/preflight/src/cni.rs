@@ -1,4 +1,5 @@
-//! Checks the CNI: modes that hide Pod traffic from the Egress gateway, and the settings that the gateway needs.
+//! Checks the CNI: modes that hide Pod traffic from the Egress gateway, and the settings that the
+//! gateway needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,8 @@ struct Requirements {
     settings: Vec<Finding>,
 }
 
-/// Checks Cilium, Calico and kube-router. `required`: whether the Egress gateway is to be installed.
+/// Checks Cilium, Calico and kube-router. `required`: whether the Egress gateway is to be
+/// installed.
 pub async fn check(client: &Client, required: bool) -> Vec<Check> {
     let found = tokio::join!(
         check_cilium(client),
@@ -130,7 +132,8 @@ fn cilium_bypasses(
     let masquerades = flag("enable-ipv4-masquerade", true)
         || (flag("enable-ipv6", false) && flag("enable-ipv6-masquerade", true));
     let bpf_masquerade = masquerades && flag("enable-bpf-masquerade", false);
-    // eBPF host routing is the default, but Cilium falls back if kube-proxy or iptables masquerading needs netfilter.
+    // eBPF host routing is the default, but Cilium falls back if kube-proxy or iptables
+    // masquerading needs netfilter.
     let host_routing = !flag("enable-host-legacy-routing", false)
         && flag("kube-proxy-replacement", false)
         && (bpf_masquerade || !masquerades);

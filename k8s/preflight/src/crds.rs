@@ -103,8 +103,8 @@ fn check_standalone_crd(
         .get("served-by")
         .is_some_and(|by| by == "antrea-controller");
     if has_webhook || is_served {
-        // antrea-controller keeps the certificates of all definitions with this label, and gives up at the first one
-        // that has no webhook.
+        // antrea-controller keeps the certificates of all definitions with this label, and gives up
+        // at the first one that has no webhook.
         let patch = r#"{"metadata":{"labels":{"served-by":null}},"spec":{"conversion":{"strategy":"None","webhook":null}}}"#;
         let todo =
             format!("kubectl patch customresourcedefinition {name} --type=merge -p '{patch}'");

@@ -1,4 +1,5 @@
-//! Finds the Holdfast installation that manages a Kubernetes cluster, by the Lease that its bridge renews.
+//! Finds the Holdfast installation that manages a Kubernetes cluster, by the Lease that its bridge
+//! renews.
 
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use tokio::time::{Instant, sleep};
 
 /// The Lease's name.
 pub const NAME: &str = "holdfast";
-/// The Lease's Namespace. It is the same for Raft clusters in all Namespaces, and for those outside the Kubernetes
-/// cluster. It always exists, and tenants cannot write to it.
+/// The Lease's Namespace. It is the same for Raft clusters in all Namespaces, and for those outside
+/// the Kubernetes cluster. It always exists, and tenants cannot write to it.
 pub const NAMESPACE: &str = "kube-system";
 /// A Raft cluster is gone if it has not renewed the Lease for this long.
 pub const DURATION: Duration = Duration::from_secs(30);
@@ -65,8 +66,9 @@ impl Holder {
     }
 }
 
-/// The Raft cluster that serves this Kubernetes API, if there is one. If a Lease names a Raft cluster, this looks until
-/// the Raft cluster renews it, or until it counts as gone. `looking` is called with that Raft cluster first.
+/// The Raft cluster that serves this Kubernetes API, if there is one. If a Lease names a Raft
+/// cluster, this looks until the Raft cluster renews it, or until it counts as gone. `looking` is
+/// called with that Raft cluster first.
 pub async fn serving(
     client: &Client,
     looking: impl FnOnce(&Holder),

@@ -1,4 +1,5 @@
-//! Checks that a cluster meets Holdfast's requirements, and names the remedy where it does not. Read-only.
+//! Checks that a cluster meets Holdfast's requirements, and names the remedy where it does not.
+//! Read-only.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -45,16 +46,18 @@ pub use check::Check;
 pub use finding::Finding;
 pub use plan::{Plan, Storage};
 
-/// Checks the mode's requirements on the Kubernetes API. `cluster`: the ID of a Raft cluster that may already serve it.
+/// Checks the mode's requirements on the Kubernetes API. `cluster`: the ID of a Raft cluster that
+/// may already serve it.
 pub async fn preflight(client: &Client, mode: Mode, cluster: Option<&str>) -> Vec<Finding> {
     let lease = server::check_lease(client, cluster, None).await;
     Box::pin(check_api_server(client, mode, lease.finding, false)).await
 }
 
-/// Runs the checks of [`preflight`], and checks the requirements of the install that `plan` describes.
+/// Runs the checks of [`preflight`], and checks the requirements of the install that `plan`
+/// describes.
 ///
-/// With a `cluster`, or if the plan's Namespace has the controller that holds the Lease, the replicas run already. So
-/// storage and scheduling can only be warnings.
+/// With a `cluster`, or if the plan's Namespace has the controller that holds the Lease, the
+/// replicas run already. So storage and scheduling can only be warnings.
 pub async fn predict(
     client: &Client,
     mode: Mode,

@@ -10,9 +10,11 @@ use super::check::Check;
 use super::finding::Finding;
 use super::plan::{Plan, Storage};
 
-/// The oldest Linux that the Egress gateway supports. Its fence needs the netdev egress hook, which 5.15 lacks.
+/// The oldest Linux that the Egress gateway supports. Its fence needs the netdev egress hook, which
+/// 5.15 lacks.
 const GATEWAY_KERNEL: (u32, u32) = (5, 18);
-/// The kernel build of RHEL 9.4. That of 9.2 has the hook, but not the nftables fixes that `egress/FENCING.md` needs.
+/// The kernel build of RHEL 9.4. That of 9.2 has the hook, but not the nftables fixes that
+/// `egress/FENCING.md` needs.
 const GATEWAY_RHEL_9_BUILD: u32 = 427;
 /// The first containerd that runs networks of `cniVersion` 1.0.0, and the first that runs 1.1.0.
 const CONTAINERD_CNI_1_0: (u32, u32) = (1, 6);
@@ -162,7 +164,8 @@ fn check_kernels(nodes: &[NodeSummary], plan: &Plan) -> Check {
     )
 }
 
-/// Whether a kernel is known to have the gateway's features. Rocky, Alma and RHCOS number their builds as RHEL does.
+/// Whether a kernel is known to have the gateway's features. Rocky, Alma and RHCOS number their
+/// builds as RHEL does.
 fn supports_gateway(version: &str) -> bool {
     match version
         .strip_prefix("5.14.0-")

@@ -14,8 +14,8 @@ use super::plan::{Plan, Storage};
 
 const ABOUT: &str = "Pod Security";
 const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
-/// Namespaces that every cluster has. Without a label, one is treated like a new Namespace. `kube-system` is usually
-/// exempt.
+/// Namespaces that every cluster has. Without a label, one is treated like a new Namespace.
+/// `kube-system` is usually exempt.
 const STAND_INS: [&str; 3] = ["default", "kube-public", "kube-node-lease"];
 
 /// What the planned Pods need beyond the level `restricted`. `baseline` forbids both.

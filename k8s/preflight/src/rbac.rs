@@ -34,7 +34,8 @@ pub async fn check(client: &Client, mode: Mode) -> Finding {
     .await
 }
 
-/// Checks these permissions with `SelfSubjectAccessReview` requests. `file` is the manifest that grants them.
+/// Checks these permissions with `SelfSubjectAccessReview` requests. `file` is the manifest that
+/// grants them.
 pub async fn check_permissions(
     client: &Client,
     about: &str,

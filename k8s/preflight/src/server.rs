@@ -10,7 +10,8 @@ use super::check::Check;
 use super::finding::Finding;
 use crate::group_lease::{Holder, NAME, NAMESPACE, serving};
 
-/// The oldest supported Kubernetes 1.x. Older ones reject the CRDs, whose validation rules use CEL's `ip` and `cidr`.
+/// The oldest supported Kubernetes 1.x. Older ones reject the CRDs, whose validation rules use
+/// CEL's `ip` and `cidr`.
 const OLDEST_MINOR_VERSION: u32 = 31;
 /// The name of the replicas' StatefulSet, in the chart and in the manifests.
 const STATEFUL_SET: &str = "holdfast";
@@ -51,11 +52,12 @@ fn is_supported(major: &str, minor: &str) -> bool {
 pub async fn check_service_cidrs(client: &Client) -> Option<Check> {
     let api = Api::<ServiceCIDR>::all(client.clone());
     let list = with_timeout(api.list(&ListParams::default())).await;
-    list.is_err_and(|error| error.status_code() == Some(404)).then(|| {
-        let found = "are not served before Kubernetes 1.33, so the Egress gateway cannot discover the Service CIDR";
-        let todo = "set the chart value agent.options.HOLDFAST_EGRESS_EXCEPT to the Service CIDR";
-        Check::new(Finding::failed("ServiceCIDRs", found, todo), false)
-    })
+    list.is_err_and(|error| error.status_code() == Some(404))
+        .then(|| {
+            let found = "are not served before Kubernetes 1.33, so the Egress gateway cannot discover the Service CIDR";
+            let todo = "set the chart value agent.options.HOLDFAST_EGRESS_EXCEPT to the Service CIDR";
+            Check::new(Finding::failed("ServiceCIDRs", found, todo), false)
+        })
 }
 
 /// The result of [`check_lease`].
@@ -65,8 +67,8 @@ pub struct LeaseCheck {
     pub is_ours: bool,
 }
 
-/// Checks that no other installation holds the Lease. Ours is the one with the ID `cluster`, or else the one in
-/// `namespace`, which the planned install would upgrade.
+/// Checks that no other installation holds the Lease. Ours is the one with the ID `cluster`, or
+/// else the one in `namespace`, which the planned install would upgrade.
 pub async fn check_lease(
     client: &Client,
     cluster: Option<&str>,
@@ -106,8 +108,8 @@ pub async fn check_lease(
     LeaseCheck { finding, is_ours }
 }
 
-/// Whether the holder runs in this Namespace. One outside Kubernetes names its kubeconfig's Namespace, so the
-/// StatefulSet must exist too.
+/// Whether the holder runs in this Namespace. One outside Kubernetes names its kubeconfig's
+/// Namespace, so the StatefulSet must exist too.
 async fn is_installed_in(client: &Client, holder: &Holder, namespace: &str) -> bool {
     let sets = Api::<StatefulSet>::namespaced(client.clone(), namespace);
     holder

@@ -110,7 +110,8 @@ fn is_default(class: &StorageClass) -> bool {
     })
 }
 
-/// Whether a replica has this volume from an earlier install, or could claim it. Its size is not compared.
+/// Whether a replica has this volume from an earlier install, or could claim it. Its size is not
+/// compared.
 fn can_bind(volume: &PersistentVolume, class: &str) -> bool {
     let Some(spec) = &volume.spec else {
         return false;

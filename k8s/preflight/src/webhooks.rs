@@ -108,7 +108,8 @@ enum ListError {
     Malformed(String, #[source] serde_json::Error),
 }
 
-/// Lists the webhooks of a kind that match pools or Egresses, each with the kubectl name of its configuration.
+/// Lists the webhooks of a kind that match pools or Egresses, each with the kubectl name of its
+/// configuration.
 async fn list_matching_webhooks(
     client: &Client,
     kind: &str,
@@ -153,7 +154,8 @@ async fn has_endpoints(client: &Client, service: &Service) -> Result<bool, Reque
     }))
 }
 
-/// `configuration`: the webhook's configuration, as kubectl names it. `is_served`: whether its Service has an endpoint.
+/// `configuration`: the webhook's configuration, as kubectl names it. `is_served`: whether its
+/// Service has an endpoint.
 fn check_webhook(
     configuration: &str,
     webhook: &Webhook,
@@ -167,7 +169,8 @@ fn check_webhook(
     );
     let remove = format!("kubectl patch {configuration} -p '{patch}'");
     if mode == Mode::Standalone && webhook.name.ends_with(".antrea.io") {
-        // Once its features are off, antrea-controller has no handler for it. The API server takes that for a refusal.
+        // Once its features are off, antrea-controller has no handler for it. The API server takes
+        // that for a refusal.
         return Finding::failed(
             about,
             "sends pools and Egresses to antrea-controller, which would reject them all",

@@ -19,7 +19,8 @@ pub struct PodSelection {
     pub node: Name,
     /// Its own addresses, ascending. A hostNetwork Pod has none.
     pub addresses: Vec<IpAddr>,
-    /// The oldest Egress that applies to it for any destination. The ledger may lack it if it is new or rejected.
+    /// The oldest Egress that applies to it for any destination. The ledger may lack it if it is
+    /// new or rejected.
     pub egress: Option<Name>,
     /// A human-readable explanation of one or two sentences.
     pub why: String,
@@ -49,7 +50,8 @@ pub struct PodLabels<'a> {
     pub own: &'a Labels,
 }
 
-/// The Egress that applies to a Pod, and why. `selectorless` are the Egresses that have no valid selector.
+/// The Egress that applies to a Pod, and why. `selectorless` are the Egresses that have no valid
+/// selector.
 pub fn explain(
     rules: &Rules,
     selectorless: &BTreeSet<Name>,

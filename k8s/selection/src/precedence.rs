@@ -1,9 +1,11 @@
 //! Decides which of the Egresses that select a Pod gets each destination.
 //!
-//! An Egress matches a destination that is in one of its CIDRs, and in none that it excludes. Among the matches, a
-//! version that the ledger has accepted wins, then the longest prefix, and then the oldest Egress.
+//! An Egress matches a destination that is in one of its CIDRs, and in none that it excludes. Among
+//! the matches, a version that the ledger has accepted wins, then the longest prefix, and then the
+//! oldest Egress.
 //!
-//! The result is a longest prefix match table whose entries are CIDRs from these Egresses, so no CIDR is ever split.
+//! The result is a longest prefix match table whose entries are CIDRs from these Egresses, so no
+//! CIDR is ever split.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,7 +23,8 @@ pub struct Candidate {
     pub steering: Arc<Steering>,
 }
 
-/// The destinations of one IP family that are exceptions from a Pod's default. The longest prefix applies.
+/// The destinations of one IP family that are exceptions from a Pod's default. The longest prefix
+/// applies.
 ///
 /// Each Egress occurs once, with its CIDRs in ascending order. `None` stands for no Egress.
 pub type ByDestination = Arc<[(Option<Name>, Vec<IpNet>)]>;
@@ -43,7 +46,8 @@ pub struct Precedence {
     families: [Winners; 2],
     /// The Egresses that win any destination, in the order of the candidates.
     pub applied: Arc<[Name]>,
-    /// Each Egress that loses one of its CIDRs to an older one with the same CIDR, and that older one.
+    /// Each Egress that loses one of its CIDRs to an older one with the same CIDR, and that older
+    /// one.
     pub overlaps: BTreeSet<(Name, Name)>,
 }
 
@@ -71,7 +75,8 @@ impl Precedence {
         let families = default_routes().map(|root| {
             let mut default = None;
             let mut by_destination = BTreeMap::<Option<Name>, Vec<IpNet>>::new();
-            // A CIDR sorts right before those inside it, so this stack holds the CIDRs that enclose the current one.
+            // A CIDR sorts right before those inside it, so this stack holds the CIDRs that enclose
+            // the current one.
             let mut enclosing: Vec<(&IpNet, &Mentions, Option<&Name>)> = Vec::new();
             for (cidr, mentions) in cidrs.iter().filter(|(cidr, _)| root.contains(*cidr)) {
                 enclosing.retain(|(outer, ..)| outer.contains(cidr));
@@ -122,7 +127,8 @@ impl Precedence {
     }
 }
 
-/// The best candidates for the last CIDR of a path, oldest first. Only age breaks the tie between them.
+/// The best candidates for the last CIDR of a path, oldest first. Only age breaks the tie between
+/// them.
 fn best_candidates(candidates: &[Candidate], path: &[&Mentions]) -> Vec<usize> {
     let excluded: BTreeSet<usize> = path
         .iter()

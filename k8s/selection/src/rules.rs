@@ -15,7 +15,8 @@ use super::precedence::Candidate;
 pub struct Rule {
     /// The Egress and its age.
     pub created: CreationKey,
-    /// Whether this is the ledger's version. Any other version gets only traffic that would otherwise have no Egress.
+    /// Whether this is the ledger's version. Any other version gets only traffic that would
+    /// otherwise have no Egress.
     pub is_accepted: bool,
     /// The selector for the labels of a Pod's Namespace.
     pub namespaces: Selector,
@@ -80,7 +81,8 @@ impl Rules {
             .map(Arc::as_ref)
     }
 
-    /// Replaces the rules of an Egress. Returns the previous and the new ones, or none if they are the same.
+    /// Replaces the rules of an Egress. Returns the previous and the new ones, or none if they are
+    /// the same.
     pub fn put(&mut self, egress: &Name, rules: Vec<Rule>) -> Vec<Arc<Rule>> {
         let new: Vec<Arc<Rule>> = rules.into_iter().map(Arc::new).collect();
         if self.by_egress.get(egress) == Some(&new) {
@@ -111,7 +113,8 @@ impl Rules {
         changed
     }
 
-    /// Returns the Egress versions that select a Pod: accepted versions first, then by age, oldest first.
+    /// Returns the Egress versions that select a Pod: accepted versions first, then by age, oldest
+    /// first.
     pub fn find_candidates(&self, namespace: &Labels, pod: &Labels) -> Arc<[Candidate]> {
         let anchors = anchors(namespace, pod).chain([Anchor::Anywhere]);
         let candidates = anchors

@@ -20,11 +20,13 @@ pub struct PodAddress {
     pub node: Name,
     /// The UID by which the container runtime knows the Pod.
     pub uid: Name,
-    /// The Egress for destinations not in `by_destination`. The ledger may lack it, because it is new or rejected.
+    /// The Egress for destinations not in `by_destination`. The ledger may lack it, because it is
+    /// new or rejected.
     pub egress: Option<Name>,
     /// The destinations that have another Egress, or none.
     pub by_destination: ByDestination,
-    /// Whether the Pod was deleted before this leader could read its labels. Then its Egresses are unknown.
+    /// Whether the Pod was deleted before this leader could read its labels. Then its Egresses are
+    /// unknown.
     pub is_orphan: bool,
     /// The Pod's Namespace and name, if the watch has reported the Pod.
     pub name: Option<(Name, Name)>,
@@ -59,14 +61,15 @@ struct Member {
     is_deleted: bool,
 }
 
-/// An index from Pod IPs to Egresses. Objects may arrive in any order: an address is published once the labels of its
-/// Pod and of that Pod's Namespace are known.
+/// An index from Pod IPs to Egresses. Objects may arrive in any order: an address is published once
+/// the labels of its Pod and of that Pod's Namespace are known.
 #[derive(Debug, Default)]
 pub struct Selection {
     groups: LabelGroups,
     /// Keyed by Pod UID.
     members: HashMap<Name, Member>,
-    /// The addresses in Pod statuses, with the Pod's UID. A lagging kubelet may report one that another Pod now has.
+    /// The addresses in Pod statuses, with the Pod's UID. A lagging kubelet may report one that
+    /// another Pod now has.
     claims: BTreeSet<(IpAddr, Name)>,
     /// The Pod to which an address is attached, and the reverse.
     attached: HashMap<IpAddr, Name>,
@@ -128,7 +131,8 @@ impl Selection {
         self.mark_pod_dirty(&uid);
     }
 
-    /// Removes a deleted or terminated Pod. It may still send traffic, so it keeps the addresses of its attachments.
+    /// Removes a deleted or terminated Pod. It may still send traffic, so it keeps the addresses of
+    /// its attachments.
     pub fn delete_pod(&mut self, uid: &Name) {
         self.remove_claims(uid);
         self.counts.put(uid, None);
@@ -168,7 +172,8 @@ impl Selection {
         }
     }
 
-    /// Marks the attached addresses whose Pods are missing from the complete list. Their containers may still run.
+    /// Marks the attached addresses whose Pods are missing from the complete list. Their containers
+    /// may still run.
     pub fn find_orphans(&mut self, node_of: impl Fn(IpAddr) -> Option<Name>) {
         let unknown = self
             .attached
@@ -180,7 +185,8 @@ impl Selection {
         self.dirty.extend(self.orphans.keys());
     }
 
-    /// Returns the changes since the last call, by ascending address. `None` marks a removed address.
+    /// Returns the changes since the last call, by ascending address. `None` marks a removed
+    /// address.
     pub fn take_changes(&mut self) -> Vec<(IpAddr, Option<PodAddress>)> {
         let mut changes = Vec::new();
         for address in std::mem::take(&mut self.dirty) {
@@ -204,7 +210,8 @@ impl Selection {
             .collect()
     }
 
-    /// Returns the Nodes that have started or stopped awaiting a selected Pod's first address since the last call.
+    /// Returns the Nodes that have started or stopped awaiting a selected Pod's first address since
+    /// the last call.
     pub fn take_awaited(&mut self) -> Vec<(Name, bool)> {
         self.counts.take_awaiting_changes()
     }
@@ -214,8 +221,8 @@ impl Selection {
         self.counts.awaiting_nodes()
     }
 
-    /// Returns the counts of non-terminated Pods that may have changed since the last call. `None` marks an Egress
-    /// without rules.
+    /// Returns the counts of non-terminated Pods that may have changed since the last call. `None`
+    /// marks an Egress without rules.
     pub fn take_selected(&mut self) -> Vec<(Name, Option<u32>)> {
         let counted = |(egress, count): (Name, u32)| {
             let count = self
@@ -232,7 +239,8 @@ impl Selection {
             .collect()
     }
 
-    /// Explains a non-terminated Pod, by a linear scan. `selectorless` are the Egresses that have no valid selector.
+    /// Explains a non-terminated Pod, by a linear scan. `selectorless` are the Egresses that have
+    /// no valid selector.
     pub fn explain(
         &self,
         namespace: &Name,
@@ -301,7 +309,8 @@ impl Selection {
         })
     }
 
-    /// A restored ledger may have an attachment that ended long ago, so an orphan yields to a Pod's status.
+    /// A restored ledger may have an attachment that ended long ago, so an orphan yields to a Pod's
+    /// status.
     fn owner_uid(&self, address: IpAddr) -> Option<&Name> {
         match self.attached.get(&address) {
             Some(uid) if self.members.contains_key(uid) || !self.orphans.contains_key(&address) => {
@@ -311,7 +320,8 @@ impl Selection {
         }
     }
 
-    /// Among the Pods whose status reports an address, prefers one that is not terminating, and then the newest.
+    /// Among the Pods whose status reports an address, prefers one that is not terminating, and
+    /// then the newest.
     fn owner_by_pod_status(&self, address: IpAddr) -> Option<&Name> {
         let claims = self
             .claims

@@ -11,11 +11,13 @@ use super::listed_address::listed_items;
 /// The party that waits for a status update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Awaited {
-    /// Nobody: the update only changes which Pods use their addresses, the free count, or the reasons of conditions.
+    /// Nobody: the update only changes which Pods use their addresses, the free count, or the
+    /// reasons of conditions.
     ByNobody,
     /// Pods of these Namespaces, for the addresses that their StatefulSets got.
     ByPods(BTreeSet<Name>),
-    /// An Egress's traffic, for its IP and its Node; or a user, for the result of an edit of `spec`.
+    /// An Egress's traffic, for its IP and its Node; or a user, for the result of an edit of
+    /// `spec`.
     ByOthers,
 }
 
@@ -37,8 +39,9 @@ pub fn awaited(kind: Kind, there: &Value, wanted: &Value) -> Awaited {
     }
 }
 
-/// Classifies the addresses that the current status does not list for the same ordinal. An address that has passed to
-/// another owner counts too, because the previous owner's Pod must not take it from the list.
+/// Classifies the addresses that the current status does not list for the same ordinal. An address
+/// that has passed to another owner counts too, because the previous owner's Pod must not take it
+/// from the list.
 fn classify_reservation_changes(there: &Value, wanted: &Value) -> Awaited {
     let ordinal = |item: &'_ Value| item.pointer("/owner/statefulSet").cloned();
     let shown: HashMap<&str, &Value> = listed_items(there)

@@ -1,4 +1,5 @@
-//! Completes a desired `status` with data from the live object, and compares it with the current one.
+//! Completes a desired `status` with data from the live object, and compares it with the current
+//! one.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +32,8 @@ pub enum Observed {
     Unchanged,
 }
 
-/// Whether the current status is newer than rows that last changed at `index`, and so must not be overwritten.
+/// Whether the current status is newer than rows that last changed at `index`, and so must not be
+/// overwritten.
 ///
 /// An index from another writer or another Raft cluster proves nothing.
 pub fn is_newer(there: &Value, managers: &[Manager], cluster: &str, index: u64) -> bool {
@@ -64,8 +66,8 @@ fn is_owned_only_by_others(managers: &[Manager], path: &[&str]) -> bool {
     owners.peek().is_some() && owners.all(|manager| !manager.is_holdfast())
 }
 
-/// Puts a refusal into a status: as the condition `Ready` of a pool, `IPAllocated` of an Egress, or `Accepted` of a
-/// StatefulSet's Reservation.
+/// Puts a refusal into a status: as the condition `Ready` of a pool, `IPAllocated` of an Egress, or
+/// `Accepted` of a StatefulSet's Reservation.
 pub fn refuse(status: &mut Value, kind: Kind, refusal: &Refusal, now: &str) {
     let shown = match kind {
         Kind::Egress => ConditionType::IPAllocated,
@@ -75,8 +77,8 @@ pub fn refuse(status: &mut Value, kind: Kind, refusal: &Refusal, now: &str) {
     put_condition(status, shown, refusal, now);
 }
 
-/// Sets the condition `SpecWritten` of an Egress. It is present only while the API server rejects the write of the
-/// allocated IP to `spec`.
+/// Sets the condition `SpecWritten` of an Egress. It is present only while the API server rejects
+/// the write of the allocated IP to `spec`.
 pub fn spec_is_not_written(status: &mut Value, why: &str, generation: Option<i64>, now: &str) {
     let message = format!("failed to write the allocated IP to spec: {why}");
     put_condition(
@@ -91,8 +93,8 @@ pub fn spec_is_not_written(status: &mut Value, why: &str, generation: Option<i64
     );
 }
 
-/// Appends the condition `Ready` to an Egress that has `IPAssigned`. It is a copy of that, except that it is never true
-/// without the gateway, because an assignment alone SNATs no traffic.
+/// Appends the condition `Ready` to an Egress that has `IPAssigned`. It is a copy of that, except
+/// that it is never true without the gateway, because an assignment alone SNATs no traffic.
 pub fn put_egress_ready(status: &mut Value, has_gateway: bool) {
     let Some(conditions) = status.get_mut("conditions").and_then(Value::as_array_mut) else {
         return;
@@ -127,8 +129,8 @@ pub fn put_duplicate(status: &mut Value, message: String, now: &str) {
     put_condition(status, ConditionType::AddressesUnique, &refusal, now);
 }
 
-/// Sets the condition `AppliedToAll` of an Egress that loses Pods to the `older` ones. If `older` is `None`, the
-/// condition is copied from the current status `there`.
+/// Sets the condition `AppliedToAll` of an Egress that loses Pods to the `older` ones. If `older`
+/// is `None`, the condition is copied from the current status `there`.
 pub fn loses_pods(status: &mut Value, older: Option<&BTreeSet<Name>>, there: &Value, now: &str) {
     let shown = ConditionType::AppliedToAll;
     let message = match older {
@@ -197,7 +199,8 @@ fn put_condition(status: &mut Value, shown: ConditionType, refusal: &Refusal, no
     }
 }
 
-/// Sets each condition's `observedGeneration`. Keeps the current `lastTransitionTime` unless its `status` has changed.
+/// Sets each condition's `observedGeneration`. Keeps the current `lastTransitionTime` unless its
+/// `status` has changed.
 pub fn complete(wanted: &mut Value, there: &Value, observed: Observed) {
     let before = there
         .get("conditions")
@@ -230,8 +233,8 @@ pub fn complete(wanted: &mut Value, there: &Value, observed: Observed) {
     }
 }
 
-/// Whether a status needs no write. `holdfast.index` and `holdfast.term` alone make no difference: otherwise every
-/// entry and every election would lead to one.
+/// Whether a status needs no write. `holdfast.index` and `holdfast.term` alone make no difference:
+/// otherwise every entry and every election would lead to one.
 pub fn is_up_to_date(there: &Value, wanted: &Value) -> bool {
     let (Some(there), Some(wanted)) = (there.as_object(), wanted.as_object()) else {
         return false;

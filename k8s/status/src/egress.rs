@@ -11,8 +11,8 @@ use holdfast_statemachine::{Ledger, Name};
 
 use super::shape::{Condition, EgressAddress, EgressStatus, Holdfast};
 
-/// Builds `spec` in its original form, with the IPs that the ledger allocated. `rest` is the part of the spec that is
-/// opaque to the ledger.
+/// Builds `spec` in its original form, with the IPs that the ledger allocated. `rest` is the part
+/// of the spec that is opaque to the ledger.
 pub fn egress_spec(row: &EgressRow, rest: &str) -> EgressSpec {
     let OpaqueFields {
         applied_to,
@@ -195,8 +195,8 @@ pub(super) fn describe_unallocated(granted: usize, total: usize) -> Option<Strin
     }
 }
 
-/// The message for an IP that stays on a Node which is not ready. The ledger leaves it there between two entries only
-/// if most Nodes of its pool are not ready.
+/// The message for an IP that stays on a Node which is not ready. The ledger leaves it there
+/// between two entries only if most Nodes of its pool are not ready.
 fn describe_unready_node(
     ledger: &Ledger,
     address: IpAddr,

@@ -1,6 +1,8 @@
-//! Distinguishes allocated from user-specified IPs in an Egress's spec, and computes which IPs the spec should have.
+//! Distinguishes allocated from user-specified IPs in an Egress's spec, and computes which IPs the
+//! spec should have.
 //!
-//! The bridge writes only IPs that the ledger allocated. It never changes or removes one that a user specified.
+//! The bridge writes only IPs that the ledger allocated. It never changes or removes one that a
+//! user specified.
 
 use std::net::IpAddr;
 
@@ -11,7 +13,8 @@ use holdfast_statemachine::row::{EgressItemRow, EgressRow};
 use holdfast_statemachine::{Name, address};
 use serde_json::{Value, json};
 
-/// The field manager of antrea-controller. The IPs that it wrote were allocated, not user-specified.
+/// The field manager of antrea-controller. The IPs that it wrote were allocated, not
+/// user-specified.
 const ANTREA_FIELD_MANAGER: &str = "antrea-controller";
 
 /// How the addresses in a spec compare with those in the ledger.
@@ -25,7 +28,8 @@ pub enum SpecDiff {
     Patch(Value),
 }
 
-/// Whether a spec's IPs were allocated, not user-specified: only Holdfast or antrea-controller wrote them.
+/// Whether a spec's IPs were allocated, not user-specified: only Holdfast or antrea-controller
+/// wrote them.
 pub fn addresses_were_chosen(spec: &EgressSpec, managers: &[Manager]) -> bool {
     let field = if is_plural(spec) {
         "egressIPs"
@@ -44,7 +48,8 @@ fn is_plural(spec: &EgressSpec) -> bool {
     !spec.egress_ips.is_empty() || !spec.external_ip_pools.is_empty()
 }
 
-/// Compares a spec with the Egress's row. `chosen` is what [`addresses_were_chosen`] says of the spec.
+/// Compares a spec with the Egress's row. `chosen` is what [`addresses_were_chosen`] says of the
+/// spec.
 pub fn compare(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
     if is_plural(spec) != row.plural {
         return SpecDiff::Ahead;
@@ -70,8 +75,8 @@ pub fn drop_replaced_choices(put: &mut PutEgress, chosen: bool, row: &EgressRow)
             Some(known) if known.asked != item.address && known.chosen != item.address => {
                 item.address = known.asked
             }
-            // The spec names another pool now. In the plural form a user may have written one of several addresses, so
-            // only an address that the row records as chosen is dropped.
+            // The spec names another pool now. In the plural form a user may have written one of
+            // several addresses, so only an address that the row records as chosen is dropped.
             None if !put.plural || row.items.iter().any(|row| row.chosen == item.address) => {
                 item.address = None
             }
@@ -80,8 +85,9 @@ pub fn drop_replaced_choices(put: &mut PutEgress, chosen: bool, row: &EgressRow)
     }
 }
 
-/// Whether somebody removed a chosen address from the spec. The status is written after the spec, so an address that
-/// the status shows was in the spec once, unless the condition `SpecWritten` says that it could not be written.
+/// Whether somebody removed a chosen address from the spec. The status is written after the spec,
+/// so an address that the status shows was in the spec once, unless the condition `SpecWritten`
+/// says that it could not be written.
 pub fn chosen_address_was_removed(
     spec: &EgressSpec,
     status: &Value,

@@ -1,7 +1,7 @@
 //! Builds whole objects from ledger rows for `holdfast export`.
 //!
-//! Applying the output again is a no-op. Fields that only the API server knows are omitted: `metadata.generation`, and
-//! with it `observedGeneration`.
+//! Applying the output again is a no-op. Fields that only the API server knows are omitted:
+//! `metadata.generation`, and with it `observedGeneration`.
 
 use std::collections::BTreeMap;
 
@@ -218,7 +218,8 @@ pub fn list(ledger: &Ledger, cluster: &str) -> List {
 
 fn export_egress(ledger: &Ledger, name: &Name, row: &EgressRow, cluster: &str) -> Exported {
     let mut metadata = Metadata::new(name, &row.uid);
-    // With revision 0 the seconds are those of the object's own timestamp, else those of its first entry.
+    // With revision 0 the seconds are those of the object's own timestamp, else those of its first
+    // entry.
     metadata.creation_timestamp = (row.created.revision == 0).then(|| time_of(row.created.seconds));
     metadata.annotations = egress_annotations(ledger.tables(), name);
     let spec = egress_spec(row, &ledger.tables().egress_rest(name));

@@ -20,7 +20,8 @@ pub fn is_claim_unallocated(status: &Value) -> bool {
     list_conditions(status).any(|it| it["type"] == json!(CONDITION) && it["status"] == "False")
 }
 
-/// Builds the status of the claim with this UID from its `live` one. `None` while there is nothing to report.
+/// Builds the status of the claim with this UID from its `live` one. `None` while there is nothing
+/// to report.
 ///
 /// A claim that waits keeps its `ips`, because they are what it waits for.
 pub fn claim_status(

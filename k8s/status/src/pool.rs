@@ -212,7 +212,8 @@ fn build_holdfast_status(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &
     }
 }
 
-/// When the rows that a pool's status shows last changed: its declaration, or the use of its addresses.
+/// When the rows that a pool's status shows last changed: its declaration, or the use of its
+/// addresses.
 pub fn pool_changed(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> Stamp {
     let used = ledger.tables().pool_uses().get(id).map(|used| used.stamp);
     used.filter(|used| used.revision > row.stamp.revision)

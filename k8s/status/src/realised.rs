@@ -1,4 +1,5 @@
-//! Builds an Egress's `status` from the agents' reports: the Nodes that actually host its IPs, not the assigned ones.
+//! Builds an Egress's `status` from the agents' reports: the Nodes that actually host its IPs, not
+//! the assigned ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -53,7 +54,8 @@ impl TrafficFault {
         Self::Unanswered,
     ];
 
-    /// Whether the path is certainly broken. The others may be due to one Pod, a network policy or a server.
+    /// Whether the path is certainly broken. The others may be due to one Pod, a network policy or
+    /// a server.
     pub fn is_outage(self) -> bool {
         self <= Self::Misdirected
     }
@@ -90,7 +92,8 @@ pub enum Realised {
 /// The reported state of each IP of one Egress.
 pub type Realisations = BTreeMap<IpAddr, Realisation>;
 
-/// Builds `status` as the leader of `term` sees it. Its singular fields show the first IP that is hosted.
+/// Builds `status` as the leader of `term` sees it. Its singular fields show the first IP that is
+/// hosted.
 pub fn realised_status(
     ledger: &Ledger,
     row: &EgressRow,

@@ -1,4 +1,5 @@
-//! Builds a Reservation's `status` from ledger rows: a StatefulSet's reserved and pending addresses.
+//! Builds a Reservation's `status` from ledger rows: a StatefulSet's reserved and pending
+//! addresses.
 //!
 //! Its size is bounded, however many replicas and pools there are.
 
@@ -18,7 +19,8 @@ use super::shape::{Condition, time_of};
 const BLOCKS_MAX: usize = 100;
 /// The most blocks in the summary line.
 const NAMED_MAX: usize = 3;
-/// The longest message of a condition, in bytes. A StatefulSet may name thousands of pools, and each has its numbers.
+/// The longest message of a condition, in bytes. A StatefulSet may name thousands of pools, and
+/// each has its numbers.
 const MESSAGE_MAX: usize = 1_024;
 
 /// `status` of a Reservation.
@@ -70,8 +72,8 @@ pub struct ReservedBlock {
 pub struct RetainedOrdinals {
     /// How many there are.
     pub ordinals: usize,
-    /// When the last of them is freed. `None` if one of them has no such time: it is kept until the StatefulSet wants
-    /// it again, or while its Pod runs.
+    /// When the last of them is freed. `None` if one of them has no such time: it is kept until the
+    /// StatefulSet wants it again, or while its Pod runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
 }
@@ -94,8 +96,8 @@ pub struct Times {
     pub now: Millis,
 }
 
-/// `status` of the Reservation of a StatefulSet. `row` is `None` if the ledger does not know the StatefulSet, because
-/// it never accepted it.
+/// `status` of the Reservation of a StatefulSet. `row` is `None` if the ledger does not know the
+/// StatefulSet, because it never accepted it.
 pub fn reservation_status(
     ledger: &Ledger,
     id: &StatefulSetId,
@@ -228,7 +230,8 @@ impl ReservationStatus {
         }
     }
 
-    /// Reports that Pods cannot use all of their reserved addresses yet. A wait in the ledger takes precedence.
+    /// Reports that Pods cannot use all of their reserved addresses yet. A wait in the ledger takes
+    /// precedence.
     pub fn not_listed(&mut self, why: &str, now: Millis) {
         if self.phase != "Granted" {
             return;
@@ -271,7 +274,8 @@ fn compute_phase(
         );
         return ("Releasing", granted);
     }
-    // The current reasons. There are none yet if later log entries are still to grant the addresses.
+    // The current reasons. There are none yet if later log entries are still to grant the
+    // addresses.
     let mut waiting = ledger.reservation_waiting(id);
     if waiting.is_empty() && row.pending.is_some_and(|pending| pending.plan) {
         waiting.push(Waiting::Queued);
@@ -347,7 +351,8 @@ fn summarize_blocks(blocks: &[Block]) -> String {
     line
 }
 
-/// The ordinals outside the replica range that have a row. One that never had a Pod has none, and is freed at once.
+/// The ordinals outside the replica range that have a row. One that never had a Pod has none, and
+/// is freed at once.
 fn find_retained_ordinals(
     ledger: &Ledger,
     id: &StatefulSetId,
@@ -375,8 +380,8 @@ fn find_retained_ordinals(
     })
 }
 
-/// Whether a status needs no write. The revision alone makes no difference: otherwise every change of the ledger would
-/// lead to one.
+/// Whether a status needs no write. The revision alone makes no difference: otherwise every change
+/// of the ledger would lead to one.
 pub fn shows_reservation(there: &Value, wanted: &Value) -> bool {
     let mut wanted = wanted.clone();
     if there["holdfast"]["revision"].is_u64() {

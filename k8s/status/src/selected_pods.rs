@@ -14,7 +14,8 @@ pub fn put_selected_pods(status: &mut Value, count: Option<u32>, there: &Value) 
     }
 }
 
-/// The `selectedPods` that was written but not stored. The API server prunes it if the CRD is older.
+/// The `selectedPods` that was written but not stored. The API server prunes it if the CRD is
+/// older.
 pub fn pruned_count(written: &Value, stored: &Value) -> Option<u64> {
     written
         .get(FIELD)
@@ -22,7 +23,8 @@ pub fn pruned_count(written: &Value, stored: &Value) -> Option<u64> {
         .as_u64()
 }
 
-/// Whether a status differs only in the count that was pruned from the last write, so that another write is useless.
+/// Whether a status differs only in the count that was pruned from the last write, so that another
+/// write is useless.
 pub fn differs_only_in_pruned_count(there: &Value, wanted: &Value, pruned: Option<u64>) -> bool {
     if pruned.is_none() || pruned_count(wanted, there) != pruned {
         return false;

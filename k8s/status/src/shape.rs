@@ -1,7 +1,7 @@
 //! The `status` types of IPPool, ExternalIPPool and Egress.
 //!
-//! They match Antrea's (`crd.antrea.io/v1beta1`), with these additions: `usage.free`, `usage.largestFreeRun`,
-//! `conditions`, `holdfast` and `egressIPs`.
+//! They match Antrea's (`crd.antrea.io/v1beta1`), with these additions: `usage.free`,
+//! `usage.largestFreeRun`, `conditions`, `holdfast` and `egressIPs`.
 
 use std::net::IpAddr;
 
@@ -67,7 +67,8 @@ pub struct Usage {
     pub used: u64,
     /// Addresses that are not held.
     pub free: u64,
-    /// The length of the longest run of free addresses in one range: the largest block that a StatefulSet can get.
+    /// The length of the longest run of free addresses in one range: the largest block that a
+    /// StatefulSet can get.
     pub largest_free_run: u64,
 }
 
@@ -90,7 +91,8 @@ pub struct Holdfast {
     pub cluster: Name,
     /// The index of the last log entry that changed this object's rows.
     pub index: u64,
-    /// The term of the leader that wrote the agents' reports. They are in no row, so `index` does not order them.
+    /// The term of the leader that wrote the agents' reports. They are in no row, so `index` does
+    /// not order them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
 }
@@ -198,7 +200,8 @@ fn format_millis(millis: Millis) -> String {
     time_of(i64::try_from(millis / 1000).unwrap_or(i64::MAX))
 }
 
-/// Formats seconds since the Unix epoch as a Kubernetes timestamp. Values out of range become the maximum.
+/// Formats seconds since the Unix epoch as a Kubernetes timestamp. Values out of range become the
+/// maximum.
 pub fn time_of(seconds: i64) -> String {
     Timestamp::from_second(seconds)
         .unwrap_or(Timestamp::MAX)

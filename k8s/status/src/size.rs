@@ -6,15 +6,17 @@ use serde_json::Value;
 use super::listed_address::listed_items;
 use super::shape::{IpAddressState, IpPoolStatus};
 
-/// The largest `status` that is written, in bytes of JSON. An API server takes objects of up to 1.5 MiB.
+/// The largest `status` that is written, in bytes of JSON. An API server takes objects of up to 1.5
+/// MiB.
 pub const STATUS_MAX: usize = 1 << 20;
 /// Bytes left for the fields beside the list.
 const OTHER_FIELDS_BYTES: usize = 16 << 10;
 
-/// Leaves out the entries that do not fit. Addresses in use are kept first, then the lowest. The condition `Ready` says
-/// how many are left out. Returns whether the list is whole.
+/// Leaves out the entries that do not fit. Addresses in use are kept first, then the lowest. The
+/// condition `Ready` says how many are left out. Returns whether the list is whole.
 ///
-/// Addresses in use go first because antrea-controller, if it takes over the pool, would give away what is not listed.
+/// Addresses in use go first because antrea-controller, if it takes over the pool, would give away
+/// what is not listed.
 pub fn cut_to_size(status: &mut IpPoolStatus, largest: usize) -> Result<bool, serde_json::Error> {
     let sizes = status
         .ip_addresses
@@ -182,7 +184,8 @@ mod tests {
         assert!(
             json_bytes(&written) <= 100_000 && json_bytes(&written) == written.to_string().len()
         );
-        // Whoever reads the status knows how many are missing, unless another writer counts otherwise.
+        // Whoever reads the status knows how many are missing, unless another writer counts
+        // otherwise.
         assert_eq!(super::left_out(&written), left_out as u64);
         written["holdfast"].take();
         assert_eq!(super::left_out(&written), 0);

@@ -1,4 +1,5 @@
-//! The condition `Steered` of an Egress, which shows the destinations and the balance that are in effect.
+//! The condition `Steered` of an Egress, which shows the destinations and the balance that are in
+//! effect.
 
 use holdfast_k8s_objects::opaque_fields::OpaqueFields;
 use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType};
@@ -6,7 +7,8 @@ use holdfast_statemachine::Millis;
 
 use super::shape::Condition;
 
-/// `None` for an Egress without these annotations. `rest` is the part of the Egress that the ledger does not read.
+/// `None` for an Egress without these annotations. `rest` is the part of the Egress that the ledger
+/// does not read.
 pub fn steered(rest: &str, has_gateway: bool, at: Millis) -> Option<Condition> {
     let steering = Some(OpaqueFields::from_text(rest).steering).filter(|it| !it.is_default())?;
     let (reason, message) = if has_gateway {

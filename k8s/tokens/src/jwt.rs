@@ -21,7 +21,8 @@ pub struct Jwt<'a> {
     claims: Claims,
 }
 
-/// The field `alg` is not read. The key alone determines the algorithm, so a forger cannot choose a weaker one.
+/// The field `alg` is not read. The key alone determines the algorithm, so a forger cannot choose a
+/// weaker one.
 #[derive(Deserialize)]
 struct Header {
     kid: String,
@@ -107,7 +108,8 @@ impl<'a> Jwt<'a> {
         }
     }
 
-    /// The reason why the audience or validity period rules the token out. The signature is not checked.
+    /// The reason why the audience or validity period rules the token out. The signature is not
+    /// checked.
     pub fn rejection_reason(&self, now: Timestamp) -> Option<&'static str> {
         let is_meant = match &self.claims.aud {
             Audience::One(audience) => audience == AUDIENCE,

@@ -1,7 +1,7 @@
 //! The API server's JWKS: the public keys that verify ServiceAccount tokens.
 //!
-//! Signatures are verified with ring, which TLS already uses. The jsonwebtoken 12 crate supports only other
-//! cryptography libraries, and would add a second one to the binary for these two calls.
+//! Signatures are verified with ring, which TLS already uses. The jsonwebtoken 12 crate supports
+//! only other cryptography libraries, and would add a second one to the binary for these two calls.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -139,7 +139,8 @@ mod tests {
 
     use super::*;
 
-    // ring cannot generate RSA keys. These are from `openssl genrsa` and `openssl dgst -sha256 -sign`.
+    // ring cannot generate RSA keys. These are from `openssl genrsa` and
+    // `openssl dgst -sha256 -sign`.
     const MODULUS: &str = "\
         1JEj9_lUOJZ7c_HezptBJCeXyc67GAdYnb_vukjnH4W65pYhshPq6Zg1ToS9CR-Z-pUk5TJvDasIiCyU6rX00eT-0LpCvcnm-FLe\
         wjBPdNFJsOAJmndCFRTa-S3Wa0QkCcrdj9k__L_JKdZefsBUJCIxUt2xrs8enThqlsmn60IuFaSQlaI7Ivlw7-mVsyxMcmb0N993\

@@ -1,4 +1,5 @@
-//! Verifies agents' tokens offline, so that a new leader accepts agents while the API server is unreachable.
+//! Verifies agents' tokens offline, so that a new leader accepts agents while the API server is
+//! unreachable.
 
 use std::collections::HashSet;
 use std::io::{self, ErrorKind};
@@ -23,9 +24,11 @@ use super::user::TokenUser;
 const FILE: &str = "token-keys.json";
 /// A key that the API server has withdrawn is still trusted for about this long.
 const REFRESH_INTERVAL: Duration = Duration::from_mins(5);
-/// The minimum interval between two successful fetches. Any client that reaches a replica can name an unknown key.
+/// The minimum interval between two successful fetches. Any client that reaches a replica can name
+/// an unknown key.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// The maximum number of cached verifications. This is several for each of 5,000 Nodes, and takes less than 4 MiB.
+/// The maximum number of cached verifications. This is several for each of 5,000 Nodes, and takes
+/// less than 4 MiB.
 const VERIFIED_MAX: usize = 32_768;
 
 /// The result of verifying a token offline.
@@ -47,7 +50,8 @@ pub struct NodeTokens {
     unknown_key: Notify,
 }
 
-/// Keys, and the digests of tokens that they have signed. Both are replaced together, so no digest outlives its key.
+/// Keys, and the digests of tokens that they have signed. Both are replaced together, so no digest
+/// outlives its key.
 struct Trusted {
     keys: KeySet,
     verified: Mutex<HashSet<Vec<u8>>>,
@@ -83,7 +87,8 @@ impl NodeTokens {
         }
     }
 
-    /// Verifies a token without I/O. The result is unknown unless it names a Node and a user that passes `is_agent`.
+    /// Verifies a token without I/O. The result is unknown unless it names a Node and a user that
+    /// passes `is_agent`.
     pub fn check(&self, token: &str, is_agent: impl FnOnce(&TokenUser) -> bool) -> Verdict {
         let Some(jwt) = Jwt::parse(token) else {
             return Verdict::Unknown;
@@ -116,7 +121,8 @@ impl NodeTokens {
         Verdict::Accepted(user)
     }
 
-    /// Keeps the keys and their file up to date, until the future is dropped. The data directory must exist.
+    /// Keeps the keys and their file up to date, until the future is dropped. The data directory
+    /// must exist.
     pub async fn refresh(&self) {
         let mut failures = 0_u32;
         loop {

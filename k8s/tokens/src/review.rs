@@ -69,7 +69,8 @@ impl Tokens {
         }
     }
 
-    /// Authenticates a token. `None` if the API server rejects it; an error if the review fails and nothing is cached.
+    /// Authenticates a token. `None` if the API server rejects it; an error if the review fails and
+    /// nothing is cached.
     pub async fn user(&self, token: &str) -> Result<Option<TokenUser>, String> {
         let known = self
             .known
@@ -132,7 +133,8 @@ impl Tokens {
             .await?
             .status
             .unwrap_or_default();
-        // An API server without audience support returns none, and then the token may be intended for any service.
+        // An API server without audience support returns none, and then the token may be intended
+        // for any service.
         let is_meant = status
             .audiences
             .unwrap_or_default()

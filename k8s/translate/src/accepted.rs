@@ -1,7 +1,7 @@
 //! The values that the ledger last accepted for an object.
 //!
-//! They replace an invalid annotation that has no safe default, so that the rest of the object still applies and a
-//! StatefulSet keeps scaling.
+//! They replace an invalid annotation that has no safe default, so that the rest of the object
+//! still applies and a StatefulSet keeps scaling.
 
 use std::net::IpAddr;
 

@@ -1,19 +1,22 @@
 //! The supported annotations, the objects that they apply to, and their values.
 //!
-//! `docs/reference/annotations.md` lists them. Its generator fails if one of [`names`] is not documented.
+//! `docs/reference/annotations.md` lists them. Its generator fails if one of [`names`] is not
+//! documented.
 //!
-//! An invalid annotation must not block the rest of its object. A warning is emitted, and a fallback value
-//! is used. That value loses nothing: addresses are retained rather than released, and an invalid `contiguous` is
-//! treated as `required`, because scattered addresses would remain after the annotation was corrected.
+//! An invalid annotation must not block the rest of its object. A warning is emitted, and a
+//! fallback value is used. That value loses nothing: addresses are retained rather than released,
+//! and an invalid `contiguous` is treated as `required`, because scattered addresses would remain
+//! after the annotation was corrected.
 //!
-//! Where no default is safe, the value that the ledger last accepted applies, and the object's condition reports the
-//! error until the annotation is corrected. An object that was never accepted is rejected as a whole, and so is one in
-//! a file.
+//! Where no default is safe, the value that the ledger last accepted applies, and the object's
+//! condition reports the error until the annotation is corrected. An object that was never accepted
+//! is rejected as a whole, and so is one in a file.
 //!
 //! Two more annotations are read only by the admission policies in `deploy/policies`.
 //!
-//! In lists, spaces around an item are trimmed and empty items are skipped. The pool list of the Pod template (or the
-//! Pod) replaces that of the Namespace even if it is empty, in which case no pool is used.
+//! In lists, spaces around an item are trimmed and empty items are skipped. The pool list of the
+//! Pod template (or the Pod) replaces that of the Namespace even if it is empty, in which case no
+//! pool is used.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -71,7 +74,8 @@ pub const BALANCE: &str = "holdfast.dev/balance";
 pub const SOURCE_PORTS: &str = "holdfast.dev/source-ports";
 /// Allows the deletion of a pool that is in use. Only the policies of `deploy/policies` read it.
 pub const DELETE_IN_USE: &str = "holdfast.dev/delete-in-use";
-/// The pools that StatefulSets of a Namespace may name. Only the policies of `deploy/policies` read it.
+/// The pools that StatefulSets of a Namespace may name. Only the policies of `deploy/policies` read
+/// it.
 pub const ALLOWED_POOLS: &str = "holdfast.dev/allowed-pools";
 /// Whether a pool records the addresses that running Pods have from another IPAM.
 pub const IMPORT: &str = "holdfast.dev/import";
@@ -84,7 +88,8 @@ pub const HOSTED_SINCE: &str = "holdfast.dev/hosted-since";
 
 /// The maximum length of a Namespace selector, in bytes.
 pub const SELECTOR_MAX: usize = 1_024;
-/// The maximum number of CIDRs per list of an Egress. Two full lists of the longest IPv6 CIDRs fit the ledger's row.
+/// The maximum number of CIDRs per list of an Egress. Two full lists of the longest IPv6 CIDRs fit
+/// the ledger's row.
 pub const DESTINATIONS_MAX: usize = 128;
 
 /// The prefixes under which every annotation is known: Holdfast's own, and Antrea's for Pod IPAM.
@@ -111,8 +116,8 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     SUPPORTED.into_iter().map(|(name, ..)| name)
 }
 
-/// Every supported annotation, with its valid locations and their description. Fixed addresses are valid on Pods only
-/// for Antrea's agents, so that they cause no warning in mode `antrea`.
+/// Every supported annotation, with its valid locations and their description. Fixed addresses are
+/// valid on Pods only for Antrea's agents, so that they cause no warning in mode `antrea`.
 const SUPPORTED: [(&str, &[Site], &str); 27] = [
     (
         POOLS,
@@ -220,8 +225,8 @@ pub fn is_read(name: &str) -> bool {
     })
 }
 
-/// Whether this is a supported annotation with a typo in its prefix. The rest must match exactly, because other
-/// projects may have similar annotations.
+/// Whether this is a supported annotation with a typo in its prefix. The rest must match exactly,
+/// because other projects may have similar annotations.
 fn has_misspelt_prefix(prefix: &str, own_name: &str) -> bool {
     let mut known = SUPPORTED
         .iter()
@@ -229,7 +234,8 @@ fn has_misspelt_prefix(prefix: &str, own_name: &str) -> bool {
     known.any(|(known, its_name)| its_name == own_name && closest_match(prefix, [known]).is_some())
 }
 
-/// The reason why a Holdfast or Antrea annotation has no effect at `site`. `None` if it is valid there, or foreign.
+/// The reason why a Holdfast or Antrea annotation has no effect at `site`. `None` if it is valid
+/// there, or foreign.
 pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {
     if let Some((_, sites, places)) = SUPPORTED.iter().find(|(known, ..)| *known == name) {
         return (!sites.contains(&site))
@@ -357,7 +363,8 @@ pub fn fixed(value: &str) -> Result<Vec<IpAddr>, Fault> {
     check_length(addresses, ReserveSpec::FIXED_MAX)
 }
 
-/// Parses [`EXCLUDE`]: a list of addresses, CIDRs and `FIRST-LAST` ranges. A CIDR means all of its addresses.
+/// Parses [`EXCLUDE`]: a list of addresses, CIDRs and `FIRST-LAST` ranges. A CIDR means all of its
+/// addresses.
 pub fn exclude(value: &str) -> Result<Vec<Range>, Fault> {
     const ALLOWED: &str = "addresses, CIDRs and ranges, comma-separated, such as 10.0.0.7, 10.0.0.16/28, 10.0.0.40-10.0.0.49";
     let range = |item: &str| {

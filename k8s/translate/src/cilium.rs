@@ -19,7 +19,8 @@ pub struct CiliumRequest {
     pub address: Option<IpAddr>,
 }
 
-/// Whether a policy has the pool annotation, valid or not, and no field that takes the place of Holdfast's.
+/// Whether a policy has the pool annotation, valid or not, and no field that takes the place of
+/// Holdfast's.
 pub fn is_managed_policy(policy: &CiliumPolicy) -> bool {
     policy.metadata.annotations.contains_key(EXTERNAL_IP_POOL)
         && policy.spec.egress_gateway.interface.is_empty()

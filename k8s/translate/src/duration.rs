@@ -18,7 +18,8 @@ const UNITS: [(&str, Millis); 5] = [
     ("ms", 1),
 ];
 
-/// Parses a duration. `None` if it is invalid, not a whole number of milliseconds, or longer than 36,500 days.
+/// Parses a duration. `None` if it is invalid, not a whole number of milliseconds, or longer than
+/// 36,500 days.
 ///
 /// Each unit may occur once, the largest first.
 pub fn parse(text: &str) -> Option<Millis> {

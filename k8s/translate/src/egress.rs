@@ -23,7 +23,8 @@ const ITEMS_MAX: usize = 16;
 
 /// An Egress has one of two forms.
 /// - Singular: `egressIP`, `externalIPPool` or both.
-/// - Plural: `egressIPs[i]` belongs to `externalIPPools[i]`. Holdfast chooses an address that is `""` or missing.
+/// - Plural: `egressIPs[i]` belongs to `externalIPPools[i]`. Holdfast chooses an address that is
+///   `""` or missing.
 ///
 /// An address without a pool is static: somebody else puts it on a Node.
 pub(super) fn translate_egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgress {
@@ -82,7 +83,8 @@ fn check_static_node(egress: &Egress, items: &[EgressItem], diagnostics: &mut Di
     }
 }
 
-/// The selectors of Namespaces and of Pods. As with Antrea, one that is missing matches everything, unless both are.
+/// The selectors of Namespaces and of Pods. As with Antrea, one that is missing matches everything,
+/// unless both are.
 fn parse_selectors(
     applied_to: &AppliedTo,
     diagnostics: &mut Diagnostics,
@@ -101,7 +103,8 @@ fn parse_selectors(
         .then(|| (namespaces.unwrap_or_default(), pods.unwrap_or_default()))
 }
 
-/// The Namespace selector and the Pod selector of an Egress. `None` if it has no selector or an invalid one.
+/// The Namespace selector and the Pod selector of an Egress. `None` if it has no selector or an
+/// invalid one.
 pub fn egress_selectors(name: &Name, applied_to: &AppliedTo) -> Option<(Selector, Selector)> {
     let mut diagnostics = Diagnostics::new(egress_ref(name));
     let both = parse_selectors(applied_to, &mut diagnostics);
@@ -246,8 +249,8 @@ fn shared_ip_warning(
     }
 }
 
-/// Warns of each address that an earlier Egress in the list also has, if it is static in either. If both take it from a
-/// pool, the ledger grants it to only one.
+/// Warns of each address that an earlier Egress in the list also has, if it is static in either. If
+/// both take it from a pool, the ledger grants it to only one.
 pub(super) fn warn_of_shared_ips<'a>(
     egresses: impl Iterator<Item = &'a PutEgress>,
 ) -> Vec<Warning> {

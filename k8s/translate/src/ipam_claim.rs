@@ -14,7 +14,8 @@ use super::uid::uid;
 use super::validation::Diagnostics;
 use super::{Accepted, annotations, namespace};
 
-/// The key by which a network opts in. KubeVirt's controller reads it only at the top level of the configuration.
+/// The key by which a network opts in. KubeVirt's controller reads it only at the top level of the
+/// configuration.
 const OPT_IN: &str = "allowPersistentIPs";
 
 /// The IPAMClaim that a Pod names for one of its interfaces.
@@ -26,7 +27,8 @@ pub struct ClaimReference {
     pub claim: Name,
 }
 
-/// Whether an object is a claim that already has IPs. It goes before the objects that could be allocated those.
+/// Whether an object is a claim that already has IPs. It goes before the objects that could be
+/// allocated those.
 pub fn is_claim_with_addresses(object: &Object) -> bool {
     matches!(object, Object::IpamClaim(claim) if !claim.status.ips.is_empty())
 }
@@ -35,8 +37,8 @@ pub(super) fn claim_id(claim: &ObjectMeta) -> StatefulSetId {
     StatefulSetId::for_claim(&claim.namespace(), &claim.name)
 }
 
-/// `None` unless its network is ours and has opted in. A reservation that the claim already has then stays as it is.
-/// Warns of that, unless the network belongs to another IPAM.
+/// `None` unless its network is ours and has opted in. A reservation that the claim already has
+/// then stays as it is. Warns of that, unless the network belongs to another IPAM.
 pub(super) fn translate_claim(
     claim: &IpamClaim,
     within: Option<&Namespace>,
@@ -134,8 +136,9 @@ fn parse_listed_addresses(claim: &IpamClaim, diagnostics: &mut Diagnostics) -> V
     all
 }
 
-/// The network whose CNI configuration has the name in `spec.network`. Several may: the claim's own Namespace goes
-/// first and then the oldest, so that no other tenant can redirect a claim by making one.
+/// The network whose CNI configuration has the name in `spec.network`. Several may: the claim's own
+/// Namespace goes first and then the oldest, so that no other tenant can redirect a claim by making
+/// one.
 fn find_claimed_network(claim: &IpamClaim, lookup: &dyn ObjectLookup) -> Option<Network> {
     let name = &*claim.spec.network;
     let is_named = |network: &Network| {
@@ -158,7 +161,8 @@ fn find_claimed_network(claim: &IpamClaim, lookup: &dyn ObjectLookup) -> Option<
     })
 }
 
-/// Says why no network has a claim's name. It names only networks of the claim's Namespace, which its author may read.
+/// Says why no network has a claim's name. It names only networks of the claim's Namespace, which
+/// its author may read.
 fn explain_missing_network(claim: &IpamClaim, lookup: &dyn ObjectLookup) -> String {
     let name = &*claim.spec.network;
     let is_meant = |network: &Network| {
@@ -192,7 +196,8 @@ fn allows_claims(network: &Network) -> bool {
     network.config().is_ok_and(|config| config[OPT_IN] == true)
 }
 
-/// The claims of a Pod, except on networks that are known not to have opted in. Warns of these, if they are ours.
+/// The claims of a Pod, except on networks that are known not to have opted in. Warns of these, if
+/// they are ours.
 pub(super) fn list_pod_claims(
     pod: &ObjectMeta,
     lookup: &dyn ObjectLookup,
@@ -264,7 +269,8 @@ pub fn find_claimed_interface(pod: &ObjectMeta, claim: &str) -> Option<Name> {
         .map(|it| it.interface)
 }
 
-/// Whether a Pod runs the VM of a claim. KubeVirt's controller names a claim `VM.NIC`, and a NIC's name has no dot.
+/// Whether a Pod runs the VM of a claim. KubeVirt's controller names a claim `VM.NIC`, and a NIC's
+/// name has no dot.
 pub fn is_launcher_of_claim(pod: &ObjectMeta, claim: &str) -> bool {
     let vm = claim.rsplit_once('.').map(|(vm, _)| vm);
     pod.controller()
@@ -272,7 +278,8 @@ pub fn is_launcher_of_claim(pod: &ObjectMeta, claim: &str) -> bool {
         && Launcher::from_pod(pod).is_some()
 }
 
-/// The interface that a Pod has on a claim's network without naming any claim, because the Pod is older.
+/// The interface that a Pod has on a claim's network without naming any claim, because the Pod is
+/// older.
 pub fn find_unclaimed_interface(
     pod: &ObjectMeta,
     claim: &IpamClaim,

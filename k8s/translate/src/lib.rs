@@ -1,13 +1,14 @@
 //! Translates Kubernetes objects into ledger commands. Pure: no clock, no API.
 //!
-//! Objects are proposed kind by kind ([`plan`]): pools, Nodes, Pods, reservations, Egresses. Settings, which are not
-//! objects, come before them, and deletions ([`deletions`]) after them. Within a kind the oldest object comes first and
-//! gets the lower addresses: by `creationTimestamp`, then name. Objects without a timestamp follow in input order.
+//! Objects are proposed kind by kind ([`plan`]): pools, Nodes, Pods, reservations, Egresses.
+//! Settings, which are not objects, come before them, and deletions ([`deletions`]) after them.
+//! Within a kind the oldest object comes first and gets the lower addresses: by
+//! `creationTimestamp`, then name. Objects without a timestamp follow in input order.
 //!
-//! The meaning of each field and annotation is documented in the module that reads it: [`annotations`], `namespace`,
-//! `networks`, `pool`, `node`, `pod`, `identity`, `stateful_set`, `ipam_claim`, [`record`], `egress`, `steering`,
-//! `cilium`.
-//! The tests start from manifests, so they are in `k8s/manifests/tests/translate`.
+//! The meaning of each field and annotation is documented in the module that reads it:
+//! [`annotations`], `namespace`, `networks`, `pool`, `node`, `pod`, `identity`, `stateful_set`,
+//! `ipam_claim`, [`record`], `egress`, `steering`, `cilium`. The tests start from manifests, so
+//! they are in `k8s/manifests/tests/translate`.
 
 mod accepted;
 pub mod annotations;
@@ -96,15 +97,16 @@ pub fn parse_selector(
 pub struct Plan {
     /// The commands, in the order in which they must be proposed.
     pub commands: Vec<Command>,
-    /// Every object that the ledger may hold a declaration of, with its UID. Terminated Pods are excluded.
+    /// Every object that the ledger may hold a declaration of, with its UID. Terminated Pods are
+    /// excluded.
     pub declared: BTreeMap<ObjectId, Name>,
     /// Warnings for the objects' author.
     pub warnings: Vec<Warning>,
 }
 
 impl Plan {
-    /// Leaves a known StatefulSet as it is if a misspelt annotation or a missing Namespace may hide its pools. Returns
-    /// whether it does.
+    /// Leaves a known StatefulSet as it is if a misspelt annotation or a missing Namespace may hide
+    /// its pools. Returns whether it does.
     fn keep_if_pools_are_hidden(
         &mut self,
         object: &Object,
@@ -160,7 +162,8 @@ impl Plan {
         true
     }
 
-    /// Keeps declaring a StatefulSet's reservations that an invalid network may hide. Returns whether it has any.
+    /// Keeps declaring a StatefulSet's reservations that an invalid network may hide. Returns
+    /// whether it has any.
     fn keep_reservations(
         &mut self,
         object: &Object,
@@ -199,7 +202,8 @@ impl Plan {
     }
 }
 
-/// Translates an object in its Namespace (`None`: one without annotations). A Namespace itself yields no action.
+/// Translates an object in its Namespace (`None`: one without annotations). A Namespace itself
+/// yields no action.
 pub fn translate(
     object: &Object,
     namespace: Option<&Namespace>,
@@ -207,7 +211,8 @@ pub fn translate(
     translate_over(Accepted::default(), object, namespace)
 }
 
-/// Like [`translate`], with the values that the ledger last accepted as fallbacks for invalid annotations.
+/// Like [`translate`], with the values that the ledger last accepted as fallbacks for invalid
+/// annotations.
 pub fn translate_over(
     accepted: Accepted,
     object: &Object,
@@ -310,8 +315,8 @@ pub fn plan<'a>(
     plan_with_existing_reservations(&BTreeSet::new(), objects, source, only_in_term)
 }
 
-/// Like [`plan`], for a ledger in which the source has declared these reservations. One on a missing or invalid network
-/// stays declared.
+/// Like [`plan`], for a ledger in which the source has declared these reservations. One on a
+/// missing or invalid network stays declared.
 pub fn plan_with_existing_reservations<'a>(
     reserved: &BTreeSet<StatefulSetId>,
     objects: impl IntoIterator<Item = &'a Object>,
@@ -322,7 +327,8 @@ pub fn plan_with_existing_reservations<'a>(
     objects.sort_by_key(|object| {
         let metadata = object.metadata();
         let created = metadata.creation_timestamp;
-        // The name decides only between timestamps: the sort is stable, and keeps the reading order of the rest.
+        // The name decides only between timestamps: the sort is stable, and keeps the reading order
+        // of the rest.
         let kind = if is_claim_with_addresses(object) {
             Kind::Pod
         } else {
@@ -427,9 +433,9 @@ pub fn plan_with_existing_reservations<'a>(
     }
 }
 
-/// Moves a Pod after the StatefulSets if it was created with its StatefulSet's current fixed addresses. If it were
-/// bound first, it would seem to use the address that its ordinal gives up next (R7.8). `named` has the fixed addresses
-/// of Pods by the index of their commands.
+/// Moves a Pod after the StatefulSets if it was created with its StatefulSet's current fixed
+/// addresses. If it were bound first, it would seem to use the address that its ordinal gives up
+/// next (R7.8). `named` has the fixed addresses of Pods by the index of their commands.
 fn order_pods_after_templates(
     commands: Vec<Command>,
     named: &BTreeMap<usize, Vec<IpAddr>>,
@@ -462,7 +468,8 @@ fn order_pods_after_templates(
     ranked.into_iter().map(|(_, command)| command).collect()
 }
 
-/// The ledger ID and UID under which an object is declared. `None` if the ledger records nothing under its name.
+/// The ledger ID and UID under which an object is declared. `None` if the ledger records nothing
+/// under its name.
 pub fn declared(object: &Object) -> Option<(ObjectId, Name)> {
     let metadata = object.metadata();
     let name = metadata.name.clone();
@@ -489,8 +496,9 @@ pub fn declared(object: &Object) -> Option<(ObjectId, Name)> {
     Some((id, uid(object.kind(), metadata)))
 }
 
-/// The ledger's objects from this source that are no longer declared, with their recorded UIDs. A watched directory or
-/// `--prune` deletes them. An object that is declared with another UID is replaced by its own put command.
+/// The ledger's objects from this source that are no longer declared, with their recorded UIDs. A
+/// watched directory or `--prune` deletes them. An object that is declared with another UID is
+/// replaced by its own put command.
 pub fn gone(
     tables: &Tables,
     source: &Source,
@@ -539,8 +547,9 @@ pub fn gone(
     gone.into_iter().collect()
 }
 
-/// The commands that delete these objects, each conditional on its UID. Egresses go first, so that none is moved just
-/// before its deletion. Pools go last, so that none is retired because of holders that are deleted with it.
+/// The commands that delete these objects, each conditional on its UID. Egresses go first, so that
+/// none is moved just before its deletion. Pools go last, so that none is retired because of
+/// holders that are deleted with it.
 pub fn deletions(
     gone: &[(ObjectId, Name)],
     source: &Source,

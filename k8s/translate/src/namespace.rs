@@ -7,8 +7,8 @@ use holdfast_statemachine::command::Labels;
 /// The label in which the API server records each Namespace's name.
 const NAME: &str = "kubernetes.io/metadata.name";
 
-/// The labels of the Namespace of this name, for pools that select Namespaces. In files, the label of its name may be
-/// missing, or the Namespace itself.
+/// The labels of the Namespace of this name, for pools that select Namespaces. In files, the label
+/// of its name may be missing, or the Namespace itself.
 pub(super) fn labels(name: &Name, namespace: Option<&Namespace>) -> Labels {
     let mut labels = namespace
         .map(|namespace| namespace.metadata.labels.clone())

@@ -1,7 +1,8 @@
 //! Decides which reservation serves each network of a StatefulSet's Pods.
 //!
-//! A network whose IPAM is `holdfast-ipam` gets a reservation of its own. The exception is a network that allocates
-//! from the pool in which the pool annotation reserves a block: it uses that block, as it did before cluster version 2.
+//! A network whose IPAM is `holdfast-ipam` gets a reservation of its own. The exception is a
+//! network that allocates from the pool in which the pool annotation reserves a block: it uses that
+//! block, as it did before cluster version 2.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -111,7 +112,8 @@ pub(super) enum NetworkIpam {
 /// A network with a reservation of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ReservedNetwork {
-    /// `NAME`, or `NAMESPACE:NAME` in another namespace. `@INTERFACE` follows if the network is joined once more.
+    /// `NAME`, or `NAMESPACE:NAME` in another namespace. `@INTERFACE` follows if the network is
+    /// joined once more.
     pub label: String,
     pub interface: Name,
     pub pools: Vec<Name>,
@@ -212,7 +214,8 @@ impl Layout {
         layout
     }
 
-    /// Whether a reservation on a network stays although it is not in this layout, because a mistake may hide it.
+    /// Whether a reservation on a network stays although it is not in this layout, because a
+    /// mistake may hide it.
     pub fn keeps_reservation(&self, id: &StatefulSetId) -> bool {
         id.network()
             .is_some_and(|label| self.is_partial || self.undecided.iter().any(|it| it == label))
@@ -225,8 +228,9 @@ impl Layout {
         ));
     }
 
-    /// Assigns the annotation's block of each family to the first network that allocates from its pool, or that has
-    /// used it so far. Removes the pools of the other networks from the annotation's reservation.
+    /// Assigns the annotation's block of each family to the first network that allocates from its
+    /// pool, or that has used it so far. Removes the pools of the other networks from the
+    /// annotation's reservation.
     fn share_annotated_pools(
         &mut self,
         set: &StatefulSetId,
@@ -267,7 +271,8 @@ impl Layout {
         }
     }
 
-    /// For each fixed address, the index of the network whose pools contain it. `None` is the annotation's reservation.
+    /// For each fixed address, the index of the network whose pools contain it. `None` is the
+    /// annotation's reservation.
     pub fn find_owning_networks(
         &self,
         fixed: &[IpAddr],
@@ -294,7 +299,8 @@ impl Layout {
             let giving = pools
                 .iter()
                 .find(|(_, ranges)| ranges.iter().flatten().any(|it| it.contains(*address)));
-            // A pool that does not exist yet may contain it. If none does, the reservation reports that.
+            // A pool that does not exist yet may contain it. If none does, the reservation reports
+            // that.
             let unknown = || pools.iter().find(|(_, ranges)| ranges.is_none());
             giving
                 .or_else(unknown)
@@ -318,8 +324,8 @@ impl Layout {
     }
 }
 
-/// Among the interfaces on one network, the first without a reservation under its own name gets the label without
-/// `@INTERFACE`. So reordering them changes no address.
+/// Among the interfaces on one network, the first without a reservation under its own name gets the
+/// label without `@INTERFACE`. So reordering them changes no address.
 fn choose_label(
     all: &[Selection],
     at: usize,

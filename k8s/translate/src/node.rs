@@ -12,11 +12,13 @@ use super::annotations;
 use super::uid::uid;
 use super::validation::Diagnostics;
 
-/// The taint that marks a Node as powered off, so that its Pods no longer run. Kubernetes then deletes them.
+/// The taint that marks a Node as powered off, so that its Pods no longer run. Kubernetes then
+/// deletes them.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-/// A Node is ready unless it has a Ready condition that is other than `True`. So one written by hand, without
-/// conditions, is ready. With an unreadable capacity it has the default one, as with Antrea.
+/// A Node is ready unless it has a Ready condition that is other than `True`. So one written by
+/// hand, without conditions, is ready. With an unreadable capacity it has the default one, as with
+/// Antrea.
 pub(super) fn translate_node(node: &Node, diagnostics: &mut Diagnostics) -> PutNode {
     let metadata = &node.metadata;
     let key = annotations::CAPACITY;

@@ -22,8 +22,8 @@ use super::uid::uid;
 use super::validation::Diagnostics;
 use super::{annotations, namespace, stateful_set};
 
-/// Whether a Pod no longer uses its addresses: its phase is `Succeeded` or `Failed`. A Pod that is being deleted uses
-/// them until the API no longer shows it.
+/// Whether a Pod no longer uses its addresses: its phase is `Succeeded` or `Failed`. A Pod that is
+/// being deleted uses them until the API no longer shows it.
 pub fn is_gone(pod: &Pod) -> bool {
     matches!(pod.status.phase.as_deref(), Some("Succeeded" | "Failed"))
 }
@@ -48,16 +48,19 @@ impl Remains {
 /// The time beyond its grace period for which a Pod may run on a Ready Node.
 ///
 /// A Node stays Ready for 50 s after its kubelet's last heartbeat (kube-controller-manager's
-/// `--node-monitor-grace-period`). A healthy kubelet looks for containers of deleted Pods every 2 s, and may give a
-/// `preStop` hook 2 s more (`housekeepingPeriod` and `minimumGracePeriodInSeconds`). This exceeds all of them.
+/// `--node-monitor-grace-period`). A healthy kubelet looks for containers of deleted Pods every 2
+/// s, and may give a `preStop` hook 2 s more (`housekeepingPeriod` and
+/// `minimumGracePeriodInSeconds`). This exceeds all of them.
 const KUBELET_MARGIN: Millis = 60_000;
 
-/// Checks whether a deleted Pod may still run. `object` is its last version. `None` if none of its containers runs.
+/// Checks whether a deleted Pod may still run. `object` is its last version. `None` if none of its
+/// containers runs.
 ///
-/// Since Kubernetes 1.27 a kubelet writes the phase `Succeeded` or `Failed` before it lets the object go, and it writes
-/// these only when all containers have ended (`mergePodStatus` of its status manager). The Pod garbage collector writes
-/// `Failed` too, but only for Pods whose Node was deleted or is out of service, or that have no Node. So any other last
-/// phase means that the object was deleted by force.
+/// Since Kubernetes 1.27 a kubelet writes the phase `Succeeded` or `Failed` before it lets the
+/// object go, and it writes these only when all containers have ended (`mergePodStatus` of its
+/// status manager). The Pod garbage collector writes `Failed` too, but only for Pods whose Node was
+/// deleted or is out of service, or that have no Node. So any other last phase means that the
+/// object was deleted by force.
 pub fn remains(object: &Object) -> Option<Remains> {
     let Object::Pod(pod) = object else {
         return None;
@@ -77,10 +80,12 @@ pub fn remains(object: &Object) -> Option<Remains> {
     })
 }
 
-/// - A terminated Pod releases its grant, whoever owns the Pod now. An orphan keeps its ordinal until then.
-/// - A StatefulSet's Pod with pools, from its own annotation or else its Namespace's, is bound to its ordinal. It is
-///   also bound on each network that has a reservation.
-/// - Any other Pod yields no action: the CNI plugin requests its address when its network is set up.
+/// - A terminated Pod releases its grant, whoever owns the Pod now. An orphan keeps its ordinal
+///   until then.
+/// - A StatefulSet's Pod with pools, from its own annotation or else its Namespace's, is bound to
+///   its ordinal. It is also bound on each network that has a reservation.
+/// - Any other Pod yields no action: the CNI plugin requests its address when its network is set
+///   up.
 pub(super) fn translate_pod(
     pod: &Pod,
     namespace: Option<&Namespace>,
@@ -156,8 +161,8 @@ pub(super) fn translate_pod(
     first
 }
 
-/// Keeps the networks of a Pod that its StatefulSet's template has, too. On one that was added to the Pod alone, by a
-/// webhook or by hot-plug, the Pod would wait for a reservation for ever.
+/// Keeps the networks of a Pod that its StatefulSet's template has, too. On one that was added to
+/// the Pod alone, by a webhook or by hot-plug, the Pod would wait for a reservation for ever.
 fn retain_reserved_networks(
     networks: &mut Vec<ReservedNetwork>,
     id: &StatefulSetId,
@@ -182,7 +187,8 @@ pub struct PodRequest {
     pub pools: Vec<Name>,
     /// The ordinal to which the bridge binds it.
     pub ordinal: Option<u32>,
-    /// Its fixed addresses. Empty for a Pod with an ordinal, whose annotation lists those of all ordinals.
+    /// Its fixed addresses. Empty for a Pod with an ordinal, whose annotation lists those of all
+    /// ordinals.
     pub addresses: Vec<IpAddr>,
     /// The labels of its Namespace.
     pub namespace_labels: Labels,
@@ -308,15 +314,16 @@ fn build_binding(
     })
 }
 
-/// Binds the Pod that has the name of an ordinal's Pod to that ordinal, if it may use an address that the ordinal
-/// holds. `held` has these addresses, each with its pool. The Pod may use them in two cases:
+/// Binds the Pod that has the name of an ordinal's Pod to that ordinal, if it may use an address
+/// that the ordinal holds. `held` has these addresses, each with its pool. The Pod may use them in
+/// two cases:
 /// - It runs with one of them, whatever its annotations and owners are now.
-/// - It draws from pools, and belongs to that StatefulSet or has no controller any more. One that names its addresses
-///   itself must name one of these.
+/// - It draws from pools, and belongs to that StatefulSet or has no controller any more. One that
+///   names its addresses itself must name one of these.
 ///
-/// A Pod of the StatefulSet that has no address yet may have drawn from pools that its Namespace no longer names. So
-/// the Pod may use any of the addresses, if `is_rolled_out` says that all Pods have the newest template: the Pod's own
-/// annotation was not taken away with that.
+/// A Pod of the StatefulSet that has no address yet may have drawn from pools that its Namespace no
+/// longer names. So the Pod may use any of the addresses, if `is_rolled_out` says that all Pods
+/// have the newest template: the Pod's own annotation was not taken away with that.
 pub fn member(
     object: &Object,
     namespace: Option<&Namespace>,
@@ -364,8 +371,8 @@ pub fn member(
     (!pools.is_empty()).then(|| build_binding(pod, ordinal, None, pools))
 }
 
-/// Whether a Pod has fixed addresses and `is_held` is false for all of them. Its template is then newer than the
-/// ledger's version of its StatefulSet.
+/// Whether a Pod has fixed addresses and `is_held` is false for all of them. Its template is then
+/// newer than the ledger's version of its StatefulSet.
 pub fn names_others(object: &Object, is_held: impl Fn(&IpAddr) -> bool) -> bool {
     let Object::Pod(pod) = object else {
         return false;
@@ -414,8 +421,8 @@ pub fn named_and_used(object: &Object) -> Vec<IpAddr> {
     used.filter(|address| named.contains(address)).collect()
 }
 
-/// A Pod's fixed addresses, if its status reports none of them: it has not started, or they are on a secondary
-/// interface.
+/// A Pod's fixed addresses, if its status reports none of them: it has not started, or they are on
+/// a secondary interface.
 pub(super) fn unreported_fixed_addresses(object: &Object) -> Option<Vec<IpAddr>> {
     let Object::Pod(pod) = object else {
         return None;
@@ -424,8 +431,8 @@ pub(super) fn unreported_fixed_addresses(object: &Object) -> Option<Vec<IpAddr>>
     (!named.is_empty() && named_and_used(object).is_empty()).then_some(named)
 }
 
-/// Warns of fixed addresses on a Pod in a file, where only a StatefulSet can have them. Pods from the Kubernetes API
-/// get no warning, since the annotation applies when their Node starts them.
+/// Warns of fixed addresses on a Pod in a file, where only a StatefulSet can have them. Pods from
+/// the Kubernetes API get no warning, since the annotation applies when their Node starts them.
 pub(super) fn warn_of_ignored_addresses(object: &Object) -> Option<Warning> {
     let Object::Pod(pod) = object else {
         return None;
@@ -450,7 +457,8 @@ pub fn find_ordinal(metadata: &ObjectMeta) -> Option<(Name, u32)> {
     parse_ordinal(&metadata.name, &set).map(|ordinal| (set, ordinal))
 }
 
-/// The StatefulSet that is about to adopt a Pod, and its ordinal. A restore drops a Pod's owner, but keeps its labels.
+/// The StatefulSet that is about to adopt a Pod, and its ordinal. A restore drops a Pod's owner,
+/// but keeps its labels.
 fn find_ordinal_of_orphan(pod: &ObjectMeta, lookup: &dyn ObjectLookup) -> Option<(Name, u32)> {
     let is_orphan = pod.controller().is_none() && pod.labels.get(POD_NAME_LABEL) == Some(&pod.name);
     let (name, ordinal) = split_pod_name(&pod.name).filter(|_| is_orphan)?;
@@ -467,7 +475,8 @@ fn find_ordinal_of_orphan(pod: &ObjectMeta, lookup: &dyn ObjectLookup) -> Option
     is_wanted.then_some((key.name, ordinal))
 }
 
-/// The StatefulSet and the ordinal in a Pod's name, if a StatefulSet's controller would write the name like this.
+/// The StatefulSet and the ordinal in a Pod's name, if a StatefulSet's controller would write the
+/// name like this.
 pub fn split_pod_name(pod: &str) -> Option<(&str, u32)> {
     let (set, _) = pod.rsplit_once('-').filter(|(set, _)| !set.is_empty())?;
     Some((set, parse_ordinal(pod, set)?))
@@ -479,7 +488,8 @@ fn owning_stateful_set(metadata: &ObjectMeta) -> Option<Name> {
     is_set.then(|| owner.name.clone())
 }
 
-/// The number in `<set>-<number>`, as the StatefulSet controller writes it: no sign, no leading zero.
+/// The number in `<set>-<number>`, as the StatefulSet controller writes it: no sign, no leading
+/// zero.
 fn parse_ordinal(name: &str, set: &str) -> Option<u32> {
     let digits = name.strip_prefix(set)?.strip_prefix('-')?;
     digits

@@ -1,5 +1,5 @@
-//! Translates IPPools and ExternalIPPools into ledger commands. Ranges are validated here with the ledger's own code,
-//! so that a bad range in a file is rejected before anything is applied.
+//! Translates IPPools and ExternalIPPools into ledger commands. Ranges are validated here with the
+//! ledger's own code, so that a bad range in a file is rejected before anything is applied.
 
 use holdfast_k8s_objects::crds::RANGES_MAX;
 use holdfast_k8s_objects::problem::FieldProblem;
@@ -38,7 +38,8 @@ pub(super) fn translate_ip_pool(
     }
 }
 
-/// Parses the Namespace selector and the quota. Egresses are cluster-scoped, so an ExternalIPPool has no tenants.
+/// Parses the Namespace selector and the quota. Egresses are cluster-scoped, so an ExternalIPPool
+/// has no tenants.
 fn parse_tenants(
     metadata: &ObjectMeta,
     accepted: Option<Tenants>,
@@ -110,8 +111,8 @@ fn build_put_pool(
         strict: parse_strict(metadata, diagnostics),
         tenants: Tenants::default(),
     };
-    // Only a complete pool is checked further: a missing part is already reported, and with ranges left out the ledger
-    // would name others by wrong positions.
+    // Only a complete pool is checked further: a missing part is already reported, and with ranges
+    // left out the ledger would name others by wrong positions.
     let complete = !written.is_empty() && put.ranges.len() == written.len();
     if complete
         && (put.subnet.is_some() || pool_kind == PoolKind::ExternalIpPool)
@@ -126,7 +127,8 @@ fn build_put_pool(
     put
 }
 
-/// Parses the addresses that the pool must not allocate. No default is safe, because something else uses them.
+/// Parses the addresses that the pool must not allocate. No default is safe, because something else
+/// uses them.
 pub(super) fn parse_exclusions(
     metadata: &ObjectMeta,
     put: &PutPool,
@@ -179,7 +181,8 @@ pub(super) fn parse_exclusions(
     exclude
 }
 
-/// The limit that the CRD enforces in a cluster. Antrea's CRDs have none, so their pools are not checked.
+/// The limit that the CRD enforces in a cluster. Antrea's CRDs have none, so their pools are not
+/// checked.
 pub fn check_range_count(object: &Object) -> Option<FieldProblem> {
     let count = match object {
         Object::IpPool(pool) => pool.spec.ip_ranges.len(),
@@ -192,7 +195,8 @@ pub fn check_range_count(object: &Object) -> Option<FieldProblem> {
         .then(|| FieldProblem::invalid_text(&object.reference(), "spec.ipRanges", &value, allowed))
 }
 
-/// Warns of the import annotation on a pool in a file: only the bridge records the addresses of running Pods.
+/// Warns of the import annotation on a pool in a file: only the bridge records the addresses of
+/// running Pods.
 pub(super) fn warn_of_import(object: &Object) -> Option<Warning> {
     let imports = object
         .metadata()

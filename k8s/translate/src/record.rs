@@ -1,7 +1,7 @@
 //! The annotation in which a StatefulSet, a Pod or an IPAMClaim records its IPs.
 //!
-//! Backup tools drop UIDs and status, but keep annotations. Anyone who can edit the object can edit the record, so it
-//! is only a preference among free IPs.
+//! Backup tools drop UIDs and status, but keep annotations. Anyone who can edit the object can edit
+//! the record, so it is only a preference among free IPs.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -110,8 +110,8 @@ impl Slot {
     }
 }
 
-/// The address in each slot of an object, with the name of its IPPool. An address without a pool is no longer the
-/// object's. It is recorded only so that its replacement is reported.
+/// The address in each slot of an object, with the name of its IPPool. An address without a pool is
+/// no longer the object's. It is recorded only so that its replacement is reported.
 pub type Record = BTreeMap<Slot, (IpAddr, Option<Name>)>;
 
 /// The annotation's JSON.
@@ -173,7 +173,8 @@ fn owner_name(object: &ObjectMeta) -> String {
     format!("{}/{}", object.namespace(), object.name)
 }
 
-/// An object's record. It is empty if there is none, or if it was written for an object of another name.
+/// An object's record. It is empty if there is none, or if it was written for an object of another
+/// name.
 pub fn parse(object: &ObjectMeta) -> Result<Record, Fault> {
     let Some(text) = object.annotations.get(RECORD) else {
         return Ok(Record::new());

@@ -20,8 +20,9 @@ const REPLICAS_MAX: u32 = 1_000_000;
 /// Ordinals are below this: Kubernetes counts them in an int32.
 const ORDINALS_END: u64 = 1 << 31;
 
-/// Builds a StatefulSet's reservation. Without pools, or with `hostNetwork`, the result has no pools, which ends an
-/// earlier reservation. The commands for its networks are added to `diagnostics`.
+/// Builds a StatefulSet's reservation. Without pools, or with `hostNetwork`, the result has no
+/// pools, which ends an earlier reservation. The commands for its networks are added to
+/// `diagnostics`.
 pub(super) fn translate_stateful_set(
     set: &StatefulSet,
     within: Option<&Namespace>,
@@ -62,7 +63,8 @@ pub(super) fn translate_stateful_set(
         None,
         "retain",
     );
-    // A released address cannot be recovered, but one that is retained for too long can be released.
+    // A released address cannot be recovered, but one that is retained for too long can be
+    // released.
     let longest = Some(Retention::After(duration::LONGEST));
     // Operators that create StatefulSets often pass annotations only to the Pod template.
     let retaining = if own.contains_key(annotations::WHEN_DELETED) {
@@ -192,7 +194,8 @@ pub fn served_networks(
         .collect()
 }
 
-/// Splits the pools and fixed addresses between the StatefulSet's own reservation and those on networks.
+/// Splits the pools and fixed addresses between the StatefulSet's own reservation and those on
+/// networks.
 fn split_by_network(
     id: &StatefulSetId,
     layout: &Layout,
@@ -214,7 +217,8 @@ fn split_by_network(
     };
     let own = draws(None, &layout.pools);
     if layout.is_partial && !accepted.networks.is_empty() {
-        // A network that is deleted and created again, or not listed yet, must cost no ordinal its address.
+        // A network that is deleted and created again, or not listed yet, must cost no ordinal its
+        // address.
         let kept = accepted
             .networks
             .iter()
@@ -278,11 +282,13 @@ fn requested_pools_and_addresses(
     (pools, fixed)
 }
 
-/// Whether every Pod has the newest template, and every Pod to come will have it. The controller must have seen that
-/// template, and its current and update revisions must agree. A StatefulSet without a status counts as rolled out.
+/// Whether every Pod has the newest template, and every Pod to come will have it. The controller
+/// must have seen that template, and its current and update revisions must agree. A StatefulSet
+/// without a status counts as rolled out.
 ///
-/// With `OnDelete`, the controller of Kubernetes up to 1.36 never makes the update revision the current one. It creates
-/// Pods of the newest template alone, so it is enough that all Pods have that one.
+/// With `OnDelete`, the controller of Kubernetes up to 1.36 never makes the update revision the
+/// current one. It creates Pods of the newest template alone, so it is enough that all Pods have
+/// that one.
 fn is_rolled_out(set: &StatefulSet) -> bool {
     let Some(status) = &set.status else {
         return true;

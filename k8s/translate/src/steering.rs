@@ -1,7 +1,8 @@
 //! Reads an Egress's annotations for destinations, balance and source ports.
 //!
-//! None of them has a safe fallback, and combining one new list with the previous value of the other could select the
-//! wrong traffic. So one invalid value rejects the whole Egress, and its last accepted version stays in effect.
+//! None of them has a safe fallback, and combining one new list with the previous value of the
+//! other could select the wrong traffic. So one invalid value rejects the whole Egress, and its
+//! last accepted version stays in effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,7 +99,8 @@ pub(super) fn check_families(
     }
 }
 
-/// Checks the limits on `PutEgress::rest` of an Egress that comes as a command, and not as an object.
+/// Checks the limits on `PutEgress::rest` of an Egress that comes as a command, and not as an
+/// object.
 pub fn check_egress_limits(rest: &str) -> Result<(), Fault> {
     let Steering {
         destinations,
@@ -110,7 +112,8 @@ pub fn check_egress_limits(rest: &str) -> Result<(), Fault> {
     })
 }
 
-/// An empty list is refused. It is most likely a template's missing value, and must not stand for all destinations.
+/// An empty list is refused. It is most likely a template's missing value, and must not stand for
+/// all destinations.
 fn parse_destinations(value: &str) -> Result<BTreeSet<IpNet>, Fault> {
     let named = Some(parse_cidrs(value)?).filter(|it| !it.is_empty());
     named.ok_or_else(|| {

@@ -3,7 +3,8 @@
 use holdfast_k8s_objects::{Kind, ObjectMeta};
 use holdfast_statemachine::Name;
 
-/// An object's UID. One that does not come from the Kubernetes API gets `<namespace>/<name>` or `<name>`.
+/// An object's UID. One that does not come from the Kubernetes API gets `<namespace>/<name>` or
+/// `<name>`.
 pub(super) fn uid(kind: Kind, metadata: &ObjectMeta) -> Name {
     match &metadata.uid {
         Some(uid) if !uid.is_empty() => uid.clone(),

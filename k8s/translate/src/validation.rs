@@ -87,8 +87,8 @@ impl Diagnostics {
         Err(problems)
     }
 
-    /// Parses an annotation that has no safe default. If it is invalid, the last accepted value applies. Without one,
-    /// the object is rejected.
+    /// Parses an annotation that has no safe default. If it is invalid, the last accepted value
+    /// applies. Without one, the object is rejected.
     pub(super) fn parse_or_last_accepted<T>(
         &mut self,
         at: &str,
@@ -129,8 +129,8 @@ impl Diagnostics {
         accepted
     }
 
-    /// Parses an optional annotation of the object. If it is invalid, `fallback` applies, which `fallback_text`
-    /// describes.
+    /// Parses an optional annotation of the object. If it is invalid, `fallback` applies, which
+    /// `fallback_text` describes.
     pub(super) fn parse_or_fallback<T>(
         &mut self,
         all: &BTreeMap<Name, Name>,
@@ -168,7 +168,8 @@ impl Diagnostics {
 
     /// Warns of Holdfast and Antrea annotations that have no effect.
     pub(super) fn check_annotations(&mut self, object: &Object) {
-        // A Pod that is controlled has the annotations of its template: one warning about that is enough.
+        // A Pod that is controlled has the annotations of its template: one warning about that is
+        // enough.
         let is_copy = object.kind() == Kind::Pod && object.metadata().controller().is_some();
         if !is_copy {
             self.warn_of_ignored_annotations(
@@ -255,8 +256,8 @@ impl Diagnostics {
         }
     }
 
-    /// The Namespace's pools, for an object that names none. If they are invalid, the last accepted pools apply.
-    /// Without those, the object is rejected. The error names the Namespace.
+    /// The Namespace's pools, for an object that names none. If they are invalid, the last accepted
+    /// pools apply. Without those, the object is rejected. The error names the Namespace.
     pub(super) fn namespace_pools(
         &mut self,
         namespace: Option<&Namespace>,

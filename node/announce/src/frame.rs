@@ -17,7 +17,8 @@ const TARGET_MAC: [u8; 2] = [2, 1];
 /// The same for the sender's.
 const SOURCE_MAC: [u8; 2] = [1, 1];
 
-/// An ARP announcement (RFC 5227, 2.3), or an unsolicited neighbour advertisement (RFC 4861, 7.2.6).
+/// An ARP announcement (RFC 5227, 2.3), or an unsolicited neighbour advertisement (RFC 4861,
+/// 7.2.6).
 pub fn announcement(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
     match address {
         IpAddr::V4(address) => build_arp_request(mac, address.octets(), address.octets()),
@@ -33,7 +34,8 @@ pub fn announcement(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
     }
 }
 
-/// An ARP probe (RFC 5227, 2.1.1), or a solicitation that detects duplicates (RFC 4862, 5.4.2). Neither claims anything.
+/// An ARP probe (RFC 5227, 2.1.1), or a solicitation that detects duplicates (RFC 4862, 5.4.2).
+/// Neither claims anything.
 pub fn probe(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
     match address {
         IpAddr::V4(address) => build_arp_request(mac, [0; 4], address.octets()),
@@ -49,7 +51,8 @@ pub fn probe(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
     }
 }
 
-/// An ordinary ARP request or neighbour solicitation from `source`, which must be of the target's IP family.
+/// An ordinary ARP request or neighbour solicitation from `source`, which must be of the target's
+/// IP family.
 pub fn solicitation(mac: [u8; 6], source: IpAddr, target: IpAddr) -> io::Result<Vec<u8>> {
     match (source, target) {
         (IpAddr::V4(source), IpAddr::V4(target)) => {
@@ -99,8 +102,8 @@ pub fn advertiser(message: &[u8]) -> Option<(IpAddr, [u8; 6])> {
     ))
 }
 
-/// The address that an Ethernet frame claims for its sender, and the sender's MAC address: RFC 5227, 2.1.1, and
-/// RFC 4862, 5.4.4.
+/// The address that an Ethernet frame claims for its sender, and the sender's MAC address: RFC
+/// 5227, 2.1.1, and RFC 4862, 5.4.4.
 pub fn claim(frame: &[u8]) -> Option<(IpAddr, [u8; 6])> {
     let ethernet = Ethernet2Slice::from_slice_without_fcs(frame).ok()?;
     match ethernet.ether_type() {

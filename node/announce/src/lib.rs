@@ -1,4 +1,5 @@
-//! Gratuitous ARP, unsolicited neighbour advertisements and address probes, for Pod IPs and egress IPs.
+//! Gratuitous ARP, unsolicited neighbour advertisements and address probes, for Pod IPs and egress
+//! IPs.
 
 pub mod frame;
 pub mod probe;
@@ -11,7 +12,8 @@ use nix::ifaddrs::getifaddrs;
 use nix::libc::ARPHRD_ETHER;
 use nix::sys::socket::{AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, sendto, socket};
 
-/// A packet socket in the network namespace in which it was opened. Closing it takes the kernel some milliseconds.
+/// A packet socket in the network namespace in which it was opened. Closing it takes the kernel
+/// some milliseconds.
 pub struct Lan(OwnedFd);
 
 /// Makes a frame from an interface's MAC address, and an IP address.

@@ -1,9 +1,9 @@
-//! `holdfast-announce`: a chained CNI plugin that probes for a Pod's IPs, and then sends gratuitous ARP and neighbour
-//! advertisements for them.
+//! `holdfast-announce`: a chained CNI plugin that probes for a Pod's IPs, and then sends gratuitous
+//! ARP and neighbour advertisements for them.
 //!
-//! A rescheduled Pod keeps its IPs but gets a new MAC address, so its neighbours' caches are stale. An IPAM plugin
-//! cannot announce the IPs, because it runs before they are on the interface. Announcing an IP that another host has
-//! would take that host's traffic.
+//! A rescheduled Pod keeps its IPs but gets a new MAC address, so its neighbours' caches are stale.
+//! An IPAM plugin cannot announce the IPs, because it runs before they are on the interface.
+//! Announcing an IP that another host has would take that host's traffic.
 
 use std::fs::{self, File};
 use std::io;
@@ -67,8 +67,8 @@ fn handle_add(call: &Call) -> Result<Value, Error> {
     }
 }
 
-/// A VM that migrates still runs on the source, which would answer a probe and must keep its traffic. The VM announces
-/// itself when it has moved.
+/// A VM that migrates still runs on the source, which would answer a probe and must keep its
+/// traffic. The VM announces itself when it has moved.
 fn is_migration_target(directory: &Directory) -> bool {
     let record = Call::attachment()
         .ok()
@@ -76,8 +76,9 @@ fn is_migration_target(directory: &Directory) -> bool {
     record.is_some_and(|record| record.is_migration_target)
 }
 
-/// Keeps a target's link from answering ARP and from soliciting routers, which would draw the VM's traffic to this Node.
-/// Its addresses and routes stay, because KubeVirt reads them. The guest's own frames are bridged, and not affected.
+/// Keeps a target's link from answering ARP and from soliciting routers, which would draw the VM's
+/// traffic to this Node. Its addresses and routes stay, because KubeVirt reads them. The guest's
+/// own frames are bridged, and not affected.
 fn silence_link(netns: &str, interface: &str) -> io::Result<()> {
     setns(File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
     fs::write(

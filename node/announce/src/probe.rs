@@ -23,8 +23,9 @@ const PROBES: u32 = 3;
 /// The MAC address of the host that answered for each IP.
 pub type Hosts = BTreeMap<IpAddr, [u8; 6]>;
 
-/// Probes for addresses on an interface of this network namespace, and listens for `wait` in all, or until each address
-/// is claimed. The socket is returned for the announcements, because closing one takes milliseconds.
+/// Probes for addresses on an interface of this network namespace, and listens for `wait` in all,
+/// or until each address is claimed. The socket is returned for the announcements, because closing
+/// one takes milliseconds.
 pub fn probe(interface: &str, addresses: &[IpAddr], wait: Duration) -> io::Result<(Lan, Hosts)> {
     let lan = Lan(socket(
         AddressFamily::Packet,
@@ -42,11 +43,13 @@ pub fn probe(interface: &str, addresses: &[IpAddr], wait: Duration) -> io::Resul
     let Some((_, link)) = link else {
         return Ok((lan, hosts));
     };
-    // The addresses are on the interface already, so the Pod's own kernel claims them on each interface on this LAN.
+    // The addresses are on the interface already, so the Pod's own kernel claims them on each
+    // interface on this LAN.
     let is_own = |mac: [u8; 6]| links.iter().any(|(_, link)| link.addr() == Some(mac));
     // This address has no protocol, so the socket keeps its own.
     bind(lan.0.as_raw_fd(), link)?;
-    // Long enough for any ARP packet or advertisement. Longer frames are cut off, and claim nothing.
+    // Long enough for any ARP packet or advertisement. Longer frames are cut off, and claim
+    // nothing.
     let mut received = [0; 1_514];
     for _ in 0..PROBES {
         let unclaimed = addresses

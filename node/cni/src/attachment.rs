@@ -1,7 +1,8 @@
 //! The attachment (one Pod interface), and the protocol between the IPAM plugin and the agent.
 //!
-//! The plugin writes an [`Add`] to the agent's socket as one line of JSON, and reads a `Result<Vec<Address>, Error>`.
-//! Unknown fields are ignored, so the two sides can be one version apart.
+//! The plugin writes an [`Add`] to the agent's socket as one line of JSON, and reads a
+//! `Result<Vec<Address>, Error>`. Unknown fields are ignored, so the two sides can be one version
+//! apart.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,7 +26,8 @@ pub struct AttachmentId {
 }
 
 impl AttachmentId {
-    /// Validates both names as the CNI specification and Linux do, which also prevents path traversal.
+    /// Validates both names as the CNI specification and Linux do, which also prevents path
+    /// traversal.
     pub fn new(container: &str, interface: &str) -> Result<AttachmentId, Error> {
         let wrong = |name, value, allowed| {
             Err(Code::InvalidVariable.not_allowed(name, format!("{value:?}"), allowed))
@@ -93,7 +95,8 @@ pub struct Pod {
     pub namespace: String,
     /// `K8S_POD_NAME`.
     pub name: String,
-    /// `K8S_POD_UID`. It is empty if the runtime passes none, as cri-dockerd; a [`Record`] then has the controller's.
+    /// `K8S_POD_UID`. It is empty if the runtime passes none, as cri-dockerd; a [`Record`] then has
+    /// the controller's.
     pub uid: String,
 }
 

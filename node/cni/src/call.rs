@@ -1,4 +1,5 @@
-//! A CNI invocation: the environment and network configuration from the container runtime, and the plugin's output.
+//! A CNI invocation: the environment and network configuration from the container runtime, and the
+//! plugin's output.
 
 use std::io::{self, Read, Write};
 use std::process::ExitCode;
@@ -37,7 +38,8 @@ pub enum Command {
 pub struct Call {
     /// `CNI_COMMAND`.
     pub command: Command,
-    /// `cniVersion`, which is one that has the command. For DEL, which has no result, it is always the newest.
+    /// `cniVersion`, which is one that has the command. For DEL, which has no result, it is always
+    /// the newest.
     pub version: &'static str,
     /// The network's configuration. It is `null` for a DEL whose input is not JSON.
     pub config: Value,
@@ -57,7 +59,8 @@ impl Call {
     fn new(name: &str, config: serde_json::Result<Value>) -> Result<Call, Error> {
         let (command, since) = match name {
             "ADD" => (Command::Add, 0),
-            // A runtime follows a refused ADD with a DEL, and cannot remove the sandbox until that succeeds.
+            // A runtime follows a refused ADD with a DEL, and cannot remove the sandbox until that
+            // succeeds.
             "DEL" => {
                 return Ok(Call {
                     command: Command::Del,
@@ -109,7 +112,8 @@ impl Call {
             .map_err(|error| Code::InvalidConfiguration.not_allowed(&path.join("."), value, error))
     }
 
-    /// The addresses that `prevResult` has on this interface of the sandbox, or on no particular one.
+    /// The addresses that `prevResult` has on this interface of the sandbox, or on no particular
+    /// one.
     pub fn previous_addresses(&self, interface: &str) -> Result<Vec<IpNet>, Error> {
         #[derive(Deserialize)]
         #[serde(expecting = "the result of an earlier ADD")]
@@ -142,7 +146,8 @@ impl Call {
     }
 }
 
-/// Adds the IP `version` to each item of `ips` for CNI versions before 1.0.0, and removes it for later ones.
+/// Adds the IP `version` to each item of `ips` for CNI versions before 1.0.0, and removes it for
+/// later ones.
 fn convert_result(version: &str, mut result: Value) -> Value {
     let ips = result.get_mut("ips").and_then(Value::as_array_mut);
     for ip in ips.into_iter().flatten().filter_map(Value::as_object_mut) {

@@ -42,12 +42,14 @@ impl Directory {
         self.0.join("journal")
     }
 
-    /// The folder with an empty file for each deleted attachment that is not yet reported to the controller.
+    /// The folder with an empty file for each deleted attachment that is not yet reported to the
+    /// controller.
     pub fn spool(&self) -> PathBuf {
         self.0.join("spool")
     }
 
-    /// The folder with one [`Conflict`] for each attachment whose probe was answered, until its end is reported.
+    /// The folder with one [`Conflict`] for each attachment whose probe was answered, until its end
+    /// is reported.
     pub fn conflicts(&self) -> PathBuf {
         self.0.join("conflicts")
     }
@@ -76,7 +78,8 @@ impl Directory {
             .collect()
     }
 
-    /// The record of an attachment. A record torn by a power cut counts as missing: the controller has a copy.
+    /// The record of an attachment. A record torn by a power cut counts as missing: the controller
+    /// has a copy.
     pub fn record(&self, id: &AttachmentId) -> io::Result<Option<Record>> {
         match fs::read(self.journal().join(id.to_string())) {
             Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),

@@ -14,7 +14,8 @@ use crate::error::{Code, Error};
 /// A network's IPAM configuration.
 #[derive(Debug, Default)]
 pub struct Ipam {
-    /// `pools`: IPPools in order of preference. Without any, the annotation of the Pod or of its Namespace counts.
+    /// `pools`: IPPools in order of preference. Without any, the annotation of the Pod or of its
+    /// Namespace counts.
     pub pools: Vec<String>,
     /// `routes`.
     pub routes: Vec<Route>,
@@ -71,7 +72,8 @@ impl Ipam {
     /// The plugin's name, which is the `type` of its section.
     pub const TYPE: &str = "holdfast-ipam";
 
-    /// Reads a section. An unknown key is an error, because it may be a range that was meant to limit the addresses.
+    /// Reads a section. An unknown key is an error, because it may be a range that was meant to
+    /// limit the addresses.
     pub fn read(section: &Value) -> Result<Ipam, Error> {
         fn read<T: DeserializeOwned>(field: &str, value: &Value) -> Result<T, Error> {
             T::deserialize(value)
@@ -99,10 +101,11 @@ impl Ipam {
         Ok(ipam)
     }
 
-    /// The gateway to return to this main plugin. A pool without a gateway names its subnet's own address instead.
+    /// The gateway to return to this main plugin. A pool without a gateway names its subnet's own
+    /// address instead.
     ///
-    /// That address can be a real one: on a point-to-point link, on a Node that routes its Pods, and in IPv6 as the
-    /// anycast address of the routers, which a default route gives away.
+    /// That address can be a real one: on a point-to-point link, on a Node that routes its Pods,
+    /// and in IPv6 as the anycast address of the routers, which a default route gives away.
     pub fn select_gateway(
         &self,
         plugin: &Value,

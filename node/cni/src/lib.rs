@@ -1,6 +1,7 @@
 //! Types shared by Holdfast's CNI plugins and the node agent.
 //!
-//! A plugin process starts for every call, so this crate must never depend on an async runtime, TLS or the ledger.
+//! A plugin process starts for every call, so this crate must never depend on an async runtime, TLS
+//! or the ledger.
 //!
 //! | file | is |
 //! |---|---|

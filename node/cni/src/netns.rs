@@ -10,7 +10,8 @@ const NSFS_MAGIC: FsWord = 0x6e73_6673;
 
 /// Whether a network namespace exists. `None` if this process cannot tell.
 pub fn has_namespace(path: &str) -> Option<bool> {
-    // The agent sees only its own container's processes, and a namespace can outlive the process that names it.
+    // The agent sees only its own container's processes, and a namespace can outlive the process
+    // that names it.
     let folder = Path::new(path)
         .parent()
         .filter(|folder| folder.is_absolute() && !folder.starts_with("/proc"))?;

@@ -18,7 +18,8 @@ pub enum Error {
     },
     #[error("cannot set the TCP MD5 password, which needs a kernel with CONFIG_TCP_MD5SIG: {0}")]
     Md5(nix::Error),
-    /// TCP MD5 drops a segment with a wrong or missing signature in silence, so the causes look alike.
+    /// TCP MD5 drops a segment with a wrong or missing signature in silence, so the causes look
+    /// alike.
     #[error("TCP connection timed out: the router is unreachable, or its TCP MD5 password differs")]
     NoAnswer,
     #[error(transparent)]

@@ -58,7 +58,8 @@ pub fn take_message(buffer: &mut Vec<u8>) -> Result<Option<Received>, Error> {
     let Some(bytes) = buffer.get(..usize::from(length)) else {
         return Ok(None);
     };
-    // The speaker learns no routes, so it skips UPDATEs unparsed: a parse error would end the session.
+    // The speaker learns no routes, so it skips UPDATEs unparsed: a parse error would end the
+    // session.
     let received = if kind == BgpMessageType::Update as u8 {
         Received::Update
     } else {
@@ -117,12 +118,14 @@ fn address_family(peering: &Peering) -> AddressType {
     }
 }
 
-/// The OPEN that asks a router to keep the routes for `restart_time` after the connection is closed.
+/// The OPEN that asks a router to keep the routes for `restart_time` after the connection is
+/// closed.
 pub fn build_open(peering: &Peering, has_restarted: bool, restart_time: Duration) -> BgpMessage {
     let seconds = u16::try_from(restart_time.as_secs())
         .unwrap_or(u16::MAX)
         .min(RESTART_SECONDS_MAX);
-    // The kernel forwards without the agent. The End-of-RIB right after the OPEN removes stale routes.
+    // The kernel forwards without the agent. The End-of-RIB right after the OPEN removes stale
+    // routes.
     let forwarding = [GracefulRestartAddressFamily::new(
         true,
         address_family(peering),
@@ -200,13 +203,14 @@ pub fn validate_open(peering: &Peering, open: &BgpOpenMessage) -> Result<Capabil
 
 /// The MED of a placement. Routers prefer the lower one, so it falls as the epoch rises.
 ///
-/// It wraps around, because all later placements would tie if it stopped at zero. A move across the wrap, once in four
-/// billion revisions, only waits until the stale route is gone.
+/// It wraps around, because all later placements would tie if it stopped at zero. A move across the
+/// wrap, once in four billion revisions, only waits until the stale route is gone.
 pub fn med_for_epoch(epoch: u64) -> u32 {
     MED_MAX - u32::try_from(epoch % u64::from(MED_MAX)).expect("the remainder fits")
 }
 
-/// The UPDATE with the host route of an address. `None` unless that is unicast, and of the next hop's family.
+/// The UPDATE with the host route of an address. `None` unless that is unicast, and of the next
+/// hop's family.
 pub fn build_announcement(
     peering: &Peering,
     offered: Capabilities,

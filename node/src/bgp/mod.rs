@@ -1,4 +1,5 @@
-//! A BGP speaker that announces egress IPs as host routes. It learns no routes, and accepts no connections.
+//! A BGP speaker that announces egress IPs as host routes. It learns no routes, and accepts no
+//! connections.
 //!
 //! | module | does |
 //! |---|---|
@@ -14,9 +15,10 @@
 //!
 //! # Stale routes
 //!
-//! With graceful restart (RFC 4724), a router keeps the routes of a closed connection for the restart time of its OPEN.
-//! It cannot tell an upgrade from a crash, because the kernel closes the connection either way. So the usual restart
-//! time is as short as the default hold time, and only a planned restart opens one last session with a longer one.
+//! With graceful restart (RFC 4724), a router keeps the routes of a closed connection for the
+//! restart time of its OPEN. It cannot tell an upgrade from a crash, because the kernel closes the
+//! connection either way. So the usual restart time is as short as the default hold time, and only
+//! a planned restart opens one last session with a longer one.
 //!
 //! | the agent | the router drops its routes |
 //! |---|---|

@@ -1,6 +1,7 @@
 //! Finds another BGP daemon on this Node, by its sockets.
 //!
-//! A router treats a second connection from a Node as a restart of the first, and drops that session and its routes.
+//! A router treats a second connection from a Node as a restart of the first, and drops that
+//! session and its routes.
 
 use std::net::{IpAddr, SocketAddr};
 

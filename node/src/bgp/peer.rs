@@ -1,4 +1,5 @@
-//! One BGP peer: reconnects with backoff, and on shutdown either withdraws the routes or begins a graceful restart.
+//! One BGP peer: reconnects with backoff, and on shutdown either withdraws the routes or begins a
+//! graceful restart.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -21,7 +22,8 @@ use super::session::{BgpSession, Routes};
 use super::status::{PeerKey, State, Statuses};
 use super::{messages, other_daemon};
 
-/// The restart time of all sessions but the last, so a crash leaves routes no longer than a power cut does.
+/// The restart time of all sessions but the last, so a crash leaves routes no longer than a power
+/// cut does.
 const RESTART_TIME: Duration = Duration::from_secs(HOLD_SECONDS_MIN as u64);
 /// A router refuses connections for a moment after a session has ended.
 const BACKOFF: ExponentialBackoff = ExponentialBackoff {
@@ -29,11 +31,12 @@ const BACKOFF: ExponentialBackoff = ExponentialBackoff {
     max: Duration::from_secs(2),
     jitter: 0.25,
 };
-/// How long the last session stays up. BGP acknowledges nothing, and a router that sees the close before it has
-/// processed the End-of-RIB drops the routes.
+/// How long the last session stays up. BGP acknowledges nothing, and a router that sees the close
+/// before it has processed the End-of-RIB drops the routes.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 
-/// How long the session of another daemon counts after it was last seen. That covers the daemon's graceful restart.
+/// How long the session of another daemon counts after it was last seen. That covers the daemon's
+/// graceful restart.
 const OTHER_DAEMON_TIMEOUT: Duration = Duration::from_mins(2);
 const OTHER_DAEMON_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -108,7 +111,8 @@ struct Task {
 
 impl Task {
     async fn maintain_session(&self, peering: &Peering, desired: &mut watch::Receiver<Desired>) {
-        // A new session would stop the router's restart timer, which bounds the routes of the previous agent.
+        // A new session would stop the router's restart timer, which bounds the routes of the
+        // previous agent.
         self.report_state(State::Idle, "the agent does not know its egress IPs yet");
         drop(
             desired
@@ -122,7 +126,8 @@ impl Task {
         loop {
             self.wait_for_other_daemon(peering, desired).await;
             let open = messages::build_open(peering, has_restarted, RESTART_TIME);
-            // Each change costs a pass of the data plane and a report, so a peer that keeps failing stays `Idle`.
+            // Each change costs a pass of the data plane and a report, so a peer that keeps failing
+            // stays `Idle`.
             let progress = |state: State| {
                 if last_error.is_empty() {
                     self.report_state(state, "");
@@ -146,7 +151,8 @@ impl Task {
                     else {
                         return end_session(peering, session, desired).await;
                     };
-                    // RFC 4724: only a connection that the router ends without a NOTIFICATION begins its restart.
+                    // RFC 4724: only a connection that the router ends without a NOTIFICATION
+                    // begins its restart.
                     let is_restart = match &error {
                         Error::Io(it) => matches!(
                             it.kind(),
@@ -162,8 +168,8 @@ impl Task {
                         };
                     has_restarted = false;
                     last_error.clear();
-                    // A router that ends each session at once, as for a prefix limit, must not cause a tight reconnect
-                    // loop.
+                    // A router that ends each session at once, as for a prefix limit, must not
+                    // cause a tight reconnect loop.
                     if began.elapsed() > RESTART_TIME {
                         failures = 0;
                     }
@@ -228,7 +234,8 @@ impl Task {
         }
     }
 
-    /// Announces the routes as they change. Returns the session's error, or `None` once the peer is unwanted.
+    /// Announces the routes as they change. Returns the session's error, or `None` once the peer is
+    /// unwanted.
     async fn serve_session(
         &self,
         peering: &Peering,
@@ -323,8 +330,9 @@ async fn end_session(
         .await;
 }
 
-/// Opens and closes one more session, because only an OPEN can change the restart time. The router keeps the routes
-/// meanwhile, for the restart time of the previous session. Returns whether that has worked.
+/// Opens and closes one more session, because only an OPEN can change the restart time. The router
+/// keeps the routes meanwhile, for the restart time of the previous session. Returns whether that
+/// has worked.
 async fn extend_restart(peering: &Peering, routes: &Routes, time: Duration) -> bool {
     let open = messages::build_open(peering, true, time);
     let connecting = async {

@@ -136,7 +136,8 @@ impl<'a> BgpSession<'a> {
         }
     }
 
-    /// With a NOTIFICATION the router drops the routes at once. Without one it keeps them for the restart time.
+    /// With a NOTIFICATION the router drops the routes at once. Without one it keeps them for the
+    /// restart time.
     pub async fn close(mut self, notification: Option<BgpNotificationMessage>) {
         if let Some(notification) = notification {
             messages::write_message(&mut self.outbox, &BgpMessage::Notification(notification));
@@ -144,7 +145,8 @@ impl<'a> BgpSession<'a> {
         let closing = async {
             self.stream.write_all(&self.outbox).await?;
             self.stream.shutdown().await?;
-            // Closing a socket with unread data resets the connection, and the router might lose the last messages.
+            // Closing a socket with unread data resets the connection, and the router might lose
+            // the last messages.
             tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await
         };
         drop(timeout(CLOSE_TIMEOUT, closing).await);
@@ -177,7 +179,8 @@ impl<'a> BgpSession<'a> {
             let hold_ends = self.hold_deadline;
             let keepalive = self.next_keepalive;
             let (mut reader, mut writer) = self.stream.split();
-            // The hold timer comes last, because messages that arrived while this thread was descheduled still count.
+            // The hold timer comes last, because messages that arrived while this thread was
+            // descheduled still count.
             tokio::select! {
                 biased;
                 written = writer.write(&self.outbox), if !self.outbox.is_empty() => {

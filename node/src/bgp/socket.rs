@@ -13,7 +13,8 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::error::Error;
 use super::peering::Peering;
 
-/// Linux retransmits a SYN after 1 s. After that, a new connection is faster than the next retransmission.
+/// Linux retransmits a SYN after 1 s. After that, a new connection is faster than the next
+/// retransmission.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Ends a connection whose router sends KEEPALIVEs but does not read. That bounds the send buffer.
 const SEND_TIMEOUT_MS: u32 = 10_000;
@@ -21,7 +22,8 @@ const SEND_TIMEOUT_MS: u32 = 10_000;
 /// nftables recognises the speaker's connections by this `SO_PRIORITY`, to which no TOS maps.
 pub const SOCKET_PRIORITY: i32 = 5;
 
-/// The size of `struct tcp_md5sig`, and the offsets of `tcpm_keylen` and `tcpm_key`. It begins with the peer's address.
+/// The size of `struct tcp_md5sig`, and the offsets of `tcpm_keylen` and `tcpm_key`. It begins with
+/// the peer's address.
 const TCP_MD5SIG_SIZE: usize = 216;
 const TCPM_KEYLEN: usize = 130;
 const TCPM_KEY: usize = 136;

@@ -14,7 +14,8 @@ use tokio::task::JoinSet;
 use super::peer::{self, Desired, Stop};
 use super::status::Statuses;
 
-/// The BGP speaker. It has its own thread, so that no other work delays a KEEPALIVE. Only [`Speaker::stop`] blocks.
+/// The BGP speaker. It has its own thread, so that no other work delays a KEEPALIVE. Only
+/// [`Speaker::stop`] blocks.
 #[derive(Clone)]
 pub struct Speaker {
     desired: watch::Sender<Desired>,
@@ -49,10 +50,11 @@ impl Speaker {
         });
     }
 
-    /// Replaces the announced IPs. Each comes with the epoch of its placement, and routers prefer the higher one.
+    /// Replaces the announced IPs. Each comes with the epoch of its placement, and routers prefer
+    /// the higher one.
     ///
-    /// No session begins before the first call. That call must have all IPs that the Node still hosts, because it
-    /// ends the graceful restart of the previous agent.
+    /// No session begins before the first call. That call must have all IPs that the Node still
+    /// hosts, because it ends the graceful restart of the previous agent.
     pub fn announce_routes(&self, routes: BTreeMap<IpAddr, u64>) {
         self.desired.send_if_modified(|desired| {
             let before = desired.routes.replace(Arc::new(routes));
@@ -72,12 +74,14 @@ impl Speaker {
         self.statuses.snapshot()
     }
 
-    /// Calls a function on the speaker's thread whenever [`Speaker::peer_statuses`] has changed. It must not block.
+    /// Calls a function on the speaker's thread whenever [`Speaker::peer_statuses`] has changed. It
+    /// must not block.
     pub fn on_change(&self, listener: impl Fn() + Send + Sync + 'static) {
         self.statuses.add_listener(Box::new(listener));
     }
 
-    /// Ends all sessions permanently. The routers keep the routes for `restart`, or else drop them at once.
+    /// Ends all sessions permanently. The routers keep the routes for `restart`, or else drop them
+    /// at once.
     ///
     /// A restart takes about half a second, and under 5 s if a router does not answer.
     pub fn stop(&self, restart: Option<Duration>) {
@@ -92,7 +96,8 @@ impl Speaker {
     }
 }
 
-/// Runs one task for each peer. A changed peer's new task starts after the old one has closed its session.
+/// Runs one task for each peer. A changed peer's new task starts after the old one has closed its
+/// session.
 async fn run(mut desired: watch::Receiver<Desired>, statuses: Arc<Statuses>) {
     let mut tasks = JoinSet::new();
     let mut running = BTreeSet::new();

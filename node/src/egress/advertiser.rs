@@ -1,7 +1,9 @@
-//! Advertises routed IPs: by the agent's BGP speaker, and on the route link for the Node's own routing daemon.
+//! Advertises routed IPs: by the agent's BGP speaker, and on the route link for the Node's own
+//! routing daemon.
 //!
-//! An IP is advertised only while its SNAT rules are programmed and the Node has a valid lease for it. A separate
-//! thread tracks the lease, so that a slow data plane update neither lets an address expire nor delays a withdrawal.
+//! An IP is advertised only while its SNAT rules are programmed and the Node has a valid lease for
+//! it. A separate thread tracks the lease, so that a slow data plane update neither lets an address
+//! expire nor delays a withdrawal.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -25,8 +27,8 @@ use crate::bgp::Speaker;
 use crate::files;
 use crate::netlink::ip::Family;
 
-/// The route link of a Node that only has the speaker. Calico would autodetect an address on it as the Node's IP,
-/// unless the name begins with `veth`.
+/// The route link of a Node that only has the speaker. Calico would autodetect an address on it as
+/// the Node's IP, unless the name begins with `veth`.
 const OWN_LINK: &str = "veth-holdfast";
 /// No daemon reads that link, so its addresses may outlast the lease, and need few renewals.
 const LINGER: Duration = Duration::from_secs(30);
@@ -104,7 +106,8 @@ pub struct Advertiser {
 }
 
 impl Advertiser {
-    /// `changed` is called when a BGP session changes. The thread stops the speaker once both handles are dropped.
+    /// `changed` is called when a BGP session changes. The thread stops the speaker once both
+    /// handles are dropped.
     pub fn start(
         options: &GatewayOptions,
         run_dir: &Path,
@@ -186,8 +189,8 @@ impl Advertiser {
         self.peering = BgpHealth::new(Instant::now());
     }
 
-    /// Sets the routed IPs whose SNAT rules are programmed. Returns the IPs that the kernel rejects, which are not
-    /// advertised.
+    /// Sets the routed IPs whose SNAT rules are programmed. Returns the IPs that the kernel
+    /// rejects, which are not advertised.
     pub fn set_hosted_ips(
         &self,
         hosted: LinkAddresses,
@@ -242,7 +245,8 @@ impl Advertiser {
     }
 }
 
-/// The file has its own directory, because [`files::write_atomically`] allows one writer per directory.
+/// The file has its own directory, because [`files::write_atomically`] allows one writer per
+/// directory.
 fn config_path(run_dir: &Path) -> PathBuf {
     run_dir.join("bgp/config")
 }
@@ -252,8 +256,8 @@ struct Routes {
     lifetimes: Lifetimes,
     linger: Duration,
     permit: Permit,
-    /// `None` until the data plane has read the previous agent's state. An earlier announcement would end the graceful
-    /// restart without those routes.
+    /// `None` until the data plane has read the previous agent's state. An earlier announcement
+    /// would end the graceful restart without those routes.
     hosted: Option<LinkAddresses>,
     announced: Option<Epochs>,
 }

@@ -1,4 +1,5 @@
-//! Duplicate address detection for an egress IP, followed by gratuitous ARP or neighbour advertisements.
+//! Duplicate address detection for an egress IP, followed by gratuitous ARP or neighbour
+//! advertisements.
 
 use std::time::{Duration, Instant};
 
@@ -12,10 +13,12 @@ const FRAME_COUNT: u8 = 3;
 /// The timeout of each probe, unless the lease is short.
 pub const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
-/// A router may miss those, and keep its entry for hours. So more follow, with pauses that double between these.
+/// A router may miss those, and keep its entry for hours. So more follow, with pauses that double
+/// between these.
 const REPEAT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const REPEAT_INTERVAL_MAX: Duration = Duration::from_mins(1);
-/// How long a duplicate is reported after its last claim. A host that does the same as this one is heard again by then.
+/// How long a duplicate is reported after its last claim. A host that does the same as this one is
+/// heard again by then.
 const DUPLICATE_MEMORY: Duration = Duration::from_mins(2);
 /// The delay after another host has claimed the IP.
 const CONFLICT_BACKOFF: Duration = Duration::from_secs(1);
@@ -33,7 +36,8 @@ pub enum Phase {
 pub struct Claim {
     pub epoch: u64,
     pub phase: Phase,
-    /// The interface for probes and announcements. `None` for a static or routed IP, and until one is chosen.
+    /// The interface for probes and announcements. `None` for a static or routed IP, and until one
+    /// is chosen.
     pub interface: Option<String>,
     /// The MAC address of the link, which the neighbours have learnt.
     pub mac: Option<Mac>,
@@ -104,7 +108,8 @@ impl Claim {
         frame
     }
 
-    /// Records that another host claims the address. Returns whether it is a new duplicate of a hosted IP.
+    /// Records that another host claims the address. Returns whether it is a new duplicate of a
+    /// hosted IP.
     pub fn handle_conflict(&mut self, mac: Mac, now: Instant) -> bool {
         if !self.is_hosted() {
             let mac = format_mac(mac);

@@ -1,7 +1,8 @@
 //! Rate-limits the nftables transactions caused by Pod churn.
 //!
-//! iptables-nft restarts a dump after any nftables transaction, and kube-proxy's dump takes a second in a large
-//! cluster. Pod additions and removals are therefore batched, to leave it regular gaps. Other changes apply at once.
+//! iptables-nft restarts a dump after any nftables transaction, and kube-proxy's dump takes a
+//! second in a large cluster. Pod additions and removals are therefore batched, to leave it regular
+//! gaps. Other changes apply at once.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,8 @@ const GAPS: [Duration; 3] = [
     Duration::from_secs(3),
     Duration::from_secs(9),
 ];
-/// How long unknown sources stay on hold after the last awaited Pod, so that the next Pod needs no transaction.
+/// How long unknown sources stay on hold after the last awaited Pod, so that the next Pod needs no
+/// transaction.
 const LINGER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]

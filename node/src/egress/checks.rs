@@ -1,5 +1,5 @@
-//! Checks the sysctls, links and firewall settings that Egress traffic depends on. The agent reports problems, and
-//! changes nothing.
+//! Checks the sysctls, links and firewall settings that Egress traffic depends on. The agent
+//! reports problems, and changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -223,8 +223,9 @@ impl Plan<'_> {
         ))
     }
 
-    /// Cilium masquerades to one address of each link, and may prefer an egress IP to the link's own: a public one to a
-    /// private one, and on a link without the Node's IP the lowest (`getAddressesFromDevice`).
+    /// Cilium masquerades to one address of each link, and may prefer an egress IP to the link's
+    /// own: a public one to a private one, and on a link without the Node's IP the lowest
+    /// (`getAddressesFromDevice`).
     fn check_cilium_masquerading(&self) -> Option<String> {
         let is_beside_node_ip = |address: IpAddr| {
             self.network.node_addresses().any(|it| {
@@ -242,8 +243,8 @@ impl Plan<'_> {
         ))
     }
 
-    /// Cilium takes one address of a link as the source of the Service connections that it forwards: the lowest of IPv4,
-    /// and the first of IPv6, which is the newest.
+    /// Cilium takes one address of a link as the source of the Service connections that it
+    /// forwards: the lowest of IPv4, and the first of IPv6, which is the newest.
     fn check_cilium_node_port(&self) -> Option<String> {
         let is_preferred = |address: &IpAddr, link: u32| {
             let mut own = self
@@ -421,9 +422,7 @@ impl Plan<'_> {
 /// Warns that a Node would not take over TCP connections after a failure.
 fn check_tcp_pickup(settings: &Settings) -> Option<String> {
     let is_off = (settings.sysctl)("netfilter/nf_conntrack_tcp_loose") == Some(0);
-    is_off.then(|| {
-        "no TCP connection survives a failover to this Node: set net.netfilter.nf_conntrack_tcp_loose=1".to_owned()
-    })
+    is_off.then(|| "no TCP connection survives a failover to this Node: set net.netfilter.nf_conntrack_tcp_loose=1".to_owned())
 }
 
 /// Checks what the agent's own forwarding needs.

@@ -20,13 +20,15 @@ use crate::netlink::network::Network;
 use crate::netlink::routing;
 use crate::netlink::socket::Netlink;
 
-/// An address stays on its interface for at least this long after the longest lease, and at most twice as long.
+/// An address stays on its interface for at least this long after the longest lease, and at most
+/// twice as long.
 const LINGER: u32 = 30;
 
 pub struct Claims {
     pub all: BTreeMap<IpAddr, Claim>,
     pub advertiser: Advertiser,
-    /// Whether the IPs of pools were removed from their interfaces for lack of a lease, and are not back yet.
+    /// Whether the IPs of pools were removed from their interfaces for lack of a lease, and are not
+    /// back yet.
     pub is_suspended: bool,
     /// The previous agent's addresses, each with its link.
     inherited: BTreeSet<(IpAddr, u32)>,
@@ -133,7 +135,9 @@ impl Claims {
     pub fn describe_duplicates(&self, now: Instant) -> impl Iterator<Item = String> {
         self.all.iter().filter_map(move |(address, claim)| {
             let mac = claim.find_duplicate(now)?;
-            Some(format!("the host with MAC address {mac} also claims egress IP {address}, and may get its replies"))
+            Some(format!(
+                "the host with MAC address {mac} also claims egress IP {address}, and may get its replies"
+            ))
         })
     }
 
@@ -152,7 +156,8 @@ impl Claims {
         for (address, exit) in exits {
             let epoch = orders.assignments[&address].epoch;
             let claim = self.all.entry(address).or_insert_with(|| {
-                // The previous Node answered for a handed-over IP until a moment ago, so no other host has taken it.
+                // The previous Node answered for a handed-over IP until a moment ago, so no other
+                // host has taken it.
                 let phase = if orders.hand_overs.contains_key(&address) {
                     Phase::Clear
                 } else {

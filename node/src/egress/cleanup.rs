@@ -30,7 +30,8 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
         .try_for_each(|it| routing::remove_address(&route, it.link, it.network.addr()))?;
     [BRIDGE, INET, TUNNEL].into_iter().try_for_each(remove)?;
     let pods: BTreeSet<_> = inet.set_elements(SELECTED).map(|(pod, _)| pod).collect();
-    // A connection to a Service needs its entry, and has none of ours unless its source is translated.
+    // A connection to a Service needs its entry, and has none of ours unless its source is
+    // translated.
     let is_ours = |it: &Connection| it.original_destination == it.server || it.source != it.client;
     Entry::remove_all(
         &netfilter,

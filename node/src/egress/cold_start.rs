@@ -1,8 +1,9 @@
 //! Lets the Pods in the journal start after a reboot while no leader is reachable.
 //!
-//! A checkpoint on disk lists the traffic that needs no Egress: the cluster's CIDRs, and for each local Pod the
-//! destinations to which no Egress applies. That traffic passes, and all other external traffic of these Pods is
-//! dropped. A stale checkpoint is therefore safe, unless an Egress has since been applied to traffic that it lists.
+//! A checkpoint on disk lists the traffic that needs no Egress: the cluster's CIDRs, and for each
+//! local Pod the destinations to which no Egress applies. That traffic passes, and all other
+//! external traffic of these Pods is dropped. A stale checkpoint is therefore safe, unless an
+//! Egress has since been applied to traffic that it lists.
 
 use std::collections::HashMap;
 use std::fs;
@@ -27,8 +28,8 @@ use crate::files;
 use crate::netlink::network::Network;
 use crate::netlink::socket::Netlink;
 
-/// How long to wait for the leader first. In an ordinary reboot it responds as soon as kube-proxy has its rules, and it
-/// knows the Egresses that were created meanwhile.
+/// How long to wait for the leader first. In an ordinary reboot it responds as soon as kube-proxy
+/// has its rules, and it knows the Egresses that were created meanwhile.
 const LEADER_GRACE: Duration = Duration::from_secs(10);
 /// How long the data plane waits for the disk. A failover must not wait for one that hangs.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,7 +46,8 @@ pub struct ColdStart {
     writer: Sender<Write>,
 }
 
-/// The file has its own directory, because [`files::write_atomically`] allows one writer per directory.
+/// The file has its own directory, because [`files::write_atomically`] allows one writer per
+/// directory.
 fn checkpoint_path(directory: &Directory) -> PathBuf {
     directory.0.join("egress/checkpoint")
 }
@@ -75,7 +77,8 @@ impl ColdStart {
         files::remove_if_exists(&checkpoint_path(directory))
     }
 
-    /// Brings the checkpoint up to date with a leader's orders. A Node whose journal is empty needs none.
+    /// Brings the checkpoint up to date with a leader's orders. A Node whose journal is empty needs
+    /// none.
     pub(super) fn save_checkpoint(&mut self, orders: &DesiredState) {
         let has_records = fs::read_dir(self.directory.journal())
             .is_ok_and(|mut records| records.next().is_some());
@@ -97,7 +100,8 @@ impl ColdStart {
         }
     }
 
-    /// Writes the tables for the Pods in the journal, which unblocks their ADDs. A previous agent's tables are kept.
+    /// Writes the tables for the Pods in the journal, which unblocks their ADDs. A previous agent's
+    /// tables are kept.
     pub(super) fn restore_tables(
         &self,
         netfilter: &Netlink,

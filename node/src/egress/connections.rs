@@ -1,4 +1,5 @@
-//! Reconciles conntrack with the plan. A tracked connection keeps its original SNAT source even after the rules change.
+//! Reconciles conntrack with the plan. A tracked connection keeps its original SNAT source even
+//! after the rules change.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -18,11 +19,11 @@ use crate::netlink::tickle;
 /// The NAT mappings of the selected Pods as of the last conntrack sweep.
 pub struct ConntrackSweeper {
     mappings: Mappings,
-    /// Whether the tables were incomplete since the last sweep, so that any Pod may have connections with a wrong
-    /// source.
+    /// Whether the tables were incomplete since the last sweep, so that any Pod may have
+    /// connections with a wrong source.
     needs_full_sweep: bool,
-    /// Connections that predate their Pod's current selection. Their NAT alone may not distinguish them from later
-    /// ones.
+    /// Connections that predate their Pod's current selection. Their NAT alone may not distinguish
+    /// them from later ones.
     outdated: HashSet<(u8, SocketAddr, SocketAddr)>,
 }
 
@@ -48,13 +49,15 @@ struct Mapping {
 #[derive(Debug, PartialEq)]
 enum ConntrackAction {
     Keep,
-    /// The egress IP has moved to the Pod's Node or away from it. With this source, the other end sees no change.
+    /// The egress IP has moved to the Pod's Node or away from it. With this source, the other end
+    /// sees no change.
     Rewrite(IpAddr),
     Delete,
 }
 
 impl Mapping {
-    /// `None` for traffic that bypasses the gateway, or that is from another Node and has no SNAT here.
+    /// `None` for traffic that bypasses the gateway, or that is from another Node and has no SNAT
+    /// here.
     fn from_path(
         address: IpAddr,
         pod: &Pod,
@@ -100,7 +103,8 @@ impl Mapping {
         self.has_same_egress(before) && before.egress_ip.is_none_or(|it| self.egress_ip == Some(it))
     }
 
-    /// Whether the earlier mapping's connections need no update. Listing them adds milliseconds to a move.
+    /// Whether the earlier mapping's connections need no update. Listing them adds milliseconds to
+    /// a move.
     fn is_unchanged_from(&self, before: &Mapping) -> bool {
         let has_same_host = self.source == before.source
             && (self.host_node.is_none() || self.host_node == before.host_node);
@@ -154,7 +158,8 @@ impl ConntrackSweeper {
         self.needs_full_sweep = true;
     }
 
-    /// The destinations of this Node's Pods to which an Egress applied at the last sweep, and applies no longer.
+    /// The destinations of this Node's Pods to which an Egress applied at the last sweep, and
+    /// applies no longer.
     pub fn deselected_traffic(&self, plan: &Plan) -> SelectedTraffic {
         let deselected = plan.local_pods().filter_map(|(address, pod)| {
             let before = self.mappings.get(&address)?;
@@ -166,7 +171,8 @@ impl ConntrackSweeper {
         deselected.collect()
     }
 
-    /// Records the connections that a plan makes stale. Call it before writing the tables, and sweep afterwards.
+    /// Records the connections that a plan makes stale. Call it before writing the tables, and
+    /// sweep afterwards.
     pub fn record_outdated(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
         let reselected = self.reselected_traffic(&self.build_mappings(plan));
         if !reselected.is_empty() {
@@ -226,7 +232,8 @@ impl ConntrackSweeper {
         })
     }
 
-    /// Applies `test` to each new and previous mapping. Omits the Pods for which it is always false.
+    /// Applies `test` to each new and previous mapping. Omits the Pods for which it is always
+    /// false.
     fn compare_mappings(
         &self,
         now: &Mappings,
@@ -251,11 +258,13 @@ impl ConntrackSweeper {
             .collect()
     }
 
-    /// Deletes the connections whose external source has changed, and rewrites the NAT of the others.
+    /// Deletes the connections whose external source has changed, and rewrites the NAT of the
+    /// others.
     ///
-    /// Local Pods get a tickle ACK on each TCP connection. On a deleted connection, the Pod's reply gets a reset. On a
-    /// surviving one, the server has missed the Pod's last ACKs and would wait for its retransmission timer, and after
-    /// a failure the next Egress Node learns of the connection only from the Pod.
+    /// Local Pods get a tickle ACK on each TCP connection. On a deleted connection, the Pod's reply
+    /// gets a reset. On a surviving one, the server has missed the Pod's last ACKs and would wait
+    /// for its retransmission timer, and after a failure the next Egress Node learns of the
+    /// connection only from the Pod.
     pub fn sweep(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
         let now = self.build_mappings(plan);
         let changed = self.changed_traffic(&now);
@@ -337,7 +346,8 @@ fn look_up_connection<'a, T>(
         .map(|it| it.value_at(connection.server.ip()))
 }
 
-/// Whether the previous Egress Node chose the connection's port. The port that it has here may have been another Pod's.
+/// Whether the previous Egress Node chose the connection's port. The port that it has here may have
+/// been another Pod's.
 fn has_shared_port(plan: &Plan, it: &Connection) -> bool {
     plan.pods
         .get(&it.client.ip())

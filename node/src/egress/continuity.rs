@@ -1,8 +1,10 @@
-//! Carries the connections of one egress IP through a move, and decides which shared ports are safe afterwards.
+//! Carries the connections of one egress IP through a move, and decides which shared ports are safe
+//! afterwards.
 //!
-//! A Node that lacks a connection would give its port to another Pod, which would then get its replies. So a Node uses
-//! the shared ports of its predecessor only after it has imported all their connections. Otherwise it imports none of
-//! them, because those ports must be free by the time that a later Node uses them. No clock and no I/O.
+//! A Node that lacks a connection would give its port to another Pod, which would then get its
+//! replies. So a Node uses the shared ports of its predecessor only after it has imported all their
+//! connections. Otherwise it imports none of them, because those ports must be free by the time
+//! that a later Node uses them. No clock and no I/O.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -40,7 +42,8 @@ impl Received {
 /// It lasts for as long as this Node claims the IP. A block of 0 is none.
 #[derive(Default)]
 pub struct Continuity {
-    /// The connections that are not in the kernel: those of the previous Node, or this Node's own while it has no lease.
+    /// The connections that are not in the kernel: those of the previous Node, or this Node's own
+    /// while it has no lease.
     pending: Vec<Connection>,
     /// The previous Node's shared ports, until the import.
     offered_block: u32,
@@ -76,9 +79,11 @@ impl Continuity {
         routed_block == 0 || !is_in_block(port, SHARED_BLOCK) || is_in_block(port, block)
     }
 
-    /// `rejected` are the connections that the kernel has no room for. A port of a Pod's own block stays that Pod's.
+    /// `rejected` are the connections that the kernel has no room for. A port of a Pod's own block
+    /// stays that Pod's.
     ///
-    /// Returns the shared block that the Node must give up, with the connections that it has imported on it.
+    /// Returns the shared block that the Node must give up, with the connections that it has
+    /// imported on it.
     pub fn finish_import(&mut self, rejected: &[Connection]) -> Option<u32> {
         let offered =
             Some(std::mem::take(&mut self.offered_block)).filter(|block| block / 2 == SHARED_BLOCK);
@@ -111,7 +116,8 @@ impl Continuity {
         }
     }
 
-    /// The hand-over of a released IP. A long one is cut at its end, so the connections that matter most come first.
+    /// The hand-over of a released IP. A long one is cut at its end, so the connections that matter
+    /// most come first.
     pub fn into_hand_over(self, address: IpAddr, exported: &[Connection]) -> v1::HandOver {
         let mut connections: Vec<_> = exported
             .iter()

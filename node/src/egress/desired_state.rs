@@ -38,8 +38,9 @@ pub struct Pool {
 }
 
 impl DesiredState {
-    /// Whether an IP has passed to another Egress than a route names. A new leader sends assignments before it knows
-    /// the Pods. Egresses may share a static IP, and the routes of 0.1.0 name none.
+    /// Whether an IP has passed to another Egress than a route names. A new leader sends
+    /// assignments before it knows the Pods. Egresses may share a static IP, and the routes of
+    /// 0.1.0 name none.
     pub fn is_reassigned(&self, source: IpAddr, egress: &str) -> bool {
         !egress.is_empty()
             && self

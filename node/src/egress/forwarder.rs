@@ -1,4 +1,5 @@
-//! The part of the data plane that forwards the Pods' traffic: steering, SNAT, conntrack and their measurement.
+//! The part of the data plane that forwards the Pods' traffic: steering, SNAT, conntrack and their
+//! measurement.
 //!
 //! An agent that only hosts IPs for Cilium has none.
 
@@ -33,7 +34,8 @@ pub struct Forwarder {
     holds: Holds,
     monitor: TargetSender,
     full_blocks: BTreeSet<FullBlock>,
-    /// The traffic that the last tables still hand to the Node, so that its connections can be reset.
+    /// The traffic that the last tables still hand to the Node, so that its connections can be
+    /// reset.
     deselected: SelectedTraffic,
 }
 
@@ -68,7 +70,8 @@ impl Forwarder {
         })
     }
 
-    /// Imports the pending connections of the IPs that the plan uses. Returns whether there were any to import.
+    /// Imports the pending connections of the IPs that the plan uses. Returns whether there were
+    /// any to import.
     pub fn import_connections(
         &self,
         netfilter: &Netlink,
@@ -144,7 +147,8 @@ impl Forwarder {
         })
     }
 
-    /// Call after the tables were repaired, because any Pod may then have connections with a wrong source.
+    /// Call after the tables were repaired, because any Pod may then have connections with a wrong
+    /// source.
     pub fn request_full_sweep(&mut self) {
         self.sweeper.request_full_sweep();
     }

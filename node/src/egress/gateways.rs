@@ -13,17 +13,20 @@ use super::probes::Probes;
 use super::routing::choose_link;
 use crate::netlink::ip::Family;
 
-/// The timeout of a probe, and the interval while every gateway has answered or is known to be unreachable.
+/// The timeout of a probe, and the interval while every gateway has answered or is known to be
+/// unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// So many Nodes probe the gateway of their own LAN without hosting an IP. Each probe is a broadcast.
+/// So many Nodes probe the gateway of their own LAN without hosting an IP. Each probe is a
+/// broadcast.
 const OBSERVERS_MAX: usize = 64;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Target {
     gateway: IpAddr,
     interface: String,
-    /// The Node's address there. Without one, only the gateway's answer shows that the interface is on its network.
+    /// The Node's address there. Without one, only the gateway's answer shows that the interface is
+    /// on its network.
     source: Option<IpAddr>,
 }
 
@@ -36,7 +39,8 @@ pub struct Gateways {
 
 impl Gateways {
     pub fn choose_targets(&mut self, node: &str, plan: &Plan) {
-        // A Node that has lost its gateway goes on, or it would look healthy as soon as its IPs have left.
+        // A Node that has lost its gateway goes on, or it would look healthy as soon as its IPs
+        // have left.
         let probes_own_lan = plan.leased_ips().next().is_some()
             || plan
                 .orders
@@ -105,7 +109,8 @@ impl Gateways {
         self.probes.unreachable()
     }
 
-    /// The unreachable gateways in whose subnet the Node has no address. It may never have been on their network.
+    /// The unreachable gateways in whose subnet the Node has no address. It may never have been on
+    /// their network.
     pub fn list_unconfirmed(&self) -> Vec<String> {
         let is_foreign = |gateway: &String| {
             self.by_pool
@@ -138,8 +143,8 @@ impl Gateways {
     }
 }
 
-/// The gateway of a pool on a LAN: its own, or else that of the Node's only default route. A routed pool has its BGP
-/// sessions instead.
+/// The gateway of a pool on a LAN: its own, or else that of the Node's only default route. A routed
+/// pool has its BGP sessions instead.
 fn find_target(plan: &Plan, pool: &Pool) -> Option<Target> {
     let network = plan.network;
     let address = *pool.addresses.first()?;

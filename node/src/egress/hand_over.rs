@@ -39,7 +39,8 @@ pub fn export_connections(
 /// The outcome of an import.
 #[derive(Default)]
 pub struct Import {
-    /// The connections of Pods that the leader has not sent, and those on shared ports that this Node will not use.
+    /// The connections of Pods that the leader has not sent, and those on shared ports that this
+    /// Node will not use.
     pub skipped: usize,
     pub rejected: Vec<Connection>,
 }
@@ -68,7 +69,8 @@ pub fn import_connections(
         }
     }
 
-    // The connections of this Node's own Pods are tracked here already, on their way into the tunnel.
+    // The connections of this Node's own Pods are tracked here already, on their way into the
+    // tunnel.
     let in_tunnel = |it: &Connection| (it.protocol, it.source, it.server);
     let is_handed = |it: &Connection| of_local_pods.contains_key(&in_tunnel(it));
     let entries = if of_local_pods.is_empty() {

@@ -1,5 +1,5 @@
-//! Renews the holds on unknown sources while a selected Pod is starting. The kernel alone would end them after 15 s,
-//! and a kubelet reports no IP while it runs a `postStart` hook or pulls an image.
+//! Renews the holds on unknown sources while a selected Pod is starting. The kernel alone would end
+//! them after 15 s, and a kubelet reports no IP while it runs a `postStart` hook or pulls an image.
 
 use std::collections::HashMap;
 use std::io;
@@ -10,7 +10,8 @@ use super::ruleset::{self, BRIDGE, HOLD_TIMEOUT, INET, ON_HOLD, SEEN_TIMEOUT};
 use crate::netlink::nft::{self, Transaction};
 use crate::netlink::socket::Netlink;
 
-/// Renewals end after this long, because the source may be no Pod, or a hook may be waiting for the network.
+/// Renewals end after this long, because the source may be no Pod, or a hook may be waiting for the
+/// network.
 const RENEWALS_MAX: Duration = Duration::from_mins(2);
 
 /// When each source's hold was first renewed.
@@ -18,7 +19,8 @@ const RENEWALS_MAX: Duration = Duration::from_mins(2);
 pub struct Holds(HashMap<IpAddr, Instant>);
 
 impl Holds {
-    /// Makes the next packet of each unknown source begin a new hold, if half of the present one has passed.
+    /// Makes the next packet of each unknown source begin a new hold, if half of the present one
+    /// has passed.
     pub fn renew(
         &mut self,
         netlink: &Netlink,

@@ -1,5 +1,5 @@
-//! Ties the lifetime (`valid_lft`) of each address on the route link to the lease, so that the kernel removes the
-//! address in time if the agent is dead or stopped.
+//! Ties the lifetime (`valid_lft`) of each address on the route link to the lease, so that the
+//! kernel removes the address in time if the agent is dead or stopped.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,10 +29,11 @@ struct Renewal {
 }
 
 impl Renewal {
-    /// Chooses the longest lifetime with which the address is removed within two seconds after `end`.
+    /// Chooses the longest lifetime with which the address is removed within two seconds after
+    /// `end`.
     ///
-    /// Linux counts whole seconds, and checks at most once a second, so it can be late by 1.1 s. Its timer wheel can
-    /// also delay a long timer by a seventh, and by 0.25 s more to align it.
+    /// Linux counts whole seconds, and checks at most once a second, so it can be late by 1.1 s.
+    /// Its timer wheel can also delay a long timer by a seventh, and by 0.25 s more to align it.
     fn new(now: Instant, end: Instant) -> Renewal {
         let left = end.saturating_duration_since(now);
         let seconds = (left + Duration::from_millis(800))
@@ -77,8 +78,8 @@ impl Lifetimes {
         })
     }
 
-    /// Reconciles the addresses with `wanted`, for a lease that lasts until `end`. Returns those that the kernel
-    /// rejects.
+    /// Reconciles the addresses with `wanted`, for a lease that lasts until `end`. Returns those
+    /// that the kernel rejects.
     pub fn reconcile_addresses(
         &mut self,
         wanted: LinkAddresses,
@@ -133,7 +134,8 @@ fn an_address_outlasts_late_grants_with_few_renewals_and_follows_a_shorter_lease
         let mut renewals = 0;
         for hundredth in 1..=1_000 {
             let now = start + lease * hundredth / 100;
-            // Every other lease has an election, after which the witnesses are as late as they can be.
+            // Every other lease has an election, after which the witnesses are as late as they can
+            // be.
             if hundredth % 17 == 0 && hundredth % 200 > 50 {
                 end = now + lease;
             }

@@ -1,4 +1,5 @@
-//! The Egress gateway: routes the traffic of selected Pods to the Node that hosts their egress IP, and SNATs it there.
+//! The Egress gateway: routes the traffic of selected Pods to the Node that hosts their egress IP,
+//! and SNATs it there.
 //!
 //! Each file uses only those above it:
 //!

@@ -10,11 +10,13 @@ use crate::netlink::{route_link, tunnel};
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct GatewayOptions {
-    /// Whether the agent only hosts IPs, and Cilium routes and SNATs to them. There is no tunnel, and so no witness.
+    /// Whether the agent only hosts IPs, and Cilium routes and SNATs to them. There is no tunnel,
+    /// and so no witness.
     pub is_cilium_mode: bool,
     /// The interface of egress IPs that lie in no interface's subnet, and the trunk of VLANs.
     pub interface: Option<String>,
-    /// The link on which the Node's own routing daemon finds the routed addresses. It is created if it is missing.
+    /// The link on which the Node's own routing daemon finds the routed addresses. It is created if
+    /// it is missing.
     pub route_link: Option<String>,
     /// Additional destinations that bypass the gateway.
     pub except: Vec<IpNet>,
@@ -22,7 +24,8 @@ pub struct GatewayOptions {
     pub drops_unknown_pods: bool,
     /// Whether the agent renews its lease by itself while no leader answers.
     pub keeps_without_quorum: bool,
-    /// Whether the agent asks the witnesses to renew its lease while no leader answers, and may be one of them.
+    /// Whether the agent asks the witnesses to renew its lease while no leader answers, and may be
+    /// one of them.
     pub asks_witnesses: bool,
     /// Whether Pods keep their source ports, instead of using those of their port block.
     pub keeps_source_ports: bool,
@@ -42,16 +45,19 @@ pub struct GatewayOptions {
     pub hook_priority: i32,
 }
 
-/// A class of routes. Each has a packet mark, and all but `DIRECT` and `BRIDGED` have a routing table.
+/// A class of routes. Each has a packet mark, and all but `DIRECT` and `BRIDGED` have a routing
+/// table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RouteClass(pub u32);
 
 impl RouteClass {
     /// To another Node.
     pub const TUNNEL: RouteClass = RouteClass(0);
-    /// Out of the cluster, by the Node's own routes. Its mark is the neutral one, which no routing rule has.
+    /// Out of the cluster, by the Node's own routes. Its mark is the neutral one, which no routing
+    /// rule has.
     pub const DIRECT: RouteClass = RouteClass(1);
-    /// Like `DIRECT`, but for a packet that a bridge may forward, so that the bridge's table can recognise it.
+    /// Like `DIRECT`, but for a packet that a bridge may forward, so that the bridge's table can
+    /// recognise it.
     pub const BRIDGED: RouteClass = RouteClass(2);
     /// The first for the gateway of a pool.
     const FIRST_SPARE: RouteClass = RouteClass(3);
@@ -76,7 +82,8 @@ impl GatewayOptions {
         self.mark_mask - (route_class.0 << self.mark_mask.trailing_zeros())
     }
 
-    /// The whole mark of the Node's replies and ICMP errors to the Pods of other Nodes. They have no mark of another program to keep.
+    /// The whole mark of the Node's replies and ICMP errors to the Pods of other Nodes. They have
+    /// no mark of another program to keep.
     pub(super) fn icmp_error_mark(&self) -> u32 {
         0x7600_3000 & !self.mark_mask
     }

@@ -1,5 +1,5 @@
-//! The BGP health check: a Node can serve a routed pool only with an established session for the pool's IP family. No
-//! clock and no I/O.
+//! The BGP health check: a Node can serve a routed pool only with an established session for the
+//! pool's IP family. No clock and no I/O.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,8 @@ use holdfast_api::v1::BgpPeerStatus;
 
 use crate::netlink::ip::Family;
 
-/// How long a Node keeps its routed IPs without a session: after a start or a new configuration, and after a loss.
+/// How long a Node keeps its routed IPs without a session: after a start or a new configuration,
+/// and after a loss.
 const START_GRACE: Duration = Duration::from_secs(10);
 const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 
@@ -25,8 +26,8 @@ impl BgpHealth {
         }
     }
 
-    /// Returns the reason why no router learns a family's routes. Only a Node that already `hosts` such IPs gets a
-    /// grace period. Any other has no IP to lose, and must not be assigned one.
+    /// Returns the reason why no router learns a family's routes. Only a Node that already `hosts`
+    /// such IPs gets a grace period. Any other has no IP to lose, and must not be assigned one.
     pub fn check_family(
         &mut self,
         family: Family,

@@ -1,4 +1,5 @@
-//! Messages between agents. They go through the tunnel, so they need no extra port and double as a tunnel health check.
+//! Messages between agents. They go through the tunnel, so they need no extra port and double as a
+//! tunnel health check.
 
 use std::io;
 use std::time::Duration;
@@ -36,8 +37,8 @@ impl Peers {
         )?))
     }
 
-    /// The time between two probes of each peer. Thousands of simulated agents share one machine, and would spend most
-    /// of it on probes, which the controller never sees.
+    /// The time between two probes of each peer. Thousands of simulated agents share one machine,
+    /// and would spend most of it on probes, which the controller never sees.
     pub fn probe_interval(&self) -> Duration {
         Duration::from_secs(if matches!(self, Peers::Tunnel(_)) {
             1

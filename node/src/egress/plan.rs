@@ -328,7 +328,8 @@ impl<'a> Plan<'a> {
             .chain(self.network.agent_addresses().map(|it| it.network.addr()))
     }
 
-    /// The addresses that need a lease. A pool that has addresses of Pods or Nodes by mistake must not cut these off.
+    /// The addresses that need a lease. A pool that has addresses of Pods or Nodes by mistake must
+    /// not cut these off.
     pub fn fenced_networks(&self) -> Networks {
         let DesiredState {
             pools,

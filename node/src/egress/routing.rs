@@ -27,7 +27,8 @@ const ETH_DATA_LEN: u32 = 1500;
 pub struct Exit {
     pub link: u32,
     pub route_class: RouteClass,
-    /// Whether `link` is the route link. Then the traffic leaves by whichever uplink the Node's routes choose.
+    /// Whether `link` is the route link. Then the traffic leaves by whichever uplink the Node's
+    /// routes choose.
     pub is_routed: bool,
 }
 
@@ -67,9 +68,10 @@ pub struct Routing {
 }
 
 impl Routing {
-    /// Reconciles the tunnel, routes and rules with the desired state. A failure for one address affects only that one.
-    /// `advertised_on` names the route link, if the Node advertises addresses. Without `forwards`, it removes the
-    /// tunnel and the routes, and only finds the links of the addresses.
+    /// Reconciles the tunnel, routes and rules with the desired state. A failure for one address
+    /// affects only that one. `advertised_on` names the route link, if the Node advertises
+    /// addresses. Without `forwards`, it removes the tunnel and the routes, and only finds the
+    /// links of the addresses.
     pub fn reconcile(
         netlink: &Netlink,
         network: &mut Network,
@@ -292,7 +294,8 @@ pub fn leaves_cluster(route: &Route, internal: &Networks) -> bool {
     route.destination.prefix_len() == 0 || !ends.into_iter().all(|it| internal.contains(it))
 }
 
-/// The links that lead to other machines. A veth, or a bridge of them, leads to Pods unless something shows otherwise.
+/// The links that lead to other machines. A veth, or a bridge of them, leads to Pods unless
+/// something shows otherwise.
 pub fn find_uplinks(
     network: &Network,
     internal: &Networks,
@@ -309,7 +312,8 @@ pub fn find_uplinks(
         .node_addresses()
         .map(|it| it.link)
         .filter(|link| outward.contains(link));
-    // An unnumbered link has only its routes to show. A host route without a gateway may be that of an unknown Pod.
+    // An unnumbered link has only its routes to show. A host route without a gateway may be that of
+    // an unknown Pod.
     let shows_uplink = |Route {
                             destination,
                             gateway,
@@ -490,8 +494,9 @@ impl Tables<'_> {
             mask: options.mark_mask,
             table,
         };
-        // The Node's own packets may have this mark from another program. And with src_valid_mark, rp_filter looks up
-        // the reverse path as if the packet came in by its exit, with its mark. Pods may really come in by a bridge.
+        // The Node's own packets may have this mark from another program. And with src_valid_mark,
+        // rp_filter looks up the reverse path as if the packet came in by its exit, with its mark.
+        // Pods may really come in by a bridge.
         let exit = self
             .network
             .links

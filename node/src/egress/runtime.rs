@@ -1,4 +1,5 @@
-//! Runs the session's engine on real streams, sockets and timers. Nothing here blocks on an nftables transaction.
+//! Runs the session's engine on real streams, sockets and timers. Nothing here blocks on an
+//! nftables transaction.
 
 use std::future::pending;
 use std::io;

@@ -1,7 +1,7 @@
 //! Keeps the routes of selected Pods for the next agent of this boot.
 //!
-//! A Pod on its own Egress Node is known to no other agent. If the leader changes while this one restarts, the Pod would
-//! get another port block, or another egress IP.
+//! A Pod on its own Egress Node is known to no other agent. If the leader changes while this one
+//! restarts, the Pod would get another port block, or another egress IP.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -18,7 +18,8 @@ pub struct SavedRoutes {
 }
 
 impl SavedRoutes {
-    /// The file has its own directory, because [`files::write_atomically`] allows one writer per directory.
+    /// The file has its own directory, because [`files::write_atomically`] allows one writer per
+    /// directory.
     pub fn new(run_dir: &Path) -> SavedRoutes {
         SavedRoutes {
             file: run_dir.join("routes/selected"),

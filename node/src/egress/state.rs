@@ -1,4 +1,5 @@
-//! Gateway state shared with the rest of the agent: readiness, metrics, and the Pods programmed into nftables.
+//! Gateway state shared with the rest of the agent: readiness, metrics, and the Pods programmed
+//! into nftables.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -131,8 +132,8 @@ impl State {
             .inc_by(count);
     }
 
-    /// `last_contact` is the time of the last IPAM heartbeat that the controller accepted. A lease that has ended since
-    /// then has ended in an outage, through which an agent stays ready.
+    /// `last_contact` is the time of the last IPAM heartbeat that the controller accepted. A lease
+    /// that has ended since then has ended in an outage, through which an agent stays ready.
     pub fn not_ready_reason(&self, last_contact: Option<Instant>) -> Option<String> {
         let has_pods = self.pods.borrow().is_some();
         let readings = self.readings();
@@ -155,8 +156,8 @@ impl State {
         readings.error.clone().or(unleased).or(unnamed)
     }
 
-    /// Waits until the tables contain a Pod. `had_them` means that an earlier sandbox of the Pod had the same
-    /// addresses.
+    /// Waits until the tables contain a Pod. `had_them` means that an earlier sandbox of the Pod
+    /// had the same addresses.
     pub async fn wait_for_pod(&self, uid: &str, addresses: &[IpAddr], had_them: bool) {
         if self.readings().only_hosts_ips {
             return;

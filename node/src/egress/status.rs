@@ -81,7 +81,8 @@ impl Reporter {
             .filter(|pod| pod.is_selected())
             .scan(0, |bytes, pod| {
                 let mut route = pod.route.clone();
-                // Of another Node's Pod, the leader reads only sources and ports. Its CIDRs would crowd out other Pods.
+                // Of another Node's Pod, the leader reads only sources and ports. Its CIDRs would
+                // crowd out other Pods.
                 for by_destination in route.by_destination.iter_mut().filter(|_| !pod.is_local) {
                     by_destination.destinations = Vec::new();
                 }

@@ -1,4 +1,5 @@
-//! Keeps a stream open to a replica, so that the session resumes as soon as that replica is elected.
+//! Keeps a stream open to a replica, so that the session resumes as soon as that replica is
+//! elected.
 //!
 //! IPAM calls borrow the connections of these streams, so a leader change costs no TLS handshake.
 
@@ -22,7 +23,8 @@ use crate::controller::{Controller, Replicas};
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum backoff of an agent that has no lease to keep.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// A stream has no other replica to try, so it waits for its TLS handshake as long as the replica does.
+/// A stream has no other replica to try, so it waits for its TLS handshake as long as the replica
+/// does.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most reports that wait to be sent.
 const UNSENT_MAX: usize = 64;
@@ -38,7 +40,8 @@ pub enum StreamError {
     Closed,
 }
 
-/// The stream to the replica that reports being the leader. Dropping it opens a new one, on a new connection.
+/// The stream to the replica that reports being the leader. Dropping it opens a new one, on a new
+/// connection.
 pub struct Leader {
     pub welcome: Welcome,
     is_broken: bool,

@@ -22,7 +22,8 @@ pub fn read_fence_checks(netlink: &Netlink) -> io::Result<KernelTable> {
         .filter_by_name(|name| !fence::is_in_grant_table(name)))
 }
 
-/// Commits the fence's checks, and removes the tables that forward. Returns whether the fence was missing.
+/// Commits the fence's checks, and removes the tables that forward. Returns whether the fence was
+/// missing.
 pub fn write_fence_only(netlink: &Netlink, plan: &Plan) -> io::Result<bool> {
     let mut transaction = Transaction::begin();
     let was_missing = update_fence(&mut transaction, netlink, plan)?;
@@ -104,7 +105,8 @@ fn commit(transaction: Transaction, netlink: &Netlink) -> io::Result<()> {
     }
 }
 
-/// Creates [`ruleset::build_nat_hook_table`]'s table, which exists for as long as this socket is open.
+/// Creates [`ruleset::build_nat_hook_table`]'s table, which exists for as long as this socket is
+/// open.
 pub fn pin_nat_hooks(netlink: &Netlink) -> io::Result<()> {
     let mut transaction = Transaction::begin();
     transaction.create_owned_table(&ruleset::build_nat_hook_table());

@@ -1,4 +1,5 @@
-//! Starts the gateway's threads. The session has its own, so that an fsync during CNI ADD never delays a heartbeat.
+//! Starts the gateway's threads. The session has its own, so that an fsync during CNI ADD never
+//! delays a heartbeat.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use crate::netlink::network::Network;
 use crate::netlink::socket::Netlink;
 use crate::netlink::{monitor, neighbours};
 
-/// Runs the gateway until `stop` yields the restart lease, and the leader has acknowledged the shutdown.
+/// Runs the gateway until `stop` yields the restart lease, and the leader has acknowledged the
+/// shutdown.
 pub async fn run(
     options: GatewayOptions,
     controller: Arc<Controller>,

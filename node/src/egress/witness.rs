@@ -1,4 +1,5 @@
-//! Lease renewal without a leader. The agent requests vouches from the witnesses, and may be a witness itself.
+//! Lease renewal without a leader. The agent requests vouches from the witnesses, and may be a
+//! witness itself.
 //!
 //! `egress/FENCING.md` has the argument. The timing of a vouch affects only availability. Safety
 //! requires that a witness counts every vouch, and never returns to an earlier witness set.
@@ -16,7 +17,8 @@ use ring::hmac;
 
 use crate::files;
 
-/// After an outage a witness keeps vouching for this long, because other agents may find the leader later.
+/// After an outage a witness keeps vouching for this long, because other agents may find the leader
+/// later.
 const OUTAGE_GRACE: Duration = Duration::from_secs(5);
 
 /// One request to all witnesses.
@@ -40,8 +42,8 @@ pub struct Witness {
     vouched: HashMap<String, Instant>,
     /// The start and end of the current period of uninterrupted grants from a leader.
     leader_span: Option<(Instant, Instant)>,
-    /// Whether the last grant had `is_leader_busy`. The leader then accepts no stream, which is an outage to other
-    /// Nodes.
+    /// Whether the last grant had `is_leader_busy`. The leader then accepts no stream, which is an
+    /// outage to other Nodes.
     is_leader_busy: bool,
 }
 
@@ -60,8 +62,8 @@ impl Witness {
         }
     }
 
-    /// `is_stale` means that an agent without witness support has run since the file was written, so the leader no
-    /// longer counts on this witness.
+    /// `is_stale` means that an agent without witness support has run since the file was written,
+    /// so the leader no longer counts on this witness.
     pub fn open(node: String, file: PathBuf, is_stale: bool) -> io::Result<Witness> {
         if is_stale {
             files::remove_if_exists(&file)?;

@@ -69,7 +69,8 @@ impl AddServer {
             return Ok(());
         }
         let answer = tokio::select! {
-            // A plugin that has exited may have been followed by a DEL, which its ADD must not undo.
+            // A plugin that has exited may have been followed by a DEL, which its ADD must not
+            // undo.
             biased;
             _ = plugin.read_u8() => {
                 self.health.record_add("abandoned", began.elapsed());
@@ -101,8 +102,8 @@ impl AddServer {
             add.id
         ));
         let asking = async {
-            // Hot-plug: the spool cannot distinguish two attachments of one interface, so the earlier one must end
-            // first.
+            // Hot-plug: the spool cannot distinguish two attachments of one interface, so the
+            // earlier one must end first.
             while self
                 .journal
                 .directory
@@ -117,7 +118,8 @@ impl AddServer {
                 self.reject_if_deleted(add)?;
                 match self.try_attach(&adding).await.map_err(to_cni_error)? {
                     Ok((by, attached)) => {
-                        // Not even the first packet of a selected Pod may leave under another source.
+                        // Not even the first packet of a selected Pod may leave under another
+                        // source.
                         if let Some(gateway) = &self.health.gateway {
                             let why = gateway
                                 .not_ready_reason(None)
@@ -154,8 +156,8 @@ impl AddServer {
         })
     }
 
-    /// Waits until the address conflict of this interface's previous sandbox is reported. Before that, the controller
-    /// would return the same address.
+    /// Waits until the address conflict of this interface's previous sandbox is reported. Before
+    /// that, the controller would return the same address.
     async fn wait_for_conflict_report(&self, add: &Add) {
         let directory = &self.journal.directory;
         let is_due =
@@ -165,13 +167,15 @@ impl AddServer {
                 sleep(RETRY_DELAY).await;
             }
         };
-        // Without the controller the Pod tries its address again, which the other host may have released.
+        // Without the controller the Pod tries its address again, which the other host may have
+        // released.
         timeout(RESPONSE_TIMEOUT.min(self.wait / 2), reported)
             .await
             .ok();
     }
 
-    /// Calls the controller once. If it is unreachable or slow, falls back to the journal where that is safe.
+    /// Calls the controller once. If it is unreachable or slow, falls back to the journal where
+    /// that is safe.
     async fn try_attach(
         &self,
         adding: &PendingAdd<'_>,
@@ -198,7 +202,8 @@ impl AddServer {
         Ok(answer.map(|attached| ("group", attached)))
     }
 
-    /// The reason why the controller refuses this agent, if it does. The ledger may then have ended its attachments.
+    /// The reason why the controller refuses this agent, if it does. The ledger may then have ended
+    /// its attachments.
     fn read_refusal(&self) -> Option<String> {
         std::fs::read_to_string(self.journal.directory.refusal()).ok()
     }

@@ -15,7 +15,8 @@ const VERSIONS: [&str; 7] = [
 pub struct Conflist {
     pub content: Vec<u8>,
     pub json: Value,
-    /// The versions that a runtime may select, each with its field. One that predates `cniVersions` takes `cniVersion`.
+    /// The versions that a runtime may select, each with its field. One that predates `cniVersions`
+    /// takes `cniVersion`.
     pub versions: Vec<(&'static str, String)>,
     plugins: Vec<Value>,
 }
@@ -23,7 +24,8 @@ pub struct Conflist {
 /// An instance of the bridge plugin.
 pub struct Bridge<'a> {
     pub name: &'a str,
-    /// Whether the Node is the Pods' gateway. The plugin then enables forwarding, and the bridge needs no uplink.
+    /// Whether the Node is the Pods' gateway. The plugin then enables forwarding, and the bridge
+    /// needs no uplink.
     pub is_gateway: bool,
 }
 

@@ -14,7 +14,8 @@ pub struct DirectoryLock {
 }
 
 impl DirectoryLock {
-    /// Locks a directory and closes it to other users. The id is in the file `name`, which is made if it is missing.
+    /// Locks a directory and closes it to other users. The id is in the file `name`, which is made
+    /// if it is missing.
     pub fn acquire(directory: &Path, name: &str) -> io::Result<DirectoryLock> {
         let lock = || {
             fs::create_dir_all(directory)?;
@@ -41,7 +42,8 @@ impl DirectoryLock {
     }
 }
 
-/// The firmware UUID, which distinguishes this machine from a clone of its disk. Empty if there is none.
+/// The firmware UUID, which distinguishes this machine from a clone of its disk. Empty if there is
+/// none.
 pub fn read_product_uuid() -> String {
     fs::read_to_string("/sys/class/dmi/id/product_uuid")
         .unwrap_or_default()

@@ -19,7 +19,8 @@ pub(super) const CONFLIST_SUFFIX: &str = ".holdfast.conflist";
 pub enum Task {
     /// They are managed by something else.
     Leave,
-    /// The plugins are installed at once, and the networks once the controller has accepted the Node.
+    /// The plugins are installed at once, and the networks once the controller has accepted the
+    /// Node.
     Install,
     /// The networks are removed at once, and the plugins after the last attachment.
     Uninstall,
@@ -28,9 +29,11 @@ pub enum Task {
 /// A check of the Node. While one fails, the agent is not ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// The Node has each plugin of a network, in a release that supports its version. Otherwise it is not installed.
+    /// The Node has each plugin of a network, in a release that supports its version. Otherwise it
+    /// is not installed.
     Plugins,
-    /// A bridge that is not the Pods' gateway has an uplink. Otherwise its network is not installed.
+    /// A bridge that is not the Pods' gateway has an uplink. Otherwise its network is not
+    /// installed.
     Uplink,
     /// The container runtime uses the two CNI directories.
     Directories,
@@ -85,7 +88,8 @@ impl Installation {
         self.conf_dir.join(format!("{name}{CONFLIST_SUFFIX}"))
     }
 
-    /// The networks by their names without `.conflist`. It is an error if a runtime could not load one of them.
+    /// The networks by their names without `.conflist`. It is an error if a runtime could not load
+    /// one of them.
     pub(super) fn read_desired_networks(&self) -> io::Result<BTreeMap<String, Conflist>> {
         let Some(folder) = &self.networks else {
             return Ok(BTreeMap::new());
@@ -99,12 +103,14 @@ impl Installation {
             .collect()
     }
 
-    /// The copy of a network as the agent last installed it, which distinguishes its plugins from chained ones.
+    /// The copy of a network as the agent last installed it, which distinguishes its plugins from
+    /// chained ones.
     fn source_copy_path(&self, name: &str) -> PathBuf {
         self.conf_dir.join(format!(".{name}.holdfast-source"))
     }
 
-    /// An installed network without the plugins that other programs have chained into it, and those plugins.
+    /// An installed network without the plugins that other programs have chained into it, and those
+    /// plugins.
     fn read_installed(&self, name: &str) -> (Value, Vec<Value>) {
         let mut installed = read_json(&self.network_path(name));
         let source = read_json(&self.source_copy_path(name));
@@ -128,7 +134,8 @@ impl Installation {
         self.read_installed(name).0 == network.json
     }
 
-    /// Reconciles the agent's networks with `wanted`, and preserves chained plugins, such as that of a service mesh.
+    /// Reconciles the agent's networks with `wanted`, and preserves chained plugins, such as that
+    /// of a service mesh.
     pub(super) fn install_networks(&self, wanted: &BTreeMap<String, Conflist>) -> io::Result<()> {
         self.write_networks(wanted).map_err(add_permission_advice)
     }

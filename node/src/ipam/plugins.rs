@@ -14,7 +14,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// How long VERSION may take. The next heartbeat waits for it, and the leader allows 10 s of silence.
+/// How long VERSION may take. The next heartbeat waits for it, and the leader allows 10 s of
+/// silence.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest answer, in bytes. The reference plugins print about a hundred.
 const OUTPUT_MAX: u64 = 64 << 10;
@@ -28,7 +29,8 @@ pub enum Support {
     TimedOut,
     /// The runtime could not execute it either.
     Broken(String),
-    /// The plugin may work on the Node, but the agent's container lacks its libraries or the target of its symlink.
+    /// The plugin may work on the Node, but the agent's container lacks its libraries or the target
+    /// of its symlink.
     Unknown(String),
 }
 

@@ -38,7 +38,8 @@ struct SyncMemory {
     install_error: Option<String>,
 }
 
-/// The agent's side of its session. Passes run in sequence, so no list is older than a reported release.
+/// The agent's side of its session. Passes run in sequence, so no list is older than a reported
+/// release.
 pub struct JournalSync {
     pub controller: Arc<Controller>,
     pub journal: Arc<Journal>,
@@ -64,7 +65,8 @@ impl JournalSync {
                 return info!("uninstalled");
             }
 
-            // A DaemonSet replaces all of its unready Pods at once. Without a leader, none of the new ones could start.
+            // A DaemonSet replaces all of its unready Pods at once. Without a leader, none of the
+            // new ones could start.
             let is_outage = was_ready
                 && matches!(
                     result,
@@ -159,8 +161,8 @@ impl JournalSync {
         }
     }
 
-    /// Whether this Node's Pods get their IPs from the controller. Where another machine has the Node's name, they
-    /// should wait for it, and not start with the IPs of another network.
+    /// Whether this Node's Pods get their IPs from the controller. Where another machine has the
+    /// Node's name, they should wait for it, and not start with the IPs of another network.
     fn is_node_managed(&self, reported: &Result<(), SyncError>) -> bool {
         self.journal.directory.accepted().exists()
             || matches!(reported, Err(SyncError::Controller(ControllerError::Refused(why))) if why.starts_with(NODE_NAME_TAKEN))
@@ -187,7 +189,8 @@ impl JournalSync {
         Ok(())
     }
 
-    /// Ended attachments are reported only right after a heartbeat, so that an outage leaves the journal as it was.
+    /// Ended attachments are reported only right after a heartbeat, so that an outage leaves the
+    /// journal as it was.
     async fn sync_attachments(
         &self,
         list_due: &mut Instant,

@@ -15,8 +15,8 @@ use super::socket::{Attributes, Netlink};
 const NDA_DST: u16 = 1;
 const NDA_LLADDR: u16 = 2;
 
-/// The veth ports behind which a bridge has learnt a next hop or one of these Nodes. On a Node that is itself a
-/// container, nothing else distinguishes its uplink from the ports of Pods.
+/// The veth ports behind which a bridge has learnt a next hop or one of these Nodes. On a Node that
+/// is itself a container, nothing else distinguishes its uplink from the ports of Pods.
 pub fn find_outward_veths(
     netlink: &Netlink,
     network: &Network,
@@ -55,7 +55,8 @@ pub fn find_outward_veths(
     })
 }
 
-/// Lists the neighbour caches, or the forwarding databases of bridges. `read` gets each entry's link and MAC address.
+/// Lists the neighbour caches, or the forwarding databases of bridges. `read` gets each entry's
+/// link and MAC address.
 fn dump_neighbours<T: Ord>(
     netlink: &Netlink,
     family: AddressFamily,

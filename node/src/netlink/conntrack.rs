@@ -1,4 +1,5 @@
-//! Conntrack over netlink. The constants are from `include/uapi/linux/netfilter/nfnetlink_conntrack.h`.
+//! Conntrack over netlink. The constants are from
+//! `include/uapi/linux/netfilter/nfnetlink_conntrack.h`.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -97,7 +98,8 @@ impl Entry {
     /// Tracks each entry's connection with another NAT.
     pub fn replace_all(netlink: &Netlink, changes: &[(Entry, Connection)]) -> io::Result<()> {
         for batch in changes.chunks(BATCH_MAX / 2) {
-            // A packet that comes between a removal and its addition makes an entry with another port.
+            // A packet that comes between a removal and its addition makes an entry with another
+            // port.
             let overtaken = Entry::try_replace(netlink, &batch.iter().collect::<Vec<_>>())?;
             if !overtaken.is_empty() {
                 Entry::try_replace(netlink, &overtaken)?;
@@ -180,7 +182,8 @@ impl Connection {
         )
     }
 
-    /// Creates the conntrack entries, unless packets have already created them. Returns those that the kernel rejects.
+    /// Creates the conntrack entries, unless packets have already created them. Returns those that
+    /// the kernel rejects.
     pub fn add_all(
         netlink: &Netlink,
         connections: &[Connection],

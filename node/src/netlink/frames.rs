@@ -1,4 +1,5 @@
-//! Ethernet frames of the agent's own protocol. They bypass IP, and so the Node's routing and firewall.
+//! Ethernet frames of the agent's own protocol. They bypass IP, and so the Node's routing and
+//! firewall.
 
 use std::io;
 use std::num::NonZeroU32;

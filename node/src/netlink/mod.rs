@@ -1,5 +1,5 @@
-//! The Linux networking APIs that the Egress gateway uses. Nothing here knows about Egresses or runs an external
-//! binary.
+//! The Linux networking APIs that the Egress gateway uses. Nothing here knows about Egresses or
+//! runs an external binary.
 //!
 //! | file | is |
 //! |---|---|
@@ -37,7 +37,8 @@ pub mod tickle;
 pub mod tunnel;
 pub mod vlan;
 
-/// For fuzzing: reads a datagram with each of our own parsers of netlink replies, and counts what they recognise.
+/// For fuzzing: reads a datagram with each of our own parsers of netlink replies, and counts what
+/// they recognise.
 pub fn parse_reply(datagram: &[u8]) -> std::io::Result<usize> {
     let mut count = 0;
     socket::Requests::default().parse_replies(datagram, |payload| {

@@ -11,8 +11,8 @@ use rustix::net::{
 
 use super::ip::Mac;
 
-/// Calls `on_claim` with the sender of each ARP packet and the target of each neighbour advertisement, until it returns
-/// `false`.
+/// Calls `on_claim` with the sender of each ARP packet and the target of each neighbour
+/// advertisement, until it returns `false`.
 pub fn listen(
     on_claim: &(impl Fn(IpAddr, Mac) -> bool + Clone + Send + 'static),
 ) -> io::Result<()> {

@@ -83,7 +83,8 @@ pub struct Network {
     pub addresses: Vec<Address>,
     pub main_routes: Vec<Route>,
     pub our_routes: Vec<Route>,
-    /// The veth ports of bridges that are known to lead to other machines. [`Network::read`] finds none.
+    /// The veth ports of bridges that are known to lead to other machines. [`Network::read`] finds
+    /// none.
     pub outward_veths: BTreeSet<u32>,
 }
 
@@ -127,7 +128,8 @@ impl Network {
             .map(|(index, _)| *index)
     }
 
-    /// Whether a link can send. A bridge keeps its carrier for its Pods' sake, so its other ports count.
+    /// Whether a link can send. A bridge keeps its carrier for its Pods' sake, so its other ports
+    /// count.
     pub fn has_carrier(&self, index: u32) -> bool {
         let is_up = |link: &Link| link.flags.contains(LinkFlags::LowerUp);
         let ports = self
@@ -148,8 +150,8 @@ impl Network {
         ports.filter(|(index, it)| it.kind != "veth" || self.outward_veths.contains(index))
     }
 
-    /// The Node's address whose subnet contains `address`. A bridge with only containers or VMs, such as `docker0`, is
-    /// no LAN.
+    /// The Node's address whose subnet contains `address`. A bridge with only containers or VMs,
+    /// such as `docker0`, is no LAN.
     pub fn find_lan_address(&self, address: IpAddr) -> Option<&Address> {
         let is_local_bridge = |link: u32| {
             self.links.get(&link).is_some_and(|it| it.kind == "bridge")

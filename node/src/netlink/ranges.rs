@@ -1,4 +1,5 @@
-//! An interval map over all addresses of one IP family, such as a flattened longest prefix match table.
+//! An interval map over all addresses of one IP family, such as a flattened longest prefix match
+//! table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,7 +8,8 @@ use ipnet::IpNet;
 
 use super::ip::{Family, first_address_after};
 
-/// The first address of each range, in order. A range ends where the next begins, and has another value than that.
+/// The first address of each range, in order. A range ends where the next begins, and has another
+/// value than that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ranges<T>(Vec<(IpAddr, T)>);
 
@@ -26,7 +28,8 @@ impl<T: PartialEq> Ranges<T> {
         Ranges::from_starts([first].into_iter().chain(starts))
     }
 
-    /// Each address has the value of its longest prefix, or else `rest`. Prefixes of the other family are ignored.
+    /// Each address has the value of its longest prefix, or else `rest`. Prefixes of the other
+    /// family are ignored.
     pub fn by_longest_prefix(
         family: Family,
         rest: T,

@@ -1,7 +1,8 @@
 //! The route link: the interface that holds the egress IPs which the Node advertises by BGP.
 //!
-//! If it is missing, the agent creates it as a veth pair that carries no traffic. Not every kernel has dummy links, and
-//! a Linux bridge without ports may lose carrier, which would make a routing daemon withdraw the routes.
+//! If it is missing, the agent creates it as a veth pair that carries no traffic. Not every kernel
+//! has dummy links, and a Linux bridge without ports may lose carrier, which would make a routing
+//! daemon withdraw the routes.
 
 use std::io;
 
@@ -15,11 +16,12 @@ use super::links::link_message;
 use super::network::{Link, Network};
 use super::socket::Netlink;
 
-/// The other end of the agent's own pair. Its alias is the name of the route link. Deleting it deletes both.
+/// The other end of the agent's own pair. Its alias is the name of the route link. Deleting it
+/// deletes both.
 pub const PEER: &str = "holdfast-peer";
 
-/// Makes sure that the link of this name exists, and returns its index. A link of another program is left as it is.
-/// `network` is read again after a change.
+/// Makes sure that the link of this name exists, and returns its index. A link of another program
+/// is left as it is. `network` is read again after a change.
 pub fn ensure_link(netlink: &Netlink, network: &mut Network, name: &str) -> io::Result<u32> {
     if find_link(network, PEER)
         .is_some_and(|peer| peer.alias != name || find_link(network, name).is_none())

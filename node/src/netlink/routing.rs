@@ -27,9 +27,10 @@ const FRA_PROTOCOL: u16 = 21;
 
 /// Adds or renews an address that the Node never chooses as its own source.
 ///
-/// For IPv6 it is enough that the address is deprecated. IPv4 falls back to a link's first global address, so ours must
-/// come after the Node's, or else have link scope. A smaller scope would not do everywhere: such addresses are listed
-/// first, where the kubelet and Calico would take them for the Node's.
+/// For IPv6 it is enough that the address is deprecated. IPv4 falls back to a link's first global
+/// address, so ours must come after the Node's, or else have link scope. A smaller scope would not
+/// do everywhere: such addresses are listed first, where the kubelet and Calico would take them for
+/// the Node's.
 pub fn put_address(
     netlink: &Netlink,
     network: &Network,
@@ -52,7 +53,8 @@ pub fn put_address(
     )
 }
 
-/// The addresses, with their links, whose position or scope is no longer what [`put_address`] would give them.
+/// The addresses, with their links, whose position or scope is no longer what [`put_address`] would
+/// give them.
 pub fn find_misplaced(network: &Network) -> BTreeSet<(IpAddr, u32)> {
     let numbered = links_with_node_ipv4(network);
     let mut passed = BTreeSet::new();
@@ -79,7 +81,8 @@ fn links_with_node_ipv4(network: &Network) -> BTreeSet<u32> {
         .collect()
 }
 
-/// Adds or renews an address for a routing daemon, which may ignore one that asks for no prefix route.
+/// Adds or renews an address for a routing daemon, which may ignore one that asks for no prefix
+/// route.
 pub fn put_advertised_address(
     netlink: &Netlink,
     link: u32,

@@ -14,7 +14,8 @@ use rustix::net::sockopt::set_socket_send_buffer_size_force;
 
 /// The kernel puts no more than 32 KiB into one datagram.
 const DATAGRAM_MAX: usize = 64 << 10;
-/// A transaction of nftables is one datagram, however large. This is only a bound, and takes no memory.
+/// A transaction of nftables is one datagram, however large. This is only a bound, and takes no
+/// memory.
 const SEND_BUFFER: usize = 256 << 20;
 
 /// The most requests for [`Netlink::send_batch`].
@@ -67,7 +68,8 @@ impl Requests {
         result
     }
 
-    /// Calls `answer` with each payload in a datagram, and `fail` with each error and the number of its request.
+    /// Calls `answer` with each payload in a datagram, and `fail` with each error and the number of
+    /// its request.
     fn split_replies(
         mut datagram: &[u8],
         mut answer: impl FnMut(&[u8]),
@@ -174,8 +176,8 @@ impl Netlink {
         Ok(found)
     }
 
-    /// Sends changes that succeed or fail independently. Returns the errors, each with the index of its request. The
-    /// socket has room for the errors of [`BATCH_MAX`] requests.
+    /// Sends changes that succeed or fail independently. Returns the errors, each with the index of
+    /// its request. The socket has room for the errors of [`BATCH_MAX`] requests.
     pub fn send_batch(&self, requests: &Requests) -> io::Result<Vec<(usize, io::Error)>> {
         self.socket
             .send(&requests.bytes, 0)
@@ -203,7 +205,8 @@ impl Netlink {
         }
     }
 
-    /// Returns the first error. All replies are still read, so that none is mistaken for that of a later request.
+    /// Returns the first error. All replies are still read, so that none is mistaken for that of a
+    /// later request.
     pub fn send(&self, requests: &Requests, mut answer: impl FnMut(&[u8])) -> io::Result<()> {
         self.socket
             .send(&requests.bytes, 0)
@@ -234,7 +237,8 @@ pub fn ignore_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
     })
 }
 
-/// Netlink attributes, parsed lazily, so that unknown ones from a newer kernel are harmless and unread ones are free.
+/// Netlink attributes, parsed lazily, so that unknown ones from a newer kernel are harmless and
+/// unread ones are free.
 #[derive(Clone, Copy)]
 pub struct Attributes<'a>(pub &'a [u8]);
 
@@ -258,8 +262,8 @@ impl<'a> Attributes<'a> {
         }
     }
 
-    /// A dump of conntrack has millions of attributes, and a move waits for it. So this reads the four bytes of the header
-    /// itself.
+    /// A dump of conntrack has millions of attributes, and a move waits for it. So this reads the
+    /// four bytes of the header itself.
     fn take_first(&mut self) -> Option<(u16, Attributes<'a>)> {
         let &[length_0, length_1, kind_0, kind_1, ..] = self.0 else {
             return None;

@@ -1,7 +1,8 @@
 //! Tickle ACKs, as CTDB sends them when an address fails over.
 //!
-//! TCP answers an out-of-window segment with an ACK (RFC 9293, 3.10.7.4). A segment with zero sequence and
-//! acknowledgement numbers therefore makes a client send a packet, and has no other effect.
+//! TCP answers an out-of-window segment with an ACK (RFC 9293, 3.10.7.4). A segment with zero
+//! sequence and acknowledgement numbers therefore makes a client send a packet, and has no other
+//! effect.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,7 +17,8 @@ use super::ip::Family;
 
 const HOP_LIMIT: u8 = 64;
 
-/// Sends a tickle ACK to the client of each TCP connection, with its server as the source. Returns the first error.
+/// Sends a tickle ACK to the client of each TCP connection, with its server as the source. Returns
+/// the first error.
 pub fn send_to_clients(connections: &[Connection]) -> io::Result<()> {
     let mut result = Ok(());
     for family in Family::BOTH {

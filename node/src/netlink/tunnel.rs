@@ -1,4 +1,5 @@
-//! The VXLAN link between Nodes. The destination MAC address selects the Node, and MAC learning is off.
+//! The VXLAN link between Nodes. The destination MAC address selects the Node, and MAC learning is
+//! off.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,7 +29,8 @@ const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 76, 1));
 const NDA_DST: u16 = 1;
 const NDA_LLADDR: u16 = 2;
 
-/// The gateway of routes into the tunnel. No host has this IP: it only saves a neighbour entry for each destination.
+/// The gateway of routes into the tunnel. No host has this IP: it only saves a neighbour entry for
+/// each destination.
 pub fn next_hop(family: Family) -> IpAddr {
     family.pick(
         Ipv4Addr::new(169, 254, 76, 2).into(),
@@ -54,7 +56,8 @@ pub struct Tunnel {
 }
 
 impl Tunnel {
-    /// Creates or updates the link, and returns its index. `network` is read again if the link is new.
+    /// Creates or updates the link, and returns its index. `network` is read again if the link is
+    /// new.
     pub fn reconcile(&self, netlink: &Netlink, network: &mut Network) -> io::Result<u32> {
         // The kernel cannot change these settings, so the alias records them.
         let alias = format!("VNI {} on port {} of {}", self.vni, self.port, self.local);

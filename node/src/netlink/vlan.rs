@@ -36,7 +36,8 @@ pub fn find_links(network: &Network, id: u16) -> impl Iterator<Item = u32> {
     })
 }
 
-/// The card or bond below an uplink. Tagging above a VLAN would tag twice, and above a bridge would reach its Pods.
+/// The card or bond below an uplink. Tagging above a VLAN would tag twice, and above a bridge would
+/// reach its Pods.
 pub fn find_trunk(network: &Network, uplink: u32) -> u32 {
     let is_bridge = network
         .links
@@ -58,8 +59,8 @@ pub fn find_trunk(network: &Network, uplink: u32) -> u32 {
         .map_or(link, |vlan| vlan.trunk)
 }
 
-/// Creates a link for each of these VLANs that has none of the administrator's, and removes the agent's others.
-/// Returns the errors by VLAN.
+/// Creates a link for each of these VLANs that has none of the administrator's, and removes the
+/// agent's others. Returns the errors by VLAN.
 pub fn reconcile_links(
     netlink: &Netlink,
     network: &mut Network,

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use holdfast_statemachine::store::KindDigests;
 use parking_lot::Mutex;
 
-/// A checkpoint is kept at every index that is a multiple of this. Busy replicas are seldom at the same index, so they
-/// are compared at these.
+/// A checkpoint is kept at every index that is a multiple of this. Busy replicas are seldom at the
+/// same index, so they are compared at these.
 const CHECKPOINT_INTERVAL: u64 = 64;
 /// The number of periodic checkpoints kept. A replica that lags further is compared later.
 const CHECKPOINTS_MAX: usize = 64;

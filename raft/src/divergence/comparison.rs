@@ -27,11 +27,13 @@ use crate::types::NodeId;
 /// How long a diverged replica may keep running, so that the differing rows can be identified.
 const ROW_DIFF_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Compares the members' ledgers on the leader, and the local ledger with the digest that a leader sends.
+/// Compares the members' ledgers on the leader, and the local ledger with the digest that a leader
+/// sends.
 pub(crate) struct DivergenceDetector {
     pub(crate) checkpoints: Arc<Checkpoints>,
     pub(crate) rows: RowComparer,
-    /// The members known to have diverged, each with a description of the differing rows if there is one.
+    /// The members known to have diverged, each with a description of the differing rows if there
+    /// is one.
     pub(crate) diverged: Mutex<BTreeMap<NodeId, Option<String>>>,
     pub(crate) members: Members,
     pub(crate) peers: Peers,
@@ -46,8 +48,8 @@ pub(crate) struct DivergenceDetector {
 }
 
 impl DivergenceDetector {
-    /// Compares the digests of all voters, and notifies each one that differs from the majority. A voter that did not
-    /// answer has no digests. `voters` is empty on a follower.
+    /// Compares the digests of all voters, and notifies each one that differs from the majority. A
+    /// voter that did not answer has no digests. `voters` is empty on a follower.
     pub(crate) async fn compare_digests(&self, voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) {
         self.rows.marks.drop_expired();
         if voters.is_empty() {
@@ -56,7 +58,8 @@ impl DivergenceDetector {
             self.telemetry.metrics.comparisons_failed.set(0);
         }
 
-        // A diverged leader stops only now, so that the caller of the comparison gets its response first.
+        // A diverged leader stops only now, so that the caller of the comparison gets its response
+        // first.
         if let Some(what) = self.known_row_difference(self.node) {
             return self.stop_as_diverged(what);
         }
@@ -105,8 +108,8 @@ impl DivergenceDetector {
         }
     }
 
-    /// Compares the rows of all members as leader, and notifies each one that differs from the majority. A member that
-    /// was stopped for that before is reported as it was then.
+    /// Compares the rows of all members as leader, and notifies each one that differs from the
+    /// majority. A member that was stopped for that before is reported as it was then.
     pub(crate) async fn compare_rows_as_leader(
         &self,
         deadline: Instant,
@@ -170,7 +173,8 @@ impl DivergenceDetector {
         Ok(with_deadline(deadline, answer).await?.into_inner())
     }
 
-    /// Periodically checks the local ledger's invariants and, on the leader, compares all members' rows.
+    /// Periodically checks the local ledger's invariants and, on the leader, compares all members'
+    /// rows.
     pub(crate) async fn run(self: Arc<Self>, store: Arc<Store>, every: Duration) {
         loop {
             tokio::time::sleep(every.mul_f64(rand::random_range(0.75..1.25))).await;
@@ -195,8 +199,8 @@ impl DivergenceDetector {
         self.diverged.lock().contains_key(&node)
     }
 
-    /// Notifies the other members of a newly diverged one. That member stops and cannot report it, and it may be this
-    /// leader.
+    /// Notifies the other members of a newly diverged one. That member stops and cannot report it,
+    /// and it may be this leader.
     async fn broadcast_divergence(&self, differing: NodeId, rows: &str) {
         if self.has_diverged(differing) {
             return;
@@ -222,7 +226,8 @@ impl DivergenceDetector {
         drop(tokio::time::timeout(self.timeout, join_all(notifications)).await);
     }
 
-    /// Records that the leader has found another member to have diverged. `rows` describes the difference, or is empty.
+    /// Records that the leader has found another member to have diverged. `rows` describes the
+    /// difference, or is empty.
     pub(crate) fn record_divergence(&self, node: NodeId, rows: String) {
         self.diverged
             .lock()
@@ -230,8 +235,8 @@ impl DivergenceDetector {
             .or_insert((!rows.is_empty()).then_some(rows));
     }
 
-    /// Compares this replica's ledger with the majority's digest at an entry, and stops if they differ. `kinds` are
-    /// the parts of the majority's digest, or empty if they are not known.
+    /// Compares this replica's ledger with the majority's digest at an entry, and stops if they
+    /// differ. `kinds` are the parts of the majority's digest, or empty if they are not known.
     pub(crate) fn verify_own_digest(&self, index: u64, majority: u128, kinds: &KindDigests) {
         let Some((own, own_kinds)) = self.checkpoints.digest_at(index) else {
             return;
@@ -307,8 +312,8 @@ fn describe_skipped_voter(compared: &pb::CompareResponse) -> Option<String> {
     voters.find_map(|member| Some(format!("{}: {}", member.name, member.unknown.as_ref()?)))
 }
 
-/// The newest entry at which more than half of the voters have the same digest, that digest, and the voters that have
-/// another one there.
+/// The newest entry at which more than half of the voters have the same digest, that digest, and
+/// the voters that have another one there.
 fn find_diverged_voters(
     voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>,
 ) -> Option<(u64, u128, Vec<NodeId>)> {
@@ -321,7 +326,8 @@ fn find_diverged_voters(
             .or_default() += 1;
     }
 
-    // The majority is of all voters, including those that did not answer, so two digests cannot both have one.
+    // The majority is of all voters, including those that did not answer, so two digests cannot
+    // both have one.
     let (index, digest) = counts.iter().rev().find_map(|(index, digests)| {
         let (digest, _) = digests
             .iter()

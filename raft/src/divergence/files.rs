@@ -1,4 +1,5 @@
-//! Checks the ledger store's files for corruption while it is open, and stops this replica if they are damaged.
+//! Checks the ledger store's files for corruption while it is open, and stops this replica if they
+//! are damaged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +10,8 @@ use crate::error::Error;
 use crate::lifecycle::Lifecycle;
 use crate::storage::disk::DataDisk;
 
-/// Periodically checks the files of the ledger's store. A replica whose files have lost a row stops. On restart it
-/// rebuilds the store from its snapshot and its log.
+/// Periodically checks the files of the ledger's store. A replica whose files have lost a row
+/// stops. On restart it rebuilds the store from its snapshot and its log.
 pub(crate) struct FileCheck {
     pub(crate) store: Arc<Store>,
     pub(crate) disk: DataDisk,
@@ -24,7 +25,8 @@ pub(crate) struct FileCheck {
 impl FileCheck {
     pub(crate) async fn run(self) {
         loop {
-            // Jitter keeps replicas that started together from loading their disks at the same time.
+            // Jitter keeps replicas that started together from loading their disks at the same
+            // time.
             tokio::time::sleep(self.interval.mul_f64(rand::random_range(0.75..1.25))).await;
             if !self.has_room_for_copy() {
                 tracing::warn!("skipping the ledger file check: not enough disk space for a copy");

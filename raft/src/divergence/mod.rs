@@ -1,8 +1,9 @@
-//! Divergence detection: finds a replica whose ledger differs from the others' at the same log index.
+//! Divergence detection: finds a replica whose ledger differs from the others' at the same log
+//! index.
 //!
-//! Applying entries is deterministic, so equal logs give equal ledgers unless a disk, memory or a build is faulty.
-//! Replicas compare their ledgers at run time. One that differs from the majority stops, and its data directory is kept
-//! for investigation.
+//! Applying entries is deterministic, so equal logs give equal ledgers unless a disk, memory or a
+//! build is faulty. Replicas compare their ledgers at run time. One that differs from the majority
+//! stops, and its data directory is kept for investigation.
 //!
 //! | file | what it does |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! Row-level comparison: the leader appends a mark to the log, and compares the members' rows at that index.
+//! Row-level comparison: the leader appends a mark to the log, and compares the members' rows at
+//! that index.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -40,7 +41,8 @@ pub(crate) struct RowComparer {
 }
 
 impl RowComparer {
-    /// Compares each member with the majority, or with the first one that answers if there is no majority.
+    /// Compares each member with the majority, or with the first one that answers if there is no
+    /// majority.
     pub(super) async fn compare_members(
         &self,
         deadline: Instant,
@@ -109,7 +111,8 @@ impl RowComparer {
         })
     }
 
-    /// Waits until the mark is applied, and returns the local digest with the page of rows that follows `after`.
+    /// Waits until the mark is applied, and returns the local digest with the page of rows that
+    /// follows `after`.
     pub(crate) async fn list_local_rows(
         &self,
         index: u64,
@@ -238,7 +241,8 @@ pub(super) fn with_deadline<T>(
     async move { timed.await.map_err(|_| CompareError::TimedOut)? }
 }
 
-/// Names the first differing row. The clock row is skipped if possible: it counts changes, so it nearly always differs.
+/// Names the first differing row. The clock row is skipped if possible: it counts changes, so it
+/// nearly always differs.
 fn describe_differing_keys(keys: &BTreeSet<Key>) -> String {
     let Some(first) = keys
         .iter()

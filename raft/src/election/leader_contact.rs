@@ -1,4 +1,5 @@
-//! A follower's view of its leader: the last contact, the leader's clock, and the staleness bound of local reads.
+//! A follower's view of its leader: the last contact, the leader's clock, and the staleness bound
+//! of local reads.
 
 use std::time::{Duration, Instant};
 
@@ -8,8 +9,8 @@ use crate::time::deadline::millis;
 
 #[derive(Debug)]
 pub(crate) struct LeaderContact {
-    /// The process clock's initial value and start time. The value is random, so that a reading which a leader received
-    /// from a previous process maps to no time in this one.
+    /// The process clock's initial value and start time. The value is random, so that a reading
+    /// which a leader received from a previous process maps to no time in this one.
     clock: (u64, Instant),
     known: Mutex<ContactState>,
 }
@@ -34,10 +35,11 @@ struct ContactState {
     awaited_entry: Option<(u64, Instant)>,
 }
 
-/// A sample of the leader's clock: its reading when an append was sent, and the local time of receipt.
+/// A sample of the leader's clock: its reading when an append was sent, and the local time of
+/// receipt.
 ///
-/// Sending precedes receipt, so an estimate from this sample is never ahead of the leader's clock, as long as both
-/// clocks run at the same rate.
+/// Sending precedes receipt, so an estimate from this sample is never ahead of the leader's clock,
+/// as long as both clocks run at the same rate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderTime {
     /// The leader's term.
@@ -48,7 +50,8 @@ pub(crate) struct LeaderTime {
     pub(crate) received: Instant,
 }
 
-/// How long a clock sample is preferred to later ones with a higher latency. This is bounded because clocks drift.
+/// How long a clock sample is preferred to later ones with a higher latency. This is bounded
+/// because clocks drift.
 const CLOCK_SAMPLE_TTL: Duration = Duration::from_secs(2);
 
 impl LeaderTime {
@@ -90,30 +93,31 @@ impl LeaderContact {
         self.known.lock().leader_time
     }
 
-    /// The process clock, in milliseconds. Every append response includes it, and the leader echoes the newest reading.
-    /// Otherwise a follower could not bound how long an append was in flight.
+    /// The process clock, in milliseconds. Every append response includes it, and the leader echoes
+    /// the newest reading. Otherwise a follower could not bound how long an append was in flight.
     pub(crate) fn clock(&self, now: Instant) -> u64 {
         let (first, began) = self.clock;
         first + millis(now.saturating_duration_since(began))
     }
 
-    /// Converts a reading of the process clock to an instant; `None` if this process cannot have produced it.
+    /// Converts a reading of the process clock to an instant; `None` if this process cannot have
+    /// produced it.
     fn clock_to_instant(&self, clock: u64) -> Option<Instant> {
         let (first, began) = self.clock;
         let time = began.checked_add(Duration::from_millis(clock.checked_sub(first)?))?;
         (time <= Instant::now()).then_some(time)
     }
 
-    /// Records that the leader had applied `index`, and so every acknowledged write, after the process clock read
-    /// `answered`. `applied` is the last index applied locally.
+    /// Records that the leader had applied `index`, and so every acknowledged write, after the
+    /// process clock read `answered`. `applied` is the last index applied locally.
     pub(crate) fn set_leader_applied(&self, index: u64, answered: u64, applied: Option<u64>) {
         if let Some(since) = self.clock_to_instant(answered) {
             self.known.lock().set_leader_applied(index, since, applied);
         }
     }
 
-    /// The staleness bound of a local read: every write acknowledged earlier than this is applied. `None` if nothing is
-    /// known since startup.
+    /// The staleness bound of a local read: every write acknowledged earlier than this is applied.
+    /// `None` if nothing is known since startup.
     pub(crate) fn staleness(&self, applied: Option<u64>, now: Instant) -> Option<Duration> {
         let mut known = self.known.lock();
         known.set_applied(applied);

@@ -14,15 +14,16 @@ use crate::types::Raft;
 
 /// Tracks whether this replica is the leader.
 ///
-/// It leads a term once it has applied an entry of that term, so that its ledger has everything committed before. It
-/// leads only while it holds the lease, whatever openraft reports. It resumes in the same term if it regains the lease
-/// before another replica is elected.
+/// It leads a term once it has applied an entry of that term, so that its ledger has everything
+/// committed before. It leads only while it holds the lease, whatever openraft reports. It resumes
+/// in the same term if it regains the lease before another replica is elected.
 pub(crate) struct Leadership {
     raft: Raft,
     lease: Arc<LeaderLease>,
     /// How long a renewed lease lasts: the minimum election timeout.
     lease_time: Duration,
-    /// How long a leader without a quorum may keep reaching followers before it pauses its heartbeats.
+    /// How long a leader without a quorum may keep reaching followers before it pauses its
+    /// heartbeats.
     step_down_timeout: Duration,
     /// Publishes the term in which this replica leads.
     term: watch::Sender<Option<u64>>,
@@ -46,8 +47,8 @@ impl Leadership {
         }
     }
 
-    /// The term in which this replica leads. Unlike [`Leadership::subscribe`], this ends with the lease even before
-    /// [`Leadership::track_term`] has noticed.
+    /// The term in which this replica leads. Unlike [`Leadership::subscribe`], this ends with the
+    /// lease even before [`Leadership::track_term`] has noticed.
     pub(crate) fn term(&self) -> Option<u64> {
         let term = (*self.term.borrow())?;
         self.lease_end(term)
@@ -87,12 +88,13 @@ impl Leadership {
     /// Returns `None` if a transfer is already in progress.
     pub(crate) fn begin_transfer(&self) -> Option<LeadershipTransferGuard<'_>> {
         let is_first = !self.transferring.swap(true, Ordering::AcqRel);
-        // Not `then_some`, which would always build the guard, and end the other transfer by dropping it.
+        // Not `then_some`, which would always build the guard, and end the other transfer by
+        // dropping it.
         is_first.then(|| LeadershipTransferGuard(self))
     }
 
-    /// Keeps [`Leadership::term`] up to date, and reports a fatal error if openraft stops. This wakes when the leader
-    /// changes and when the lease may have expired, but not at every entry.
+    /// Keeps [`Leadership::term`] up to date, and reports a fatal error if openraft stops. This
+    /// wakes when the leader changes and when the lease may have expired, but not at every entry.
     pub(crate) async fn track_term(
         self: Arc<Self>,
         mut applied: watch::Receiver<Applied>,
@@ -100,7 +102,8 @@ impl Leadership {
         lifecycle: Lifecycle,
     ) {
         let mut server = self.raft.server_metrics();
-        // The start of the period in which this replica is elected, has no lease, and still reaches some follower.
+        // The start of the period in which this replica is elected, has no lease, and still reaches
+        // some follower.
         let mut blocking_since: Option<Instant> = None;
         loop {
             // openraft's leader id is the term and the replica.
@@ -110,7 +113,8 @@ impl Leadership {
                     .then_some((server.vote.leader_id.term, server.id))
             };
 
-            // Only after an entry of its own term does the ledger have everything that was committed before.
+            // Only after an entry of its own term does the ledger have everything that was
+            // committed before.
             let applied_of = applied
                 .borrow_and_update()
                 .log_id
@@ -141,7 +145,8 @@ impl Leadership {
                 blocking_since = None;
             }
 
-            // The lease may be renewed until it ends. After that, an acknowledgement may restore it at any time.
+            // The lease may be renewed until it ends. After that, an acknowledgement may restore it
+            // at any time.
             let next_check = match leads {
                 Some(_) => lease_end,
                 None => elected.map(|_| now + heartbeat),
@@ -169,7 +174,8 @@ impl Leadership {
         }
     }
 
-    /// Whether this replica has no lease for its term, but still reaches a follower, which then votes for no other.
+    /// Whether this replica has no lease for its term, but still reaches a follower, which then
+    /// votes for no other.
     fn is_blocking_election(&self, term: u64, now: Instant) -> bool {
         let has_lease = self.lease_end(term).is_some_and(|end| now < end);
         !has_lease
@@ -202,13 +208,15 @@ async fn sleep_until(time: Option<Instant>) {
     }
 }
 
-/// A leadership transfer in progress. It ends when this is dropped, even if the caller is cancelled.
+/// A leadership transfer in progress. It ends when this is dropped, even if the caller is
+/// cancelled.
 pub(crate) struct LeadershipTransferGuard<'a>(&'a Leadership);
 
 impl LeadershipTransferGuard<'_> {
     /// Steps down in this term and pauses appends, so that the voters' leader leases expire.
     ///
-    /// The lease is not restored if the transfer fails, because the successor may still receive the `Elect` request.
+    /// The lease is not restored if the transfer fails, because the successor may still receive the
+    /// `Elect` request.
     pub(crate) fn resign(&self, term: u64) {
         self.0.give_up_lease(term);
         self.0

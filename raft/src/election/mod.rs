@@ -1,7 +1,8 @@
 //! Leader election.
 //!
-//! openraft 0.9.25 counts votes and replicates. This module adds three things that it lacks: pre-vote, stepping down
-//! without a quorum (check-quorum), and waiting for the ledger to catch up before acting as leader.
+//! openraft 0.9.25 counts votes and replicates. This module adds three things that it lacks:
+//! pre-vote, stepping down without a quorum (check-quorum), and waiting for the ledger to catch up
+//! before acting as leader.
 //!
 //! | file | what it does |
 //! |---|---|

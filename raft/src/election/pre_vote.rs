@@ -1,8 +1,8 @@
 //! Pre-vote: a replica starts an election only if a quorum would vote for it.
 //!
-//! openraft 0.9.25 has no pre-vote. A partitioned replica raises its term at every election, and deposes a healthy
-//! leader when it reconnects (`Engine::elect`). So `Config::enable_elect` disables openraft's election timer, and this
-//! module triggers elections.
+//! openraft 0.9.25 has no pre-vote. A partitioned replica raises its term at every election, and
+//! deposes a healthy leader when it reconnects (`Engine::elect`). So `Config::enable_elect`
+//! disables openraft's election timer, and this module triggers elections.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,8 +46,8 @@ pub(crate) struct PreVote {
 }
 
 impl PreVote {
-    /// Starts an election whenever no leader has been in contact for a random time between the minimum and the maximum
-    /// election timeout, and a quorum grants the pre-vote.
+    /// Starts an election whenever no leader has been in contact for a random time between the
+    /// minimum and the maximum election timeout, and a quorum grants the pre-vote.
     pub(crate) async fn run_election_timer(self: Arc<Self>) {
         let mut server = self.raft.server_metrics();
         // The start of the current period without leader contact, and its timeout.
@@ -55,8 +55,8 @@ impl PreVote {
         let mut timeout = self.timings.election_min;
         let mut not_before = silent_since;
         loop {
-            // Both are from one reading. openraft 0.9.25 publishes its other metrics later (`RaftCore::report_metrics`), and
-            // a change that was marked as seen would wake nobody.
+            // Both are from one reading. openraft 0.9.25 publishes its other metrics later
+            // (`RaftCore::report_metrics`), and a change that was marked as seen would wake nobody.
             let (state, leader, voter_sets) = {
                 let server = server.borrow_and_update();
                 let voter_sets = server
@@ -101,8 +101,8 @@ impl PreVote {
                 } else {
                     self.campaign_after_pre_vote(&voter_sets).await
                 };
-                // A lost election has collided with another replica's, so the next attempt waits longer. Repeating a
-                // pre-vote disrupts nothing.
+                // A lost election has collided with another replica's, so the next attempt waits
+                // longer. Repeating a pre-vote disrupts nothing.
                 let pause = if campaigns {
                     self.timings.election_min / 2
                 } else {
@@ -119,10 +119,11 @@ impl PreVote {
         }
     }
 
-    /// A random timeout in this follower's part of the election window, so that followers rarely split the vote.
+    /// A random timeout in this follower's part of the election window, so that followers rarely
+    /// split the vote.
     fn choose_election_timeout(&self, voter_sets: &[BTreeSet<NodeId>], leader: NodeId) -> Duration {
-        // The target of a leadership transfer is asked to start an election within the minimum timeout. The extra
-        // heartbeat lets it go first.
+        // The target of a leadership transfer is asked to start an election within the minimum
+        // timeout. The extra heartbeat lets it go first.
         let earliest = self.timings.election_min + self.timings.heartbeat;
 
         let followers = voter_sets
@@ -136,16 +137,18 @@ impl PreVote {
         random_between(least, most)
     }
 
-    /// Starts an election if a quorum of each voter set grants the pre-vote, and no leader made contact meanwhile.
-    /// Responses may be late, and a leader elected in between must not be deposed. Nor must a candidate for which this
-    /// replica has just voted, and whose first append is still in flight.
+    /// Starts an election if a quorum of each voter set grants the pre-vote, and no leader made
+    /// contact meanwhile. Responses may be late, and a leader elected in between must not be
+    /// deposed. Nor must a candidate for which this replica has just voted, and whose first append
+    /// is still in flight.
     async fn campaign_after_pre_vote(&self, voter_sets: &[BTreeSet<NodeId>]) -> bool {
         let last_contact = self.contact.last_contact();
         if !self.collect_pre_votes(voter_sets).await {
             return false;
         }
 
-        // This replica must not respond to a leader or a candidate between the last check and the election.
+        // This replica must not respond to a leader or a candidate between the last check and the
+        // election.
         let _appending = self.appending.lock().await;
         let voted = self.voted.lock().await;
 
@@ -226,13 +229,15 @@ impl PreVote {
         }
     }
 
-    /// Why this replica would reject a candidate whose log ends with `last_log`; `None` if it would grant its vote.
+    /// Why this replica would reject a candidate whose log ends with `last_log`; `None` if it would
+    /// grant its vote.
     pub(crate) fn rejection_reason(&self, last_log: Option<LogId>) -> Option<&'static str> {
         if self.leadership.term().is_some() {
             return Some("it is the leader and has a quorum");
         }
 
-        // The leader's lease relies on this replica to reject all candidates for the minimum election timeout.
+        // The leader's lease relies on this replica to reject all candidates for the minimum
+        // election timeout.
         let last_contact = self.contact.last_contact();
         if last_contact
             .is_some_and(|last_contact| Instant::now() < last_contact + self.timings.election_min)
@@ -248,12 +253,14 @@ impl PreVote {
             .then_some("its log is more up to date")
     }
 
-    /// Whether a leader lease that this replica acknowledged before it restarted may still be valid.
+    /// Whether a leader lease that this replica acknowledged before it restarted may still be
+    /// valid.
     ///
-    /// openraft 0.9.25 honours the lease while the vote for the leader is committed (`Engine::handle_vote_req`). After
-    /// a restart it does not, because `LogStore::read_vote` returns no vote as committed. So this replica rejects every
-    /// vote until the lease must have expired. A replica that transfers leadership has been elected since, so the
-    /// earlier lease is over.
+    /// openraft 0.9.25 honours the lease while the vote for the leader is committed
+    /// (`Engine::handle_vote_req`). After a restart it does not, because `LogStore::read_vote`
+    /// returns no vote as committed. So this replica rejects every vote until the lease must have
+    /// expired. A replica that transfers leadership has been elected since, so the earlier lease is
+    /// over.
     pub(crate) fn has_just_started(&self) -> bool {
         self.has_prior_state
             && self.started.elapsed() < self.timings.election_max
@@ -261,9 +268,9 @@ impl PreVote {
     }
 }
 
-/// The range of a follower's election timeout. The followers divide the time between `least` and `most` in the order of
-/// their IDs, and each uses the first quarter of its share. The rest is for its election, so that the next one need not
-/// start another.
+/// The range of a follower's election timeout. The followers divide the time between `least` and
+/// `most` in the order of their IDs, and each uses the first quarter of its share. The rest is for
+/// its election, so that the next one need not start another.
 fn election_window(
     node: NodeId,
     followers: &BTreeSet<NodeId>,

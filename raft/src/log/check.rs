@@ -11,11 +11,12 @@ use raft_log::codeq::Decode;
 use super::record::LogTypes;
 use crate::error::Error;
 
-/// Decodes every record of every file. A crash may leave part of a record, or zeros, at the end of the last file, and
-/// that is cut off. Anything else that does not decode is an error, even where raft-log would drop it.
+/// Decodes every record of every file. A crash may leave part of a record, or zeros, at the end of
+/// the last file, and that is cut off. Anything else that does not decode is an error, even where
+/// raft-log would drop it.
 ///
-/// The files are also synced. A killed process may have left records that it had not synced yet, and from now on this
-/// replica acts on them as if they were on disk.
+/// The files are also synced. A killed process may have left records that it had not synced yet,
+/// and from now on this replica acts on them as if they were on disk.
 pub(super) fn check_log(dir: &Path) -> Result<(), Error> {
     let mut files = Vec::new();
     for item in std::fs::read_dir(dir).map_err(Error::io("list", dir))? {
@@ -26,9 +27,10 @@ pub(super) fn check_log(dir: &Path) -> Result<(), Error> {
     }
     files.sort();
     let mut last = files.len().saturating_sub(1);
-    // chunked-wal 0.2.3 creates a new file while the last write to the one before it is still queued, and writes to the
-    // new one only after that write is synced (`ChunkedWal::remove_incomplete_tail_chunks`). A crash in between leaves
-    // both files unfinished.
+    // chunked-wal 0.2.3 creates a new file while the last write to the one before it is still
+    // queued, and writes to the new one only after that write is synced
+    // (`ChunkedWal::remove_incomplete_tail_chunks`). A crash in between leaves both files
+    // unfinished.
     while last > 0 && has_no_record(&files[last])? {
         last -= 1;
     }
@@ -88,8 +90,9 @@ pub(super) fn skip_record(bytes: &mut &[u8]) -> io::Result<()> {
     RaftLogRecord::<LogTypes>::decode(bytes).map(drop)
 }
 
-/// Truncates the file after its last complete record. raft-log 0.4.6 would itself drop a partial record, or zeros, but
-/// it rejects zeros after a partial record (`ChunkedWal::open`). It removes a file that is left empty.
+/// Truncates the file after its last complete record. raft-log 0.4.6 would itself drop a partial
+/// record, or zeros, but it rejects zeros after a partial record (`ChunkedWal::open`). It removes a
+/// file that is left empty.
 fn truncate_file(path: &Path, offset: u64) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     file.set_len(offset)?;
@@ -98,8 +101,8 @@ fn truncate_file(path: &Path, offset: u64) -> io::Result<()> {
 
 /// Whether a crash can have left these bytes after the last complete record.
 ///
-/// A crash leaves a partial record, and zeros where the file system allocated space that was never written. It never
-/// leaves a complete record after those, because records are written in order.
+/// A crash leaves a partial record, and zeros where the file system allocated space that was never
+/// written. It never leaves a complete record after those, because records are written in order.
 fn is_torn_write(tail: &[u8], error: &io::Error) -> bool {
     let zeros = tail.iter().rev().take_while(|byte| **byte == 0).count();
     let is_cut = error.kind() == io::ErrorKind::UnexpectedEof || ends_in_zeros(tail, zeros);
@@ -107,8 +110,8 @@ fn is_torn_write(tail: &[u8], error: &io::Error) -> bool {
         || (is_cut && !(1..tail.len()).any(|start| starts_with_record(&tail[start..])))
 }
 
-/// Whether the trailing zeros replace all or the end of a record's checksum. A record ends with its CRC-32, as a
-/// big-endian number of 8 bytes.
+/// Whether the trailing zeros replace all or the end of a record's checksum. A record ends with its
+/// CRC-32, as a big-endian number of 8 bytes.
 fn ends_in_zeros(tail: &[u8], zeros: usize) -> bool {
     let Some((record, checksum)) = tail.split_last_chunk::<8>() else {
         return false;

@@ -13,10 +13,12 @@ use crate::types::TypeConfig;
 
 /// The callback by which raft-log reports that records are on disk, or that the write failed.
 ///
-/// openraft counts an entry for the quorum, and sends a vote, once this callback runs. That is safe because raft-log
-/// 0.4.6 calls it after the sync of everything that was written before (`FlushWorker::run_inner` in chunked-wal 0.2.3).
+/// openraft counts an entry for the quorum, and sends a vote, once this callback runs. That is safe
+/// because raft-log 0.4.6 calls it after the sync of everything that was written before
+/// (`FlushWorker::run_inner` in chunked-wal 0.2.3).
 pub enum FlushCallback {
-    /// Notifies openraft of appended entries. The histogram records the time since the append began.
+    /// Notifies openraft of appended entries. The histogram records the time since the append
+    /// began.
     Entries(LogFlushed<TypeConfig>, Instant, Histogram),
     /// Completes the sync of a leader's own proposals. The histogram is as above.
     Proposals(PendingSync, Instant, Histogram),

@@ -1,7 +1,7 @@
 //! The Raft log on disk: a replica's vote and entries, in raft-log's files.
 //!
-//! Raft's safety rests on this folder: whatever counts towards a quorum is synced. sled, which stores the ledger, gives
-//! no such guarantee.
+//! Raft's safety rests on this folder: whatever counts towards a quorum is synced. sled, which
+//! stores the ledger, gives no such guarantee.
 //!
 //! | file | what it does |
 //! |---|---|

@@ -1,8 +1,9 @@
 //! The encoding of votes and entries in the log files. `raft/FORMATS.md` specifies it.
 //!
-//! raft-log appends a checksum to each record, but the length is part of the record. A flipped bit in that length would
-//! look like a torn write, and all later records would be dropped. So each payload begins with its length and a
-//! checksum of that length alone, which distinguishes corruption from a torn write.
+//! raft-log appends a checksum to each record, but the length is part of the record. A flipped bit
+//! in that length would look like a torn write, and all later records would be dropped. So each
+//! payload begins with its length and a checksum of that length alone, which distinguishes
+//! corruption from a torn write.
 
 use std::cmp::Ordering;
 use std::io;
@@ -123,7 +124,8 @@ impl TryFrom<u8> for RecordKind {
 
 /// An entry without its log id. It is written as the kind (1 byte) and the payload.
 ///
-/// The payload stays encoded until the entry is used, so that opening a log costs no more than reading it.
+/// The payload stays encoded until the entry is used, so that opening a log costs no more than
+/// reading it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecordPayload {
     pub(crate) kind: RecordKind,
@@ -150,7 +152,8 @@ impl Decode for RecordPayload {
 }
 
 impl RecordPayload {
-    /// The approximate size of the entry in memory, on disk or in a message: its payload, plus 64 bytes of overhead.
+    /// The approximate size of the entry in memory, on disk or in a message: its payload, plus 64
+    /// bytes of overhead.
     pub(super) fn size(&self) -> usize {
         self.bytes.len() + 64
     }
@@ -191,7 +194,8 @@ impl RecordPayload {
     }
 }
 
-/// The error for corrupt bytes. It is never `UnexpectedEof`, because `check` treats that as a torn write.
+/// The error for corrupt bytes. It is never `UnexpectedEof`, because `check` treats that as a torn
+/// write.
 fn invalid_data_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }

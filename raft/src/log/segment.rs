@@ -18,7 +18,8 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Reads a batch of applied entries, starting at `first`. `None` if the log does not have that entry.
+    /// Reads a batch of applied entries, starting at `first`. `None` if the log does not have that
+    /// entry.
     pub(crate) fn read(log: &LogStore, first: u64, applied: u64) -> Result<Option<Segment>, Error> {
         let entries = log.read_batch(first, applied + 1)?;
         if entries

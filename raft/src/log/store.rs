@@ -1,5 +1,5 @@
-//! openraft's log storage. Nothing is acknowledged before it is synced, except a leader's own proposals: see
-//! [`Unsynced`].
+//! openraft's log storage. Nothing is acknowledged before it is synced, except a leader's own
+//! proposals: see [`Unsynced`].
 
 #![allow(
     clippy::result_large_err,
@@ -33,7 +33,8 @@ use crate::types::{Entry, LogId, Proposal, StorageError, TypeConfig, Vote};
 
 /// The size of a log file. Purged entries are freed one file at a time.
 const FILE_BYTES: usize = 32 << 20;
-/// Entries that are kept in memory, for followers that are a little behind and for the state machine.
+/// Entries that are kept in memory, for followers that are a little behind and for the state
+/// machine.
 const CACHE_BYTES: usize = 16 << 20;
 /// The buffer with which raft-log reads the files while it opens them.
 const READ_BUFFER_BYTES: usize = 1 << 20;
@@ -53,7 +54,8 @@ pub struct LogStore {
     telemetry: Arc<Telemetry>,
 }
 
-/// Only an error about the log's bytes is damage. raft-log keeps the kind of an error that the system reports.
+/// Only an error about the log's bytes is damage. raft-log keeps the kind of an error that the
+/// system reports.
 fn classify_open_error(dir: &Path, error: io::Error) -> Error {
     use io::ErrorKind::{InvalidData, InvalidInput, Other, UnexpectedEof};
     match error.kind() {
@@ -67,11 +69,12 @@ fn classify_open_error(dir: &Path, error: io::Error) -> Error {
 }
 
 impl LogStore {
-    /// Opens the log, or creates an empty one. A last record that a crash cut short is dropped. Any other damage is an
-    /// error that names the file and the place in it.
+    /// Opens the log, or creates an empty one. A last record that a crash cut short is dropped. Any
+    /// other damage is an error that names the file and the place in it.
     ///
-    /// `used` is a file beside the log that is written with the first vote. If it exists and the log is empty, the
-    /// votes of this replica are lost. That is [`Error::LogLost`], in which `name` is the replica's.
+    /// `used` is a file beside the log that is written with the first vote. If it exists and the
+    /// log is empty, the votes of this replica are lost. That is [`Error::LogLost`], in which
+    /// `name` is the replica's.
     pub fn open(dir: &Path, used: &Path, name: &str) -> Result<LogStore, Error> {
         // If the volume is merely unmounted, its mount point must stay untouched.
         if used.exists()
@@ -123,8 +126,8 @@ impl LogStore {
         LogStore { telemetry, ..self }
     }
 
-    /// Hands all records so far to raft-log's thread, which writes them, syncs them if `sync` is set, and notifies
-    /// `flushed`.
+    /// Hands all records so far to raft-log's thread, which writes them, syncs them if `sync` is
+    /// set, and notifies `flushed`.
     fn flush(
         &self,
         log: &mut RaftLog<LogTypes>,
@@ -192,7 +195,8 @@ impl LogStore {
         self.read().on_disk_size()
     }
 
-    /// A counter that grows by the bytes of each entry appended. Only differences between two readings mean something.
+    /// A counter that grows by the bytes of each entry appended. Only differences between two
+    /// readings mean something.
     pub fn appended_bytes(&self) -> u64 {
         self.appended.load(Ordering::Relaxed)
     }
@@ -207,10 +211,11 @@ impl LogStore {
         self.read().log_state().last().map(|id| id.0)
     }
 
-    /// Purges the log up to the last entry of a snapshot that was installed before openraft started.
+    /// Purges the log up to the last entry of a snapshot that was installed before openraft
+    /// started.
     ///
-    /// If the log has another entry at that index, the entries after `committed` were never committed. They are
-    /// truncated, as openraft does when it installs a snapshot itself.
+    /// If the log has another entry at that index, the entries after `committed` were never
+    /// committed. They are truncated, as openraft does when it installs a snapshot itself.
     pub(crate) fn purge_to_snapshot(&self, last: LogId, committed: u64) -> io::Result<()> {
         let (sender, flushed) = std::sync::mpsc::channel();
         {
@@ -219,8 +224,8 @@ impl LogStore {
             let end = log.log_state().last().cloned();
             if purged.is_some_and(|id| id.0 >= last) || end.is_none_or(|id| id.0.index < last.index)
             {
-                // Nothing is left to purge, or the whole log is older than the snapshot and openraft purges it at its
-                // start.
+                // Nothing is left to purge, or the whole log is older than the snapshot and
+                // openraft purges it at its start.
                 return Ok(());
             }
 
@@ -251,8 +256,8 @@ impl LogStore {
             .expect("no thread panics while it holds the log")
     }
 
-    /// Fails if an unapplied entry activates an unsupported cluster version or has a newer format. A replica that was
-    /// elected with such a log would commit that entry.
+    /// Fails if an unapplied entry activates an unsupported cluster version or has a newer format.
+    /// A replica that was elected with such a log would commit that entry.
     pub(crate) fn check_versions_supported(&self, applied: Option<LogId>) -> Result<(), Error> {
         let after = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
         let (purged, last) = {
@@ -295,13 +300,15 @@ impl LogStore {
         Ok(())
     }
 
-    /// The first entries from `start` up to but not including `end`, as many as one append may have.
+    /// The first entries from `start` up to but not including `end`, as many as one append may
+    /// have.
     pub(crate) fn read_batch(&self, start: u64, end: u64) -> Result<Vec<Entry>, Error> {
         self.read_entries(start, end, APPEND_BYTES_MAX)
             .map_err(|error| Error::Store(error.to_string()))
     }
 
-    /// The entries from `start` up to but not including `end`, as many as fit into `bytes`, and at least one.
+    /// The entries from `start` up to but not including `end`, as many as fit into `bytes`, and at
+    /// least one.
     fn read_entries(&self, start: u64, end: u64, bytes: usize) -> Result<Vec<Entry>, StorageError> {
         let mut entries = Vec::new();
         let mut size = 0;
@@ -389,9 +396,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     /// Returns the vote as uncommitted, whatever was saved.
     ///
-    /// openraft 0.9.25 calls this at startup, and with a committed vote it would resume leading in the same term
-    /// (`Engine::startup`). But the ledger of a restarted leader may lack entries that it acknowledged before. So it
-    /// has to be elected, and to apply an entry of its new term, like any other replica.
+    /// openraft 0.9.25 calls this at startup, and with a committed vote it would resume leading in
+    /// the same term (`Engine::startup`). But the ledger of a restarted leader may lack entries
+    /// that it acknowledged before. So it has to be elected, and to apply an entry of its new term,
+    /// like any other replica.
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
         let vote = self
             .read()
@@ -404,10 +412,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }))
     }
 
-    /// Waits until the committed entries are on this disk. openraft 0.9.25 applies them only after this call
-    /// (`RaftCore::run_command`), and stops permanently if it fails.
+    /// Waits until the committed entries are on this disk. openraft 0.9.25 applies them only after
+    /// this call (`RaftCore::run_command`), and stops permanently if it fails.
     ///
-    /// Nothing is saved. The ledger's store says what is applied, and the next leader says what is committed.
+    /// Nothing is saved. The ledger's store says what is applied, and the next leader says what is
+    /// committed.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let Some(committed) = committed else {
             return Ok(());
@@ -464,12 +473,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let flushing = if let Some(first) = first
             && are_proposals
         {
-            // The leader replicates its proposals while it syncs them. `save_committed` waits for that sync, so they
-            // have no effect before it.
+            // The leader replicates its proposals while it syncs them. `save_committed` waits for
+            // that sync, so they have no effect before it.
             self.flush_proposals(&mut log, first, began)
                 .map(|()| callback.log_io_completed(Ok(())))
         } else {
-            // All other entries count towards a quorum once they are acknowledged, so that waits for the sync.
+            // All other entries count towards a quorum once they are acknowledged, so that waits
+            // for the sync.
             let flushed =
                 FlushCallback::Entries(callback, began, self.telemetry.metrics.log_sync.clone());
             self.flush(&mut log, true, Some(flushed))
@@ -484,9 +494,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut log = self.write();
         log.truncate(since.index)
             .map_err(|error| StorageIOError::write_logs(&error))?;
-        // This need not be synced. The entries were never committed, so they may come back after a crash. The sync of the
-        // next append covers this record, too, because raft-log 0.4.6 writes records in order (`FlushWorker::run_inner` in
-        // chunked-wal 0.2.3).
+        // This need not be synced. The entries were never committed, so they may come back after a
+        // crash. The sync of the next append covers this record, too, because raft-log 0.4.6 writes
+        // records in order (`FlushWorker::run_inner` in chunked-wal 0.2.3).
         Ok(self
             .flush(&mut log, false, None)
             .map_err(|error| StorageIOError::write_logs(&error))?)
@@ -496,8 +506,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut log = self.write();
         log.purge(RecordId(upto))
             .map_err(|error| StorageIOError::write_logs(&error))?;
-        // With `sync`, raft-log 0.4.6 removes the purged files after it has synced the record of the purge
-        // (`RaftLog::flush`). Without, a power cut could leave a log whose beginning is missing and was never purged.
+        // With `sync`, raft-log 0.4.6 removes the purged files after it has synced the record of
+        // the purge (`RaftLog::flush`). Without, a power cut could leave a log whose beginning is
+        // missing and was never purged.
         Ok(self
             .flush(&mut log, true, None)
             .map_err(|error| StorageIOError::write_logs(&error))?)
@@ -514,8 +525,8 @@ mod tests {
     use super::*;
     use crate::log::check::skip_record;
 
-    /// Pins how raft-log 0.4.6 handles the bytes that a crash may leave after the last complete record. If it opened
-    /// the last of these files, `check::truncate_file` would not be needed.
+    /// Pins how raft-log 0.4.6 handles the bytes that a crash may leave after the last complete
+    /// record. If it opened the last of these files, `check::truncate_file` would not be needed.
     #[tokio::test]
     async fn raft_log_opens_with_part_of_a_record_or_zeros_and_not_both() {
         for (part, zeros, opens) in [(0, 0, true), (20, 0, true), (0, 20, true), (20, 20, false)] {

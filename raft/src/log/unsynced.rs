@@ -1,13 +1,13 @@
 //! Lets the leader replicate entries in parallel with its own fsync.
 //!
-//! openraft 0.9.25 replicates an entry only after the log has acknowledged it (`RaftCore::run_command`), so a write
-//! would wait for two syncs in series. The log therefore acknowledges the leader's own proposals at once. openraft then
-//! counts the leader towards the quorum too early, and may treat an entry as committed when only one follower has it on
-//! disk.
+//! openraft 0.9.25 replicates an entry only after the log has acknowledged it
+//! (`RaftCore::run_command`), so a write would wait for two syncs in series. The log therefore
+//! acknowledges the leader's own proposals at once. openraft then counts the leader towards the
+//! quorum too early, and may treat an entry as committed when only one follower has it on disk.
 //!
-//! That is safe as long as nothing acts on this commit index before the sync. The index leaves openraft in two ways,
-//! and both wait for [`Unsynced::wait_until_synced`]: applying entries, and appends to peers. `raft/REPLICATION.md` has the full
-//! argument.
+//! That is safe as long as nothing acts on this commit index before the sync. The index leaves
+//! openraft in two ways, and both wait for [`Unsynced::wait_until_synced`]: applying entries, and
+//! appends to peers. `raft/REPLICATION.md` has the full argument.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,8 +26,8 @@ struct State {
     failure: Option<String>,
 }
 
-/// The sync of one append. Dropping this before it completes counts as a failure, because chunked-wal 0.2.3 drops
-/// everything queued behind a failed write (`FlushWorker::run_inner`).
+/// The sync of one append. Dropping this before it completes counts as a failure, because
+/// chunked-wal 0.2.3 drops everything queued behind a failed write (`FlushWorker::run_inner`).
 #[derive(Debug)]
 pub struct PendingSync {
     unsynced: Unsynced,
@@ -72,7 +72,8 @@ impl Unsynced {
         }
     }
 
-    /// Waits until a sync fails, and returns the error. openraft sees the failure only if the entry is committed.
+    /// Waits until a sync fails, and returns the error. openraft sees the failure only if the entry
+    /// is committed.
     pub(crate) async fn failure(&self) -> String {
         let mut state = self.0.subscribe();
         let state = state.wait_for(|state| state.failure.is_some()).await;
@@ -82,7 +83,8 @@ impl Unsynced {
             .expect("`self` keeps the channel open")
     }
 
-    /// Waits until all acknowledged entries up to this index are on disk. Fails permanently once a sync has failed.
+    /// Waits until all acknowledged entries up to this index are on disk. Fails permanently once a
+    /// sync has failed.
     pub(crate) async fn wait_until_synced(&self, index: u64) -> io::Result<()> {
         let is_synced = |state: &State| state.firsts.first().is_none_or(|first| *first > index);
         let mut state = self.0.subscribe();

@@ -7,8 +7,8 @@ use crate::error::MemberError;
 /// A membership change or a leadership transfer.
 #[derive(Clone, Debug)]
 pub enum MemberChange {
-    /// Replaces the named member, whose data is lost, with an empty replica at the given address or at the member's
-    /// own.
+    /// Replaces the named member, whose data is lost, with an empty replica at the given address or
+    /// at the member's own.
     Replace(String, Option<String>),
     /// Adds the empty replica with this name and address as a learner.
     AddLearner(String, String),

@@ -25,10 +25,12 @@ use crate::types::{Member, NodeId, Raft};
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay before the one retry to an unreachable replica.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
-/// How long a member may take to respond, and to replicate the entries that the log had when it was polled.
+/// How long a member may take to respond, and to replicate the entries that the log had when it was
+/// polled.
 const MEMBER_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
-/// Changes the membership, on the leader. Every change is idempotent, and first completes any half-finished one.
+/// Changes the membership, on the leader. Every change is idempotent, and first completes any
+/// half-finished one.
 pub(crate) struct MemberChanger {
     pub(crate) node: NodeId,
     /// This replica's advertised `host:port`.
@@ -39,8 +41,8 @@ pub(crate) struct MemberChanger {
     pub(crate) poller: MemberPoller,
     pub(crate) applied: watch::Receiver<Applied>,
     pub(crate) transfer: LeadershipTransfer,
-    /// Held while the members are changed, and while the cluster version is raised to one that a new member may not
-    /// support.
+    /// Held while the members are changed, and while the cluster version is raised to one that a
+    /// new member may not support.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
     /// The last successor that this replica has chosen by itself for each member name.
     pub(crate) chosen_successors: parking_lot::Mutex<BTreeMap<String, NodeId>>,
@@ -50,7 +52,8 @@ pub(crate) struct MemberChanger {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChangeOutcome {
     Done,
-    /// This replica is the one to remove, so it transferred leadership. The new leader has to make the change.
+    /// This replica is the one to remove, so it transferred leadership. The new leader has to make
+    /// the change.
     ByNextLeader,
 }
 
@@ -79,7 +82,8 @@ impl SyncState {
     }
 }
 
-/// The lock on membership changes. There is one change at a time, and it begins with one committed set of voters.
+/// The lock on membership changes. There is one change at a time, and it begins with one committed
+/// set of voters.
 type ChangeGuard<'a> = MutexGuard<'a, ()>;
 
 impl MemberChanger {
@@ -137,7 +141,8 @@ impl MemberChanger {
             .await
     }
 
-    /// Removes a member from the cluster. If that is this replica, it only transfers its leadership.
+    /// Removes a member from the cluster. If that is this replica, it only transfers its
+    /// leadership.
     pub(crate) async fn remove(
         &self,
         name: &str,
@@ -168,8 +173,9 @@ impl MemberChanger {
 
     /// Changes the address of a member, which listens there already.
     ///
-    /// openraft 0.9.25 warns that a wrong address can split the cluster (`ChangeMembers::SetNodes`). Here it cannot,
-    /// because each message names the replica that it is meant for.
+    /// openraft 0.9.25 warns that a wrong address can split the cluster
+    /// (`ChangeMembers::SetNodes`). Here it cannot, because each message names the replica that it
+    /// is meant for.
     pub(crate) async fn update_address(
         &self,
         name: &str,
@@ -201,8 +207,8 @@ impl MemberChanger {
         .await
     }
 
-    /// Replaces a member whose data is lost with an empty replica. The new one joins as a learner and catches up. Then
-    /// one joint consensus change swaps the two as voters.
+    /// Replaces a member whose data is lost with an empty replica. The new one joins as a learner
+    /// and catches up. Then one joint consensus change swaps the two as voters.
     pub(crate) async fn replace(
         &self,
         name: &str,
@@ -231,7 +237,8 @@ impl MemberChanger {
             .filter(|other| *other != node)
             .collect();
         if others.is_empty() {
-            // A script that repeats `member replace` until it succeeds must end, also if self-repair was faster.
+            // A script that repeats `member replace` until it succeeds must end, also if
+            // self-repair was faster.
             let was_repaired = self.chosen_successors.lock().get(name) == Some(&node);
             return if was_repaired {
                 Ok(())
@@ -262,8 +269,8 @@ impl MemberChanger {
 
     /// Makes the empty replica at an address a learner. If it is a member already, nothing is done.
     ///
-    /// The cluster version is not raised while the lock is held, so the replica becomes a member before a version that
-    /// its build may not support takes effect.
+    /// The cluster version is not raised while the lock is held, so the replica becomes a member
+    /// before a version that its build may not support takes effect.
     async fn join_as_learner(
         &self,
         turn: &ChangeGuard<'_>,
@@ -310,7 +317,8 @@ impl MemberChanger {
         Ok(node)
     }
 
-    /// Whether a replica got entries of this cluster from a leader that failed before it had committed the addition.
+    /// Whether a replica got entries of this cluster from a leader that failed before it had
+    /// committed the addition.
     pub(super) fn was_never_added(&self, answer: &pb::IdentifyResponse) -> bool {
         let is_ours = self
             .join_client
@@ -335,7 +343,8 @@ impl MemberChanger {
         })
     }
 
-    /// Rejects a voter set in which fewer than a quorum are up to date. The cluster would become unavailable with it.
+    /// Rejects a voter set in which fewer than a quorum are up to date. The cluster would become
+    /// unavailable with it.
     async fn check_quorum(
         &self,
         voters: &BTreeSet<NodeId>,
@@ -405,9 +414,9 @@ impl MemberChanger {
         }
     }
 
-    /// Waits until a member has every entry that the log has now. openraft 0.9.25 would call a member up to date that
-    /// lacks thousands of entries, or all entries of a short log (`Raft::add_learner`,
-    /// `Config::replication_lag_threshold`).
+    /// Waits until a member has every entry that the log has now. openraft 0.9.25 would call a
+    /// member up to date that lacks thousands of entries, or all entries of a short log
+    /// (`Raft::add_learner`, `Config::replication_lag_threshold`).
     async fn wait_until_caught_up(
         &self,
         node: NodeId,
@@ -439,7 +448,8 @@ impl MemberChanger {
                 .identify_within(until.saturating_duration_since(Instant::now()), address)
         };
         match ask().await {
-            // The replica was often started just now. Calls fail until the connection to its predecessor has closed.
+            // The replica was often started just now. Calls fail until the connection to its
+            // predecessor has closed.
             Err(_) if Instant::now() + 2 * RECONNECT_DELAY < until => {
                 tokio::time::sleep(RECONNECT_DELAY).await;
                 ask()
@@ -452,8 +462,9 @@ impl MemberChanger {
 
     /// Waits until no other change is in progress, and completes a half-finished one.
     ///
-    /// Otherwise a retried change would find its result in the membership and report success, while the cluster still
-    /// needs a quorum of its previous voters. The next loss of a replica could then stop the cluster permanently.
+    /// Otherwise a retried change would find its result in the membership and report success, while
+    /// the cluster still needs a quorum of its previous voters. The next loss of a replica could
+    /// then stop the cluster permanently.
     async fn lock_membership(&self, deadline: Instant) -> Result<ChangeGuard<'_>, MemberError> {
         let turn = tokio::time::timeout_at(deadline.into(), self.changing.lock()).await;
         let turn = turn.or_else(|_| deadline_error("another membership change is in progress"))?;
@@ -461,8 +472,8 @@ impl MemberChanger {
         Ok(turn)
     }
 
-    /// Leaves joint consensus. A change of voters has two steps, and between them the leader may fail or the caller may
-    /// be cancelled.
+    /// Leaves joint consensus. A change of voters has two steps, and between them the leader may
+    /// fail or the caller may be cancelled.
     async fn finish_joint_consensus(
         &self,
         turn: &ChangeGuard<'_>,
@@ -476,7 +487,8 @@ impl MemberChanger {
             return Ok(());
         };
         if !wanted.contains(&self.node) {
-            // A leader does not remove itself, so that it can learn from the others that it was removed.
+            // A leader does not remove itself, so that it can learn from the others that it was
+            // removed.
             self.transfer.run(None, deadline).await?;
             return deadline_error("leadership was transferred");
         }
@@ -488,7 +500,8 @@ impl MemberChanger {
         .await
     }
 
-    /// Waits until the last change of the members in the log is committed, and returns its sets of voters.
+    /// Waits until the last change of the members in the log is committed, and returns its sets of
+    /// voters.
     async fn wait_for_committed_voters(&self) -> Result<Vec<BTreeSet<NodeId>>, MemberError> {
         loop {
             let committed = self.raft.with_raft_state(|state| {
@@ -520,8 +533,9 @@ impl MemberChanger {
         }
     }
 
-    /// Updates the leader's own address in the membership, if it was started at a new address and elected before an
-    /// operator recorded that. The others could forward nothing to this replica, not even the operator's request.
+    /// Updates the leader's own address in the membership, if it was started at a new address and
+    /// elected before an operator recorded that. The others could forward nothing to this replica,
+    /// not even the operator's request.
     pub(crate) async fn update_own_address(&self, deadline: Instant) {
         let Some(known) = self
             .members
@@ -530,7 +544,8 @@ impl MemberChanger {
         else {
             return;
         };
-        // A replica that was started without its options advertises an address at which no other machine finds it.
+        // A replica that was started without its options advertises an address at which no other
+        // machine finds it.
         if is_loopback(&self.address) && !is_loopback(&known.address) {
             return;
         }

@@ -1,7 +1,8 @@
-//! The leader raises the cluster version once every member's build supports it, and the rollback window is over.
+//! The leader raises the cluster version once every member's build supports it, and the rollback
+//! window is over.
 //!
-//! It polls all members, voters and learners, and decides from a single round of responses. A response from an earlier
-//! term, or from before a restart, may be stale.
+//! It polls all members, voters and learners, and decides from a single round of responses. A
+//! response from an earlier term, or from before a restart, may be stale.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +36,8 @@ impl MemberBuilds {
         self.0.lock().get(&node)?.1.clone()
     }
 
-    /// The status of the cluster version. `hold` is the operator's setting; 0 means that there is none.
+    /// The status of the cluster version. `hold` is the operator's setting; 0 means that there is
+    /// none.
     pub(crate) fn rules_status(
         &self,
         in_force: Rules,
@@ -73,8 +75,8 @@ pub(crate) struct VersionUpgrader {
 }
 
 impl VersionUpgrader {
-    /// Raises the cluster version if all members reported in this round that they support a newer one. `term` is the
-    /// one in which this replica leads.
+    /// Raises the cluster version if all members reported in this round that they support a newer
+    /// one. `term` is the one in which this replica leads.
     pub(crate) async fn raise_if_supported(
         &self,
         term: u64,
@@ -94,7 +96,8 @@ impl VersionUpgrader {
         let Some(to) = target_version(in_force, hold, known) else {
             return;
         };
-        // A backup may be older than the upgrade, and the objects may already depend on the newer version.
+        // A backup may be older than the upgrade, and the objects may already depend on the newer
+        // version.
         let is_restoring = self.store.read(|ledger| {
             ledger
                 .tables()
@@ -109,8 +112,8 @@ impl VersionUpgrader {
         {
             return;
         }
-        // No replica may join between the answers and the entry, because its build may not support the new cluster
-        // version. One that joins later is checked against the version in effect.
+        // No replica may join between the answers and the entry, because its build may not support
+        // the new cluster version. One that joins later is checked against the version in effect.
         let Ok(_changing) = self.changing.try_lock() else {
             return;
         };
@@ -147,8 +150,8 @@ impl VersionUpgrader {
     }
 }
 
-/// The cluster version to activate: the newest that every member supports and the hold allows, if it is newer than the
-/// current one.
+/// The cluster version to activate: the newest that every member supports and the hold allows, if
+/// it is newer than the current one.
 fn target_version(
     in_force: Rules,
     hold: Rules,

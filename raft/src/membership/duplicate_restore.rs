@@ -1,4 +1,5 @@
-//! Detects that several replicas were restored, each as a Raft cluster of its own. All would allocate the same IPs.
+//! Detects that several replicas were restored, each as a Raft cluster of its own. All would
+//! allocate the same IPs.
 //!
 //! A restored replica knows no other member, so it asks the initial members.
 
@@ -20,7 +21,8 @@ pub(crate) struct DuplicateRestoreCheck {
 }
 
 impl DuplicateRestoreCheck {
-    /// For a sole member: describes the other restored replica to which it must yield, if there is one.
+    /// For a sole member: describes the other restored replica to which it must yield, if there is
+    /// one.
     pub(crate) async fn find_conflicting_restore(&self, is_starting: bool) -> Option<String> {
         let others = self
             .initial_members

@@ -1,7 +1,7 @@
 //! Forwards a membership change from a replica that is not a member yet.
 //!
-//! An operator may run `holdfast member replace` against the empty replica, for example in its Pod. That replica knows
-//! no leader, but it knows the initial members.
+//! An operator may run `holdfast member replace` against the empty replica, for example in its Pod.
+//! That replica knows no leader, but it knows the initial members.
 
 use std::time::{Duration, Instant};
 

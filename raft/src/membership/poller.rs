@@ -81,7 +81,8 @@ impl MemberPoller {
         join_all(requests).await.into_iter().collect()
     }
 
-    /// The time of this replica's wall clock, if it is steady and the steady clocks of a majority of voters agree.
+    /// The time of this replica's wall clock, if it is steady and the steady clocks of a majority
+    /// of voters agree.
     pub(crate) async fn confirm_clock(&self, own: WallClock) -> Option<Millis> {
         let now = own.now_if_steady()?;
         let voters = self

@@ -1,7 +1,8 @@
 //! Detects that this replica was removed from the Raft cluster.
 //!
 //! openraft 0.9.25 sends a removed member nothing more, not even the entry that removes it
-//! (`ReplicationHandler::append_membership`). So a replica without a leader asks the others for the membership.
+//! (`ReplicationHandler::append_membership`). So a replica without a leader asks the others for the
+//! membership.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,7 +34,8 @@ pub(crate) struct RemovalCheck {
 }
 
 impl RemovalCheck {
-    /// Queries the other members whenever no leader has been in contact for the maximum election timeout.
+    /// Queries the other members whenever no leader has been in contact for the maximum election
+    /// timeout.
     pub(crate) async fn run(self) {
         loop {
             let silent_since = Instant::now();
@@ -51,8 +53,8 @@ impl RemovalCheck {
         }
     }
 
-    /// The index of a committed membership without this replica that is later than one with it. An id that was removed
-    /// is never added again.
+    /// The index of a committed membership without this replica that is later than one with it. An
+    /// id that was removed is never added again.
     async fn find_removal_index(&self) -> Option<u64> {
         let own = Position::decode(self.store.position().as_deref())
             .ok()?

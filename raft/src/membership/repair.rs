@@ -11,7 +11,8 @@ use super::changer::MemberChanger;
 use super::repair_plan::{Observation, RepairPlanner};
 use crate::types::NodeId;
 
-/// The time for one attempt. A successor that needs longer keeps catching up, and the next attempt completes it.
+/// The time for one attempt. A successor that needs longer keeps catching up, and the next attempt
+/// completes it.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of one round of [`MemberRepair`](crate::MemberRepair).
@@ -24,7 +25,8 @@ pub struct RepairRound {
     pub unreachable: Vec<String>,
 }
 
-/// Observes the other members, and replaces at most one. `changer` is `None` unless this replica leads.
+/// Observes the other members, and replaces at most one. `changer` is `None` unless this replica
+/// leads.
 pub(crate) async fn repair_members(
     planner: &mut RepairPlanner,
     changer: Option<&MemberChanger>,

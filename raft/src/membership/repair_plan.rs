@@ -1,7 +1,7 @@
 //! Decides which member the leader replaces by itself. There is no I/O and no clock here.
 //!
-//! A replacement cannot lose an acknowledged write, whenever it happens: see `raft/REPLICATION.md`. The grace period
-//! only keeps a flapping replica from causing one membership change after another.
+//! A replacement cannot lose an acknowledged write, whenever it happens: see `raft/REPLICATION.md`.
+//! The grace period only keeps a flapping replica from causing one membership change after another.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,7 +15,8 @@ pub(crate) enum Observation {
     Present,
     /// Nothing answers.
     Unreachable,
-    /// The replica with this ID has the member's name, and is empty or half-way through a replacement.
+    /// The replica with this ID has the member's name, and is empty or half-way through a
+    /// replacement.
     Successor(NodeId),
 }
 
@@ -42,7 +43,8 @@ impl RepairPlanner {
         }
     }
 
-    /// Takes the observations of all other members. A replica that does not lead has none, which restarts all timers.
+    /// Takes the observations of all other members. A replica that does not lead has none, which
+    /// restarts all timers.
     pub(crate) fn plan(
         &mut self,
         observations: BTreeMap<String, Observation>,

@@ -1,14 +1,17 @@
-//! The time after an upgrade during which the cluster version stays, so that the previous release can still run.
+//! The time after an upgrade during which the cluster version stays, so that the previous release
+//! can still run.
 //!
-//! Each replica counts from when it first saw, as the leader, that all members support a version. Nothing is stored,
-//! because the previous release would not reset it in a rollback. So a restart or an election only extends the window.
+//! Each replica counts from when it first saw, as the leader, that all members support a version.
+//! Nothing is stored, because the previous release would not reset it in a rollback. So a restart
+//! or an election only extends the window.
 
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::rules::Rules;
 use parking_lot::Mutex;
 
-/// If a member does not answer for this long, or another replica leads, it may have crashed or been rolled back.
+/// If a member does not answer for this long, or another replica leads, it may have crashed or been
+/// rolled back.
 const GAP_MAX: Duration = Duration::from_mins(1);
 
 /// The newest cluster version that all members support, and when they first and last reported it.
@@ -33,7 +36,8 @@ impl RollbackWindow {
         }
     }
 
-    /// Records the newest version that all members support. The window starts again after a change or a gap.
+    /// Records the newest version that all members support. The window starts again after a change
+    /// or a gap.
     pub(crate) fn record_support(&self, version: Rules, now: Instant) {
         let mut supported = self.supported.lock();
         let first = supported

@@ -24,15 +24,15 @@ pub(crate) struct ChangeRouter {
 }
 
 impl ChangeRouter {
-    /// If a leader steps down or does not respond, the change is retried until the deadline. Every change is
-    /// idempotent.
+    /// If a leader steps down or does not respond, the change is retried until the deadline. Every
+    /// change is idempotent.
     pub(crate) async fn submit_change(
         &self,
         change: &MemberChange,
         deadline: Instant,
     ) -> Result<(), MemberError> {
-        // An attempt whose response was lost may have succeeded. The next one then finds no member to remove or
-        // replace.
+        // An attempt whose response was lost may have succeeded. The next one then finds no member
+        // to remove or replace.
         let leaving = match change {
             MemberChange::Remove(name) | MemberChange::Replace(name, _) => {
                 self.members.find_by_name(name)
@@ -107,10 +107,11 @@ impl ChangeRouter {
     }
 }
 
-/// Whether an error shows that an earlier attempt succeeded. `was_member`: a member had the name before the first
-/// attempt. `has_left`: one such member has since been removed.
+/// Whether an error shows that an earlier attempt succeeded. `was_member`: a member had the name
+/// before the first attempt. `has_left`: one such member has since been removed.
 ///
-/// The latter alone proves no replacement. It may be the new replica, whose addition the next leader has undone.
+/// The latter alone proves no replacement. It may be the new replica, whose addition the next
+/// leader has undone.
 fn is_already_applied(
     change: &MemberChange,
     error: &MemberError,
@@ -137,8 +138,8 @@ pub(super) enum ForwardError {
     NotLeader { why: String },
 }
 
-/// Sends a change to the replica at `address`. The outer `Err` means that the change was not made or that the response
-/// was lost, so the caller retries.
+/// Sends a change to the replica at `address`. The outer `Err` means that the change was not made
+/// or that the response was lost, so the caller retries.
 pub(super) async fn forward_change(
     peers: &Peers,
     address: &str,

@@ -28,8 +28,8 @@ pub(crate) struct SupersededCheck {
 }
 
 impl SupersededCheck {
-    /// Checks at startup, before this replica may vote, and then whenever it follows no leader. So a leader checks too:
-    /// the lost members may come back together and form a quorum.
+    /// Checks at startup, before this replica may vote, and then whenever it follows no leader. So
+    /// a leader checks too: the lost members may come back together and form a quorum.
     pub(crate) async fn run(self) {
         loop {
             if let Some(what) = self.find_superseding_cluster().await {
@@ -51,7 +51,8 @@ impl SupersededCheck {
 
     /// Describes the cluster that has superseded this replica's, if there is one.
     async fn find_superseding_cluster(&self) -> Option<String> {
-        // Neither the ledger's store nor openraft's metrics need have the members right after the start.
+        // Neither the ledger's store nor openraft's metrics need have the members right after the
+        // start.
         let members = self.raft.with_raft_state(|state| {
             let nodes = state.membership_state.effective().nodes();
             nodes
@@ -87,8 +88,9 @@ impl SupersededCheck {
 
 /// Whether the replica that answers at a member's address has superseded the cluster `own`.
 ///
-/// Its snapshot may know none of the members, if it was restored before or they were all replaced since. Then the name
-/// counts. Two such clusters may each find the other, so only the older one yields.
+/// Its snapshot may know none of the members, if it was restored before or they were all replaced
+/// since. Then the name counts. Two such clusters may each find the other, so only the older one
+/// yields.
 fn supersedes(
     answer: &IdentifyResponse,
     own: ClusterId,

@@ -1,9 +1,10 @@
 //! Transfers leadership to another voter.
 //!
-//! openraft 0.9.25 has no such call. So the leader gives up its lease, stops sending heartbeats, and asks its successor
-//! to start an election. The other voters refuse to vote for the minimum election timeout after the last heartbeat
-//! (`Engine::handle_vote_req`). With three voters, the leader and its successor are a quorum, so the successor is
-//! elected at once. A larger cluster waits for that timeout.
+//! openraft 0.9.25 has no such call. So the leader gives up its lease, stops sending heartbeats,
+//! and asks its successor to start an election. The other voters refuse to vote for the minimum
+//! election timeout after the last heartbeat (`Engine::handle_vote_req`). With three voters, the
+//! leader and its successor are a quorum, so the successor is elected at once. A larger cluster
+//! waits for that timeout.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -38,8 +39,9 @@ pub(crate) struct LeadershipTransfer {
 }
 
 impl LeadershipTransfer {
-    /// Transfers leadership to the voter of this name, or to the one whose log is the most advanced. If the successor
-    /// fails after this replica has resigned, the cluster elects a leader as it does after a crash.
+    /// Transfers leadership to the voter of this name, or to the one whose log is the most
+    /// advanced. If the successor fails after this replica has resigned, the cluster elects a
+    /// leader as it does after a crash.
     pub(crate) async fn run(&self, to: Option<&str>, deadline: Instant) -> Result<(), MemberError> {
         self.wait_until_free_to_vote(deadline).await?;
         let (node, member) = self.pick_successor(to, deadline).await?;
@@ -63,7 +65,8 @@ impl LeadershipTransfer {
             metrics.current_leader != Some(metrics.id)
                 || matched_index(metrics, node) == metrics.last_log_index
         });
-        // Nothing is served meanwhile, so a successor that has failed must not keep the cluster waiting.
+        // Nothing is served meanwhile, so a successor that has failed must not keep the cluster
+        // waiting.
         let give_up = deadline.min(Instant::now() + self.election_min * 4);
         if !matches!(
             tokio::time::timeout_at(give_up.into(), caught_up).await,
@@ -106,8 +109,9 @@ impl LeadershipTransfer {
         }
     }
 
-    /// A newly elected leader is bound by its own lease, like its voters. If its vote would be enough to elect a
-    /// successor, this waits until it may cast that vote. It keeps serving meanwhile.
+    /// A newly elected leader is bound by its own lease, like its voters. If its vote would be
+    /// enough to elect a successor, this waits until it may cast that vote. It keeps serving
+    /// meanwhile.
     pub(crate) async fn wait_until_free_to_vote(
         &self,
         deadline: Instant,
@@ -127,7 +131,8 @@ impl LeadershipTransfer {
             .or_else(|_| deadline_error("the leader has only just been elected"))
     }
 
-    /// The first candidate that responds. In an idle cluster, the log of a voter that is down is as long as any.
+    /// The first candidate that responds. In an idle cluster, the log of a voter that is down is as
+    /// long as any.
     async fn pick_successor(
         &self,
         to: Option<&str>,

@@ -26,8 +26,8 @@ pub(crate) enum JoinCallError {
     JoinTimedOut,
 }
 
-/// The client for the `Identify` and `Join` RPCs. These name no cluster, or one that the other replica does not know
-/// yet, so they include the cluster token instead.
+/// The client for the `Identify` and `Join` RPCs. These name no cluster, or one that the other
+/// replica does not know yet, so they include the cluster token instead.
 #[derive(Clone)]
 pub(crate) struct JoinClient {
     pub(crate) peers: Peers,
@@ -58,7 +58,8 @@ impl JoinClient {
         };
         let answer = async {
             match client.identify(request.clone()).await {
-                // A restart of the replica breaks a cached connection, and only the next call reconnects.
+                // A restart of the replica breaks a cached connection, and only the next call
+                // reconnects.
                 Err(_) => client.identify(request).await,
                 answer => answer,
             }
@@ -75,8 +76,9 @@ impl JoinClient {
         }
     }
 
-    /// Asks an empty replica to join the cluster that `route` names. The replica has stored that durably when this
-    /// returns. `initial_members` is empty if the cluster is already bootstrapped.
+    /// Asks an empty replica to join the cluster that `route` names. The replica has stored that
+    /// durably when this returns. `initial_members` is empty if the cluster is already
+    /// bootstrapped.
     pub(crate) async fn request_join(
         &self,
         route: pb::Route,

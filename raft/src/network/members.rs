@@ -9,8 +9,8 @@ use crate::types::{Member, NodeId, Raft};
 
 /// The members and the leader, as openraft's metrics have them.
 ///
-/// Each function borrows the metrics once and releases them before it returns. A thread that borrows them twice can
-/// wait for openraft, which waits for the first borrow to end.
+/// Each function borrows the metrics once and releases them before it returns. A thread that
+/// borrows them twice can wait for openraft, which waits for the first borrow to end.
 #[derive(Clone)]
 pub(crate) struct Members(Raft);
 
@@ -41,8 +41,8 @@ impl Members {
             .collect()
     }
 
-    /// The set of voters. While the voters are being changed, these are the old set and the new one, and a decision
-    /// needs a quorum of each.
+    /// The set of voters. While the voters are being changed, these are the old set and the new
+    /// one, and a decision needs a quorum of each.
     pub(crate) fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
         self.0
             .metrics()

@@ -1,7 +1,7 @@
 //! Peer RPCs: gRPC, one message per call. `raft/FORMATS.md` lists the calls and their limits.
 //!
-//! Every message has the IDs of its target cluster and replica, and any other replica rejects it, because an address
-//! may have been reassigned.
+//! Every message has the IDs of its target cluster and replica, and any other replica rejects it,
+//! because an address may have been reassigned.
 //!
 //! | file | what it does |
 //! |---|---|

@@ -19,11 +19,12 @@ use tonic::{Code, Status};
 use crate::config::MESSAGE_BYTES_MAX;
 use crate::types::{ClusterId, NodeId};
 
-/// The connections to the other replicas, and the cluster that messages name. Clones share the state.
+/// The connections to the other replicas, and the cluster that messages name. Clones share the
+/// state.
 ///
-/// A connection is opened when it is first needed, and again when it is lost. Each address has one for messages and one
-/// for bulk data, which are snapshots and large appends. Otherwise messages would wait behind the bulk data on a slow
-/// link.
+/// A connection is opened when it is first needed, and again when it is lost. Each address has one
+/// for messages and one for bulk data, which are snapshots and large appends. Otherwise messages
+/// would wait behind the bulk data on a slow link.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     /// The cluster's id; 0 before this replica belongs to one.
@@ -31,7 +32,8 @@ pub(crate) struct Peers {
     channels: Arc<Mutex<HashMap<(String, ChannelKind), Channel>>>,
     connect: Connect,
     connect_timeout: Duration,
-    /// Raft's runtime. The connections run on it even if a request on a busier runtime needs one first.
+    /// Raft's runtime. The connections run on it even if a request on a busier runtime needs one
+    /// first.
     runtime: Handle,
 }
 
@@ -42,10 +44,11 @@ enum ChannelKind {
 }
 
 impl ChannelKind {
-    /// The idle time before a peer is pinged, and the ping's timeout. After a timeout the connection is reopened, and
-    /// the data in flight is sent again.
+    /// The idle time before a peer is pinged, and the ping's timeout. After a timeout the
+    /// connection is reopened, and the data in flight is sent again.
     ///
-    /// A ping queues behind at most [`WINDOW_BYTES`] of data, so bulk data arrives over any link of at least 7 kB/s.
+    /// A ping queues behind at most [`WINDOW_BYTES`] of data, so bulk data arrives over any link of
+    /// at least 7 kB/s.
     fn keep_alive_timings(self) -> (Duration, Duration) {
         match self {
             ChannelKind::Messages => (Duration::from_secs(2), Duration::from_secs(2)),
@@ -65,7 +68,8 @@ impl Peers {
         }
     }
 
-    /// The cluster in which messages are sent and accepted; `None` before this replica belongs to one.
+    /// The cluster in which messages are sent and accepted; `None` before this replica belongs to
+    /// one.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         Some(self.cluster.load(Ordering::Acquire))
             .filter(|cluster| *cluster != 0)
@@ -128,7 +132,8 @@ pub(crate) enum CallError {
 }
 
 impl CallError {
-    /// A replica answers `FailedPrecondition` to a message that is meant for another cluster or replica.
+    /// A replica answers `FailedPrecondition` to a message that is meant for another cluster or
+    /// replica.
     pub(crate) fn from_status(status: &Status) -> CallError {
         let refused = matches!(
             status.code(),

@@ -115,8 +115,8 @@ pub(crate) fn encode_member_error(error: MemberError) -> Refused {
     refused
 }
 
-/// The error from which [`encode_member_error`] made a refusal. `None`: the replica asked does not lead, and the request
-/// is to be repeated.
+/// The error from which [`encode_member_error`] made a refusal. `None`: the replica asked does not
+/// lead, and the request is to be repeated.
 pub(crate) fn decode_member_error(refused: &Refused) -> Option<MemberError> {
     let why = refused.message.clone();
     match refused.reason() {

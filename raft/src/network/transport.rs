@@ -68,7 +68,8 @@ pub(crate) struct Network {
     pub(crate) applied: watch::Receiver<Applied>,
     /// The origin of the timestamp in each append.
     pub(crate) started: Instant,
-    /// openraft, which is asked whether it still leads. The pointer is weak because openraft owns this network.
+    /// openraft, which is asked whether it still leads. The pointer is weak because openraft owns
+    /// this network.
     pub(crate) raft: Weak<OnceLock<Raft>>,
     pub(crate) telemetry: Arc<Telemetry>,
 }
@@ -99,7 +100,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub struct PeerNetwork {
     peer: Peer,
     in_flight: Option<InFlightAppend>,
-    /// The vote and the last entry of the latest append, if that had entries and the peer accepted them.
+    /// The vote and the last entry of the latest append, if that had entries and the peer accepted
+    /// them.
     accepted: Option<(Vote, Option<LogId>)>,
     /// Dropping this cancels a deferred commit notice.
     delayed: Option<oneshot::Sender<()>>,
@@ -118,9 +120,10 @@ struct Peer {
 /// An append in flight.
 ///
 /// openraft 0.9.25 times out an append after one heartbeat and resends the same entries
-/// (`ReplicationCore::send_log_entries`). Over a slow link no response would ever arrive: a leader could be elected and
-/// followed, but would neither commit anything nor renew its lease. So each append runs in its own task, and when
-/// openraft retries, it gets the response to the one in flight.
+/// (`ReplicationCore::send_log_entries`). Over a slow link no response would ever arrive: a leader
+/// could be elected and followed, but would neither commit anything nor renew its lease. So each
+/// append runs in its own task, and when openraft retries, it gets the response to the one in
+/// flight.
 #[derive(Debug)]
 struct InFlightAppend {
     vote: Vote,
@@ -137,15 +140,16 @@ type RpcError<E = RaftError<NodeId>> = RPCError<NodeId, Member, E>;
 impl PeerNetwork {
     /// Sends an append without entries after [`COMMIT_DELAY`], unless another append comes first.
     ///
-    /// openraft 0.9.25 follows each commit with such an append, and the next entries wait for its answer
-    /// (`ReplicationCore::process_event`). That doubles the calls of a busy leader.
+    /// openraft 0.9.25 follows each commit with such an append, and the next entries wait for its
+    /// answer (`ReplicationCore::process_event`). That doubles the calls of a busy leader.
     fn defer_commit_notice(&mut self, request: AppendEntriesRequest<TypeConfig>) {
         let peer = self.peer.clone();
         let (delayed, withdrawn) = oneshot::channel();
         self.delayed = Some(delayed);
         tokio::spawn(async move {
             if tokio::time::timeout(COMMIT_DELAY, withdrawn).await.is_err() {
-                // If this fails, the next heartbeat has the commit index, and openraft gets its answer.
+                // If this fails, the next heartbeat has the commit index, and openraft gets its
+                // answer.
                 drop(
                     tokio::time::timeout(
                         peer.network.lease_time,
@@ -157,15 +161,16 @@ impl PeerNetwork {
         });
     }
 
-    /// Sends an append, or waits for the response to the one in flight. Heartbeats continue during a bulk append.
+    /// Sends an append, or waits for the response to the one in flight. Heartbeats continue during
+    /// a bulk append.
     async fn send_or_await_append(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
         let vote = request.vote;
         let prev = request.prev_log_id;
-        // A heartbeat must neither cancel the entries in flight nor consume their response, which openraft asks for
-        // again.
+        // A heartbeat must neither cancel the entries in flight nor consume their response, which
+        // openraft asks for again.
         if request.entries.is_empty()
             && self
                 .in_flight
@@ -178,7 +183,8 @@ impl PeerNetwork {
             .entries
             .last()
             .map_or(prev, |entry| Some(entry.log_id));
-        // openraft 0.9.25 panics at a partial success without an entry (`ReplicationHandler::update_matching`).
+        // openraft 0.9.25 panics at a partial success without an entry
+        // (`ReplicationHandler::update_matching`).
         let is_reusable = |append: &InFlightAppend| append.last.is_some() || wanted.is_none();
         let repeated = self.in_flight.take();
         let repeated = repeated
@@ -314,7 +320,8 @@ impl Peer {
         Ok(response)
     }
 
-    /// openraft logs every failed append as an error. This logs only when a peer becomes unreachable or reachable.
+    /// openraft logs every failed append as an error. This logs only when a peer becomes
+    /// unreachable or reachable.
     fn log_reachability_change(&self, failure: Option<&Status>) {
         let answers = failure.is_none();
         if self.is_reachable.swap(answers, Ordering::Relaxed) == answers {
@@ -331,13 +338,14 @@ impl Peer {
         }
     }
 
-    /// This replica's progress as the leader of `term`. `None` if the peer has not responded yet, or if another replica
-    /// may be the leader and may have acknowledged more.
+    /// This replica's progress as the leader of `term`. `None` if the peer has not responded yet,
+    /// or if another replica may be the leader and may have acknowledged more.
     fn leader_progress(&self, term: u64) -> Option<pb::Progress> {
         let network = &self.network;
         // This is read first, so that everything else is sampled after the peer sent that response.
         let answered = network.lease.peer_clock(self.target)?;
-        // An applied entry of its own term proves that it has applied all that earlier leaders acknowledged.
+        // An applied entry of its own term proves that it has applied all that earlier leaders
+        // acknowledged.
         let applied = network
             .applied
             .borrow()
@@ -373,7 +381,8 @@ impl Peer {
     /// Sends heartbeats for as long as this is polled, openraft answers, and this replica leads.
     ///
     /// While a peer is sent a snapshot, or installs it, openraft 0.9.25 sends it nothing else
-    /// (`ReplicationHandler::send_to_target`). Without these heartbeats the peer would start an election.
+    /// (`ReplicationHandler::send_to_target`). Without these heartbeats the peer would start an
+    /// election.
     async fn send_heartbeats(&self, vote: Vote) {
         // Over a slow link a response takes longer than a heartbeat, and it still renews the lease.
         let mut unanswered = JoinSet::new();
@@ -385,7 +394,8 @@ impl Peer {
             if unanswered.len() == HEARTBEATS_MAX || !self.is_still_leader(vote).await {
                 continue;
             }
-            // An append without entries or a previous one conflicts with no log and commits nothing.
+            // An append without entries or a previous one conflicts with no log and commits
+            // nothing.
             let heartbeat = AppendEntriesRequest {
                 vote,
                 prev_log_id: None,
@@ -406,8 +416,8 @@ impl Peer {
         vote: Vote,
         snapshot: Snapshot<TypeConfig>,
     ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
-        // After `Unreachable`, openraft 0.9.25 waits before it sends the snapshot again. After any other error it does
-        // not wait (`ReplicationCore::main`).
+        // After `Unreachable`, openraft 0.9.25 waits before it sends the snapshot again. After any
+        // other error it does not wait (`ReplicationCore::main`).
         let failed = |status: &Status| {
             StreamingError::Unreachable(Unreachable::new(
                 &self.to_rpc_error::<Fatal<NodeId>>(status),
@@ -463,8 +473,8 @@ impl Peer {
 
 /// Returns the file and its size.
 ///
-/// A file that cannot be opened now may be readable later, for example if this process has too many open files. With a
-/// storage error openraft would stop permanently.
+/// A file that cannot be opened now may be readable later, for example if this process has too many
+/// open files. With a storage error openraft would stop permanently.
 fn open_snapshot_file(
     path: &Path,
 ) -> Result<(std::fs::File, u64), StreamingError<TypeConfig, Fatal<NodeId>>> {
@@ -473,8 +483,8 @@ fn open_snapshot_file(
     opened.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
 }
 
-/// Verifies a snapshot that its receiver reported as corrupt. If the local file is corrupt too, it is set aside, or it
-/// would be resent forever.
+/// Verifies a snapshot that its receiver reported as corrupt. If the local file is corrupt too, it
+/// is set aside, or it would be resent forever.
 async fn recheck_rejected_snapshot(file: SnapshotFile) {
     match tokio::task::spawn_blocking(move || set_aside_if_broken(&file)).await {
         Ok(Ok(())) => {}
@@ -487,8 +497,8 @@ async fn recheck_rejected_snapshot(file: SnapshotFile) {
     }
 }
 
-/// The head of a snapshot, then the bytes of its file. If the file cannot be read the stream ends early, and the
-/// receiver refuses it because the head says how long it is.
+/// The head of a snapshot, then the bytes of its file. If the file cannot be read the stream ends
+/// early, and the receiver refuses it because the head says how long it is.
 fn stream_snapshot_parts(
     head: pb::SnapshotHead,
     file: std::fs::File,
@@ -523,8 +533,9 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
         let vote = request.vote;
         let last = request.entries.last().map(|entry| entry.log_id);
         if self.accepted.take() == Some((vote, request.prev_log_id)) && last.is_none() {
-            // This only repeats what the peer has just acknowledged. It confirms no read, because openraft 0.9.25 makes
-            // new clients for that (`RaftCore::handle_check_is_leader_request`), and it does not renew the lease.
+            // This only repeats what the peer has just acknowledged. It confirms no read, because
+            // openraft 0.9.25 makes new clients for that
+            // (`RaftCore::handle_check_is_leader_request`), and it does not renew the lease.
             self.defer_commit_notice(request);
             return Ok(AppendEntriesResponse::Success);
         }

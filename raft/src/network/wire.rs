@@ -168,8 +168,8 @@ pub(crate) fn encode_append_response(
     use pb::append_response::{Conflict, Done, Result};
     let result = match response {
         AppendEntriesResponse::Success => Result::Done(Done {}),
-        // Only a transport answers `PartialSuccess`, as `PeerNetwork` does. A replica takes all entries of an append or
-        // none.
+        // Only a transport answers `PartialSuccess`, as `PeerNetwork` does. A replica takes all
+        // entries of an append or none.
         AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => {
             Result::Conflict(Conflict {})
         }

@@ -2,16 +2,17 @@
 //!
 //! The first initial member coordinates:
 //! 1. It asks the others for their IDs.
-//! 2. It generates the cluster ID and writes it to its own disk, with the IDs of all initial members.
+//! 2. It generates the cluster ID and writes it to its own disk, with the IDs of all initial
+//!    members.
 //! 3. It has each of the others write the same.
 //! 4. It starts the cluster when all have responded.
 //!
-//! A crash at any point is harmless. A replica that has that file but neither a vote nor an entry still counts as
-//! empty, so the first member starts over with the others' current IDs.
+//! A crash at any point is harmless. A replica that has that file but neither a vote nor an entry
+//! still counts as empty, so the first member starts over with the others' current IDs.
 //!
-//! An empty replica does not join an existing cluster by itself, because it may have voted there before it lost its
-//! data. It waits for the leader's self-repair or `holdfast member replace`, or for `holdfast member add` if no member
-//! has its name.
+//! An empty replica does not join an existing cluster by itself, because it may have voted there
+//! before it lost its data. It waits for the leader's self-repair or `holdfast member replace`, or
+//! for `holdfast member add` if no member has its name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,8 +31,8 @@ use crate::types::{ClusterId, Member, NodeId};
 #[cfg(test)]
 mod tests;
 
-/// The step after which bootstrap stops. In production that is [`Started`](BootstrapStep::Started). Tests stop where a crash
-/// might.
+/// The step after which bootstrap stops. In production that is [`Started`](BootstrapStep::Started).
+/// Tests stop where a crash might.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum BootstrapStep {
     /// All other initial members have reported their IDs.
@@ -47,9 +48,11 @@ pub(crate) enum BootstrapStep {
 /// Why bootstrap has not completed.
 #[derive(Debug)]
 pub(crate) enum BootstrapError {
-    /// A transient failure, or a configuration that an operator has to correct. Bootstrap is retried.
+    /// A transient failure, or a configuration that an operator has to correct. Bootstrap is
+    /// retried.
     Retry(String),
-    /// This replica is not an initial member, or the cluster already exists. The text tells the operator what to do.
+    /// This replica is not an initial member, or the cluster already exists. The text tells the
+    /// operator what to do.
     NeedsOperator(String),
     /// A fatal error.
     Failed(Error),
@@ -61,8 +64,8 @@ impl From<Error> for BootstrapError {
     }
 }
 
-/// Starts the replica as a cluster member: at once if it was one before, otherwise after bootstrap or after it is
-/// added.
+/// Starts the replica as a cluster member: at once if it was one before, otherwise after bootstrap
+/// or after it is added.
 pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
     let is_first = replica
         .config
@@ -99,8 +102,9 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
             check_for_existing_cluster(&replica).await
         };
         if replica.running().is_some() {
-            // The first member continues until the cluster is started. If it was added to another cluster instead, that
-            // record has no initial members, and there is nothing left to bootstrap.
+            // The first member continues until the cluster is started. If it was added to another
+            // cluster instead, that record has no initial members, and there is nothing left to
+            // bootstrap.
             let was_added = replica
                 .cluster_record
                 .lock()
@@ -141,7 +145,8 @@ fn set_phase(replica: &Replica, phase: Phase) {
     });
 }
 
-/// The first member's part in bootstrap. It may be restarted at any time before the cluster is started.
+/// The first member's part in bootstrap. It may be restarted at any time before the cluster is
+/// started.
 pub(crate) async fn coordinate_bootstrap(
     replica: &Replica,
     last: BootstrapStep,
@@ -216,8 +221,8 @@ pub(crate) async fn coordinate_bootstrap(
     Ok(())
 }
 
-/// Tells the operator how to join an existing cluster. That depends on whether the responding replica knows a member
-/// with this replica's name.
+/// Tells the operator how to join an existing cluster. That depends on whether the responding
+/// replica knows a member with this replica's name.
 fn cluster_exists_error(replica: &Replica, answer: &pb::IdentifyResponse) -> BootstrapError {
     let cluster = ClusterId(answer.cluster);
     let name = &replica.config.name;
@@ -280,8 +285,8 @@ async fn identify_empty_replica(
     Ok(answer.node)
 }
 
-/// The other members' part in bootstrap. They wait for a `Join` request, and meanwhile check whether the cluster
-/// already exists.
+/// The other members' part in bootstrap. They wait for a `Join` request, and meanwhile check
+/// whether the cluster already exists.
 async fn check_for_existing_cluster(replica: &Replica) -> Result<(), BootstrapError> {
     let members = &replica.config.initial_members;
     let join_client = replica.join_client();
@@ -393,7 +398,8 @@ fn check_initial_members(mine: &[(String, String)], theirs: &[pb::Member]) -> Re
     )))
 }
 
-/// Rejects a caller with another token. The comparison takes constant time, so timing reveals nothing about the token.
+/// Rejects a caller with another token. The comparison takes constant time, so timing reveals
+/// nothing about the token.
 pub(crate) fn check_token(replica: &Replica, token: &str) -> Result<(), Status> {
     let mine = replica.config.cluster_token.as_bytes();
     let differ = mine.len() != token.len()

@@ -40,16 +40,18 @@ pub struct Node {
 impl Node {
     /// Opens the replica's files and starts it.
     ///
-    /// Serve [`peer_service`](Node::peer_service) at `config.address` next, because the replicas need it to bootstrap
-    /// the cluster. Then wait for [`ready`](Node::ready).
+    /// Serve [`peer_service`](Node::peer_service) at `config.address` next, because the replicas
+    /// need it to bootstrap the cluster. Then wait for [`ready`](Node::ready).
     ///
-    /// The future is boxed, because the caller's crate would otherwise compile all of openraft again.
+    /// The future is boxed, because the caller's crate would otherwise compile all of openraft
+    /// again.
     #[inline(never)]
     pub fn start(config: NodeConfig) -> BoxFuture<'static, Result<Node, Error>> {
         Box::pin(Node::open(config))
     }
 
-    /// As [`start`](Node::start), but data that belongs to a removed member is set aside, and the replica starts empty.
+    /// As [`start`](Node::start), but data that belongs to a removed member is set aside, and the
+    /// replica starts empty.
     #[inline(never)]
     pub fn start_with_self_repair(config: NodeConfig) -> BoxFuture<'static, Result<Node, Error>> {
         Box::pin(async move {
@@ -112,8 +114,8 @@ impl Node {
         self.read_index(deadline).await
     }
 
-    /// Proposes these commands as part of one log entry, and waits until the leader has applied it. A follower forwards
-    /// them. The commands of one call are never split over several entries.
+    /// Proposes these commands as part of one log entry, and waits until the leader has applied it.
+    /// A follower forwards them. The commands of one call are never split over several entries.
     pub async fn propose(
         &self,
         commands: Vec<Command>,
@@ -141,7 +143,8 @@ impl Node {
         pending.record_result(proposer.propose_as_leader(commands, deadline).await)
     }
 
-    /// Waits until the local ledger has everything committed before the call, so that a following read is linearizable.
+    /// Waits until the local ledger has everything committed before the call, so that a following
+    /// read is linearizable.
     pub async fn read_index(&self, deadline: Instant) -> Result<(), ReadError> {
         let not_ready = || ReadError::NotReady {
             why: self.replica.not_ready_reason(),
@@ -159,8 +162,9 @@ impl Node {
         read
     }
 
-    /// The staleness bound of a read without [`read_index`](Node::read_index): the time since this replica was last
-    /// known to have every committed entry. `None` if it has not been since startup.
+    /// The staleness bound of a read without [`read_index`](Node::read_index): the time since this
+    /// replica was last known to have every committed entry. `None` if it has not been since
+    /// startup.
     pub fn staleness(&self) -> Option<Duration> {
         let running = self.replica.running()?;
         let elected = {
@@ -169,7 +173,8 @@ impl Node {
             (metrics.state == ServerState::Leader).then_some(metrics.current_term)
         };
         let applied = *self.replica.applied.borrow();
-        // Until it has applied an entry of its own term, a leader may lack what its predecessor acknowledged.
+        // Until it has applied an entry of its own term, a leader may lack what its predecessor
+        // acknowledged.
         let caught_up =
             elected.filter(|term| applied.log_id.is_some_and(|id| id.leader_id.term == *term));
         if let Some(renewed) = caught_up.and_then(|term| running.leadership.lease_renewed_at(term))
@@ -186,7 +191,8 @@ impl Node {
         self.replica.store.read(read)
     }
 
-    /// The changes that a command would make to the local ledger now. No entry is applied meanwhile.
+    /// The changes that a command would make to the local ledger now. No entry is applied
+    /// meanwhile.
     pub fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection> {
         self.replica.store.preview(command)
     }
@@ -211,20 +217,21 @@ impl Node {
         self.replica.applied.borrow().index()
     }
 
-    /// Watches the term in which this replica leads; `None` while it does not. A replica leads once its ledger has
-    /// everything committed in earlier terms, and for as long as a quorum follows it.
+    /// Watches the term in which this replica leads; `None` while it does not. A replica leads once
+    /// its ledger has everything committed in earlier terms, and for as long as a quorum follows
+    /// it.
     pub fn leadership(&self) -> watch::Receiver<Option<u64>> {
         self.replica.leader_term.subscribe()
     }
 
-    /// The term in which this replica leads at this moment, so that no other replica can have been elected since.
-    /// Unlike [`leadership`](Node::leadership), this is never late.
+    /// The term in which this replica leads at this moment, so that no other replica can have been
+    /// elected since. Unlike [`leadership`](Node::leadership), this is never late.
     pub fn leads_now(&self) -> Option<u64> {
         self.replica.running()?.leadership.term()
     }
 
-    /// Whether this replica is the leader, or has heard from one within the maximum election timeout. Its status keeps
-    /// naming an unreachable leader until another is elected.
+    /// Whether this replica is the leader, or has heard from one within the maximum election
+    /// timeout. Its status keeps naming an unreachable leader until another is elected.
     pub fn has_leader(&self) -> bool {
         let contact_timeout = self.replica.config.timings.election_max;
         self.leads_now().is_some()
@@ -375,8 +382,8 @@ impl Node {
         self.status().await.members
     }
 
-    /// Replaces the named member, whose data is lost, with an empty replica. That replica is at `address`, or at the
-    /// lost member's address if that is `None`.
+    /// Replaces the named member, whose data is lost, with an empty replica. That replica is at
+    /// `address`, or at the lost member's address if that is `None`.
     pub async fn replace(
         &self,
         name: &str,
@@ -430,7 +437,8 @@ impl Node {
             .await
     }
 
-    /// Transfers leadership to the voter of this name, or to the one whose log is the most advanced.
+    /// Transfers leadership to the voter of this name, or to the one whose log is the most
+    /// advanced.
     pub async fn transfer_leadership(
         &self,
         to: Option<&str>,
@@ -440,7 +448,8 @@ impl Node {
             .await
     }
 
-    /// Changes the membership or transfers leadership. A follower forwards the request to the leader.
+    /// Changes the membership or transfers leadership. A follower forwards the request to the
+    /// leader.
     pub async fn change(&self, change: MemberChange, deadline: Instant) -> Result<(), MemberError> {
         if let Some(running) = self.replica.running() {
             return running
@@ -465,8 +474,8 @@ impl Node {
             .map(|_| &*running.member_changes.changer)
     }
 
-    /// Whether the disk has space for another snapshot. One that fills the disk would stop the replica at its next
-    /// write.
+    /// Whether the disk has space for another snapshot. One that fills the disk would stop the
+    /// replica at its next write.
     pub fn has_room_for_snapshot(&self) -> bool {
         self.replica
             .snapshots
@@ -492,7 +501,8 @@ impl Node {
         self.replica.snapshots.newest().map(|(_, file)| file.path)
     }
 
-    /// A batch of applied entries, starting at `first`. `None` if that entry is purged, or not applied yet.
+    /// A batch of applied entries, starting at `first`. `None` if that entry is purged, or not
+    /// applied yet.
     pub async fn log_segment(&self, first: u64) -> Result<Option<Segment>, Error> {
         let Some(applied) = self.applied_index() else {
             return Ok(None);
@@ -502,7 +512,8 @@ impl Node {
         read.map_err(|error| Error::Store(error.to_string()))?
     }
 
-    /// Compares the rows of all members at one new entry, on the leader. A member that differs from the majority stops.
+    /// Compares the rows of all members at one new entry, on the leader. A member that differs from
+    /// the majority stops.
     pub async fn compare(&self, deadline: Instant) -> Result<CompareResponse, ReadError> {
         let not_ready = || ReadError::NotReady {
             why: self.replica.not_ready_reason(),
@@ -519,8 +530,8 @@ impl Node {
             })
     }
 
-    /// Stops the replica. It refuses new proposals, waits for those in flight, and transfers leadership first if it
-    /// leads.
+    /// Stops the replica. It refuses new proposals, waits for those in flight, and transfers
+    /// leadership first if it leads.
     pub async fn shutdown(&self, deadline: Instant) {
         if let Some(running) = self.replica.running() {
             if running.leadership.term().is_some() {
@@ -577,7 +588,8 @@ impl Node {
         }
     }
 
-    /// Waits for a fatal error, such as a failed write or an unreadable entry. The process must then exit.
+    /// Waits for a fatal error, such as a failed write or an unreadable entry. The process must
+    /// then exit.
     pub async fn fatal(&self) -> Error {
         Error::Raft(self.replica.lifecycle.failure().await)
     }

@@ -56,7 +56,8 @@ impl Housekeeping {
         self.watermark.set_own_free_bytes(free);
         let reserve = self.reserve.clone();
         let watermark = self.watermark.bytes();
-        // This may write the reserve's megabytes, which would block the runtime's other tasks. It cannot panic.
+        // This may write the reserve's megabytes, which would block the runtime's other tasks. It
+        // cannot panic.
         drop(
             tokio::task::spawn_blocking(move || reserve.release_or_restore(free, watermark)).await,
         );

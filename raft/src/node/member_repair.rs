@@ -23,7 +23,8 @@ impl MemberRepair {
         }
     }
 
-    /// Observes the members, and replaces one if that is due. Call it several times in each grace period.
+    /// Observes the members, and replaces one if that is due. Call it several times in each grace
+    /// period.
     #[inline(never)]
     pub fn run_round(&mut self) -> BoxFuture<'_, RepairRound> {
         Box::pin(repair_members(

@@ -1,6 +1,7 @@
 //! Migrates a data directory of format 0, which commit 19a7e00 wrote before the first release.
 //!
-//! Its log entries cannot be applied any more. So its store must be complete, as it is after a clean stop.
+//! Its log entries cannot be applied any more. So its store must be complete, as it is after a
+//! clean stop.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -67,8 +68,8 @@ impl FirstFormat {
         })
     }
 
-    /// Converts the data into the new directory `into`, and leaves the original as it is. In the new Raft cluster the
-    /// replica is at `address`, or at its previous address.
+    /// Converts the data into the new directory `into`, and leaves the original as it is. In the
+    /// new Raft cluster the replica is at `address`, or at its previous address.
     pub fn convert(&self, into: &Path, address: Option<String>) -> Result<Remains, Error> {
         let missing = || {
             Error::Store(format!(
@@ -94,7 +95,8 @@ impl FirstFormat {
         })
     }
 
-    /// Refuses a log with commands that the store lacks. Opening a log may repair it, so this reads a copy.
+    /// Refuses a log with commands that the store lacks. Opening a log may repair it, so this reads
+    /// a copy.
     fn ensure_log_applied(
         &self,
         position: &Position,

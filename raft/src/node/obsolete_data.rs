@@ -1,7 +1,7 @@
 //! Sets aside the data of a member that its cluster has removed.
 //!
-//! A disk may return after its member was replaced, and another replica may then be started on it. No replica can use
-//! that data again, because a removed ID is never a member again.
+//! A disk may return after its member was replaced, and another replica may then be started on it.
+//! No replica can use that data again, because a removed ID is never a member again.
 
 use futures::future::join_all;
 use tracing::warn;
@@ -41,8 +41,8 @@ pub(super) async fn set_aside_if_removed(config: &NodeConfig) -> Result<bool, Er
 
 /// Whether a majority of the initial members are in the data's cluster and do not know its ID.
 ///
-/// One of them alone may lag behind the addition of that ID. And without a majority, even obsolete data must stay: if
-/// all replicas were empty, they would bootstrap a new cluster.
+/// One of them alone may lag behind the addition of that ID. And without a majority, even obsolete
+/// data must stay: if all replicas were empty, they would bootstrap a new cluster.
 async fn is_removal_confirmed(
     config: &NodeConfig,
     identity: &Identity,

@@ -27,7 +27,8 @@ use crate::types::{SnapshotFile, SnapshotMeta};
 /// The gRPC service for peer RPCs.
 #[derive(Clone)]
 pub struct PeerService {
-    /// This pointer is weak, because a connection that a peer keeps open must not keep a stopped replica's files open.
+    /// This pointer is weak, because a connection that a peer keeps open must not keep a stopped
+    /// replica's files open.
     replica: Weak<Replica>,
 }
 
@@ -84,8 +85,8 @@ impl PeerService {
         Ok(replica)
     }
 
-    /// Writes a snapshot to a file and checks it. A snapshot of a newer build is fatal, because this replica can no
-    /// longer follow its cluster.
+    /// Writes a snapshot to a file and checks it. A snapshot of a newer build is fatal, because
+    /// this replica can no longer follow its cluster.
     async fn receive_snapshot(
         replica: &Replica,
         head: &pb::SnapshotHead,
@@ -94,7 +95,8 @@ impl PeerService {
     ) -> Result<SnapshotMeta, Status> {
         let failed =
             |error: std::io::Error| Status::internal(format!("{}: {error}", file.path.display()));
-        // The file, and the store that is made of it. Without room for both, the disk would be full for the log, too.
+        // The file, and the store that is made of it. Without room for both, the disk would be full
+        // for the log, too.
         let wanted = head.size.saturating_mul(2);
         let free = replica.disk.free_bytes();
         if free.is_some_and(|free| free < wanted) {
@@ -210,8 +212,9 @@ impl pb::peer_server::Peer for PeerService {
             millis,
             received,
         };
-        // If the disk is slow, the leader times out an append and resends it while openraft still handles the first. So
-        // the first runs to completion in its own task, and the next one waits for it.
+        // If the disk is slow, the leader times out an append and resends it while openraft still
+        // handles the first. So the first runs to completion in its own task, and the next one
+        // waits for it.
         let appending = replica.appending.clone().lock_owned().await;
         // It may have stopped meanwhile.
         self.replica()?;
@@ -263,9 +266,9 @@ impl pb::peer_server::Peer for PeerService {
         let part = PartFile(file.path.clone());
         let received = Self::receive_snapshot(&replica, &head, &mut parts, &file).await;
         let meta = received.inspect_err(|status| tracing::warn!(%status, "refusing a snapshot"))?;
-        // The snapshot gets its final name before openraft is given it, because openraft purges the log before it has
-        // installed the snapshot (see `StateMachine::install_snapshot`). Keeping it is right even if its leader is
-        // deposed: it holds committed entries only.
+        // The snapshot gets its final name before openraft is given it, because openraft purges the
+        // log before it has installed the snapshot (see `StateMachine::install_snapshot`). Keeping
+        // it is right even if its leader is deposed: it holds committed entries only.
         let applied = replica.applied.borrow().index();
         let snapshots = replica.snapshots.clone();
         let kept_meta = meta.clone();
@@ -310,7 +313,8 @@ impl pb::peer_server::Peer for PeerService {
                 .propose_encoded(Arc::new(commands), bytes, deadline)
                 .await
         } else {
-            // The deadline is a time of another leader's clock, or of this replica's before it was restarted.
+            // The deadline is a time of another leader's clock, or of this replica's before it was
+            // restarted.
             Err(ProposeError::NotLeader { leader: None })
         };
         let result = match proposed {
@@ -415,8 +419,8 @@ impl pb::peer_server::Peer for PeerService {
             return Err(Status::failed_precondition("this replica is stopping"));
         }
         let resigned = wire::decode_vote(request.resigned)?.leader_id;
-        // Only the leader that has stepped down can release this replica from its lease. The replica must not respond
-        // to another leader between this check and the election.
+        // Only the leader that has stepped down can release this replica from its lease. The
+        // replica must not respond to another leader between this check and the election.
         let _appending = replica.appending.lock().await;
         let followed = running
             .raft
@@ -551,8 +555,8 @@ impl pb::peer_server::Peer for PeerService {
     }
 }
 
-/// A file that is being received. Dropping this removes it, which also happens if the sender goes away. A snapshot that
-/// is kept has another name by then.
+/// A file that is being received. Dropping this removes it, which also happens if the sender goes
+/// away. A snapshot that is kept has another name by then.
 struct PartFile(PathBuf);
 
 impl Drop for PartFile {

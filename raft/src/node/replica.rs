@@ -1,4 +1,5 @@
-//! A replica: its files, opened at startup, and the components that run once it is a cluster member.
+//! A replica: its files, opened at startup, and the components that run once it is a cluster
+//! member.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -78,8 +79,8 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Opens all files of a replica. A ledger's store that is damaged is rebuilt. A log that is damaged is an error,
-    /// and so is data of a newer build.
+    /// Opens all files of a replica. A ledger's store that is damaged is rebuilt. A log that is
+    /// damaged is an error, and so is data of a newer build.
     pub(crate) fn open(config: NodeConfig) -> Result<(Replica, Option<ClusterRecord>), Error> {
         config.validate()?;
         let dir = config.data_dir.clone();
@@ -88,7 +89,8 @@ impl Replica {
         if let Some(file_system) = ephemeral_storage {
             tracing::warn!(path = %dir.display(), file_system, "a reboot or a restart can erase the data directory");
         }
-        // The lock comes first. A log that another process is writing looks like one that a crash cut short.
+        // The lock comes first. A log that another process is writing looks like one that a crash
+        // cut short.
         let lock = DirLock::acquire(&dir)?;
         ensure_not_diverged(&dir, &config.name)?;
         ensure_not_removed(&dir, &config.name)?;
@@ -108,8 +110,9 @@ impl Replica {
         let store = Arc::new(open_store(&dir, &config.name, &log, &snapshots)?);
         let machine = StateMachine::new(store.clone(), snapshots.clone())?;
         let log = log.with_telemetry(machine.telemetry());
-        // openraft 0.9.25 purges a log that ends before the ledger (`StorageHelper::get_initial_state`), and expects a
-        // snapshot of what it purges. Only a disk that has lost synced records leaves such a log.
+        // openraft 0.9.25 purges a log that ends before the ledger
+        // (`StorageHelper::get_initial_state`), and expects a snapshot of what it purges. Only a
+        // disk that has lost synced records leaves such a log.
         let newest = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
         if log.last_log_id().max(newest) < machine.subscribe_applied().borrow().log_id {
             SnapshotBuilder {
@@ -211,9 +214,9 @@ impl Replica {
     }
 }
 
-/// Opens the ledger's store. If the newest snapshot is ahead of it, the snapshot is installed, because openraft 0.9.25
-/// would not do that (`StorageHelper::get_initial_state`). Data of a newer build, in the store or in the log, is an
-/// error and stays as it is.
+/// Opens the ledger's store. If the newest snapshot is ahead of it, the snapshot is installed,
+/// because openraft 0.9.25 would not do that (`StorageHelper::get_initial_state`). Data of a newer
+/// build, in the store or in the log, is an error and stays as it is.
 pub(crate) fn open_store(
     data_dir: &Path,
     name: &str,

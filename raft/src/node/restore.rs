@@ -1,8 +1,10 @@
-//! Disaster recovery after the loss of a quorum: creates a one-member Raft cluster from what remains of the old one.
+//! Disaster recovery after the loss of a quorum: creates a one-member Raft cluster from what
+//! remains of the old one.
 //!
-//! The replica and the cluster get new IDs, so that no old member can join. The whole log is applied, including entries
-//! not known to be committed. The result becomes the new cluster's first snapshot, at an index and a revision beyond
-//! any that the old cluster may have returned to a client.
+//! The replica and the cluster get new IDs, so that no old member can join. The whole log is
+//! applied, including entries not known to be committed. The result becomes the new cluster's first
+//! snapshot, at an index and a revision beyond any that the old cluster may have returned to a
+//! client.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,7 +28,8 @@ use crate::storage::data_dir::{
 use crate::time::leader_clock::wall_clock_ms;
 use crate::types::{ClusterId, Entry, LogId, Member, Membership, StoredMembership, Vote};
 
-/// For `SnapshotDir::keep`: no leader sends snapshots during a restore, so none waits to be installed.
+/// For `SnapshotDir::keep`: no leader sends snapshots during a restore, so none waits to be
+/// installed.
 const NO_PENDING_INSTALL: Option<u64> = Some(u64::MAX);
 
 /// The files that a restore from a snapshot writes to a data directory.
@@ -66,7 +69,8 @@ pub struct Summary {
     pub last_log: u64,
     /// That entry's term.
     pub term: u64,
-    /// The last entry applied to the ledger. Later ones are applied when the new Raft cluster is created.
+    /// The last entry applied to the ledger. Later ones are applied when the new Raft cluster is
+    /// created.
     pub applied: u64,
     /// The ledger's revision at `applied`.
     pub revision: Revision,
@@ -75,8 +79,8 @@ pub struct Summary {
 }
 
 impl Remains {
-    /// Opens and repairs the data directory of a stopped replica, as a start would. In the new Raft cluster the replica
-    /// is at `address`, or at its previous address.
+    /// Opens and repairs the data directory of a stopped replica, as a start would. In the new Raft
+    /// cluster the replica is at `address`, or at its previous address.
     pub fn open(data_dir: &Path, address: Option<String>) -> Result<Remains, Error> {
         ensure_not_first_format(data_dir)?;
         ensure_not_half_restored(data_dir)?;
@@ -91,8 +95,9 @@ impl Remains {
         Remains::open_locked(data_dir, identity.name, address, lock)
     }
 
-    /// Copies a snapshot file into an empty data directory, for the replica of this name or else for the first member
-    /// by name. Until the new Raft cluster is created, no replica starts there, and this may be repeated.
+    /// Copies a snapshot file into an empty data directory, for the replica of this name or else
+    /// for the first member by name. Until the new Raft cluster is created, no replica starts
+    /// there, and this may be repeated.
     pub fn from_snapshot(
         file: &Path,
         data_dir: &Path,
@@ -139,7 +144,8 @@ impl Remains {
         })
     }
 
-    /// Declares that no write is missing: the ledger keeps its revision, and its history gets no gap.
+    /// Declares that no write is missing: the ledger keeps its revision, and its history gets no
+    /// gap.
     pub(super) fn assume_lossless(self) -> Remains {
         Remains {
             is_lossless: true,
@@ -170,7 +176,8 @@ impl Remains {
         })
     }
 
-    /// Applies those entries of an archive that the ledger lacks. They have to follow it without a gap.
+    /// Applies those entries of an archive that the ledger lacks. They have to follow it without a
+    /// gap.
     pub async fn replay(&self, segment: &Segment) -> Result<(), Error> {
         let wanted = self.next_index()?;
         let mut entries = segment.entries()?;
@@ -185,8 +192,8 @@ impl Remains {
         self.apply(entries).await
     }
 
-    /// Makes the replica the only member of a new Raft cluster, whose index and revision are higher by at least
-    /// `raise`. An interrupted restore may be repeated from the start.
+    /// Makes the replica the only member of a new Raft cluster, whose index and revision are higher
+    /// by at least `raise`. An interrupted restore may be repeated from the start.
     pub async fn found_group(mut self, raise: u64) -> Result<Summary, Error> {
         let members = self.members()?;
         let address = self
@@ -196,7 +203,8 @@ impl Remains {
         let mut former = PreviousMembers::load(&self.data_dir)?;
         former.0.extend(members.nodes().map(|(node, _)| *node));
         let identity = Identity::new(&self.name);
-        // From here on the replica cannot talk to its previous cluster, which the following steps would corrupt.
+        // From here on the replica cannot talk to its previous cluster, which the following steps
+        // would corrupt.
         ClusterRecord::new(BTreeMap::new()).store(&self.data_dir)?;
         identity.store(&self.data_dir)?;
         former.store(&self.data_dir)?;
@@ -245,7 +253,8 @@ impl Remains {
         self.summary()
     }
 
-    /// Writes the new cluster's first snapshot and installs it. Once it has its name, a start would install it, too.
+    /// Writes the new cluster's first snapshot and installs it. Once it has its name, a start would
+    /// install it, too.
     fn install_first_snapshot(&self, position: &Position, raise: u64) -> Result<(), Error> {
         let failed = |error| Error::from_store_error("the new Raft cluster's snapshot", error);
         let position = position
@@ -304,8 +313,8 @@ impl Remains {
     }
 }
 
-/// Marks a directory as being restored. Leftovers of an unfinished restore are removed, because they may come from
-/// another snapshot.
+/// Marks a directory as being restored. Leftovers of an unfinished restore are removed, because
+/// they may come from another snapshot.
 fn begin_restoring(data_dir: &Path) -> Result<(), Error> {
     let is_repeated = Marker::Restoring.read(data_dir)?.is_some();
     for path in RESTORED_FILES

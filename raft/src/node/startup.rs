@@ -27,9 +27,11 @@ use crate::time::leader_lease::LeaderLease;
 use crate::types::Raft;
 
 impl Replica {
-    /// Starts Raft for a cluster whose record is already on disk. The caller holds the lock of `cluster_record`.
+    /// Starts Raft for a cluster whose record is already on disk. The caller holds the lock of
+    /// `cluster_record`.
     ///
-    /// A restarted bootstrap may call this again with another cluster ID. Only the ID in messages changes then.
+    /// A restarted bootstrap may call this again with another cluster ID. Only the ID in messages
+    /// changes then.
     pub(crate) async fn start_as_member(&self, group: &ClusterRecord) -> Result<(), Error> {
         self.peers.set_cluster(group.cluster);
         let Some(machine) = self.take_state_machine() else {
@@ -408,8 +410,8 @@ fn raft_config(config: &NodeConfig) -> Result<openraft::Config, Error> {
     let config = openraft::Config {
         cluster_name: config.name.clone(),
         heartbeat_interval: millis(timings.heartbeat),
-        // `PreVote` decides when to start an election. openraft uses only the maximum, as the time for which it rejects
-        // votes after contact with a leader.
+        // `PreVote` decides when to start an election. openraft uses only the maximum, as the time
+        // for which it rejects votes after contact with a leader.
         enable_elect: false,
         election_timeout_min: election_min,
         election_timeout_max: election_min + 1,

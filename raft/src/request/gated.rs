@@ -5,11 +5,11 @@ use std::sync::Arc;
 use holdfast_statemachine::rules::{self, Rules};
 use holdfast_statemachine::{Command, Outcome, Rejection};
 
-/// The commands of a proposal that the current cluster version does not support yet: their positions, ascending, and
-/// the rejection of each.
+/// The commands of a proposal that the current cluster version does not support yet: their
+/// positions, ascending, and the rejection of each.
 ///
-/// They are rejected before they enter the log, because a member whose build does not know them could not read that
-/// entry.
+/// They are rejected before they enter the log, because a member whose build does not know them
+/// could not read that entry.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct GatedCommands(Vec<(usize, Rejection)>);
 
@@ -35,7 +35,8 @@ impl GatedCommands {
         commands
     }
 
-    /// Inserts the rejections among the other commands' outcomes, so that each outcome is at its command's position.
+    /// Inserts the rejections among the other commands' outcomes, so that each outcome is at its
+    /// command's position.
     pub(crate) fn insert_rejections_into(self, outcomes: &mut Vec<Result<Outcome, Rejection>>) {
         for (at, refused) in self.0 {
             outcomes.insert(at.min(outcomes.len()), Err(refused));

@@ -1,7 +1,8 @@
 //! Group commit: the leader batches the commands of many callers into one entry.
 //!
-//! openraft syncs one entry at a time. While an entry is in flight, callers queue, and the next entry takes as many of
-//! their commands as fit. If no entry is in flight, commands are proposed at once. [`Limits`] bounds the queue.
+//! openraft syncs one entry at a time. While an entry is in flight, callers queue, and the next
+//! entry takes as many of their commands as fit. If no entry is in flight, commands are proposed at
+//! once. [`Limits`] bounds the queue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
@@ -22,7 +23,8 @@ use crate::time::leader_clock::{
 };
 use crate::types::{Member, NodeId, Proposal, Raft, TypeConfig};
 
-/// The minimum interval between two attempts in a term to confirm the wall clock. Each attempt delays commands.
+/// The minimum interval between two attempts in a term to confirm the wall clock. Each attempt
+/// delays commands.
 const CLOCK_CONFIRM_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Returns the wall clock's time if a majority of voters confirm it.
@@ -31,7 +33,8 @@ pub(crate) type ConfirmClock = Box<dyn Fn() -> BoxFuture<'static, Option<Millis>
 /// The result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposed {
-    /// The log index of the entry that holds the commands. Other proposals may be in the same entry.
+    /// The log index of the entry that holds the commands. Other proposals may be in the same
+    /// entry.
     pub index: u64,
     /// That entry's term.
     pub term: u64,
@@ -66,8 +69,9 @@ struct QueuedProposal {
     reply: oneshot::Sender<Result<Proposed, ProposeError>>,
 }
 
-/// Decides whether queued commands are proposed or abandoned. The batcher and the caller both try to claim them, and
-/// the first one wins. So a caller that times out knows for certain whether its commands were proposed.
+/// Decides whether queued commands are proposed or abandoned. The batcher and the caller both try
+/// to claim them, and the first one wins. So a caller that times out knows for certain whether its
+/// commands were proposed.
 #[derive(Debug, Default)]
 struct Claim(AtomicU8);
 
@@ -120,8 +124,8 @@ impl GroupCommit {
         )
     }
 
-    /// Proposes commands that are `bytes` long if this replica leads, and waits until they are applied. Commands that
-    /// are not proposed before the deadline never will be.
+    /// Proposes commands that are `bytes` long if this replica leads, and waits until they are
+    /// applied. Commands that are not proposed before the deadline never will be.
     pub(crate) async fn propose(
         &self,
         commands: Arc<Vec<Command>>,
@@ -227,7 +231,8 @@ struct Batcher {
     confirm_clock: ConfirmClock,
     /// The term and the time of the last call of `confirm_clock`.
     last_clock_check: Option<(u64, Instant)>,
-    /// The term of the last entry that was proposed, and the ledger's time once that entry is applied.
+    /// The term of the last entry that was proposed, and the ledger's time once that entry is
+    /// applied.
     stamped: (u64, Millis),
     waiting: Arc<QueueSize>,
     incoming: mpsc::UnboundedReceiver<QueuedProposal>,
@@ -250,8 +255,9 @@ impl Batcher {
                     Some(first) => self.propose_batch(first).await,
                     None => return,
                 },
-                // After this replica has lost leadership, the outcome of entries in flight may stay unknown for long.
-                // Their callers go on waiting, and later callers must not wait behind them.
+                // After this replica has lost leadership, the outcome of entries in flight may stay
+                // unknown for long. Their callers go on waiting, and later callers must not wait
+                // behind them.
                 changed = self.leadership.changed() => {
                     if changed.is_err() {
                         return;
@@ -308,7 +314,8 @@ impl Batcher {
         })
     }
 
-    /// Asks the voters to confirm a wall clock that is too far ahead to be trusted, as it is after a long downtime.
+    /// Asks the voters to confirm a wall clock that is too far ahead to be trusted, as it is after
+    /// a long downtime.
     async fn confirm_clock_if_far_ahead(&mut self) {
         let Some(term) = *self.leadership.borrow() else {
             return;
@@ -332,9 +339,9 @@ impl Batcher {
         self.last_clock_check = Some((term, Instant::now()));
     }
 
-    /// Proposes empty entries if the ledger's time is far behind the leader's, because one entry moves it by a bounded
-    /// step. Otherwise a period that the next entry begins would end early. Nothing waits for these entries: they are
-    /// applied before the next one.
+    /// Proposes empty entries if the ledger's time is far behind the leader's, because one entry
+    /// moves it by a bounded step. Otherwise a period that the next entry begins would end early.
+    /// Nothing waits for these entries: they are applied before the next one.
     async fn advance_ledger_time(&mut self, term: u64, now: Millis) {
         let clock = self.store.read(|ledger| ledger.tables().clock());
         // Entries that are not applied yet have caught up already.

@@ -39,8 +39,8 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    /// Proposes these commands as part of one entry, on the leader. A call that may have reached the leader is never
-    /// retried.
+    /// Proposes these commands as part of one entry, on the leader. A call that may have reached
+    /// the leader is never retried.
     pub(crate) async fn propose(
         &self,
         commands: Vec<Command>,
@@ -90,8 +90,8 @@ impl Proposer {
         Ok(proposed)
     }
 
-    /// The commands that the current cluster version does not support yet. A replica that is behind may not know the
-    /// current version, so it catches up before it refuses a command.
+    /// The commands that the current cluster version does not support yet. A replica that is behind
+    /// may not know the current version, so it catches up before it refuses a command.
     async fn find_gated_commands(
         &self,
         commands: &[Command],
@@ -118,7 +118,8 @@ impl Proposer {
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
         let encoded = self.encode_within_limits(&commands)?;
-        // A replica that finds no leader for longer than elections take may be cut off. Its client then asks another one.
+        // A replica that finds no leader for longer than elections take may be cut off. Its client
+        // then asks another one.
         let retry_deadline = deadline.min(Instant::now() + self.timings.election_max * 4);
         // The leader named by the last replica that was contacted.
         let mut hint = None;
@@ -191,8 +192,8 @@ impl Proposer {
         }
     }
 
-    /// The deadline is sent as a time on the leader's own clock, so the leader rejects commands that were delayed in
-    /// transit.
+    /// The deadline is sent as a time on the leader's own clock, so the leader rejects commands
+    /// that were delayed in transit.
     async fn forward_to_leader(
         &self,
         node: NodeId,

@@ -1,7 +1,8 @@
 //! Read indexes, which make a read linearizable on any replica.
 //!
-//! The leader's commit index becomes a read index once a quorum confirms its leadership after the read began. The
-//! reader then waits until its own replica has applied that index. Concurrent readers share one round.
+//! The leader's commit index becomes a read index once a quorum confirms its leadership after the
+//! read began. The reader then waits until its own replica has applied that index. Concurrent
+//! readers share one round.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -88,7 +89,8 @@ impl ReadIndex {
         })
     }
 
-    /// A read index that is confirmed after the call. A round that fails is repeated until the deadline.
+    /// A read index that is confirmed after the call. A round that fails is repeated until the
+    /// deadline.
     pub(crate) async fn confirm_read_index(&self, deadline: Instant) -> Result<u64, ReadError> {
         let mut why = "no quorum confirmed the read index".to_owned();
         loop {
@@ -119,8 +121,8 @@ pub(crate) struct ReadIndexRounds {
 }
 
 impl ReadIndexRounds {
-    /// A round answers all readers that asked before it began, and none that ask later. A later reader may have to see
-    /// entries that were committed after this round's index was read.
+    /// A round answers all readers that asked before it began, and none that ask later. A later
+    /// reader may have to see entries that were committed after this round's index was read.
     async fn run(self, mut incoming: mpsc::UnboundedReceiver<Reader>) {
         while let Some(first) = incoming.recv().await {
             let mut readers = vec![first];

@@ -1,4 +1,5 @@
-//! Proposes an entry when a deadline in the ledger expires, or the history is above its bounds, and no client is writing.
+//! Proposes an entry when a deadline in the ledger expires, or the history is above its bounds, and
+//! no client is writing.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,8 +14,8 @@ use crate::storage::applied::Applied;
 use crate::storage::disk::Watermark;
 use crate::time::leader_clock::{TRUSTED_CLOCK_LEAD_MAX, wall_clock_ms};
 
-/// The minimum interval between two attempts to apply expired deadlines. The first may have no effect, because the
-/// leader's clock may be slightly behind the ledger's.
+/// The minimum interval between two attempts to apply expired deadlines. The first may have no
+/// effect, because the leader's clock may be slightly behind the ledger's.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// The maximum interval between two checks of the clock, because the wall clock may be stepped.
 const POLL_INTERVAL_MAX: Duration = Duration::from_mins(1);
@@ -41,15 +42,15 @@ impl Timers {
             let (due, time) = self
                 .store
                 .read(|ledger| (ledger.next_deadline(), ledger.tables().clock().time));
-            // The time of an idle ledger must advance too. Otherwise the next entry would find it further behind than
-            // one entry can move it.
+            // The time of an idle ledger must advance too. Otherwise the next entry would find it
+            // further behind than one entry can move it.
             let tick = (time > 0).then(|| time.saturating_add(TIME_STEP_MAX / 2));
             let due = due.into_iter().chain(tick).min();
             let wait = due
                 .map(|due| Duration::from_millis(due.saturating_sub(self.applied.borrow().now())));
             let has_room = self.watermark.check_space_for(&[]).is_ok();
-            // After a long downtime, only a proposal gets the wall clock confirmed, and so reveals which deadlines have
-            // expired.
+            // After a long downtime, only a proposal gets the wall clock confirmed, and so reveals
+            // which deadlines have expired.
             let is_new_term = std::mem::replace(&mut last_term, current) != current;
             let is_far_behind =
                 time > 0 && wall_clock_ms().saturating_sub(time) > TRUSTED_CLOCK_LEAD_MAX;

@@ -26,8 +26,8 @@ pub struct SnapshotBuilder {
 }
 
 impl SnapshotBuilder {
-    /// The snapshot holds the rows as they are when the scan begins. The store keeps the old values of rows that change
-    /// meanwhile, up to a bound, and beyond that bound another scan begins.
+    /// The snapshot holds the rows as they are when the scan begins. The store keeps the old values
+    /// of rows that change meanwhile, up to a bound, and beyond that bound another scan begins.
     pub(crate) fn build(&self) -> Result<(SnapshotMeta, SnapshotFile), Error> {
         let part = self.snapshots.new_part_file();
         let began = Instant::now();
@@ -81,9 +81,9 @@ impl SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    /// Returns the newest snapshot if another one cannot be taken, and never an error. openraft 0.9.25 stops
-    /// permanently if this call fails (`sm::Worker::build_snapshot`), and it ignores a snapshot that is not newer than
-    /// the one it knows (`Engine::finish_building_snapshot`).
+    /// Returns the newest snapshot if another one cannot be taken, and never an error. openraft
+    /// 0.9.25 stops permanently if this call fails (`sm::Worker::build_snapshot`), and it ignores a
+    /// snapshot that is not newer than the one it knows (`Engine::finish_building_snapshot`).
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
         let builder = self.clone();
         let built = tokio::task::spawn_blocking(move || builder.build()).await;

@@ -36,8 +36,8 @@ impl Contents {
         Contents::summarize(file, &read_verified(file, &file.display().to_string())?)
     }
 
-    /// Verifies only the checksums of a snapshot file, which may be from a later build. Returns `None` if this build
-    /// cannot read its header either.
+    /// Verifies only the checksums of a snapshot file, which may be from a later build. Returns
+    /// `None` if this build cannot read its header either.
     pub fn read_any_version(file: &Path) -> Result<Option<Contents>, Error> {
         let info = snapshot::verify_checksums(file);
         let info =

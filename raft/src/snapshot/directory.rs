@@ -32,8 +32,9 @@ const PART_EXTENSION: &str = "part";
 const CORRUPT_EXTENSION: &str = "bad";
 
 impl SnapshotDir {
-    /// Opens the directory and finds the newest snapshot that is intact. Corrupt ones are set aside, and files that a
-    /// crash left unfinished are removed. A snapshot of a newer build is an error and stays as it is.
+    /// Opens the directory and finds the newest snapshot that is intact. Corrupt ones are set
+    /// aside, and files that a crash left unfinished are removed. A snapshot of a newer build is an
+    /// error and stays as it is.
     pub(crate) fn open(dir: &Path, keep: usize) -> Result<SnapshotDir, Error> {
         std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
         let mut found = None;
@@ -49,7 +50,8 @@ impl SnapshotDir {
                     .extension()
                     .is_some_and(|extension| extension == COMPLETE_EXTENSION)
             {
-                // A file that cannot be opened, as for lack of permission, is not known to be corrupt.
+                // A file that cannot be opened, as for lack of permission, is not known to be
+                // corrupt.
                 std::fs::File::open(&path).map_err(Error::io("open", &path))?;
                 match verify_snapshot(&path, &format!("the snapshot {}", path.display())) {
                     Ok(meta) => found = Some((meta, SnapshotFile { path })),
@@ -74,7 +76,8 @@ impl SnapshotDir {
         self.newest.lock().clone()
     }
 
-    /// Whether a snapshot one and a half times as long as the newest leaves half of the watermark free.
+    /// Whether a snapshot one and a half times as long as the newest leaves half of the watermark
+    /// free.
     pub(crate) fn has_room(&self, disk: &DataDisk, watermark: u64) -> bool {
         let newest = self
             .newest()
@@ -92,11 +95,13 @@ impl SnapshotDir {
         }
     }
 
-    /// Gives a complete, synced file its final name. Removes the oldest snapshots if there are too many, and all
-    /// corrupt ones but the newest. The file becomes the newest snapshot unless that one has more entries.
+    /// Gives a complete, synced file its final name. Removes the oldest snapshots if there are too
+    /// many, and all corrupt ones but the newest. The file becomes the newest snapshot unless that
+    /// one has more entries.
     ///
-    /// `applied` is the last index that the ledger has applied. A snapshot beyond it is never removed, because it may
-    /// be waiting to be installed. A previous leader and a new one can each send one at the same time.
+    /// `applied` is the last index that the ledger has applied. A snapshot beyond it is never
+    /// removed, because it may be waiting to be installed. A previous leader and a new one can each
+    /// send one at the same time.
     ///
     /// This blocks: removing a large file takes some tenths of a second.
     pub(crate) fn keep(
@@ -110,7 +115,8 @@ impl SnapshotDir {
             .join(format!("{}.{COMPLETE_EXTENSION}", meta.snapshot_id));
         let _keeping = self.keeping.lock();
 
-        // The name must survive a power cut before older snapshots are removed, or the log is compacted.
+        // The name must survive a power cut before older snapshots are removed, or the log is
+        // compacted.
         std::fs::rename(&part.path, &path).map_err(Error::io("rename", &part.path))?;
         sync_parent(&path).map_err(Error::io("sync", &self.dir))?;
 
@@ -136,8 +142,8 @@ impl SnapshotDir {
         Ok(file)
     }
 
-    /// The last index in the oldest snapshot, unless it is the only one. A replica that is being sent it needs the log
-    /// from there on.
+    /// The last index in the oldest snapshot, unless it is the only one. A replica that is being
+    /// sent it needs the log from there on.
     pub(crate) fn oldest_index(&self) -> Option<u64> {
         let whole = self
             .list_with_extension(COMPLETE_EXTENSION)
@@ -175,9 +181,9 @@ pub(super) fn read_verified(path: &Path, place: &str) -> Result<SnapshotInfo, Er
 
 /// Reads a snapshot again that its receiver refused, and sets the file aside if it is broken.
 ///
-/// `SnapshotDir::newest` still returns that snapshot until another one is taken. openraft 0.9.25 stops permanently if a
-/// leader has no snapshot to send (`ReplicationCore::stream_snapshot`), but not if the snapshot's file cannot be
-/// opened.
+/// `SnapshotDir::newest` still returns that snapshot until another one is taken. openraft 0.9.25
+/// stops permanently if a leader has no snapshot to send (`ReplicationCore::stream_snapshot`), but
+/// not if the snapshot's file cannot be opened.
 pub(crate) fn set_aside_if_broken(file: &SnapshotFile) -> Result<(), Error> {
     match snapshot::verify(&file.path) {
         Ok(_) => Ok(()),

@@ -13,10 +13,11 @@ use crate::storage::applied::Applied;
 use crate::storage::disk::DataDisk;
 use crate::types::{NodeId, Raft};
 
-/// A snapshot that has not appeared this long after it was triggered may have failed, and is triggered again.
+/// A snapshot that has not appeared this long after it was triggered may have failed, and is
+/// triggered again.
 const FAILED_RETRY_INTERVAL: Duration = Duration::from_mins(5);
-/// The retry interval if the newest snapshot was set aside as corrupt or is older than the log, because a replica may
-/// be waiting for another.
+/// The retry interval if the newest snapshot was set aside as corrupt or is older than the log,
+/// because a replica may be waiting for another.
 const MISSING_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The components that the snapshot schedule reads.
@@ -29,8 +30,9 @@ pub(crate) struct ScheduleInputs {
     pub(crate) disk: DataDisk,
 }
 
-/// Decides when a snapshot is taken and how far the log is purged. openraft 0.9.25 does neither by itself, because
-/// `Config::snapshot_policy` and `Config::max_in_snapshot_log_to_keep` disable both.
+/// Decides when a snapshot is taken and how far the log is purged. openraft 0.9.25 does neither by
+/// itself, because `Config::snapshot_policy` and `Config::max_in_snapshot_log_to_keep` disable
+/// both.
 pub(crate) struct SnapshotSchedule {
     inputs: ScheduleInputs,
     policy: SnapshotPolicy,
@@ -80,7 +82,8 @@ impl SnapshotSchedule {
             && self.last_request_at.elapsed() >= FAILED_RETRY_INTERVAL;
         // The file of a broken snapshot has another name.
         let is_missing = newest.is_some_and(|(_, file)| !file.path.exists());
-        // A replica that was sent the newest one would lack what was purged after it, and be sent it again.
+        // A replica that was sent the newest one would lack what was purged after it, and be sent
+        // it again.
         let is_too_old = newest_index < self.inputs.log.purged().map(|purged| purged.index);
         let is_missing =
             (is_missing || is_too_old) && self.last_request_at.elapsed() >= MISSING_RETRY_INTERVAL;
@@ -100,8 +103,9 @@ impl SnapshotSchedule {
     /// Purges the log that the snapshots replace. What stays:
     /// - `keep_entries` entries before the end of the newest snapshot;
     /// - what follows the oldest snapshot, if there are several;
-    /// - what follows a snapshot that is being sent to another replica, and what a replica still lacks that catches up
-    ///   after one. It would otherwise need another snapshot, again and again. This ends when this disk runs full.
+    /// - what follows a snapshot that is being sent to another replica, and what a replica still
+    ///   lacks that catches up after one. It would otherwise need another snapshot, again and
+    ///   again. This ends when this disk runs full.
     pub(crate) async fn purge_log(&self) {
         let ScheduleInputs {
             raft,

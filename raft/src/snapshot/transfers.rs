@@ -1,4 +1,5 @@
-//! Snapshot transfers in progress. The log after each snapshot is kept, because the receiver continues from there.
+//! Snapshot transfers in progress. The log after each snapshot is kept, because the receiver
+//! continues from there.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,8 +9,8 @@ use parking_lot::Mutex;
 
 use crate::types::NodeId;
 
-/// How long the log is kept for a replica that has received a snapshot and whose lag does not shrink. Over a slow link
-/// a single append may take most of this.
+/// How long the log is kept for a replica that has received a snapshot and whose lag does not
+/// shrink. Over a slow link a single append may take most of this.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The newest transfer to each replica.
@@ -64,9 +65,10 @@ impl SnapshotTransfers {
 
     /// The index up to which no transfer needs the log.
     ///
-    /// The log is kept behind each snapshot that is being sent. After that it is kept for as long as the replica gains
-    /// on the end of the log, which is at `last_index`. This bounds the log: a replica that falls behind needs another
-    /// snapshot anyway. `matched` returns the last index that a replica is known to have.
+    /// The log is kept behind each snapshot that is being sent. After that it is kept for as long
+    /// as the replica gains on the end of the log, which is at `last_index`. This bounds the log: a
+    /// replica that falls behind needs another snapshot anyway. `matched` returns the last index
+    /// that a replica is known to have.
     pub(crate) fn purge_limit(
         &self,
         last_index: u64,

@@ -138,7 +138,8 @@ impl Applier {
                 tracing::info!(index = id.index, ?membership, "membership changed");
                 self.position.membership = StoredMembership::new(Some(id), membership);
                 let reply = self.advance_position(id)?;
-                // A replica that is removed while it is down notices that only if its store says that it was a member.
+                // A replica that is removed while it is down notices that only if its store says
+                // that it was a member.
                 self.store
                     .flush()
                     .map_err(|error| StorageIOError::apply(id, &error))?;
@@ -276,8 +277,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     /// Replaces the ledger by a snapshot whose file is synced and has its final name already.
     ///
-    /// openraft 0.9.25 orders this call and purges the log up to the snapshot without waiting for it
-    /// (`FollowingHandler::install_full_snapshot`). A replica that ends in between needs the file at its next start.
+    /// openraft 0.9.25 orders this call and purges the log up to the snapshot without waiting for
+    /// it (`FollowingHandler::install_full_snapshot`). A replica that ends in between needs the
+    /// file at its next start.
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,

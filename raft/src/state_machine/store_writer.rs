@@ -9,8 +9,8 @@ use tokio::sync::watch;
 use crate::lifecycle::Lifecycle;
 use crate::storage::applied::Applied;
 
-/// The entries applied within this time are flushed as one batch. A replica that is killed meanwhile applies them again
-/// from its log.
+/// The entries applied within this time are flushed as one batch. A replica that is killed
+/// meanwhile applies them again from its log.
 const FLUSH_DELAY: Duration = Duration::from_millis(50);
 
 /// Flushes after every change of `applied`. A failed write is fatal.

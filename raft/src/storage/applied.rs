@@ -41,8 +41,8 @@ impl Position {
     }
 }
 
-/// The log index at which a store's record was written. The digest and the history in that record are those of this
-/// index.
+/// The log index at which a store's record was written. The digest and the history in that record
+/// are those of this index.
 pub fn applied_index(meta: &Meta) -> Option<u64> {
     Position::decode(meta.position.as_deref())
         .ok()?
@@ -59,15 +59,18 @@ pub(crate) struct Applied {
     pub(crate) revision: Revision,
     /// The cluster version in effect there.
     pub(crate) rules: Rules,
-    /// The ledger's time there, and when the entry was applied here. `None` until an entry was applied since the start.
+    /// The ledger's time there, and when the entry was applied here. `None` until an entry was
+    /// applied since the start.
     pub(crate) time: Option<(Millis, Instant)>,
-    /// As `time`, for the last entry with a leader's timestamp. Other entries say nothing about clocks.
+    /// As `time`, for the last entry with a leader's timestamp. Other entries say nothing about
+    /// clocks.
     pub(crate) stamped: Option<(Millis, Instant)>,
 }
 
 impl Applied {
-    /// The approximate timestamp that this replica would give an entry as leader. The ledger's time advances with the
-    /// monotonic clock since the last entry, and is never behind a trusted wall clock.
+    /// The approximate timestamp that this replica would give an entry as leader. The ledger's time
+    /// advances with the monotonic clock since the last entry, and is never behind a trusted wall
+    /// clock.
     pub(crate) fn now(&self) -> Millis {
         let ledger = self.time.map_or(0, |(time, since)| {
             time.saturating_add(u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX))

@@ -1,4 +1,5 @@
-//! Local state beside the log and the snapshots: the data directory's small files, free disk space, and the applied index.
+//! Local state beside the log and the snapshots: the data directory's small files, free disk space,
+//! and the applied index.
 
 pub(crate) mod applied;
 pub(crate) mod data_dir;

@@ -12,7 +12,8 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 /// The name and the value of one label.
 type Label = [(&'static str, String); 1];
 
-/// Their counters exist from the start, because Prometheus sees no increase in the first sample of a series.
+/// Their counters exist from the start, because Prometheus sees no increase in the first sample of
+/// a series.
 const MOVE_REASONS: [MoveReason; 12] = [
     MoveReason::Homeless,
     MoveReason::NodeNotReady,
@@ -61,7 +62,8 @@ pub struct Metrics {
     pub ledger_broken: Gauge,
     /// 1 if this replica leads, and has found rows that differ while no majority agrees.
     pub rows_disputed: Gauge,
-    /// This leader's own comparisons of rows that failed or left out a voter, since the last one that was complete.
+    /// This leader's own comparisons of rows that failed or left out a voter, since the last one
+    /// that was complete.
     pub comparisons_failed: Gauge,
     /// The round-trip time of an append, by `member`.
     pub peer_round_trip: Family<Label, Histogram>,

@@ -1,7 +1,7 @@
 //! Propagates request traces to the entry that holds their commands.
 //!
-//! One entry serves many requests, and is processed by other tasks. So each step is timed once, and added as a span to
-//! every trace. Traces are never written to the Raft log.
+//! One entry serves many requests, and is processed by other tasks. So each step is timed once, and
+//! added as a span to every trace. Traces are never written to the Raft log.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant, SystemTime};
@@ -51,7 +51,8 @@ impl Traces {
     }
 }
 
-/// The newest entries that this replica proposed for traced requests, and when each was appended, by index.
+/// The newest entries that this replica proposed for traced requests, and when each was appended,
+/// by index.
 #[derive(Debug, Default)]
 pub(crate) struct TracedEntries(Mutex<BTreeMap<u64, (Traces, Instant)>>);
 
@@ -74,7 +75,8 @@ impl TracedEntries {
         self.0.lock().get(&index).cloned()
     }
 
-    /// Adds a step that has just ended to the traces of an entry. Without `began`, it began with the append.
+    /// Adds a step that has just ended to the traces of an entry. Without `began`, it began with
+    /// the append.
     pub(crate) fn record_step(&self, index: u64, step: &'static str, began: Option<Instant>) {
         if let Some((traces, appended)) = self.get(index) {
             let attribute = KeyValue::new("holdfast.index", index.cast_signed());

@@ -12,7 +12,8 @@ pub(crate) fn millis_until(deadline: Instant) -> u64 {
     millis(deadline.saturating_duration_since(Instant::now())).max(1)
 }
 
-/// Waits an eighth of a heartbeat before something is tried again. Returns `false` if the deadline comes first.
+/// Waits an eighth of a heartbeat before something is tried again. Returns `false` if the deadline
+/// comes first.
 pub(crate) async fn pause_before_retry(heartbeat: Duration, deadline: Instant) -> bool {
     let pause = (heartbeat / 8).max(Duration::from_millis(1));
     let now = Instant::now();

@@ -1,13 +1,15 @@
 //! The timestamps that a leader puts on its entries.
 //!
-//! The ledger expires things by this time alone. It must be monotonic, and a wrong wall clock must not expire anything.
+//! The ledger expires things by this time alone. It must be monotonic, and a wrong wall clock must
+//! not expire anything.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use holdfast_statemachine::{Millis, Rules, TIME_STEP_MAX, rules};
 
-/// The leader's clock: the wall clock or the ledger's time, whichever is later. During a term the ledger's time
-/// advances with the monotonic clock, so this clock never stops or runs backwards, whatever the wall clock does.
+/// The leader's clock: the wall clock or the ledger's time, whichever is later. During a term the
+/// ledger's time advances with the monotonic clock, so this clock never stops or runs backwards,
+/// whatever the wall clock does.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderClock {
     /// The current term, the ledger's time when it began, and when that was.
@@ -16,7 +18,8 @@ pub(crate) struct LeaderClock {
 }
 
 impl LeaderClock {
-    /// The time now. `ledger` returns the ledger's time after all entries of earlier terms. It is called once a term.
+    /// The time now. `ledger` returns the ledger's time after all entries of earlier terms. It is
+    /// called once a term.
     pub(crate) fn now(&mut self, term: u64, ledger: impl FnOnce() -> Millis) -> Millis {
         self.time_at(term, ledger, Instant::now(), wall_clock_ms())
     }
@@ -50,9 +53,10 @@ impl LeaderClock {
 
 /// The wall clock or the ledger's time, whichever is later.
 ///
-/// A wall clock that is more than a week ahead of the ledger is not trusted. It would expire at once what should last a
-/// month, and no later entry could undo that. Until the voters confirm it (`wall_clock`), the ledger's time advances
-/// with the monotonic clock, and `status` shows by how much the clocks differ.
+/// A wall clock that is more than a week ahead of the ledger is not trusted. It would expire at
+/// once what should last a month, and no later entry could undo that. Until the voters confirm it
+/// (`wall_clock`), the ledger's time advances with the monotonic clock, and `status` shows by how
+/// much the clocks differ.
 pub(crate) fn trusted_time(wall: Millis, ledger: Millis) -> Millis {
     let farthest = if ledger == 0 {
         Millis::MAX
@@ -66,8 +70,9 @@ pub(crate) fn trusted_time(wall: Millis, ledger: Millis) -> Millis {
     }
 }
 
-/// How many empty entries have to precede the next one, so that the next one reaches the leader's time. An entry moves
-/// the ledger's time by at most [`TIME_STEP_MAX`], unless the ledger is empty or the cluster version exempts the entry.
+/// How many empty entries have to precede the next one, so that the next one reaches the leader's
+/// time. An entry moves the ledger's time by at most [`TIME_STEP_MAX`], unless the ledger is empty
+/// or the cluster version exempts the entry.
 pub(crate) fn catch_up_entry_count(ledger: Millis, now: Millis, in_force: Rules) -> u64 {
     let steps = if ledger == 0 {
         0

@@ -1,8 +1,9 @@
 //! The leader lease: the period in which no other replica can have been elected.
 //!
-//! In openraft 0.9.25 an isolated leader never steps down: `RaftCore::handle_tick_election` returns at once on a
-//! leader. So this replica records the *send* time of each append that a voter acknowledges. That voter votes for no
-//! other replica until the minimum election timeout after that time.
+//! In openraft 0.9.25 an isolated leader never steps down: `RaftCore::handle_tick_election` returns
+//! at once on a leader. So this replica records the *send* time of each append that a voter
+//! acknowledges. That voter votes for no other replica until the minimum election timeout after
+//! that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,27 +27,30 @@ pub(crate) struct LeaderLease {
 }
 
 impl LeaderLease {
-    /// Ignores all acknowledgements for this term and earlier ones. This replica calls it before it helps to elect
-    /// another, because the quorum of its lease includes itself and that other replica.
+    /// Ignores all acknowledgements for this term and earlier ones. This replica calls it before it
+    /// helps to elect another, because the quorum of its lease includes itself and that other
+    /// replica.
     pub(crate) fn give_up(&self, term: u64) {
         self.given_up.fetch_max(term, Ordering::AcqRel);
     }
 
     /// Sends no appends of this term before `until`.
     ///
-    /// A leader without a quorum may still reach some replicas, which then vote for no other. If another quorum needs
-    /// them, no leader can be elected for as long as that lasts.
+    /// A leader without a quorum may still reach some replicas, which then vote for no other. If
+    /// another quorum needs them, no leader can be elected for as long as that lasts.
     pub(crate) fn pause_appends(&self, term: u64, until: Instant) {
         *self.paused_until.lock() = Some((term, until));
     }
 
-    /// The pause applies to one term. If this replica is elected again, it leads a newer term and sends appends.
+    /// The pause applies to one term. If this replica is elected again, it leads a newer term and
+    /// sends appends.
     pub(crate) fn are_appends_paused(&self, term: u64, now: Instant) -> bool {
         let silent = self.paused_until.lock();
         silent.is_some_and(|(of_term, until)| of_term == term && now < until)
     }
 
-    /// Whether any replica has acknowledged an append of this term that was sent at or after `since`.
+    /// Whether any replica has acknowledged an append of this term that was sent at or after
+    /// `since`.
     pub(crate) fn has_ack_since(&self, term: u64, since: Instant) -> bool {
         let newest = self.last_acks.lock();
         newest
@@ -70,9 +74,9 @@ impl LeaderLease {
         self.clocks.lock().get(&node).copied()
     }
 
-    /// When the lease for a term was last renewed: the send time of the newest append that a quorum has acknowledged.
-    /// This replica, `me`, counts towards the quorum. Joint consensus needs a quorum of both sets. `None` if no quorum
-    /// has acknowledged one yet.
+    /// When the lease for a term was last renewed: the send time of the newest append that a quorum
+    /// has acknowledged. This replica, `me`, counts towards the quorum. Joint consensus needs a
+    /// quorum of both sets. `None` if no quorum has acknowledged one yet.
     pub(crate) fn renewed_at(
         &self,
         me: NodeId,
@@ -81,7 +85,8 @@ impl LeaderLease {
         now: Instant,
     ) -> Option<Instant> {
         let last_acks = self.last_acks.lock();
-        // After giving up a term, this replica may have helped to elect another, so no acknowledgement counts.
+        // After giving up a term, this replica may have helped to elect another, so no
+        // acknowledgement counts.
         let is_given_up = term <= self.given_up.load(Ordering::Acquire);
 
         let acked_at = |voter: &NodeId| {

@@ -1,7 +1,8 @@
 //! Whether a replica's wall clock can be used to measure how long the cluster was down.
 //!
-//! A wall clock that is far ahead of the ledger is either wrong, or the cluster was stopped for that long. A clock that
-//! was set while its replica was running is known to be suspect. The others are trusted if a majority of voters agree.
+//! A wall clock that is far ahead of the ledger is either wrong, or the cluster was stopped for
+//! that long. A clock that was set while its replica was running is known to be suspect. The others
+//! are trusted if a majority of voters agree.
 
 use std::time::Instant;
 
@@ -25,7 +26,8 @@ impl WallClock {
         }
     }
 
-    /// The time, unless the clock has been stepped forward since startup by more than a leader would trust.
+    /// The time, unless the clock has been stepped forward since startup by more than a leader
+    /// would trust.
     pub(crate) fn now_if_steady(self) -> Option<Millis> {
         let expected = self.at_start.saturating_add(millis(self.started.elapsed()));
         Some(wall_clock_ms()).filter(|now| now.saturating_sub(expected) <= TRUSTED_CLOCK_LEAD_MAX)

@@ -15,7 +15,8 @@ use tokio_stream::wrappers::TcpListenerStream;
 
 use crate::link::Link;
 
-/// A deadline for anything that a test waits for, even on a loaded machine. A test that reaches it has failed.
+/// A deadline for anything that a test waits for, even on a loaded machine. A test that reaches it
+/// has failed.
 pub fn soon() -> Instant {
     Instant::now() + Duration::from_secs(30)
 }
@@ -36,14 +37,16 @@ pub fn put_node(name: &str) -> Command {
     }
 }
 
-/// A running replica on threads of its own. Dropping them cuts its connections, as the end of its process would.
+/// A running replica on threads of its own. Dropping them cuts its connections, as the end of its
+/// process would.
 pub struct Replica {
     pub node: Node,
     runtime: Runtime,
 }
 
 impl Replica {
-    /// Starts a replica that listens at this address. That is the configured address unless a [`Link`] lies in between.
+    /// Starts a replica that listens at this address. That is the configured address unless a
+    /// [`Link`] lies in between.
     pub async fn start_at(config: NodeConfig, address: String) -> Result<Replica, Error> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
@@ -242,7 +245,8 @@ impl Cluster {
         }
     }
 
-    /// Waits for the entry with which a new cluster raises its version, so that it does not come in the middle of a test.
+    /// Waits for the entry with which a new cluster raises its version, so that it does not come in
+    /// the middle of a test.
     pub async fn at_newest_version(&self) {
         for replica in self.replicas.values() {
             let mut revision = replica.node.subscribe();
@@ -303,8 +307,8 @@ impl Cluster {
                 .map(|replica| replica.node.applied_index())
                 .collect::<Vec<_>>()
         };
-        // An entry that leaves work over is followed by others. So the indexes must not change while the digests are
-        // read.
+        // An entry that leaves work over is followed by others. So the indexes must not change
+        // while the digests are read.
         let digests = loop {
             let before = indices();
             let digests: Vec<_> = self
@@ -338,8 +342,8 @@ impl Cluster {
     }
 }
 
-/// An address that no other call and no other process uses: each has a loopback address of its own. A free port of
-/// 127.0.0.1 could be taken by another process before it is used.
+/// An address that no other call and no other process uses: each has a loopback address of its own.
+/// A free port of 127.0.0.1 could be taken by another process before it is used.
 pub fn free_address() -> String {
     static CALLS: AtomicU16 = AtomicU16::new(0);
     let call = CALLS.fetch_add(1, Ordering::Relaxed);

@@ -44,7 +44,8 @@ async fn a_leader_without_a_quorum_stops_leading() {
         .expect("two of three are a quorum");
 }
 
-/// A replica without leader contact runs a pre-vote first. So its term stays the same, however long it is isolated.
+/// A replica without leader contact runs a pre-vote first. So its term stays the same, however long
+/// it is isolated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_isolated_replica_does_not_raise_its_term() {
     let mut cluster = Cluster::formed(3).await;
@@ -131,10 +132,12 @@ fn large_node(name: &str) -> Command {
     }
 }
 
-/// Bytes a second that are enough for heartbeats. The snapshot of [`behind_a_slow_link`] then takes most of a minute.
+/// Bytes a second that are enough for heartbeats. The snapshot of [`behind_a_slow_link`] then takes
+/// most of a minute.
 pub const TRICKLE: u64 = 8_000;
 
-/// A cluster with a follower that is down and needs a snapshot, over a link that needs three election timeouts for it.
+/// A cluster with a follower that is down and needs a snapshot, over a link that needs three
+/// election timeouts for it.
 pub async fn behind_a_slow_link() -> (Cluster, String, String) {
     let mut cluster = Cluster::linked(3, snapshots_often).await;
     let leader = cluster.leader().await;
@@ -206,8 +209,8 @@ async fn a_long_snapshot_does_not_depose_the_leader() {
     cluster.agree().await;
 }
 
-/// An entry is committed even if sending it takes longer than an election timeout on every link, and the leader is not
-/// deposed.
+/// An entry is committed even if sending it takes longer than an election timeout on every link,
+/// and the leader is not deposed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_entry_arrives_over_slow_links() {
     let cluster = Cluster::linked(3, |_| {}).await;
@@ -240,7 +243,8 @@ async fn a_large_entry_arrives_over_slow_links() {
     cluster.agree().await;
 }
 
-/// A follower that is receiving a snapshot keeps getting heartbeats, and counts towards the leader's quorum.
+/// A follower that is receiving a snapshot keeps getting heartbeats, and counts towards the
+/// leader's quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_counts_for_the_quorum_while_it_is_sent_a_snapshot() {
     let (mut cluster, leader, follower) = behind_a_slow_link().await;

@@ -187,7 +187,8 @@ async fn full_disks_admit_only_commands_that_release_something() {
             Err(ProposeError::DiskFull { watermark, free }) => {
                 assert_eq!(watermark, 400);
                 assert!(free.iter().any(|(_, free)| *free == Some(100)), "{free:?}");
-                // A new leader first goes by its own disk, and it asks the voters one after another.
+                // A new leader first goes by its own disk, and it asks the voters one after
+                // another.
                 if free.len() == 3 && free.iter().all(|(_, free)| *free == Some(100)) {
                     break;
                 }
@@ -212,8 +213,8 @@ async fn full_disks_admit_only_commands_that_release_something() {
     }
 }
 
-/// A cluster in which a follower is down and needs the leader's snapshot to catch up. Returns the names of the leader
-/// and of that follower. No other snapshot is taken.
+/// A cluster in which a follower is down and needs the leader's snapshot to catch up. Returns the
+/// names of the leader and of that follower. No other snapshot is taken.
 async fn follower_that_needs_a_snapshot() -> (Cluster, String, String) {
     let mut cluster = Cluster::formed_tuned(3, |config| {
         config.snapshots.entries = u64::MAX;
@@ -241,8 +242,8 @@ async fn follower_that_needs_a_snapshot() -> (Cluster, String, String) {
     (cluster, leader, follower)
 }
 
-/// The installation of a snapshot may end after any step. The replica then starts with the files that this leaves, and
-/// catches up.
+/// The installation of a snapshot may end after any step. The replica then starts with the files
+/// that this leaves, and catches up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_starts_wherever_the_installation_of_a_snapshot_ended() {
     use openraft::storage::RaftLogStorage;
@@ -369,7 +370,8 @@ async fn rows_that_differ_without_a_majority_are_reported_and_stop_nobody() {
     propose(&node, 5, 5).await;
 }
 
-/// Nobody proposes anything, so only the leader's own marks give the replicas an entry at which to compare.
+/// Nobody proposes anything, so only the leader's own marks give the replicas an entry at which to
+/// compare.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_compares_the_rows_regularly() {
     let mut cluster = Cluster::formed_tuned(3, |config| {
@@ -388,8 +390,8 @@ async fn the_leader_compares_the_rows_regularly() {
     );
 }
 
-/// The cluster finds a replica whose ledger differs from the others'. That replica stops and does not start again, and
-/// the others go on.
+/// The cluster finds a replica whose ledger differs from the others'. That replica stops and does
+/// not start again, and the others go on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_diverged_replica_stops_and_does_not_restart() {
     let mut cluster = Cluster::formed(3).await;
@@ -430,7 +432,8 @@ async fn a_diverged_replica_stops_and_does_not_restart() {
     cluster.agree().await;
 }
 
-/// A snapshot that is broken on the leader's disk is not sent again and again. The leader takes another one.
+/// A snapshot that is broken on the leader's disk is not sent again and again. The leader takes
+/// another one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_snapshot_is_replaced_when_it_is_refused() {
     let (mut cluster, leader, follower) = follower_that_needs_a_snapshot().await;

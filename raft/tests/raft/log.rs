@@ -37,7 +37,8 @@ async fn texts(log: &mut LogStore) -> Vec<String> {
     entries.iter().map(text).collect()
 }
 
-/// Writes a log of a vote and four entries. Returns its one file, the file's bytes, and where the last record begins.
+/// Writes a log of a vote and four entries. Returns its one file, the file's bytes, and where the
+/// last record begins.
 async fn four_entries(dir: &Path) -> (PathBuf, Vec<u8>, usize) {
     let mut log = open(dir).expect("a new log opens");
     log.save_vote(&Vote::new_committed(1, 7))
@@ -77,9 +78,9 @@ fn replace(file: &Path, bytes: &[u8]) {
     fs::write(file, bytes).expect("the write succeeds");
 }
 
-/// Opens a log that was damaged at a byte. Either all entries are there but a damaged last one, or the log is refused
-/// and the error says where. Returns how many entries there are, or `None` if the log is refused. `all` is how many
-/// were written.
+/// Opens a log that was damaged at a byte. Either all entries are there but a damaged last one, or
+/// the log is refused and the error says where. Returns how many entries there are, or `None` if
+/// the log is refused. `all` is how many were written.
 async fn check(dir: &Path, file: &Path, at: usize, all: usize) -> Option<usize> {
     match open(dir) {
         Ok(mut log) => {
@@ -255,8 +256,8 @@ async fn reads_for_a_peer_are_bounded() {
     assert_eq!(all.len(), 8);
 }
 
-/// A crash while a new file is begun leaves the last record of the previous one cut short, and the new one empty or
-/// zeros.
+/// A crash while a new file is begun leaves the last record of the previous one cut short, and the
+/// new one empty or zeros.
 #[tokio::test]
 async fn a_crash_between_two_files_is_not_damage() {
     for next in [&[][..], &[0; 64]] {

@@ -91,8 +91,8 @@ async fn a_follower_bounds_its_staleness() {
     }
 }
 
-/// While a reader holds the ledger, no entry is applied. The replica's only thread keeps running, and is elected. It
-/// must not report its ledger as fresh then.
+/// While a reader holds the ledger, no entry is applied. The replica's only thread keeps running,
+/// and is elected. It must not report its ledger as fresh then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_that_has_not_applied_everything_knows_that_it_is_behind() {
     let cluster = Cluster::formed(3).await;

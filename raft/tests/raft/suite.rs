@@ -38,8 +38,8 @@ macro_rules! run_all {
     ($($test:ident),* $(,)?) => { $(run(stringify!($test), All::$test).await;)* };
 }
 
-// These are all tests of the suite but `get_initial_state_membership_from_log_and_sm`. That one appends an entry that
-// it has just purged. Raft never does that, and raft-log refuses it.
+// These are all tests of the suite but `get_initial_state_membership_from_log_and_sm`. That one
+// appends an entry that it has just purged. Raft never does that, and raft-log refuses it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_stores_keep_openrafts_contract() {
     run_all!(

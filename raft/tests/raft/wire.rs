@@ -325,7 +325,8 @@ async fn append(
     peer.append(append).await.map(|response| response.result)
 }
 
-/// Waits until a replica stops, and returns why. It has applied everything up to `index`, and the others go on.
+/// Waits until a replica stops, and returns why. It has applied everything up to `index`, and the
+/// others go on.
 async fn stopped(cluster: &Cluster, follower: &str, index: u64) -> String {
     let fatal = tokio::time::timeout_at(soon().into(), cluster.node(follower).fatal())
         .await

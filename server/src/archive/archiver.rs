@@ -124,7 +124,8 @@ impl Archiver {
         folder.prune(self.options.keep).await
     }
 
-    /// Archives the log after a snapshot. Returns `false` if this replica has purged entries that the archive lacks.
+    /// Archives the log after a snapshot. Returns `false` if this replica has purged entries that
+    /// the archive lacks.
     async fn archive_log(
         &self,
         folder: &mut Folder,
@@ -144,7 +145,8 @@ impl Archiver {
         Ok(true)
     }
 
-    /// Verifies and archives this replica's newest snapshot. `before` is the index of the archive's newest one.
+    /// Verifies and archives this replica's newest snapshot. `before` is the index of the archive's
+    /// newest one.
     async fn archive_snapshot(
         &mut self,
         folder: &mut Folder,

@@ -1,7 +1,7 @@
 //! The archived objects of one Raft cluster. `raft/FORMATS.md` specifies their names.
 //!
-//! An object's name gives its range of entries, and only committed entries are archived. So it is harmless if a
-//! previous leader writes concurrently with its successor.
+//! An object's name gives its range of entries, and only committed entries are archived. So it is
+//! harmless if a previous leader writes concurrently with its successor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -124,7 +124,8 @@ impl Folder {
         Ok(())
     }
 
-    /// Keeps the newest `keep` snapshots, and the log after the second newest, in case the newest is damaged.
+    /// Keeps the newest `keep` snapshots, and the log after the second newest, in case the newest
+    /// is damaged.
     pub(super) async fn prune(&mut self, keep: usize) -> Result<(), ArchiveError> {
         let mut old = Vec::new();
         while self.snapshots.len() > keep

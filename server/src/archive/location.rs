@@ -16,8 +16,8 @@ use crate::path;
 
 /// Retries per request. The archiver also retries, and counts its failures.
 const RETRIES: usize = 3;
-/// How long a request may take with its body and its retries. The client's default of 30 s is too short for a large
-/// snapshot, and its variables cannot turn the limit off.
+/// How long a request may take with its body and its retries. The client's default of 30 s is too
+/// short for a large snapshot, and its variables cannot turn the limit off.
 const TRANSFER_TIMEOUT: Duration = Duration::from_hours(24);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -84,7 +84,8 @@ impl Location {
                 LocalFileSystem::new_with_prefix(path)?.with_fsync(true),
             )),
             Location::Bucket(bucket, prefix) => {
-                // reqwest 0.13 panics if the process has no provider. An error means that it has one.
+                // reqwest 0.13 panics if the process has no provider. An error means that it has
+                // one.
                 drop(rustls::crypto::ring::default_provider().install_default());
                 let retry = RetryConfig {
                     max_retries: RETRIES,
@@ -99,7 +100,8 @@ impl Location {
     }
 }
 
-/// Sets a short read timeout and a long total one, unless `AWS_READ_TIMEOUT` and `AWS_TIMEOUT` are set.
+/// Sets a short read timeout and a long total one, unless `AWS_READ_TIMEOUT` and `AWS_TIMEOUT` are
+/// set.
 fn with_timeouts(mut builder: AmazonS3Builder) -> AmazonS3Builder {
     for (key, limit) in [
         (ClientConfigKey::Timeout, TRANSFER_TIMEOUT),

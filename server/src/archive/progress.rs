@@ -13,7 +13,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// When this replica last knew the archive to be up to date; `None` if it never did since its start.
+    /// When this replica last knew the archive to be up to date; `None` if it never did since its
+    /// start.
     pub fn last_success(&self) -> Option<SystemTime> {
         *self.last_success.lock()
     }

@@ -4,8 +4,8 @@ use super::caller::Caller;
 
 /// The audit log lines of one RPC, one for each affected object.
 ///
-/// A change may commit although its RPC fails or is cancelled. So dropping this also writes the lines, with the result
-/// `unknown`.
+/// A change may commit although its RPC fails or is cancelled. So dropping this also writes the
+/// lines, with the result `unknown`.
 pub struct Audit {
     caller: Caller,
     call: &'static str,
@@ -22,7 +22,8 @@ impl Audit {
         }
     }
 
-    /// Writes the lines with the result for each object. `index` is the log entry by which the call had taken effect.
+    /// Writes the lines with the result for each object. `index` is the log entry by which the call
+    /// had taken effect.
     pub fn finish<'a>(mut self, results: impl IntoIterator<Item = &'a str>, index: Option<u64>) {
         self.write_lines(results, index);
     }

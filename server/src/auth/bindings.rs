@@ -9,8 +9,8 @@ use super::role::Role;
 
 /// The users and groups that are bound to each role.
 ///
-/// Without a file these are the groups `holdfast:nodes`, `holdfast:viewers`, `holdfast:operators` and `holdfast:admins`.
-/// A file replaces these defaults.
+/// Without a file these are the groups `holdfast:nodes`, `holdfast:viewers`, `holdfast:operators`
+/// and `holdfast:admins`. A file replaces these defaults.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bindings {

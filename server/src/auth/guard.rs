@@ -72,13 +72,15 @@ impl AuthenticatedUser {
 
 /// Authenticates and authorizes RPCs.
 pub struct Guard {
-    /// The organization (O) in the replicas' certificates. Raft clusters that share a CA each need their own.
+    /// The organization (O) in the replicas' certificates. Raft clusters that share a CA each need
+    /// their own.
     pub replicas: String,
     /// The role bindings. They may be reloaded at any time.
     pub bindings: RwLock<Bindings>,
     /// Authenticates bearer tokens. `None`: only certificates are accepted.
     pub tokens: Option<Tokens>,
-    /// Checks tokens of the role `node` without the API server. `None`: they are checked like all others.
+    /// Checks tokens of the role `node` without the API server. `None`: they are checked like all
+    /// others.
     pub node_tokens: Option<NodeTokens>,
 }
 
@@ -118,7 +120,8 @@ impl Guard {
                     pod_uid: None,
                 }
             }
-            // Tokens are not accepted, because an API server can put its users into groups of any name.
+            // Tokens are not accepted, because an API server can put its users into groups of any
+            // name.
             None if needed == Permission::Replica => {
                 return Err(Status::unauthenticated(
                     "a replica must present a client certificate",
@@ -140,7 +143,8 @@ impl Guard {
         };
         let Identity { user, groups } = identity;
         let Some(role) = role else {
-            // Any tenant can request tokens. They must not evict the cached tokens of users who have a role.
+            // Any tenant can request tokens. They must not evict the cached tokens of users who
+            // have a role.
             if let Some((tokens, token)) = self.tokens.as_ref().zip(presented.token) {
                 tokens.forget(&token);
             }
@@ -187,7 +191,8 @@ impl Guard {
             })
         };
         if let Some(node_tokens) = &self.node_tokens {
-            // Only the API server knows whether a token was revoked, so every higher role needs its answer.
+            // Only the API server knows whether a token was revoked, so every higher role needs its
+            // answer.
             match node_tokens.check(token, |user| role_of(user) == Some(Role::Node)) {
                 Verdict::Accepted(user) => {
                     return Ok(AuthenticatedUser::from_token_user(user, Some(Role::Node)));
@@ -222,8 +227,8 @@ pub async fn authorize_request(
     match guard.authorize(&path, presented).await {
         Ok(caller) => {
             if let Some(caller) = caller {
-                // All agents share a user, so the Node is part of the key. Clients with a certificate were registered
-                // at the handshake.
+                // All agents share a user, so the Node is part of the key. Clients with a
+                // certificate were registered at the handshake.
                 let client = || {
                     caller
                         .user
@@ -277,7 +282,8 @@ mod tests {
 
     use super::*;
 
-    /// Whether a connection with a token of this group stays open when an anonymous one competes for its slot.
+    /// Whether a connection with a token of this group stays open when an anonymous one competes
+    /// for its slot.
     async fn outlasts_anonymous_connection(group: &'static str) -> bool {
         let review = move |_: http::Request<kube::client::Body>| async move {
             let user = json!({"username": "agent", "groups": [group]});

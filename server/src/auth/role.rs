@@ -2,10 +2,12 @@
 
 use std::fmt;
 
-/// A caller's permissions. Each role includes those before it, except that viewers and operators cannot act as agents.
+/// A caller's permissions. Each role includes those before it, except that viewers and operators
+/// cannot act as agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Acts as the agent of the Node on which it runs, and reads that Node's egress IPs and attachments.
+    /// Acts as the agent of the Node on which it runs, and reads that Node's egress IPs and
+    /// attachments.
     Node,
     /// Reads everything.
     Viewer,
@@ -47,7 +49,8 @@ const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
         Permission::Role(Role::Node),
         &["ListEgresses", "ListAttachments", "Watch"],
     ),
-    // These two services themselves refuse viewers and operators, and a Node that acts for another one.
+    // These two services themselves refuse viewers and operators, and a Node that acts for another
+    // one.
     (
         "holdfast.v1.Agent",
         Permission::Role(Role::Node),
@@ -85,7 +88,8 @@ const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
             "DryRun",
         ],
     ),
-    // Settings need `Admin`. `LedgerService::propose` checks that, because all commands use this RPC.
+    // Settings need `Admin`. `LedgerService::propose` checks that, because all commands use this
+    // RPC.
     (
         "holdfast.v1.Ledger",
         Permission::Role(Role::Operator),
@@ -115,7 +119,8 @@ const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
             "SnapshotSave",
         ],
     ),
-    // The Pod of an empty replica has only the replicas' certificate, which may call `ChangeMembers` anyway.
+    // The Pod of an empty replica has only the replicas' certificate, which may call
+    // `ChangeMembers` anyway.
     (
         "holdfast.v1.Cluster",
         Permission::RoleOrReplica(Role::Admin),
@@ -153,7 +158,8 @@ const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
     ),
 ];
 
-/// The permission for `/SERVICE/METHOD`. An unknown RPC requires the admin role, and is then unimplemented.
+/// The permission for `/SERVICE/METHOD`. An unknown RPC requires the admin role, and is then
+/// unimplemented.
 pub fn required_permission(path: &str) -> Permission {
     let call = path.strip_prefix('/').and_then(|path| path.split_once('/'));
     let is_in = |(service, method): (&str, &str)| {

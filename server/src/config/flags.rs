@@ -1,4 +1,5 @@
-//! The options of `holdfast serve`, as flags, environment variables and keys of the configuration file.
+//! The options of `holdfast serve`, as flags, environment variables and keys of the configuration
+//! file.
 
 use std::path::PathBuf;
 
@@ -34,35 +35,40 @@ pub struct Flags {
     #[arg(long, env = "HOLDFAST_REQUIRE_PERSISTENT_STORAGE", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_name = "true|false")]
     pub(super) require_persistent_storage: Option<bool>,
-    /// How long the cluster version stays after all replicas are upgraded, so that they can be rolled back. It does not
-    /// apply to a new cluster, or while `rules-hold` is set. The chart and the manifests set 24h [default: 0s]
+    /// How long the cluster version stays after all replicas are upgraded, so that they can be
+    /// rolled back. It does not apply to a new cluster, or while `rules-hold` is set. The chart and
+    /// the manifests set 24h [default: 0s]
     #[arg(long, env = "HOLDFAST_ROLLBACK_WINDOW", value_name = "DURATION")]
     pub(super) rollback_window: Option<String>,
-    /// As the leader, replace a member that has come back empty, and with --kubernetes the volume of a replica whose
-    /// Node was deleted. At startup, set aside the data of a removed member. The chart and the manifests set it
+    /// As the leader, replace a member that has come back empty, and with --kubernetes the volume
+    /// of a replica whose Node was deleted. At startup, set aside the data of a removed member. The
+    /// chart and the manifests set it
     #[arg(long, env = "HOLDFAST_SELF_REPAIR", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false")]
     pub(super) self_repair: Option<bool>,
-    /// Address to listen on, for clients and other replicas. `[::]` includes IPv4 [default: 127.0.0.1:7601]
+    /// Address to listen on, for clients and other replicas. `[::]` includes IPv4 [default:
+    /// 127.0.0.1:7601]
     #[arg(long, env = "HOLDFAST_LISTEN", value_name = "HOST:PORT")]
     pub(super) listen: Option<String>,
     /// Address at which other replicas reach this one. Required if --listen is a wildcard address
     /// [default: as --listen]
     #[arg(long, env = "HOLDFAST_ADVERTISE", value_name = "HOST:PORT")]
     pub(super) advertise: Option<String>,
-    /// Replicas that bootstrap the Raft cluster; the first one coordinates. A replica that is not listed waits for
-    /// `holdfast member add`. Later, only a restored replica reads it, to notice others that were restored too
+    /// Replicas that bootstrap the Raft cluster; the first one coordinates. A replica that is not
+    /// listed waits for `holdfast member add`. Later, only a restored replica reads it, to notice
+    /// others that were restored too
     #[arg(
         long,
         env = "HOLDFAST_INITIAL_MEMBERS",
         value_name = "NAME=HOST:PORT,..."
     )]
     pub(super) initial_members: Option<String>,
-    /// Static IPs for the host names of replicas, used instead of DNS. TLS still verifies the host names
+    /// Static IPs for the host names of replicas, used instead of DNS. TLS still verifies the host
+    /// names
     #[arg(long, env = "HOLDFAST_RESOLVE", value_name = "NAME=IP,...")]
     pub(super) resolve: Option<String>,
-    /// TLS certificate of this replica (PEM), for mTLS with replicas and clients. Without it, --listen must be a
-    /// loopback address unless --plaintext is set
+    /// TLS certificate of this replica (PEM), for mTLS with replicas and clients. Without it,
+    /// --listen must be a loopback address unless --plaintext is set
     #[arg(
         long,
         env = "HOLDFAST_CERT_FILE",
@@ -86,8 +92,8 @@ pub struct Flags {
         help_heading = "Security"
     )]
     pub(super) trusted_ca_file: Option<PathBuf>,
-    /// Organization (O) that identifies a replica's certificate. Raft clusters that share a CA each need their own
-    /// [default: holdfast:replicas]
+    /// Organization (O) that identifies a replica's certificate. Raft clusters that share a CA each
+    /// need their own [default: holdfast:replicas]
     #[arg(
         long,
         env = "HOLDFAST_REPLICA_ORGANIZATION",
@@ -95,8 +101,9 @@ pub struct Flags {
         help_heading = "Security"
     )]
     pub(super) replica_organization: Option<String>,
-    /// YAML file that binds users and groups to the roles viewer, operator, admin and node. It replaces the default
-    /// bindings, and is reloaded when it changes [default: the organizations holdfast:viewers, and so on]
+    /// YAML file that binds users and groups to the roles viewer, operator, admin and node. It
+    /// replaces the default bindings, and is reloaded when it changes [default: the organizations
+    /// holdfast:viewers, and so on]
     #[arg(
         long,
         env = "HOLDFAST_ROLES_FILE",
@@ -104,11 +111,13 @@ pub struct Flags {
         help_heading = "Security"
     )]
     pub(super) roles_file: Option<PathBuf>,
-    /// Allow a non-loopback --listen without TLS. Anyone who can reach the port then has full access
+    /// Allow a non-loopback --listen without TLS. Anyone who can reach the port then has full
+    /// access
     #[arg(long, env = "HOLDFAST_PLAINTEXT", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", help_heading = "Security")]
     pub(super) plaintext: Option<bool>,
-    /// Shared token. A replica bootstraps a Raft cluster only with replicas that have the same token
+    /// Shared token. A replica bootstraps a Raft cluster only with replicas that have the same
+    /// token
     #[arg(
         long,
         env = "HOLDFAST_CLUSTER_TOKEN",
@@ -116,12 +125,12 @@ pub struct Flags {
         value_name = "TOKEN"
     )]
     pub(super) cluster_token: Option<String>,
-    /// Placement policy for egress IPs: sticky, spread or consistent-hash. Applies only at bootstrap; change it later
-    /// with `holdfast settings set` [default: sticky]
+    /// Placement policy for egress IPs: sticky, spread or consistent-hash. Applies only at
+    /// bootstrap; change it later with `holdfast settings set` [default: sticky]
     #[arg(long, env = "HOLDFAST_POLICY")]
     pub(super) policy: Option<String>,
-    /// Maximum egress IPs on a Node without the annotation node.antrea.io/max-egress-ips. Applies only at bootstrap;
-    /// change it later with `holdfast settings set` [default: 255]
+    /// Maximum egress IPs on a Node without the annotation node.antrea.io/max-egress-ips. Applies
+    /// only at bootstrap; change it later with `holdfast settings set` [default: 255]
     #[arg(long, env = "HOLDFAST_DEFAULT_CAPACITY", value_name = "0..255")]
     pub(super) default_capacity: Option<u32>,
     /// Log format. Logs go to standard error [default: text]
@@ -133,8 +142,8 @@ pub struct Flags {
     /// Collector to send traces to, by OTLP over gRPC without TLS [default: off]
     #[arg(long, env = "HOLDFAST_OTLP_ENDPOINT", value_name = "HOST:PORT")]
     pub(super) otlp_endpoint: Option<String>,
-    /// Watch and reconcile Kubernetes objects, standalone or alongside Antrea. The other options of this section
-    /// require it [default mode: standalone]
+    /// Watch and reconcile Kubernetes objects, standalone or alongside Antrea. The other options of
+    /// this section require it [default mode: standalone]
     #[arg(
         long,
         env = "HOLDFAST_KUBERNETES",
@@ -145,8 +154,8 @@ pub struct Flags {
         help_heading = "Kubernetes"
     )]
     pub(super) kubernetes: Option<Mode>,
-    /// How long a Node may be not Ready before its egress IPs fail over, counted from the last transition of its Ready
-    /// condition [default: 0s]
+    /// How long a Node may be not Ready before its egress IPs fail over, counted from the last
+    /// transition of its Ready condition [default: 0s]
     #[arg(
         long,
         env = "HOLDFAST_NODE_GRACE",
@@ -162,8 +171,9 @@ pub struct Flags {
         help_heading = "Kubernetes"
     )]
     pub(super) node_stable: Option<String>,
-    /// Rate limit for status writes to the Kubernetes API, in bytes per second over all objects, 64KiB to 1GiB. It
-    /// protects etcd. Writes that a Pod or an Egress waits for count against it, but are not delayed [default: 512KiB]
+    /// Rate limit for status writes to the Kubernetes API, in bytes per second over all objects,
+    /// 64KiB to 1GiB. It protects etcd. Writes that a Pod or an Egress waits for count against it,
+    /// but are not delayed [default: 512KiB]
     #[arg(
         long,
         env = "HOLDFAST_STATUS_RATE",
@@ -171,14 +181,14 @@ pub struct Flags {
         help_heading = "Kubernetes"
     )]
     pub(super) status_rate: Option<ByteSize>,
-    /// Also rate-limit the status writes that Pods wait for: each Namespace gets half of --status-rate, and all
-    /// together twice that rate, after a burst. Set it if tenants are untrusted, because StatefulSets created in a loop
-    /// can fill etcd
+    /// Also rate-limit the status writes that Pods wait for: each Namespace gets half of
+    /// --status-rate, and all together twice that rate, after a burst. Set it if tenants are
+    /// untrusted, because StatefulSets created in a loop can fill etcd
     #[arg(long, env = "HOLDFAST_PACE_TENANTS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", help_heading = "Kubernetes")]
     pub(super) pace_tenants: Option<bool>,
-    /// How often the leader rechecks that the cluster meets the requirements of the --kubernetes mode, and looks for
-    /// Warning Events to repeat, 1s to 1m [default: 1m]
+    /// How often the leader rechecks that the cluster meets the requirements of the --kubernetes
+    /// mode, and looks for Warning Events to repeat, 1s to 1m [default: 1m]
     #[arg(
         long,
         env = "HOLDFAST_RECHECK_PERIOD",
@@ -186,7 +196,8 @@ pub struct Flags {
         help_heading = "Kubernetes"
     )]
     pub(super) recheck_period: Option<String>,
-    /// Have the node agents host egress IPs and SNAT their traffic. Requires --kubernetes=standalone [default: off]
+    /// Have the node agents host egress IPs and SNAT their traffic. Requires
+    /// --kubernetes=standalone [default: off]
     #[arg(
         long,
         env = "HOLDFAST_EGRESS_GATEWAY",
@@ -195,8 +206,9 @@ pub struct Flags {
         help_heading = "Egress gateway"
     )]
     pub(super) egress_gateway: Option<Gateway>,
-    /// How long a Node may use its egress IPs after a heartbeat, 1s to 10m. A longer lease survives longer pauses, and
-    /// delays failover by as much. Without witnesses, keep it above twice --election-max [default: 3s]
+    /// How long a Node may use its egress IPs after a heartbeat, 1s to 10m. A longer lease survives
+    /// longer pauses, and delays failover by as much. Without witnesses, keep it above twice
+    /// --election-max [default: 3s]
     #[arg(
         long,
         env = "HOLDFAST_EGRESS_LEASE",
@@ -204,7 +216,8 @@ pub struct Flags {
         help_heading = "Egress gateway"
     )]
     pub(super) egress_lease: Option<String>,
-    /// Longest lease that an agent may request to keep its egress IPs across a restart, 0s to 10m [default: 60s]
+    /// Longest lease that an agent may request to keep its egress IPs across a restart, 0s to 10m
+    /// [default: 60s]
     #[arg(
         long,
         env = "HOLDFAST_EGRESS_RESTART_LEASE",
@@ -212,8 +225,8 @@ pub struct Flags {
         help_heading = "Egress gateway"
     )]
     pub(super) egress_restart_lease: Option<String>,
-    /// If this percentage of the agents, and at least two, become unreachable at once, their egress IPs are not
-    /// reassigned, 1 to 100 [default: 50]
+    /// If this percentage of the agents, and at least two, become unreachable at once, their egress
+    /// IPs are not reassigned, 1 to 100 [default: 50]
     #[arg(
         long,
         env = "HOLDFAST_EGRESS_VANISH_SHARE",
@@ -221,7 +234,8 @@ pub struct Flags {
         help_heading = "Egress gateway"
     )]
     pub(super) egress_vanish_share: Option<usize>,
-    /// Log level: error, warn, info, debug, trace, or per-module directives [default: info,openraft=off]
+    /// Log level: error, warn, info, debug, trace, or per-module directives [default:
+    /// info,openraft=off]
     #[arg(long, env = "HOLDFAST_LOG_LEVEL", value_name = "LEVEL")]
     pub(super) log_level: Option<String>,
     /// Maximum commands in one Raft log entry [default: 256]
@@ -240,7 +254,8 @@ pub struct Flags {
         help_heading = "Limits"
     )]
     pub(super) entry_bytes: Option<ByteSize>,
-    /// Maximum commands queued for the log. Further writes fail with `RESOURCE_EXHAUSTED` [default: 16384]
+    /// Maximum commands queued for the log. Further writes fail with `RESOURCE_EXHAUSTED` [default:
+    /// 16384]
     #[arg(
         long,
         env = "HOLDFAST_WAITING_COMMANDS",
@@ -248,7 +263,8 @@ pub struct Flags {
         help_heading = "Limits"
     )]
     pub(super) waiting_commands: Option<usize>,
-    /// Maximum size of the commands queued for the log. Further writes fail with `RESOURCE_EXHAUSTED` [default: 16MiB]
+    /// Maximum size of the commands queued for the log. Further writes fail with
+    /// `RESOURCE_EXHAUSTED` [default: 16MiB]
     #[arg(
         long,
         env = "HOLDFAST_WAITING_BYTES",
@@ -272,8 +288,8 @@ pub struct Flags {
         help_heading = "Limits"
     )]
     pub(super) snapshot_log_bytes: Option<ByteSize>,
-    /// Minimum log entries kept before a snapshot, so that a lagging replica can catch up from the log. The log is also
-    /// kept back to the second newest snapshot [default: 1000]
+    /// Minimum log entries kept before a snapshot, so that a lagging replica can catch up from the
+    /// log. The log is also kept back to the second newest snapshot [default: 1000]
     #[arg(
         long,
         env = "HOLDFAST_SNAPSHOT_KEEP_ENTRIES",
@@ -281,8 +297,8 @@ pub struct Flags {
         help_heading = "Limits"
     )]
     pub(super) snapshot_keep_entries: Option<u64>,
-    /// Free disk space that a quorum of replicas needs. Below it, only releases, deletions and Node reports are
-    /// accepted; below a quarter of it, no writes are. Reads continue [default: 256MiB]
+    /// Free disk space that a quorum of replicas needs. Below it, only releases, deletions and Node
+    /// reports are accepted; below a quarter of it, no writes are. Reads continue [default: 256MiB]
     #[arg(
         long,
         env = "HOLDFAST_DISK_WATERMARK",
@@ -306,8 +322,8 @@ pub struct Flags {
         help_heading = "Timing"
     )]
     pub(super) election_min: Option<String>,
-    /// Maximum Raft election timeout. It must exceed --election-min by at least --heartbeat, and by at least 100ms
-    /// [default: 1400ms]
+    /// Maximum Raft election timeout. It must exceed --election-min by at least --heartbeat, and by
+    /// at least 100ms [default: 1400ms]
     #[arg(
         long,
         env = "HOLDFAST_ELECTION_MAX",
@@ -323,8 +339,8 @@ pub struct Flags {
         help_heading = "Timing"
     )]
     pub(super) file_check: Option<String>,
-    /// How often each replica checks the ledger's invariants, and the leader compares the rows of all members
-    /// [default: 60m]
+    /// How often each replica checks the ledger's invariants, and the leader compares the rows of
+    /// all members [default: 60m]
     #[arg(
         long,
         env = "HOLDFAST_ROW_CHECK",
@@ -332,8 +348,9 @@ pub struct Flags {
         help_heading = "Timing"
     )]
     pub(super) row_check: Option<String>,
-    /// Continuous backup: the leader copies every snapshot to this directory or `s3://BUCKET/PREFIX`. S3 is configured
-    /// by the `AWS_*` environment variables. Set it on every replica [default: off]
+    /// Continuous backup: the leader copies every snapshot to this directory or
+    /// `s3://BUCKET/PREFIX`. S3 is configured by the `AWS_*` environment variables. Set it on every
+    /// replica [default: off]
     #[arg(
         long,
         env = "HOLDFAST_ARCHIVE",
@@ -353,7 +370,8 @@ pub struct Flags {
         help_heading = "Archive"
     )]
     pub(super) archive_period: Option<String>,
-    /// Number of snapshots to keep in the archive. The log is kept from the second newest on [default: 24]
+    /// Number of snapshots to keep in the archive. The log is kept from the second newest on
+    /// [default: 24]
     #[arg(
         long,
         env = "HOLDFAST_ARCHIVE_KEEP",

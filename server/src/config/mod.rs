@@ -1,4 +1,5 @@
-//! The configuration of `holdfast serve`. Flags override environment variables, which override the file.
+//! The configuration of `holdfast serve`. Flags override environment variables, which override the
+//! file.
 
 mod flags;
 
@@ -25,7 +26,8 @@ use crate::wire::{self, Wire};
 use crate::{archive, logging, path};
 
 const DEFAULT_LISTEN: &str = "127.0.0.1:7601";
-/// The minimum of `--entry-bytes` and `--waiting-bytes`. Few commands fit into less, so a smaller value lacks its unit.
+/// The minimum of `--entry-bytes` and `--waiting-bytes`. Few commands fit into less, so a smaller
+/// value lacks its unit.
 const COMMAND_BYTES_MIN: u64 = 1 << 10;
 const DEFAULT_REPLICA_ORGANIZATION: &str = "holdfast:replicas";
 
@@ -68,7 +70,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the configuration file, if any, overrides it with variables and flags, and validates every value.
+    /// Reads the configuration file, if any, overrides it with variables and flags, and validates
+    /// every value.
     pub fn load(flags: Flags) -> Result<Config, Error> {
         flags.fill_from_file()?.into_config()
     }

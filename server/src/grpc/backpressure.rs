@@ -10,8 +10,9 @@ use tonic::Status;
 /// The number of messages that are buffered for the client.
 const BUFFERED_MESSAGES: usize = 1;
 
-/// Streams the messages while holding the permit. A client that reads nothing for `idle_timeout` gets an error instead
-/// of the rest, so that it cannot hold the permit and the messages' memory forever.
+/// Streams the messages while holding the permit. A client that reads nothing for `idle_timeout`
+/// gets an error instead of the rest, so that it cannot hold the permit and the messages' memory
+/// forever.
 pub fn stream_with_timeout<T: Send + 'static>(
     messages: impl Iterator<Item = T> + Send + 'static,
     permit: OwnedSemaphorePermit,

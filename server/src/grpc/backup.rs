@@ -13,7 +13,8 @@ const PART_BYTES: u64 = 256 << 10;
 
 type Backup = Box<dyn Read + Send>;
 
-/// The parts of a snapshot file. They are in an [`Envelope`] if the client might refuse the file's cluster version.
+/// The parts of a snapshot file. They are in an [`Envelope`] if the client might refuse the file's
+/// cluster version.
 pub async fn stream_backup(
     path: PathBuf,
     accepts_any_version: bool,

@@ -93,7 +93,8 @@ impl<R: Replica> ClusterService<R> {
             }
             return Err(status::from_member_error(&error));
         }
-        // The leader has made the change, and this replica may not have it yet. It never gets its own removal.
+        // The leader has made the change, and this replica may not have it yet. It never gets its
+        // own removal.
         let is_removed = removed == Some(self.replica.status().await.name);
         let catch_up_timeout =
             CATCH_UP_TIMEOUT.min(until.saturating_duration_since(Instant::now()) / 2);
@@ -139,7 +140,8 @@ fn parse_member_address(address: String) -> Result<String, Status> {
     wire::host_and_port("address", address).map_err(status::invalid)
 }
 
-/// Runs blocking work while holding a permit. Other callers wait for the permit until their deadline.
+/// Runs blocking work while holding a permit. Other callers wait for the permit until their
+/// deadline.
 async fn run_blocking_with_permit<T: Send + 'static>(
     permits: &Arc<Semaphore>,
     until: Instant,
@@ -187,15 +189,14 @@ fn encode_member_list(status: &ReplicaStatus) -> v1::MemberListResponse {
     }
 }
 
-/// As in etcd, an even number of voters is allowed. It needs a larger quorum than one voter less, and survives no more
-/// failures.
+/// As in etcd, an even number of voters is allowed. It needs a larger quorum than one voter less,
+/// and survives no more failures.
 fn voter_warning(status: &ReplicaStatus) -> Option<String> {
     let voters = status.members.iter().filter(|member| member.voter).count();
     let fewer = voters.checked_sub(1)?;
     let survives = voters.checked_sub(1)? / 2;
-    (voters % 2 == 0).then(|| {
-        format!("{voters} voters tolerate no more failures ({survives}) than {fewer} would: promote or remove a member")
-    })
+    (voters % 2 == 0)
+        .then(|| format!("{voters} voters tolerate no more failures ({survives}) than {fewer} would: promote or remove a member"))
 }
 
 /// Describes what blocks the upgrade of the cluster version.
@@ -231,7 +232,8 @@ fn role_name(role: Role) -> &'static str {
     }
 }
 
-/// A replica that was restarted at another address is unreachable until the membership has the new address.
+/// A replica that was restarted at another address is unreachable until the membership has the new
+/// address.
 fn address_warning(status: &ReplicaStatus) -> Option<String> {
     let ReplicaStatus { name, address, .. } = status;
     let known = &status
@@ -261,9 +263,7 @@ fn status_warnings(status: &ReplicaStatus) -> Vec<String> {
         Phase::Member => {}
     }
     if status.disks_full {
-        warnings.push(
-            "fewer than a quorum of voters have enough disk space, so no IPs are allocated: free up space".to_owned(),
-        );
+        warnings.push("fewer than a quorum of voters have enough disk space, so no IPs are allocated: free up space".to_owned());
     }
     if let Some(file_system) = status.ephemeral_storage {
         warnings.push(format!(
@@ -332,8 +332,8 @@ fn check_store(store: &Arc<Store>) -> v1::CheckResponse {
         }
         after = last;
     }
-    // Check the rows on disk, and a ledger built from them. Entries are applied meanwhile, but all figures here belong
-    // to the same one.
+    // Check the rows on disk, and a ledger built from them. Entries are applied meanwhile, but all
+    // figures here belong to the same one.
     let (meta, recomputed_digest) = match store.check() {
         Ok(found) => {
             let digest = format_digest(found.digest);

@@ -1,6 +1,7 @@
 //! Accepts and closes the connections of the gRPC port, and runs their TLS handshakes.
 //!
-//! Connections are closed without a reset, which would leave the outcome of a client's calls unknown.
+//! Connections are closed without a reset, which would leave the outcome of a client's calls
+//! unknown.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,9 +25,11 @@ use crate::auth::Connected;
 /// How long to wait for a client to close its side, or to finish its TLS handshake during shutdown.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Accepts connections. With `security`, each is yielded after its TLS handshake, which runs on `runtime`.
+/// Accepts connections. With `security`, each is yielded after its TLS handshake, which runs on
+/// `runtime`.
 ///
-/// After `stop` the listener closes, and the stream ends with the connections that clients have opened by then.
+/// After `stop` the listener closes, and the stream ends with the connections that clients have
+/// opened by then.
 pub(super) fn accept_connections(
     listener: TcpListener,
     security: Option<Security>,
@@ -78,8 +81,8 @@ impl Handshakes {
         }
     }
 
-    /// Closes the listener, and returns the connections in its backlog or in their handshakes. Their clients may have
-    /// sent calls already.
+    /// Closes the listener, and returns the connections in its backlog or in their handshakes.
+    /// Their clients may have sent calls already.
     async fn close_and_drain(mut self, listener: Listener<TcpListener>) -> Vec<Connection> {
         let mut last: Vec<_> = listener
             .close()
@@ -194,8 +197,9 @@ impl AsyncWrite for Connection {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    /// Shuts down this side, and discards incoming data until the client closes its own. A socket that is closed
-    /// earlier sends a reset, and the client may lose the last responses: RFC 9112, section 9.6.
+    /// Shuts down this side, and discards incoming data until the client closes its own. A socket
+    /// that is closed earlier sends a reset, and the client may lose the last responses: RFC 9112,
+    /// section 9.6.
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Connection { stream, linger, .. } = self.get_mut();
         if linger.is_none() {

@@ -8,8 +8,8 @@ use tonic::Status;
 
 use super::status;
 
-/// Limits concurrent reads. Log entries are applied on the same thread pool, and must not queue behind a thousand
-/// readers.
+/// Limits concurrent reads. Log entries are applied on the same thread pool, and must not queue
+/// behind a thousand readers.
 static READ_PERMITS: Semaphore = Semaphore::const_new(64);
 
 /// Runs a read on the blocking thread pool.

@@ -1,7 +1,7 @@
 //! The `DryRun` call: proposals to a private copy of the ledger.
 //!
-//! The client goes through the same steps as in a real run, so a step may depend on the results of those before it.
-//! Nothing here takes the lock of the replica's ledger.
+//! The client goes through the same steps as in a real run, so a step may depend on the results of
+//! those before it. Nothing here takes the lock of the replica's ledger.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -110,7 +110,8 @@ impl Session {
             time: time(clock.time),
             ..header
         };
-        // Work that is already due happens regardless of the client's commands, so it is not reported as their effect.
+        // Work that is already due happens regardless of the client's commands, so it is not
+        // reported as their effect.
         let mut is_due = true;
         while is_due {
             (run, is_due) = run_blocking(run, |run| run.resume().is_some()).await?;

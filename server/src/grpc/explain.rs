@@ -54,8 +54,8 @@ impl ExplainQuery {
         Ok(ExplainQuery { what, kind })
     }
 
-    /// Rejects a malformed address, and says how to write it. A name may look like one, so call this only if nothing
-    /// was found.
+    /// Rejects a malformed address, and says how to write it. A name may look like one, so call
+    /// this only if nothing was found.
     pub fn check_address(&self) -> Result<(), Invalid> {
         match address::parse(&self.what) {
             Err(bad) if self.matches_kind("Address") && bad != BadAddress::NoAddress => {
@@ -124,7 +124,8 @@ impl ExplainQuery {
         if self.matches_kind("Owner") {
             found.extend(explain_owner(ledger, &name));
         }
-        // Addresses of other allocators have no index. Finding them scans all grants, so it is the last resort.
+        // Addresses of other allocators have no index. Finding them scans all grants, so it is the
+        // last resort.
         if found.is_empty()
             && self.matches_kind("Pod")
             && ledger
@@ -166,8 +167,8 @@ impl ExplainQuery {
         pods.into_iter().map(one).collect()
     }
 
-    /// `NAMESPACE/NAME` names one object. `NAME` alone is looked up in `default` and in every namespace that has a
-    /// reservation or a Pod with an address.
+    /// `NAMESPACE/NAME` names one object. `NAME` alone is looked up in `default` and in every
+    /// namespace that has a reservation or a Pod with an address.
     fn candidate_ids(&self, ledger: &Ledger) -> Vec<StatefulSetId> {
         let id = |namespace: &str, name: &str| StatefulSetId {
             namespace: namespace.into(),
@@ -275,7 +276,8 @@ fn format_top_namespaces(ledger: &Ledger, id: &PoolId) -> String {
     }
 }
 
-/// Lists the holders in a pool's retired ranges, as `10.0.0.7 by vm`, and says how many more there are.
+/// Lists the holders in a pool's retired ranges, as `10.0.0.7 by vm`, and says how many more there
+/// are.
 fn list_retired_holders(ledger: &Ledger, id: &PoolId, total: u64) -> (Vec<String>, String) {
     let tables = ledger.tables();
     let ranges = tables

@@ -135,7 +135,8 @@ fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1:
     }
 }
 
-/// Names the pool that contains the address, has it in a pending spec, has retired it, or excludes it.
+/// Names the pool that contains the address, has it in a pending spec, has retired it, or excludes
+/// it.
 fn explain_free_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     let tables = ledger.tables();
     let has = |ranges: &[Range]| ranges.iter().any(|range| range.contains(address));
@@ -261,7 +262,8 @@ fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> Str
     }
 }
 
-/// Describes the attachments and lost Pods of an address. A released address stays reserved for them: R19.9.
+/// Describes the attachments and lost Pods of an address. A released address stays reserved for
+/// them: R19.9.
 pub fn describe_users(ledger: &Ledger, address: IpAddr) -> Option<String> {
     let attached = ledger.attachments_of(address).map(|(id, row)| {
         let ends = if is_pod_gone(ledger, &row.pod, address) {
@@ -342,7 +344,8 @@ pub fn node_eligibility(ledger: &Ledger, address: IpAddr) -> Vec<v1::NodeAnswer>
             (Some(why), true) => format!("{why}, current Node"),
             (Some(why), false) => why.to_string(),
             (None, true) => "current Node".to_owned(),
-            // If an unassigned IP has an eligible Node, that Node has no point on the ring of `consistent-hash`.
+            // If an unassigned IP has an eligible Node, that Node has no point on the ring of
+            // `consistent-hash`.
             (None, false) if there.is_none() => "NotOnRing".to_owned(),
             (None, false) => "eligible".to_owned(),
         };

@@ -78,8 +78,8 @@ pub fn list_declarations(ledger: &Ledger) -> Vec<v1::Declaration> {
     all.filter_map(declaration).collect()
 }
 
-/// A digest of a row's declared spec, without the state that the ledger derives. Two releases may disagree: then an
-/// object seems to be redeclared, and `apply --prune` does not delete it.
+/// A digest of a row's declared spec, without the state that the ledger derives. Two releases may
+/// disagree: then an object seems to be redeclared, and `apply --prune` does not delete it.
 fn declaration_digest(tables: &Tables, key: &Key, row: &Row) -> String {
     let declared = match (key, row) {
         (_, Row::Pool(row)) => format!("{:?}", row.wanted),

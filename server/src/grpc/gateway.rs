@@ -1,4 +1,5 @@
-//! The `Gateway` gRPC service: authorizes agents, and passes their streams to the current leader term.
+//! The `Gateway` gRPC service: authorizes agents, and passes their streams to the current leader
+//! term.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -76,7 +77,8 @@ impl GatewayService {
         )
     }
 
-    /// Adds the service. Sessions get a route of their own, which takes precedence over tonic's wildcard.
+    /// Adds the service. Sessions get a route of their own, which takes precedence over tonic's
+    /// wildcard.
     pub fn add_routes(self, routes: Routes) -> Routes {
         let service = Arc::new(self);
         let routes = routes.add_service(GatewayServer::from_arc(service.clone()));

@@ -144,8 +144,8 @@ pub fn parse_page_token(part: &PageRequest) -> Result<Option<Revision>, Invalid>
     }
 }
 
-/// An interval with its page token, the revision at which it began. Intervals whose beginning is no longer known come
-/// last, all on one page.
+/// An interval with its page token, the revision at which it began. Intervals whose beginning is no
+/// longer known come last, all on one page.
 pub fn encode_page_item(it: &store::Interval) -> (String, v1::Interval) {
     let message = v1::Interval {
         from: it.from.as_ref().map(encode_interval_end),

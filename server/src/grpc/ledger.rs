@@ -43,7 +43,8 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub struct LedgerService<R> {
     replica: R,
     name: String,
-    /// Whether a Kubernetes bridge runs. Until its import begins, commands that allocate addresses are rejected.
+    /// Whether a Kubernetes bridge runs. Until its import begins, commands that allocate addresses
+    /// are rejected.
     bridged: bool,
     dry_runs: dry_run::Limit,
     exports: Arc<Semaphore>,
@@ -72,7 +73,8 @@ impl<R: Replica> LedgerService<R> {
         }
     }
 
-    /// Waits for the read index unless `stale`. Returns the header without revision and time, which the read adds.
+    /// Waits for the read index unless `stale`. Returns the header without revision and time, which
+    /// the read adds.
     async fn await_read_header(
         &self,
         metadata: &MetadataMap,

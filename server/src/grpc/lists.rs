@@ -1,4 +1,5 @@
-//! Paginated lists. A page token is the last item's key, with its parts joined by newlines, which no name contains.
+//! Paginated lists. A page token is the last item's key, with its parts joined by newlines, which
+//! no name contains.
 
 use std::net::IpAddr;
 use std::ops::Bound;
@@ -107,7 +108,8 @@ pub fn list_pools(
     Ok(part.fill_page_from_rows(shown, |id| format!("{}\n{}", id.kind.to_message(), id.name)))
 }
 
-/// Lists reservations by namespace and name. A reservation requested by name includes its ordinals, page by page.
+/// Lists reservations by namespace and name. A reservation requested by name includes its ordinals,
+/// page by page.
 pub fn list_reservations(
     ledger: &Ledger,
     part: &PageRequest,
@@ -238,8 +240,8 @@ pub fn list_nodes(ledger: &Ledger, part: &PageRequest, name: &str) -> Page<v1::N
     part.fill_page_from_rows(shown, ToString::to_string)
 }
 
-/// Lists attachments by Node, container and interface, optionally for one Node. The page token is JSON, because the
-/// ledger accepts any text as a container ID.
+/// Lists attachments by Node, container and interface, optionally for one Node. The page token is
+/// JSON, because the ledger accepts any text as a container ID.
 pub fn list_attachments(
     ledger: &Ledger,
     part: &PageRequest,

@@ -12,8 +12,8 @@ use holdfast_statemachine::{Ledger, Store};
 /// Attachments read per batch. Each batch blocks applying log entries.
 const BATCH_ROWS: usize = 256;
 
-/// Whether the ledger has recorded the end of a Pod that is still attached to an address. It has no record of the Pods
-/// of an IPAMClaim (R26.2), so it cannot tell for those.
+/// Whether the ledger has recorded the end of a Pod that is still attached to an address. It has no
+/// record of the Pods of an IPAMClaim (R26.2), so it cannot tell for those.
 pub fn is_pod_gone(ledger: &Ledger, pod: &PodRef, address: IpAddr) -> bool {
     let holder = ledger
         .tables()
@@ -42,7 +42,8 @@ pub fn lost_pod_addresses(store: &Store) -> usize {
     addresses.len()
 }
 
-/// Scans one batch of attachments, and adds the addresses of those whose Pods are gone. Returns the last ID read.
+/// Scans one batch of attachments, and adds the addresses of those whose Pods are gone. Returns the
+/// last ID read.
 fn collect_orphaned_addresses(
     ledger: &Ledger,
     after: Bound<AttachmentId>,

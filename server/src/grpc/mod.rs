@@ -1,7 +1,7 @@
 //! The gRPC services of a replica.
 //!
-//! They convert requests into ledger commands and reads, and results into messages. Only the ledger makes decisions.
-//! Every call has a deadline, and every size that a client controls has a limit.
+//! They convert requests into ledger commands and reads, and results into messages. Only the ledger
+//! makes decisions. Every call has a deadline, and every size that a client controls has a limit.
 
 mod agents;
 mod backpressure;
@@ -86,10 +86,11 @@ pub struct Security {
     pub guard: Arc<Guard>,
 }
 
-/// Serves clients and the other replicas on a listener until `shutdown` resolves, then drains in-flight RPCs.
+/// Serves clients and the other replicas on a listener until `shutdown` resolves, then drains
+/// in-flight RPCs.
 ///
-/// `kubernetes` is the replica's bridge, if any. Without `security`, connections are plaintext, and anyone who reaches
-/// the listener has full access.
+/// `kubernetes` is the replica's bridge, if any. Without `security`, connections are plaintext, and
+/// anyone who reaches the listener has full access.
 ///
 /// The futures are boxed, so that the server is compiled here, and not again for each caller.
 #[inline(never)]

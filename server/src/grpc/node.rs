@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use super::replica::Replica;
 
 const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How often the request for a snapshot is repeated. openraft 0.9.25 drops it while it writes another snapshot, which
-/// may be too old (`SnapshotHandler::trigger_snapshot`).
+/// How often the request for a snapshot is repeated. openraft 0.9.25 drops it while it writes
+/// another snapshot, which may be too old (`SnapshotHandler::trigger_snapshot`).
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Replica for Node {
@@ -32,7 +32,8 @@ impl Replica for Node {
     }
 
     async fn first_version(&self, deadline: Instant) {
-        // The leader polls the members twice a second. One that is down or older holds the version back.
+        // The leader polls the members twice a second. One that is down or older holds the version
+        // back.
         let wait =
             Duration::from_secs(2).min(deadline.saturating_duration_since(Instant::now()) / 2);
         // Raising the version is a new cluster's first change.

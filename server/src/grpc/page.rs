@@ -11,8 +11,8 @@ pub const MAX: usize = 10_000;
 const DEFAULT_SIZE: usize = 1_000;
 /// A page ends early at this size, so that it stays below gRPC's default message limit of 4 MiB.
 const BYTES_MAX: usize = 2 << 20;
-/// A page ends early at this read cost, because reading it blocks applying log entries. A row that is read but not
-/// returned costs 1.
+/// A page ends early at this read cost, because reading it blocks applying log entries. A row that
+/// is read but not returned costs 1.
 const READ_COST_MAX: usize = 16_384;
 /// The read cost of a returned item.
 pub const ITEM_COST: usize = 32;
@@ -52,8 +52,9 @@ impl PageRequest {
         )
     }
 
-    /// Fills a page from rows that are read under the ledger's lock. Each has a key, a read cost, and an item unless it
-    /// is filtered out. The page may be short or even empty although more items follow.
+    /// Fills a page from rows that are read under the ledger's lock. Each has a key, a read cost,
+    /// and an item unless it is filtered out. The page may be short or even empty although more
+    /// items follow.
     pub fn fill_page_from_rows<K, T: Message>(
         &self,
         rows: impl Iterator<Item = (K, usize, Option<T>)>,

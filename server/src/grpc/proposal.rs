@@ -40,7 +40,8 @@ pub fn fit_to_cluster_version(ledger: &Ledger, commands: Vec<Command>) -> Vec<Co
         .collect()
 }
 
-/// Rejects allocations before the import has begun. Returns for each command whether it declares a new object.
+/// Rejects allocations before the import has begun. Returns for each command whether it declares a
+/// new object.
 pub fn admit_commands(
     ledger: &Ledger,
     commands: &[Command],
@@ -66,8 +67,8 @@ pub fn admit_commands(
 
 /// Waits until no work is left from earlier entries, for at most half the time until the deadline.
 ///
-/// Manifests come in several proposals. If each raced with the work of the one before, their results would depend on
-/// timing, and differ from those of their dry run.
+/// Manifests come in several proposals. If each raced with the work of the one before, their
+/// results would depend on timing, and differ from those of their dry run.
 pub async fn await_earlier_work(replica: &impl Replica, deadline: Instant) {
     let now = Instant::now();
     let until = now + deadline.saturating_duration_since(now) / 2;
@@ -107,8 +108,8 @@ pub fn parse_commands(request: v1::ProposeRequest) -> Result<Vec<Command>, Inval
         _ => Source::from_message(request.source).within("source")?,
     };
     if source == Source::Kubernetes {
-        // The bridge proposes inside the process. Accepted from outside, this source would let a client pose as the
-        // bridge.
+        // The bridge proposes inside the process. Accepted from outside, this source would let a
+        // client pose as the bridge.
         return Err(Invalid::new("source", source, "api, or manifests:NAME"));
     }
     let actions: Vec<Action> = Wire::from_message(request.commands).within("commands")?;
@@ -136,7 +137,8 @@ fn infer_pool_kind(ledger: &Ledger, names: &[String]) -> PoolKind {
     }
 }
 
-/// Whether an action may allocate an address, or release one of a StatefulSet that is not imported yet.
+/// Whether an action may allocate an address, or release one of a StatefulSet that is not imported
+/// yet.
 fn requires_import(action: &Action) -> bool {
     matches!(
         *action.plain(),

@@ -11,8 +11,8 @@ use holdfast_raft::{
 use holdfast_statemachine::{Command, Millis, Revision, Store};
 use tokio::sync::watch;
 
-/// The interface between the gRPC services and a replica. [`Node`](holdfast_raft::Node) implements it; tests use a
-/// mock.
+/// The interface between the gRPC services and a replica. [`Node`](holdfast_raft::Node) implements
+/// it; tests use a mock.
 pub trait Replica: Clone + Send + Sync + 'static {
     /// Proposes commands as one log entry, and waits until it is applied.
     fn propose(
@@ -24,7 +24,8 @@ pub trait Replica: Clone + Send + Sync + 'static {
     /// Waits until the ledger here shows every write that was acknowledged before the call.
     fn read_index(&self, deadline: Instant) -> impl Future<Output = Result<(), ReadError>> + Send;
 
-    /// Gives a new cluster a moment to leave version 1, so that its first objects get the rules of this release.
+    /// Gives a new cluster a moment to leave version 1, so that its first objects get the rules of
+    /// this release.
     fn first_version(&self, _deadline: Instant) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }

@@ -18,7 +18,8 @@ impl<R: Replica> Interceptor for SameCluster<R> {
             .get(CLUSTER_HEADER)
             .and_then(|id| id.to_str().ok());
         match meant.and_then(|meant| Some((meant, self.0.cluster()?.to_string()))) {
-            // The client's leader cannot be reached through this replica. Nothing was done, so it tries the next one.
+            // The client's leader cannot be reached through this replica. Nothing was done, so it
+            // tries the next one.
             Some((meant, own)) if meant != own => Err(holdfast_api::status(
                 Reason::NoLeader(NoLeader::default()),
                 format!("it belongs to Raft cluster {own}, not to {meant}"),

@@ -42,8 +42,8 @@ pub enum ServeError {
     Threads(#[from] std::io::Error),
 }
 
-/// The agents' connections renew leases, so their threads do no other work. Thousands of agents may connect at once,
-/// and an RPC may wait for the ledger's lock.
+/// The agents' connections renew leases, so their threads do no other work. Thousands of agents may
+/// connect at once, and an RPC may wait for the ledger's lock.
 struct AgentThreads {
     connections: Threads,
     handshakes: Threads,
@@ -153,7 +153,8 @@ async fn serve_connections(
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .http2_keepalive_timeout(Some(KEEP_ALIVE))
         .add_routes(routes)
-        // tonic 0.14 stops at the end of the connections, and does so gracefully only if it was given a signal.
+        // tonic 0.14 stops at the end of the connections, and does so gracefully only if it was
+        // given a signal.
         .serve_with_incoming_shutdown(connections, std::future::pending())
         .await
 }

@@ -1,7 +1,8 @@
 //! A bidirectional gRPC stream that keeps no send buffer between its messages.
 //!
-//! tonic 0.14 encodes a stream into one buffer, which keeps the size of its largest message. An agent's first orders
-//! have the topology and all its routes, and its stream then carries a few bytes at a time for weeks.
+//! tonic 0.14 encodes a stream into one buffer, which keeps the size of its largest message. An
+//! agent's first orders have the topology and all its routes, and its stream then carries a few
+//! bytes at a time for weeks.
 
 use std::convert::Infallible;
 
@@ -78,7 +79,8 @@ fn encode_message(message: &impl Message) -> Result<Bytes, Status> {
     Ok(bytes.into())
 }
 
-/// Without a `grpc-status`, which only unencodable details can cause, the client reports an unknown error.
+/// Without a `grpc-status`, which only unencodable details can cause, the client reports an unknown
+/// error.
 fn encode_trailers(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     drop(status.add_header(&mut trailers));

@@ -20,7 +20,8 @@ const HIGH_USAGE_PERCENT: u128 = 90;
 /// The maximum number of pools in a summary.
 const NAMED_MAX: usize = 5;
 
-/// Usage statistics of a ledger. Entries are applied during collection, so they may span several revisions.
+/// Usage statistics of a ledger. Entries are applied during collection, so they may span several
+/// revisions.
 #[derive(Debug)]
 pub struct LedgerStats {
     /// The pools, the fullest first.
@@ -154,8 +155,8 @@ fn revision_age(store: &Store, revision: Revision) -> Option<Duration> {
     Some(Duration::from_millis(now.saturating_sub(at)))
 }
 
-/// `pools` has, for each pool, one unassigned egress IP and the number of them. An explanation scans every Node, and is
-/// the same for all IPs of one pool (R11.1).
+/// `pools` has, for each pool, one unassigned egress IP and the number of them. An explanation
+/// scans every Node, and is the same for all IPs of one pool (R11.1).
 fn count_unplaced_by_reason(
     store: &Store,
     pools: impl Iterator<Item = (IpAddr, u64)>,
@@ -176,7 +177,8 @@ fn count_unplaced_by_reason(
     counts
 }
 
-/// Each reason, and whether it applies. The first that does is the last check of R11.1 that any Node reaches.
+/// Each reason, and whether it applies. The first that does is the last check of R11.1 that any
+/// Node reaches.
 fn unplaced_reasons(nodes: &Explanation) -> [(&'static str, bool); 9] {
     [
         ("NotChosen", nodes.eligible > 0),

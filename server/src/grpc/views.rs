@@ -27,7 +27,8 @@ const BLOCKS_MAX: usize = 1_000;
 /// Why an address is on a Node that is not ready.
 const NOT_MOVED_REASON: &str = "not moved: its Node is not ready, but neither are most other Nodes";
 
-/// Returns `None` for an address that is kept for a Pod that may still use it, and so has no deadline.
+/// Returns `None` for an address that is kept for a Pod that may still use it, and so has no
+/// deadline.
 pub fn encode_set_aside(address: IpAddr, row: &CoolingRow) -> Option<v1::SetAsideAddress> {
     Some(v1::SetAsideAddress {
         address: address.to_string(),
@@ -64,7 +65,8 @@ pub fn encode_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
         }
     };
     if tables.pool_works().contains_key(id) {
-        // It was deleted or changed, and the next log entries still reconcile the objects that use it.
+        // It was deleted or changed, and the next log entries still reconcile the objects that use
+        // it.
         state.push_str("; progressing");
     }
     let v1::Reference { kind, name, .. } = id.to_message();
@@ -99,8 +101,9 @@ fn to_owned_keys(annotations: BTreeMap<&str, String>) -> BTreeMap<String, String
         .collect()
 }
 
-// A row has the reasons of the ledger's last attempt. A new pool or a released address may have changed them, so they
-// are recomputed. If none is left, the next entry ends the wait; until then the recorded ones are shown.
+// A row has the reasons of the ledger's last attempt. A new pool or a released address may have
+// changed them, so they are recomputed. If none is left, the next entry ends the wait; until then
+// the recorded ones are shown.
 
 fn pool_wait(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> Option<v1::Wait> {
     let (since, recorded) = row.waiting.as_ref()?;
@@ -214,7 +217,8 @@ pub fn encode_reservation(
     }
 }
 
-/// Counts the ordinals that are neither wanted nor have a Pod, and returns when the last of them expires.
+/// Counts the ordinals that are neither wanted nor have a Pod, and returns when the last of them
+/// expires.
 fn count_retained_ordinals(
     ledger: &Ledger,
     id: &StatefulSetId,
@@ -234,8 +238,8 @@ fn count_retained_ordinals(
     (saturating_u32(ends.len()), last.map(time))
 }
 
-/// Counts the ordinals that the next entries still reconcile: those that hold an address or have a row, and the wanted
-/// ones if their addresses are still to be allocated.
+/// Counts the ordinals that the next entries still reconcile: those that hold an address or have a
+/// row, and the wanted ones if their addresses are still to be allocated.
 fn count_pending_ordinals(
     ledger: &Ledger,
     id: &StatefulSetId,
@@ -317,12 +321,14 @@ fn ordinal_state(row: Option<&OrdinalRow>, wanted: bool) -> String {
             )
         }
         (None, _, Some(_)) => "not wanted: retained while it has a Pod".to_owned(),
-        // By the rule `retain`. Under any other rule, the next entry retains the ordinal for a time or frees it.
+        // By the rule `retain`. Under any other rule, the next entry retains the ordinal for a time
+        // or frees it.
         (None, _, None) => "not wanted: retained".to_owned(),
     }
 }
 
-/// Describes how long the holding ordinal retains its address. `None` if it is wanted, or if the holder is no ordinal.
+/// Describes how long the holding ordinal retains its address. `None` if it is wanted, or if the
+/// holder is no ordinal.
 pub fn describe_retention_period(ledger: &Ledger, holder: &Holder) -> Option<String> {
     let Holder::Ordinal { id, ordinal, .. } = holder else {
         return None;
@@ -401,7 +407,8 @@ pub fn encode_ordinals(
     listed.into_iter().take(limit).map(one).collect()
 }
 
-/// Caches, per pool, why its egress IPs have no Node. The reasons are the same for all IPs of a pool.
+/// Caches, per pool, why its egress IPs have no Node. The reasons are the same for all IPs of a
+/// pool.
 #[derive(Debug, Default)]
 pub struct Unplaced(BTreeMap<Name, String>);
 
@@ -463,7 +470,8 @@ fn encode_egress_address(
     let tables = ledger.tables();
     let granted = item.granted();
     let placement = granted.and_then(|address| tables.placements().get(&address));
-    // An IP on a Node that is not ready stays there: any move would have been made by the same entry.
+    // An IP on a Node that is not ready stays there: any move would have been made by the same
+    // entry.
     let stays = placement.and_then(|row| tables.life(&row.node)) == Some(Life::NotReady);
     let waiting = item_wait(ledger, egress, position, item);
     let (state, why) = match (&item.pool, granted, placement) {

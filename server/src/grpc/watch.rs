@@ -43,7 +43,8 @@ impl Feed {
         }
     }
 
-    /// Starts the watch after a revision. The first message is sent at once, so that the client learns its position.
+    /// Starts the watch after a revision. The first message is sent at once, so that the client
+    /// learns its position.
     pub async fn start(
         self,
         after: Revision,
@@ -94,8 +95,8 @@ impl Feed {
         }
     }
 
-    /// The messages for the changes up to `after`. If none matches, an empty message gives the client a revision to
-    /// resume from; without any change, only the first time (`sent` is false).
+    /// The messages for the changes up to `after`. If none matches, an empty message gives the
+    /// client a revision to resume from; without any change, only the first time (`sent` is false).
     fn build_messages(
         &self,
         after: Revision,

@@ -22,7 +22,8 @@ use tower::BoxError;
 use self::proxy::Proxy;
 use crate::error::Error;
 
-/// Selects the API server and credentials. The default is `KUBECONFIG`, `~/.kube/config`, then the in-cluster config.
+/// Selects the API server and credentials. The default is `KUBECONFIG`, `~/.kube/config`, then the
+/// in-cluster config.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Kubeconfig {
     /// Path to the kubeconfig file [default: as for kubectl]
@@ -93,7 +94,8 @@ impl Kubeconfig {
             .clusters
             .iter_mut()
             .find(|it| Some(&it.name) == context.map(|it| &it.cluster));
-        // Without a `proxy-url`, kube would parse HTTPS_PROXY, and fail on it even where NO_PROXY applies.
+        // Without a `proxy-url`, kube would parse HTTPS_PROXY, and fail on it even where NO_PROXY
+        // applies.
         let proxy_url = cluster.and_then(|it| {
             it.cluster
                 .as_mut()?

@@ -1,13 +1,14 @@
 //! `NO_PROXY`, by the rules of Go's `net/http`.
 //!
-//! hyper-util has a matcher, but with curl's rules: it knows no ports and no `*.example.com`, lets `.example.com` match
-//! the domain itself, and sends loopback to the proxy.
+//! hyper-util has a matcher, but with curl's rules: it knows no ports and no `*.example.com`, lets
+//! `.example.com` match the domain itself, and sends loopback to the proxy.
 
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-/// Whether a host is reached directly. `list` is the value of `NO_PROXY`, in which invalid entries match nothing.
+/// Whether a host is reached directly. `list` is the value of `NO_PROXY`, in which invalid entries
+/// match nothing.
 pub fn bypasses_proxy(list: &str, host: &str, port: u16) -> bool {
     let host = host.to_ascii_lowercase();
     let is_local = host == "localhost" || parse_ip(&host).is_some_and(|ip| ip.is_loopback());

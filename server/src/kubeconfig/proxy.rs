@@ -27,8 +27,9 @@ pub struct InvalidProxy {
 }
 
 impl Proxy {
-    /// The proxy for `server`. The kubeconfig's `proxy_url` always applies. Otherwise the variable for the server's
-    /// scheme does, unless `NO_PROXY` excludes the server. `variable` reads the environment.
+    /// The proxy for `server`. The kubeconfig's `proxy_url` always applies. Otherwise the variable
+    /// for the server's scheme does, unless `NO_PROXY` excludes the server. `variable` reads the
+    /// environment.
     pub fn select(
         server: &Uri,
         proxy_url: Option<String>,

@@ -40,7 +40,8 @@ async fn listen<F: Future<Output = ()> + Send + 'static>(
     address
 }
 
-/// A TLS server that offers HTTP/2. It answers with the request's version and token, and keeps `/watch` open.
+/// A TLS server that offers HTTP/2. It answers with the request's version and token, and keeps
+/// `/watch` open.
 struct ApiServer {
     address: SocketAddr,
     tls: TlsAcceptor,

@@ -1,7 +1,8 @@
 //! Connections to the API server.
 //!
-//! kube's own transport speaks HTTP/1.1 without keepalive, so a watch on a dead connection looks like a quiet one. This
-//! one prefers HTTP/2 and sends pings, which also pass through proxies and TCP load balancers.
+//! kube's own transport speaks HTTP/1.1 without keepalive, so a watch on a dead connection looks
+//! like a quiet one. This one prefers HTTP/2 and sends pings, which also pass through proxies and
+//! TCP load balancers.
 
 use std::time::Duration;
 
@@ -26,15 +27,16 @@ use super::proxy::{Proxy, port_or_default};
 
 /// The timeout for connecting, including the proxy's handshake and TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A connection is probed after this much silence, and closed if the probe is unanswered for as long. That makes 30 s,
-/// where client-go takes 45 s.
+/// A connection is probed after this much silence, and closed if the probe is unanswered for as
+/// long. That makes 30 s, where client-go takes 45 s.
 const KEEPALIVE: Duration = Duration::from_secs(15);
-/// The number of TCP keepalive probes in that time. They replace pings if the server speaks only HTTP/1.1.
+/// The number of TCP keepalive probes in that time. They replace pings if the server speaks only
+/// HTTP/1.1.
 const TCP_PROBES: u32 = 3;
 /// How long an HTTP/1.1 connection may be silent: a little longer than a watch lasts.
 const READ_TIMEOUT: Duration = Duration::from_mins(5);
-/// The HTTP/2 flow control window of a connection, as in Go. With hyper's 5 MiB, three watches that are not being read
-/// would block all other responses. Each stream still buffers at most 2 MiB.
+/// The HTTP/2 flow control window of a connection, as in Go. With hyper's 5 MiB, three watches that
+/// are not being read would block all other responses. Each stream still buffers at most 2 MiB.
 const CONNECTION_WINDOW: u32 = 1 << 30;
 
 /// Opens a byte stream to the API server. The TLS in its type is that of an `https://` proxy.

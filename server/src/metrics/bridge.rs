@@ -12,7 +12,8 @@ use tokio::time::Instant;
 
 use super::scrape::Scrape;
 
-/// Adds the state of the bridge's leader session. The counters reset with each session, as on a process restart.
+/// Adds the state of the bridge's leader session. The counters reset with each session, as on a
+/// process restart.
 pub fn add_state(scrape: &mut Scrape, bridge: &State) {
     let seconds = |since: Option<Instant>| since.map_or(0.0, |since| since.elapsed().as_secs_f64());
     scrape.add_gauge("bridge_working", bridge.phase == Phase::Working);

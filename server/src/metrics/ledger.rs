@@ -11,7 +11,8 @@ use holdfast_statemachine::{PoolId, Store};
 use super::scrape::{Gauges, Scrape};
 use crate::grpc::{LedgerStats, count_set_aside_addresses, lost_pod_addresses};
 
-/// Cardinality limit for per-pool and per-Node series. The fullest are reported, so that alerts still fire.
+/// Cardinality limit for per-pool and per-Node series. The fullest are reported, so that alerts
+/// still fire.
 const NAMED_MAX: usize = 1_000;
 
 /// Adds the ledger's metrics. May block on disk reads.

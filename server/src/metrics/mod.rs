@@ -31,7 +31,8 @@ use crate::grpc::Kubernetes;
 use readiness::Readiness;
 use scrape::Scrape;
 
-/// One scrape at a time. The port is unauthenticated, and scrapes share their threads with applying log entries.
+/// One scrape at a time. The port is unauthenticated, and scrapes share their threads with applying
+/// log entries.
 static SCRAPE_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// The parts of a replica that the endpoints report on.

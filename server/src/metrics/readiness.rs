@@ -14,8 +14,8 @@ const STALENESS_MAX: Duration = Duration::from_secs(10);
 const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// `mirror-synced` fails once an update to the API server has been pending for this long.
 const SYNC_LAG_MAX: Duration = Duration::from_mins(1);
-/// This check is reported but does not affect readiness. The ledger keeps serving during an API server outage, and an
-/// unready leader would only block rollouts and drains.
+/// This check is reported but does not affect readiness. The ledger keeps serving during an API
+/// server outage, and an unready leader would only block rollouts and drains.
 const MIRROR_CHECK: &str = "mirror-synced";
 
 /// A check's name, and the reason if it failed.
@@ -35,7 +35,8 @@ impl Readiness {
         let status = node.status().await;
         let outside = match status.phase.clone() {
             Phase::Forming { why } | Phase::Outside { why } => Some(why),
-            // A ready replica lets the disruption budget evict another one, which needs this one's vote.
+            // A ready replica lets the disruption budget evict another one, which needs this one's
+            // vote.
             Phase::Member => is_replacing_voter(&status)
                 .then(|| "not yet a voter in place of its predecessor".to_owned()),
         };

@@ -34,7 +34,8 @@ static HELP: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
 /// A gauge family, keyed by label set.
 pub type Gauges = Family<Vec<(&'static str, String)>, Gauge<f64, AtomicU64>>;
 
-/// One `/metrics` response. Metric names are as in `list.yaml`: with their suffixes, without the prefix.
+/// One `/metrics` response. Metric names are as in `list.yaml`: with their suffixes, without the
+/// prefix.
 pub struct Scrape {
     pub registry: Registry,
 }

@@ -231,7 +231,8 @@ pub fn result(
     message
 }
 
-/// Formats a result: `StatefulSet shop/web created: 10.2.2.100-104`, and a line for each move and each note.
+/// Formats a result: `StatefulSet shop/web created: 10.2.2.100-104`, and a line for each move and
+/// each note.
 fn format_result(it: &v1::CommandResult) -> String {
     // The only kind that is not a Kubernetes kind.
     let kind = if it.kind == "Owner" {

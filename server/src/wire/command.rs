@@ -18,8 +18,8 @@ use super::invalid::{Invalid, Within};
 use super::message::Wire;
 use super::words::retention;
 
-/// A ledger type and its message, which have the same fields. A field is read as its type says, or by a function.
-/// The fields after `+` are those of an [`Extended`] command.
+/// A ledger type and its message, which have the same fields. A field is read as its type says, or
+/// by a function. The fields after `+` are those of an [`Extended`] command.
 macro_rules! mirrored {
     ($($ours:ident = $theirs:ty { $($field:ident $(by $read:expr)?),* } $(+ $extra:ident)?)*) => { $(
         impl Wire for $ours {
@@ -80,8 +80,8 @@ macro_rules! actions {
                         let release = v1::ReleaseSetAside { addresses: addresses.to_message() };
                         Some(v1::command::Action::ReleaseSetAside(release))
                     }
-                    // Only the bridge and the leader propose these, inside the process. The empty message is refused as
-                    // a command.
+                    // Only the bridge and the leader propose these, inside the process. The empty
+                    // message is refused as a command.
                     _ => None,
                 };
                 v1::Command { action }
@@ -207,7 +207,8 @@ fn parse_namespace_selector(message: Option<v1::Selector>) -> Result<Selector, I
     Ok(selector)
 }
 
-/// Parses the kubelet's state, which decides whether deleted Pods count as stopped. The default is `ready`.
+/// Parses the kubelet's state, which decides whether deleted Pods count as stopped. The default is
+/// `ready`.
 fn parse_kubelet_state(message: String) -> Result<Kubelet, Invalid> {
     if message.is_empty() {
         Ok(Kubelet::Ready)

@@ -1,10 +1,11 @@
 //! Conversion between the ledger's types and the gRPC API's messages.
 //!
-//! Commands are converted both ways ([`Wire`]): the CLI encodes them, and the services decode them. Decoding returns
-//! the ledger's type, or an [`Invalid`] with the path of the bad field; it never panics. The ledger's rules are not
-//! checked here.
+//! Commands are converted both ways ([`Wire`]): the CLI encodes them, and the services decode them.
+//! Decoding returns the ledger's type, or an [`Invalid`] with the path of the bad field; it never
+//! panics. The ledger's rules are not checked here.
 //!
-//! Responses are converted one way, into text and numbers ready for display ([`answer`], [`change`]).
+//! Responses are converted one way, into text and numbers ready for display ([`answer`],
+//! [`change`]).
 
 pub mod answer;
 pub mod change;

@@ -11,7 +11,8 @@ use holdfast_statemachine::{Millis, Range, address};
 
 use super::message::Wire;
 
-/// The largest integer that every JSON parser represents exactly. An IPv6 pool may have more addresses.
+/// The largest integer that every JSON parser represents exactly. An IPv6 pool may have more
+/// addresses.
 pub const COUNT_MAX: u64 = (1 << 53) - 1;
 
 /// Formats `count` consecutive addresses as a range.
@@ -46,7 +47,8 @@ pub fn counted(count: impl Into<u128>, one: &str, more: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { more })
 }
 
-/// Formats a bridge's phase: `working` if all its work queues agree, or else `placement working, addresses listing`.
+/// Formats a bridge's phase: `working` if all its work queues agree, or else
+/// `placement working, addresses listing`.
 pub fn phases(phase: &str, lanes: &[v1::LaneStatus]) -> String {
     if lanes.iter().all(|lane| lane.phase == phase) {
         return phase.to_owned();

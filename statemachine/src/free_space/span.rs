@@ -9,7 +9,8 @@ use crate::address::number;
 use crate::object::StatefulSetId;
 use crate::run_set::RunSet;
 
-/// One range of a pool: its free addresses, and for each pass of the search a *layer* of those that the pass may take.
+/// One range of a pool: its free addresses, and for each pass of the search a *layer* of those that
+/// the pass may take.
 #[derive(Clone, Debug)]
 pub(super) struct Span {
     pub(super) range: Range,
@@ -25,8 +26,8 @@ pub(super) struct Span {
     tails: BTreeMap<u128, Tail>,
     /// Addresses that are headroom.
     headroom: u128,
-    /// `free` without `leaving`. It is built when the two first differ, and then kept, because building it copies
-    /// `free`.
+    /// `free` without `leaving`. It is built when the two first differ, and then kept, because
+    /// building it copies `free`.
     non_leaving: Option<RunSet>,
     /// `non_leaving` without `cooling`. Built lazily, too.
     non_cooling: Option<RunSet>,
@@ -111,8 +112,8 @@ impl Span {
         }
     }
 
-    /// The addresses that a pass may take for an owner. The layer is only copied if the owner has extra ones in this
-    /// range.
+    /// The addresses that a pass may take for an owner. The layer is only copied if the owner has
+    /// extra ones in this range.
     pub(super) fn allocatable_for_owner(&self, pass: Pass, own: Own<'_>) -> Cow<'_, RunSet> {
         let layer = self.allocatable_in_pass(pass);
         if pass >= Pass::Cooling {
@@ -192,7 +193,8 @@ impl Span {
         true
     }
 
-    /// Puts a free address into the layers to which it belongs. It must not be marked as headroom yet.
+    /// Puts a free address into the layers to which it belongs. It must not be marked as headroom
+    /// yet.
     fn add_to_layers(&mut self, x: u128) {
         if self.leaving.contains(x) {
             return;
@@ -328,7 +330,8 @@ impl Span {
         Some(&tail.owner)
     }
 
-    /// The tail in whose headroom an address lies. Headroom never reaches beyond an address that is held.
+    /// The tail in whose headroom an address lies. Headroom never reaches beyond an address that is
+    /// held.
     fn find_covering_tail(&self, x: u128) -> Option<u128> {
         let mut before = self.tails.range(..x).rev();
         let (last, tail) =

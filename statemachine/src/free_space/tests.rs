@@ -171,7 +171,8 @@ impl Naive {
     }
 }
 
-/// The start of the cool-down of an address, if it has one. It deliberately does not follow the order of addresses.
+/// The start of the cool-down of an address, if it has one. It deliberately does not follow the
+/// order of addresses.
 fn since(address: IpAddr) -> Millis {
     let low = number(address) & 63;
     u64::try_from((low * 37) % 11).expect("it is small")

@@ -11,7 +11,8 @@ use crate::outcome::{Outcome, Rejection};
 use crate::row::CoolingRow;
 use crate::{Family, Millis};
 
-/// The cool-down of an address that another host answered for. A host that keeps it delays one Pod a day.
+/// The cool-down of an address that another host answered for. A host that keeps it delays one Pod
+/// a day.
 const CONFLICT_COOL_DOWN: Millis = 24 * 60 * 60 * 1000;
 
 impl Ledger {
@@ -82,7 +83,8 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// R25.12. While the address may be in use, the answer may have come from an earlier sandbox or Pod.
+    /// R25.12. While the address may be in use, the answer may have come from an earlier sandbox or
+    /// Pod.
     fn can_release_conflicting_address(
         &self,
         pod: &PodRef,

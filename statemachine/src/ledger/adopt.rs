@@ -1,5 +1,5 @@
-//! Adoption (the import of existing allocations), and the commands that each mode forbids (`spec/16-adoption.md`,
-//! `spec/17-mode-antrea.md`).
+//! Adoption (the import of existing allocations), and the commands that each mode forbids
+//! (`spec/16-adoption.md`, `spec/17-mode-antrea.md`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

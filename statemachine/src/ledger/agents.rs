@@ -75,7 +75,8 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// R21.5. The Node's attachments end by their deadline, so that no command has to end thousands.
+    /// R21.5. The Node's attachments end by their deadline, so that no command has to end
+    /// thousands.
     pub(super) fn remove_agent(&mut self, node: &Name) {
         if self.remove::<AgentRow>(node).is_some() {
             self.emit(Event::AgentRemoved { node: node.clone() });

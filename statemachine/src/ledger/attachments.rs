@@ -1,4 +1,5 @@
-//! `Attach` and `Detach`: the Pod interfaces on which addresses are in use (`spec/21-attachments.md`).
+//! `Attach` and `Detach`: the Pod interfaces on which addresses are in use
+//! (`spec/21-attachments.md`).
 
 use std::net::IpAddr;
 
@@ -54,7 +55,8 @@ fn in_use_rejection(address: IpAddr, by: &AttachmentId, row: &AttachmentRow) -> 
     }
 }
 
-/// The addresses among a Pod's direct grants that are for this interface, or with `None` for no particular one.
+/// The addresses among a Pod's direct grants that are for this interface, or with `None` for no
+/// particular one.
 fn addresses_for_interface(grants: &[(IpAddr, GrantRow)], interface: Option<&Name>) -> Vec<IpAddr> {
     let is_for_interface = |holder: &Holder| matches!(holder, Holder::Pod { pod, .. } if pod.interface.as_ref() == interface);
     grants
@@ -85,15 +87,16 @@ impl Ledger {
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let addresses = self.allocate_for_attachment(source, attach, identity)?;
 
-        // A grant only entitles the Pod to an address, which a previous Pod may still use. A rejection rolls back the
-        // whole command, and so the new grants.
+        // A grant only entitles the Pod to an address, which a previous Pod may still use. A
+        // rejection rolls back the whole command, and so the new grants.
         for allocated in &addresses {
             self.check_no_other_user(attach, allocated.address, |_, _| false)?;
         }
         Ok(addresses)
     }
 
-    /// Rejects an address that is in use elsewhere: R21.1, R21.15. `may_share` allows an attachment of another Pod.
+    /// Rejects an address that is in use elsewhere: R21.1, R21.15. `may_share` allows an attachment
+    /// of another Pod.
     pub(super) fn check_no_other_user(
         &self,
         Attach { id, pod, .. }: &Attach,
@@ -128,7 +131,8 @@ impl Ledger {
         } = attach.clone();
         let agent = self.require_agent(&id.node, &boot)?;
 
-        // A repeated Attach changes nothing, but no other Pod or network may take over the attachment: R21.7.
+        // A repeated Attach changes nothing, but no other Pod or network may take over the
+        // attachment: R21.7.
         let has_same_pod_and_network =
             |row: &AttachmentRow| row.pod.uid == pod.uid && row.network == network;
         if let Some(row) = self.tables().attachments().get(&id) {
@@ -154,7 +158,8 @@ impl Ledger {
             ));
         }
 
-        // A recreated sandbox keeps the addresses of its predecessor, whoever holds them now: R21.10.
+        // A recreated sandbox keeps the addresses of its predecessor, whoever holds them now:
+        // R21.10.
         let predecessor = on_node()
             .find(|(other, row)| other.interface == id.interface && has_same_pod_and_network(row));
         let addresses = match predecessor.map(|(_, row)| row.addresses.clone()) {
@@ -189,7 +194,8 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// The addresses of an attachment without a predecessor. Those that the Pod lacks are granted: R21.11 to R21.14.
+    /// The addresses of an attachment without a predecessor. Those that the Pod lacks are granted:
+    /// R21.11 to R21.14.
     fn allocate_for_attachment(
         &mut self,
         source: &Source,
@@ -198,7 +204,8 @@ impl Ledger {
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let mut pools = self.resolve_attachment_pools(attach)?;
 
-        // Grants and bindings are found by name, so this Pod would get those of the previous one: R21.11.
+        // Grants and bindings are found by name, so this Pod would get those of the previous one:
+        // R21.11.
         if let Some(pod) = self.find_same_name_pod(&attach.pod) {
             return Err(Rejection::OtherPod { pod });
         }
@@ -211,7 +218,8 @@ impl Ledger {
             return Err(Rejection::AddressOutside { address, pools });
         }
 
-        // What the Pod has already comes first. Only the other families stay in `pools` and `requested`: R21.12.
+        // What the Pod has already comes first. Only the other families stay in `pools` and
+        // `requested`: R21.12.
         let mut addresses = Vec::new();
         let mut requested = attach.addresses.clone();
         for family in Family::ALL {
@@ -358,7 +366,8 @@ impl Ledger {
         Ok(None)
     }
 
-    /// Whether an address is usable in one of these pools, and not on another interface of the Pod: R21.12.
+    /// Whether an address is usable in one of these pools, and not on another interface of the Pod:
+    /// R21.12.
     fn fits_interface(&self, attach: &Attach, pools: &[PoolId], address: IpAddr) -> bool {
         let Attach { id, pod, .. } = attach;
         let is_on_other_interface = self
@@ -457,7 +466,8 @@ impl Ledger {
             });
         }
 
-        // A released address starts to cool only once it has neither attachments nor lost Pods: R21.20.
+        // A released address starts to cool only once it has neither attachments nor lost Pods:
+        // R21.20.
         for InterfaceAddress { address, .. } in addresses {
             if self.find_unneeded_retention(address).is_some() {
                 self.record_pods_ended(address);

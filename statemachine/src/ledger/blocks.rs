@@ -32,7 +32,8 @@ impl Block {
     }
 }
 
-/// The blocks of these current addresses, by first ordinal, and IPv4 before IPv6. Superseded addresses are left out.
+/// The blocks of these current addresses, by first ordinal, and IPv4 before IPv6. Superseded
+/// addresses are left out.
 ///
 /// The holdings are by ordinal, as [`Ledger::holdings`](super::Ledger::holdings) returns them.
 pub fn blocks(holdings: &[Holding]) -> Vec<Block> {

@@ -1,5 +1,5 @@
-//! Invariant checks. `holdfast check` and the tests check the whole ledger; debug builds also check the modified rows
-//! after every entry.
+//! Invariant checks. `holdfast check` and the tests check the whole ledger; debug builds also check
+//! the modified rows after every entry.
 
 use std::collections::BTreeMap;
 #[cfg(debug_assertions)]
@@ -131,7 +131,8 @@ impl Ledger {
         })
     }
 
-    /// A cooling address is free, its cool-down ends, and its pool, if it has one, keeps it from others.
+    /// A cooling address is free, its cool-down ends, and its pool, if it has one, keeps it from
+    /// others.
     fn check_cooling(&self, address: IpAddr) -> Option<Violation> {
         let row = self.tables().cooling().get(&address)?;
         let ends = match row.until {
@@ -178,7 +179,8 @@ impl Ledger {
         })
     }
 
-    /// An ordinal of a previous StatefulSet (R6.16) is not wanted, and if it has no Pod, its retention ends.
+    /// An ordinal of a previous StatefulSet (R6.16) is not wanted, and if it has no Pod, its
+    /// retention ends.
     fn check_ordinal(&self, id: &StatefulSetId, ordinal: u32) -> Option<Violation> {
         let row = self.tables().ordinals().get(&(id.clone(), ordinal))?;
         let left = row.left?;
@@ -251,7 +253,8 @@ impl Ledger {
         None
     }
 
-    /// Another Pod's or interface's attachment of an address, unless the two are a live migration: R21.1, R26.6.
+    /// Another Pod's or interface's attachment of an address, unless the two are a live migration:
+    /// R21.1, R26.6.
     fn find_illegal_sharer(
         &self,
         address: IpAddr,
@@ -455,8 +458,9 @@ impl Ledger {
         }
     }
 
-    /// Checks at most `limit` rows after the key `after`. Returns the last key checked, to pass as the next `after`, or
-    /// `None` at the end. Each call is short, so the ledger's lock is not held for long.
+    /// Checks at most `limit` rows after the key `after`. Returns the last key checked, to pass as
+    /// the next `after`, or `None` at the end. Each call is short, so the ledger's lock is not held
+    /// for long.
     pub fn check_part(&self, after: Option<&Key>, limit: usize) -> (Vec<Violation>, Option<Key>) {
         let tables = self.tables();
         let behind = |key: Key| after.is_none_or(|after| key > *after).then_some(key);

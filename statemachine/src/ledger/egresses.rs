@@ -1,4 +1,5 @@
-//! Egress commands and egress IP allocation (`spec/10-egress.md`). `nodes` assigns the IPs to Nodes.
+//! Egress commands and egress IP allocation (`spec/10-egress.md`). `nodes` assigns the IPs to
+//! Nodes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -83,8 +84,8 @@ pub(super) fn external_pool_id(name: &Name) -> PoolId {
     }
 }
 
-/// The new row of an item, and whether it keeps its address: R10.5 to R10.11. The addresses in `chosen` are named, but
-/// were not requested by a user: R16.27.
+/// The new row of an item, and whether it keeps its address: R10.5 to R10.11. The addresses in
+/// `chosen` are named, but were not requested by a user: R16.27.
 fn reconcile_item(
     old: Option<&EgressRow>,
     item: &EgressItem,
@@ -244,8 +245,9 @@ impl Ledger {
         }
     }
 
-    /// Declares an Egress: R10.2 to R10.4. Its IPs are allocated at once if `serve` is set, and otherwise in a later
-    /// entry: R10.12. Returns the named addresses that it cannot have, and why.
+    /// Declares an Egress: R10.2 to R10.4. Its IPs are allocated at once if `serve` is set, and
+    /// otherwise in a later entry: R10.12. Returns the named addresses that it cannot have, and
+    /// why.
     fn declare_egress(
         &mut self,
         source: &Source,
@@ -361,8 +363,8 @@ impl Ledger {
         }
     }
 
-    /// Grants an item its address, or records and returns its pending reason: R10.13, R10.14. `was_chosen` is an
-    /// address that another allocator chose for it.
+    /// Grants an item its address, or records and returns its pending reason: R10.13, R10.14.
+    /// `was_chosen` is an address that another allocator chose for it.
     pub(super) fn allocate_egress_item(
         &mut self,
         name: &Name,

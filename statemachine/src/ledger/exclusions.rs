@@ -1,4 +1,5 @@
-//! `PutExclusions`, and queries of the pools from which a Node is excluded (`spec/23-witnesses-and-exclusions.md`).
+//! `PutExclusions`, and queries of the pools from which a Node is excluded
+//! (`spec/23-witnesses-and-exclusions.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +28,8 @@ fn check_bounds(put: &PutExclusions) -> Result<(), Rejection> {
 }
 
 impl Ledger {
-    /// The ExternalIPPools for which each Node is not eligible, by the name of the Node. Neither need be declared
-    /// (R23.5), and the rows are listed even while they do not count (R23.8).
+    /// The ExternalIPPools for which each Node is not eligible, by the name of the Node. Neither
+    /// need be declared (R23.5), and the rows are listed even while they do not count (R23.8).
     pub fn exclusions(&self) -> impl Iterator<Item = (&Name, &BTreeSet<Name>)> {
         self.tables()
             .exclusions()

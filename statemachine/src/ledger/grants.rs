@@ -1,4 +1,5 @@
-//! Allocations to named owners, such as VMs, and to Pods without a reservation (`spec/09-grants.md`).
+//! Allocations to named owners, such as VMs, and to Pods without a reservation
+//! (`spec/09-grants.md`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! Allocation, transfer, release and cool-down of addresses, and retired pools (`spec/04-holding.md`).
+//! Allocation, transfer, release and cool-down of addresses, and retired pools
+//! (`spec/04-holding.md`).
 
 use std::net::IpAddr;
 
@@ -79,7 +80,8 @@ impl Ledger {
         }
     }
 
-    /// Deletes the grant of an address, which then cools, is kept, or is free: R4.2 to R4.5, R4.21, R19.9, R27.14.
+    /// Deletes the grant of an address, which then cools, is kept, or is free: R4.2 to R4.5, R4.21,
+    /// R19.9, R27.14.
     pub(super) fn free_address(&mut self, address: IpAddr) {
         let Some(GrantRow { pool, holder, .. }) = self.tables().grants().get(&address) else {
             return;
@@ -192,7 +194,8 @@ impl Ledger {
         );
     }
 
-    /// Ends the cooling of addresses in these ranges that no pool has any more: R4.8, R19.11, R27.14.
+    /// Ends the cooling of addresses in these ranges that no pool has any more: R4.8, R19.11,
+    /// R27.14.
     pub(super) fn clear_cooling_outside_pools(&mut self, ranges: &[Range]) {
         if self.returns_addresses() {
             return;
@@ -216,7 +219,8 @@ impl Ledger {
         self.remove::<CoolingRow>(&address);
     }
 
-    /// Frees an address whose cool-down has expired, unless a Pod may still run with it: R4.6, R27.8.
+    /// Frees an address whose cool-down has expired, unless a Pod may still run with it: R4.6,
+    /// R27.8.
     pub(super) fn end_cool_down(&mut self, address: IpAddr) {
         let stamp = self.emit(Event::Cooled { address });
         match self.tables().cooling().get(&address) {

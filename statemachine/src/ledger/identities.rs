@@ -1,4 +1,5 @@
-//! Looks up the recorded identity of an object by name, for clients that reconcile their objects with the ledger.
+//! Looks up the recorded identity of an object by name, for clients that reconcile their objects
+//! with the ledger.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,8 +15,8 @@ use crate::{Family, Name};
 pub type Held = BTreeMap<u32, BTreeMap<IpAddr, Name>>;
 
 impl Ledger {
-    /// The source and the UID that are recorded for an object. For a Pod they are those of its binding, or else of its
-    /// grants outside reservations.
+    /// The source and the UID that are recorded for an object. For a Pod they are those of its
+    /// binding, or else of its grants outside reservations.
     pub fn recorded(&self, object: &ObjectId) -> Option<(Source, Name)> {
         let tables = self.tables();
         match object {
@@ -51,8 +52,8 @@ impl Ledger {
         }
     }
 
-    /// The addresses that the Pod of this name and UID is to use, IPv4 first. None if it is neither bound nor holds
-    /// any.
+    /// The addresses that the Pod of this name and UID is to use, IPv4 first. None if it is neither
+    /// bound nor holds any.
     pub fn addresses_of_pod(&self, namespace: &Name, name: &Name, uid: &Name) -> Vec<IpAddr> {
         let bindings = self.bindings_of(uid);
         if bindings.is_empty() {
@@ -112,8 +113,8 @@ impl Ledger {
         self.holders().namespaces_of_pods()
     }
 
-    /// The ordinals of a StatefulSet that hold addresses and have no Pod. A Pod that was not reported yet may still use
-    /// these addresses.
+    /// The ordinals of a StatefulSet that hold addresses and have no Pod. A Pod that was not
+    /// reported yet may still use these addresses.
     pub fn unbound(&self, id: &StatefulSetId) -> Held {
         let known = self
             .holders()
@@ -138,7 +139,8 @@ impl Ledger {
             })
     }
 
-    /// The StatefulSet and the ordinal to which a Pod of this name is bound, with the addresses of the ordinal.
+    /// The StatefulSet and the ordinal to which a Pod of this name is bound, with the addresses of
+    /// the ordinal.
     pub fn bound_to(&self, namespace: &Name, name: &Name) -> Option<(StatefulSetId, Held)> {
         let (id, ordinal) = self.find_binding_by_name(namespace, name)?;
         let held = Held::from([(ordinal, self.pools_by_address_of_ordinal(&id, ordinal))]);

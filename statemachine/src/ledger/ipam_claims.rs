@@ -39,7 +39,8 @@ impl Ledger {
         })
     }
 
-    /// The claim's addresses in the families of the listed pools, if the Pod may use them: R26.4 to R26.6.
+    /// The claim's addresses in the families of the listed pools, if the Pod may use them: R26.4 to
+    /// R26.6.
     fn find_claimed_addresses(
         &self,
         command: &AttachClaim,
@@ -49,7 +50,8 @@ impl Ledger {
         } = command;
         let pools = self.resolve_attachment_pools(attach)?;
 
-        // A Pod uses only a claim of its own Namespace, and not another claim of the same name: R26.4.
+        // A Pod uses only a claim of its own Namespace, and not another claim of the same name:
+        // R26.4.
         let id = StatefulSetId::for_claim(&attach.pod.namespace, claim);
         if self
             .tables()

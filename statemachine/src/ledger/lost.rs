@@ -1,5 +1,5 @@
-//! Lost Pods: deleted from the API, but their containers may still be running (`spec/19-lost-pods.md`). `derived::lost`
-//! computes when they count as terminated.
+//! Lost Pods: deleted from the API, but their containers may still be running
+//! (`spec/19-lost-pods.md`). `derived::lost` computes when they count as terminated.
 
 use std::net::IpAddr;
 
@@ -14,7 +14,8 @@ use crate::row::{CoolingRow, LostPod, LostRow, NodeRow};
 use crate::{Name, rules};
 
 impl Ledger {
-    /// Records a lost Pod on each address that it may still run with: R19.1, R19.3, R19.12 to R19.14.
+    /// Records a lost Pod on each address that it may still run with: R19.1, R19.3, R19.12 to
+    /// R19.14.
     pub(super) fn handle_lost_pod(&mut self, command: &LosePod) -> Result<Outcome, Rejection> {
         if command
             .node
@@ -51,7 +52,8 @@ impl Ledger {
         addresses.sort_unstable();
         addresses.dedup();
         if rules::keeps_pod_lost_until_own_attach(self.now.rules) {
-            // The Pod's own attachment keeps the address, and shows exactly when its use ends: R19.14.
+            // The Pod's own attachment keeps the address, and shows exactly when its use ends:
+            // R19.14.
             addresses.retain(|address| {
                 self.attachments_of(*address)
                     .all(|(_, row)| row.pod.uid != uid)
@@ -84,7 +86,8 @@ impl Ledger {
     /// Whether a Pod without attachments counts as ended: R19.13, R19.14.
     fn is_termination_reported_by_agents(&self, node: Option<&Name>) -> bool {
         if rules::keeps_pod_lost_until_own_attach(self.now.rules) {
-            // A Pod whose deletion no leader saw has usually had its CNI DEL, if the agents serve IPAM at all.
+            // A Pod whose deletion no leader saw has usually had its CNI DEL, if the agents serve
+            // IPAM at all.
             node.is_none() && !self.tables().attachments().is_empty() && self.has_agent(None)
         } else {
             self.has_agent(node)
@@ -105,7 +108,8 @@ impl Ledger {
 
         pods.push(lost.clone());
         if pods.len() > LostRow::PODS_MAX {
-            // The merged Pod must last as long as any of them would, on whichever Node: R19.5, R19.7.
+            // The merged Pod must last as long as any of them would, on whichever Node: R19.5,
+            // R19.7.
             let grace = pods.iter().map(|pod| pod.grace).max().unwrap_or_default();
             let until = pods.iter().map(|pod| pod.until).max().unwrap_or_default();
             pods = vec![LostPod {
@@ -149,7 +153,8 @@ impl Ledger {
     pub(super) fn record_pods_ended(&mut self, address: IpAddr) {
         let kept = self.find_unneeded_retention(address);
 
-        // The address may have moved to another pool while it was kept, so its present pool decides: R19.11.
+        // The address may have moved to another pool while it was kept, so its present pool
+        // decides: R19.11.
         let pool = self.spaces().pool_containing(address).cloned();
         let spec = pool
             .as_ref()

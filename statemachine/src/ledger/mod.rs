@@ -1,14 +1,16 @@
 //! The ledger: its rows, their indexes, and the single function that changes both.
 //!
-//! `statemachine/spec` specifies each command, and comments cite its rules by number. This file applies an entry. The
-//! other modules, from the commands down to the rows:
+//! `statemachine/spec` specifies each command, and comments cite its rules by number. This file
+//! applies an entry. The other modules, from the commands down to the rows:
 //!
-//! - commands: `pools`, `reservations`, `release`, `grants`, `pods`, `lost`, `egresses`, `nodes`, `settings`, `sweep`,
-//!   `observe`, `adopt`, `agents`, `attachments`, `networks`, `sessions`, `witnesses`, `exclusions`, `withheld`,
-//!   `running`, `address_conflict`, `ipam_claims`, `set_aside`, `retained_pods`;
-//! - reconciliation: `work` applies what `plan` and `retention` decide, and `waiting` retries pending requests;
-//! - allocation: `tenants` filters the pools, `returning` and `search` find addresses, `holding` allocates and
-//!   releases them;
+//! - commands: `pools`, `reservations`, `release`, `grants`, `pods`, `lost`, `egresses`, `nodes`,
+//!   `settings`, `sweep`, `observe`, `adopt`, `agents`, `attachments`, `networks`, `sessions`,
+//!   `witnesses`, `exclusions`, `withheld`, `running`, `address_conflict`, `ipam_claims`,
+//!   `set_aside`, `retained_pods`;
+//! - reconciliation: `work` applies what `plan` and `retention` decide, and `waiting` retries
+//!   pending requests;
+//! - allocation: `tenants` filters the pools, `returning` and `search` find addresses, `holding`
+//!   allocates and releases them;
 //! - rows: `state` writes them, updates the `derived` indexes, and can roll both back;
 //! - queries: `preview`, `views`, `blocks`, `identities`, `check`.
 
@@ -82,8 +84,8 @@ pub use identities::Held;
 pub use plan::Needed;
 pub use views::{Holding, Usage};
 
-/// An entry with commands moves the ledger's time forward by this at most (R1.7). A leader that finds the ledger
-/// further behind, and trusts its own clock, first proposes empty entries.
+/// An entry with commands moves the ledger's time forward by this at most (R1.7). A leader that
+/// finds the ledger further behind, and trusts its own clock, first proposes empty entries.
 pub const TIME_STEP_MAX: Millis = 60 * 60 * 1000;
 
 /// The state machine. Equal logs make equal ledgers.
@@ -94,14 +96,16 @@ pub struct Ledger {
     changes: Vec<Change>,
     /// The notes on addresses that the current command allocated: R4.17.
     address_notes: Vec<(OwnerKey, IpAddr, Note)>,
-    /// For each Node, the latest command of the entry that changed it, its session or its exclusions: R11.23.
+    /// For each Node, the latest command of the entry that changed it, its session or its
+    /// exclusions: R11.23.
     node_causes: BTreeMap<Name, Cause>,
     /// The latest entry may have left work to the next.
     has_unfinished_work: bool,
     deferred_work: DeferredWork,
 }
 
-/// Work that began before a preview. It is skipped, so that the preview shows only the effects of its own command.
+/// Work that began before a preview. It is skipped, so that the preview shows only the effects of
+/// its own command.
 #[derive(Clone, Debug, Default)]
 struct DeferredWork {
     reservations: BTreeSet<StatefulSetId>,
@@ -234,8 +238,8 @@ impl Ledger {
         self.state.tables()
     }
 
-    /// When an entry should be applied even if nobody has a command: at the next deadline (R1.8). It is 0, which means
-    /// at once, if the latest entry may have left work to the next.
+    /// When an entry should be applied even if nobody has a command: at the next deadline (R1.8).
+    /// It is 0, which means at once, if the latest entry may have left work to the next.
     pub fn next_deadline(&self) -> Option<Millis> {
         if self.has_unfinished_work {
             return Some(0);
@@ -290,7 +294,8 @@ impl Ledger {
             self.put((), clock);
         }
         self.state.commit();
-        // The next entry finds out whether work is left. Doing so here would mean retrying every waiter.
+        // The next entry finds out whether work is left. Doing so here would mean retrying every
+        // waiter.
         self.has_unfinished_work = !self.has_budget() || self.scheduler().is_behind();
     }
 
@@ -330,7 +335,8 @@ impl Ledger {
         u64::from(self.tables().settings().entry_changes)
     }
 
-    /// Applies one command and its side effects, or rolls it all back: R1.2, R1.5, R1.10, R18.4, R18.5.
+    /// Applies one command and its side effects, or rolls it all back: R1.2, R1.5, R1.10, R18.4,
+    /// R18.5.
     fn apply_command(&mut self, term: u64, command: &Command) -> Result<Outcome, Rejection> {
         if needs_placement_pass(&command.action) {
             self.place_entry_changes();
@@ -415,7 +421,8 @@ impl Ledger {
         }
     }
 
-    /// Resumes unfinished work and retries waiters while there is budget: R18.9, R18.10, R18.11, R8.8.
+    /// Resumes unfinished work and retries waiters while there is budget: R18.9, R18.10, R18.11,
+    /// R8.8.
     fn run_pending_work(&mut self) {
         while self.has_budget() {
             let derived = self.derived();
@@ -505,7 +512,8 @@ impl Ledger {
     }
 }
 
-/// Whether a placement pass comes before a command, so that it sees all addresses where they belong: R11.18.
+/// Whether a placement pass comes before a command, so that it sees all addresses where they
+/// belong: R11.18.
 fn needs_placement_pass(action: &Action) -> bool {
     matches!(
         action,

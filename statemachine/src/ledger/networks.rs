@@ -16,7 +16,8 @@ use crate::{Family, Name, rules};
 pub(super) const DEFAULT_INTERFACE: &str = "eth0";
 
 impl Ledger {
-    /// The reservations of a StatefulSet, its own first. For one on a network, that one alone: R24.1.
+    /// The reservations of a StatefulSet, its own first. For one on a network, that one alone:
+    /// R24.1.
     pub fn reservations_of(&self, id: &StatefulSetId) -> Vec<StatefulSetId> {
         let all = self.tables().reservations();
         let on_networks = all.range(id.on_network("")..).map(|(other, _)| other);
@@ -84,7 +85,8 @@ impl Ledger {
         if let Some(expected) = expected {
             return vec![all.swap_remove(expected)];
         }
-        // Multus numbers its interfaces differently if it is configured with additional default networks.
+        // Multus numbers its interfaces differently if it is configured with additional default
+        // networks.
         all.retain(|((id, ordinal), _)| {
             let has_one = || {
                 self.addresses_of_ordinal(id, *ordinal)
@@ -116,7 +118,8 @@ impl Ledger {
         rules::reserves_by_network(self.now.rules) && is_standalone && items.iter().all(of_pod)
     }
 
-    /// Binds a Pod. If it is the first of its ordinal, the ordinal takes over the Pod's addresses: R24.7, R24.8.
+    /// Binds a Pod. If it is the first of its ordinal, the ordinal takes over the Pod's addresses:
+    /// R24.7, R24.8.
     pub(super) fn take_over_and_bind(
         &mut self,
         source: &Source,

@@ -1,5 +1,5 @@
-//! Node commands, and the recording of the scheduler's egress IP placements (`spec/11-placement.md`,
-//! `spec/12-operators.md`).
+//! Node commands, and the recording of the scheduler's egress IP placements
+//! (`spec/11-placement.md`, `spec/12-operators.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -33,7 +33,8 @@ fn clamp_capacity(capacity: Option<i64>) -> Option<u32> {
     capacity.and_then(|asked| u32::try_from(asked.clamp(0, CAPACITY_MAX)).ok())
 }
 
-/// Keeps the stamp and the drain of the old row, if there is one, and the fence until the kubelet is ready (R12.17).
+/// Keeps the stamp and the drain of the old row, if there is one, and the fence until the kubelet
+/// is ready (R12.17).
 fn build_node_row(source: &Source, put: &PutNode, old: Option<&NodeRow>, time: Millis) -> NodeRow {
     let unchanged = old.filter(|row| row.kubelet == put.kubelet && row.uid == put.uid);
     NodeRow {
@@ -154,13 +155,14 @@ impl Ledger {
         self.simulate_and_count(drained, are_left)
     }
 
-    /// How many addresses that have a Node would have none after this change, with everything placed.
+    /// How many addresses that have a Node would have none after this change, with everything
+    /// placed.
     pub(super) fn count_unplaced_by_change(&mut self, change: impl FnOnce(&mut Ledger)) -> usize {
         self.simulate_and_count(change, Ledger::count_unplaced_since)
     }
 
-    /// Makes a change, places everything, calls `count`, and rolls it all back. `count` also gets the index of the
-    /// first change made.
+    /// Makes a change, places everything, calls `count`, and rolls it all back. `count` also gets
+    /// the index of the first change made.
     fn simulate_and_count(
         &mut self,
         change: impl FnOnce(&mut Ledger),
@@ -198,7 +200,8 @@ impl Ledger {
         self.put(node.clone(), row);
     }
 
-    /// The placement pass right after a drain or its end, whose moves are the outcome's: R11.19, R15.16.
+    /// The placement pass right after a drain or its end, whose moves are the outcome's: R11.19,
+    /// R15.16.
     fn place_and_report_moves(&mut self) -> Outcome {
         let most = self.max_placements_per_pass();
         let decisions = self.state.scheduler_mut().place(most);
@@ -360,8 +363,8 @@ impl Ledger {
         })
     }
 
-    /// The placed addresses of zonal Egresses, the one that was placed last first. Of two in one zone, that is the one
-    /// that an outage has displaced, and its Pods keep it when it returns.
+    /// The placed addresses of zonal Egresses, the one that was placed last first. Of two in one
+    /// zone, that is the one that an outage has displaced, and its Pods keep it when it returns.
     fn zonal_ips_newest_first(&self) -> Vec<IpAddr> {
         let tables = self.tables();
         let zonal = tables
@@ -394,14 +397,16 @@ impl Ledger {
         usize::try_from(self.entry_budget()).unwrap_or(usize::MAX)
     }
 
-    /// A placement pass for all that the entry changed so far: R11.18, R11.23. Under `consistent-hash` it does nothing.
+    /// A placement pass for all that the entry changed so far: R11.18, R11.23. Under
+    /// `consistent-hash` it does nothing.
     pub(super) fn place_entry_changes(&mut self) {
         let most = self.max_placements_per_pass();
         let decisions = self.state.scheduler_mut().place(most);
         self.record_entry_decisions(decisions);
     }
 
-    /// The placement pass at the end of the entry, or the recomputation under `consistent-hash`: R11.17, R11.30.
+    /// The placement pass at the end of the entry, or the recomputation under `consistent-hash`:
+    /// R11.17, R11.30.
     pub(super) fn place_at_entry_end(&mut self) {
         self.place_entry_changes();
         let most = self.max_placements_per_pass();
@@ -413,7 +418,8 @@ impl Ledger {
         if decisions.is_empty() {
             return;
         }
-        // Without a change there should be no decision. If there is one all the same, it must not get lost.
+        // Without a change there should be no decision. If there is one all the same, it must not
+        // get lost.
         let last = self
             .changes
             .last()
@@ -434,7 +440,8 @@ impl Ledger {
         self.now.cause = cause;
     }
 
-    /// How many addresses lost their Node and have none now. Only the entry's changes from this position on count.
+    /// How many addresses lost their Node and have none now. Only the entry's changes from this
+    /// position on count.
     fn count_unplaced_since(&self, change: usize) -> usize {
         let unplaced = self.changes[change..]
             .iter()
@@ -449,8 +456,8 @@ impl Ledger {
             .count()
     }
 
-    /// Records the scheduler's decisions. With `causes`, each change's cause follows R11.23 and R11.42; otherwise it is
-    /// the current command.
+    /// Records the scheduler's decisions. With `causes`, each change's cause follows R11.23 and
+    /// R11.42; otherwise it is the current command.
     fn record_decisions(
         &mut self,
         decisions: Vec<Decision>,

@@ -12,16 +12,16 @@ use crate::row::GrantRow;
 use crate::waiting::Waiting;
 use crate::{Family, Name};
 
-/// The maximum number of entries, and of gone addresses, in one `Observe`: about 100 KB. Further entries for the same
-/// ordinals come on top.
+/// The maximum number of entries, and of gone addresses, in one `Observe`: about 100 KB. Further
+/// entries for the same ordinals come on top.
 const OBSERVE_ENTRIES_MAX: usize = 1_000;
 
 impl Ledger {
-    /// Builds the `Observe` that brings the ledger up to date with this full list of an IPPool: R14.24. It is empty if
-    /// nothing differs.
+    /// Builds the `Observe` that brings the ledger up to date with this full list of an IPPool:
+    /// R14.24. It is empty if nothing differs.
     ///
-    /// The Pods of the ordinals in `rebound` are unbound right before the command, so all entries for these ordinals
-    /// are included.
+    /// The Pods of the ordinals in `rebound` are unbound right before the command, so all entries
+    /// for these ordinals are included.
     pub fn unobserved(
         &self,
         pool: &Name,
@@ -194,7 +194,8 @@ impl Ledger {
         (held_by.as_ref() != Some(&to)).then_some(to)
     }
 
-    /// Gives an address to another holder. The reservations that lose or take it are added to `concerned`.
+    /// Gives an address to another holder. The reservations that lose or take it are added to
+    /// `concerned`.
     fn record_observed_holder(
         &mut self,
         pool: &PoolId,
@@ -310,7 +311,8 @@ fn index_by_address(list: &[Observed]) -> BTreeMap<IpAddr, &Observed> {
     entries
 }
 
-/// Whether an entry names the ordinal that holds its address (R14.20), or the owner that is recorded already.
+/// Whether an entry names the ordinal that holds its address (R14.20), or the owner that is
+/// recorded already.
 fn entry_matches_holder(entry: &Observed, holder: &Holder) -> bool {
     match (holder, &entry.ordinal) {
         (Holder::Ordinal { id, ordinal, .. }, Some((of, n))) => id == of && ordinal == n,

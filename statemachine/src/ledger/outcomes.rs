@@ -14,8 +14,8 @@ use crate::outcome::{Granted, Note, Outcome};
 use crate::waiting::Waiting;
 
 impl Ledger {
-    /// Fills in the grants, the pending reasons and the notes. `since` is the index of the command's first change in
-    /// the entry.
+    /// Fills in the grants, the pending reasons and the notes. `since` is the index of the
+    /// command's first change in the entry.
     pub(super) fn fill_outcome(&self, action: &Action, since: usize, outcome: &mut Outcome) {
         self.fill_granted(action, since, outcome);
         outcome.notes.extend(self.notes_on_addresses(action));

@@ -21,9 +21,11 @@ use crate::waiting::Waiting;
 /// The planned allocations of a reservation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Plan {
-    /// Superseded addresses that become current again, by ordinal: R5.11. They supersede the current ones.
+    /// Superseded addresses that become current again, by ordinal: R5.11. They supersede the
+    /// current ones.
     pub(super) restored: Vec<(u32, IpAddr)>,
-    /// New current addresses, by ordinal, which supersede the old ones. Limited to as many as the caller requested.
+    /// New current addresses, by ordinal, which supersede the old ones. Limited to as many as the
+    /// caller requested.
     pub(super) allocations: Vec<(u32, PoolId, IpAddr)>,
     /// The total number of new addresses needed.
     pub(super) needed_count: usize,
@@ -72,8 +74,8 @@ impl FamilyPlan<'_> {
 }
 
 impl Ledger {
-    /// Computes the allocations and the pending reasons: R5.15, R5.19, R5.27. Returns at least the first `most` new
-    /// addresses.
+    /// Computes the allocations and the pending reasons: R5.15, R5.19, R5.27. Returns at least the
+    /// first `most` new addresses.
     pub(super) fn plan_reservation(
         &self,
         id: &StatefulSetId,
@@ -121,7 +123,8 @@ impl Ledger {
                 Err(waiting) => plan.waiting.extend(waiting),
             }
         }
-        // By ordinal (R5.24), so that an entry that stops in between leaves at most one with one family alone.
+        // By ordinal (R5.24), so that an entry that stops in between leaves at most one with one
+        // family alone.
         plan.allocations
             .sort_by_key(|(ordinal, _, address)| (*ordinal, Family::of(*address)));
         plan.waiting
@@ -168,8 +171,8 @@ impl Ledger {
             .collect()
     }
 
-    /// One plan per family of the named pools. Valid superseded addresses replace invalid current ones, and are added
-    /// to `plan.restored`: R5.11, R5.13.
+    /// One plan per family of the named pools. Valid superseded addresses replace invalid current
+    /// ones, and are added to `plan.restored`: R5.11, R5.13.
     fn family_plans<'a>(
         &self,
         holdings: &'a Holdings,
@@ -218,7 +221,8 @@ impl Ledger {
         families
     }
 
-    /// Returns closed addresses to the ordinals that held and need them: R5.30. They count as held from then on.
+    /// Returns closed addresses to the ordinals that held and need them: R5.30. They count as held
+    /// from then on.
     fn return_closed_addresses_to_ordinals(
         &self,
         id: &StatefulSetId,
@@ -288,7 +292,8 @@ impl Ledger {
         stays && (!bound_to || part.fixed_address_for(ordinal) == Some(address))
     }
 
-    /// The wanted ordinals that can get addresses, and the pending reasons of the others: R5.16, R5.17.
+    /// The wanted ordinals that can get addresses, and the pending reasons of the others: R5.16,
+    /// R5.17.
     fn allocatable_ordinals(
         spec: &ReserveSpec,
         families: &[FamilyPlan<'_>],
@@ -350,7 +355,8 @@ impl Ledger {
         })
     }
 
-    /// Finds an address for each of these ordinals, or all pending reasons: R5.21 to R5.23, R20.7, R20.8.
+    /// Finds an address for each of these ordinals, or all pending reasons: R5.21 to R5.23, R20.7,
+    /// R20.8.
     fn plan_allocations(
         &self,
         id: &StatefulSetId,
@@ -457,8 +463,8 @@ impl Ledger {
         }
     }
 
-    /// The first `most` addresses of `extend_block_by_scan`, without checking each one. `None` if this fast path does
-    /// not apply.
+    /// The first `most` addresses of `extend_block_by_scan`, without checking each one. `None` if
+    /// this fast path does not apply.
     fn extend_existing_block(
         &self,
         part: &FamilyPlan<'_>,
@@ -483,7 +489,8 @@ impl Ledger {
         needs.iter().zip(1u128..).take(most).map(address).collect()
     }
 
-    /// The addresses right after the block, one for each ordinal in `needs`, if its pool is in `open`: R5.21.
+    /// The addresses right after the block, one for each ordinal in `needs`, if its pool is in
+    /// `open`: R5.21.
     fn extend_block_by_scan(
         &self,
         id: &StatefulSetId,
@@ -526,8 +533,8 @@ impl Ledger {
         matches!(former, Some(Holder::Ordinal { id: other, .. }) if other == *id)
     }
 
-    /// The preconditions of a pending reservation: R8.3. The number of free addresses is enough to decide them, because
-    /// the last pass of a search takes any free address (R4.12).
+    /// The preconditions of a pending reservation: R8.3. The number of free addresses is enough to
+    /// decide them, because the last pass of a search takes any free address (R4.12).
     pub(super) fn reservation_conditions(&self, id: &StatefulSetId) -> Vec<Condition> {
         let row = self.tables().reservations().get(id);
         let Some((spec, (_, recorded))) =
@@ -589,7 +596,8 @@ impl Ledger {
         conditions
     }
 
-    /// The preconditions for the fixed addresses of one family: each is free, and within the Namespace's quota.
+    /// The preconditions for the fixed addresses of one family: each is free, and within the
+    /// Namespace's quota.
     fn fixed_address_conditions(
         &self,
         id: &StatefulSetId,
@@ -627,8 +635,8 @@ impl Ledger {
             .collect()
     }
 
-    /// The current pending reasons of a reservation, which can differ from the recorded ones (R8.9). Empty if it is not
-    /// pending.
+    /// The current pending reasons of a reservation, which can differ from the recorded ones
+    /// (R8.9). Empty if it is not pending.
     pub fn reservation_waiting(&self, id: &StatefulSetId) -> Vec<Waiting> {
         let Some(row) = self.tables().reservations().get(id) else {
             return Vec::new();
@@ -648,8 +656,8 @@ impl Ledger {
     }
 }
 
-/// The first address, the last ordinal, and the last address, if these are consecutive addresses of consecutive
-/// ordinals.
+/// The first address, the last ordinal, and the last address, if these are consecutive addresses of
+/// consecutive ordinals.
 fn as_contiguous_block(current: &BTreeMap<u32, IpAddr>) -> Option<(IpAddr, u32, IpAddr)> {
     let (&first_ordinal, &first) = current.first_key_value()?;
     let (&last_ordinal, &last) = current.last_key_value()?;

@@ -14,8 +14,8 @@ use crate::stamp::Stamp;
 use crate::{Family, Name};
 
 impl Ledger {
-    /// Binds a Pod to its ordinal (R7.1, R5.2), after ending conflicting bindings and grants (R7.3). Rejected if the
-    /// source may not end them (R7.7).
+    /// Binds a Pod to its ordinal (R7.1, R5.2), after ending conflicting bindings and grants
+    /// (R7.3). Rejected if the source may not end them (R7.7).
     pub(super) fn bind_pod(
         &mut self,
         source: &Source,
@@ -81,8 +81,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Rejects a source that may not release the addresses outside reservations of a Pod with this name but another
-    /// UID.
+    /// Rejects a source that may not release the addresses outside reservations of a Pod with this
+    /// name but another UID.
     pub(super) fn check_may_replace_pod(
         &self,
         source: &Source,
@@ -188,8 +188,8 @@ impl Ledger {
                 .map(|grant| grant.stamp.revision)
         };
         let after_it_was_bound = |address: &&IpAddr| since(address) > Some(row.stamp.revision);
-        // The Pod started with the address that was current when it was bound. Superseding stamps a grant, so that
-        // address has the earliest stamp after the binding.
+        // The Pod started with the address that was current when it was bound. Superseding stamps a
+        // grant, so that address has the earliest stamp after the binding.
         let bound_to = former
             .into_iter()
             .flatten()

@@ -1,5 +1,5 @@
-//! Pool commands, and a pool's desired, effective and retired ranges. `spec/03-changing-pools.md` specifies when new
-//! ranges take effect.
+//! Pool commands, and a pool's desired, effective and retired ranges. `spec/03-changing-pools.md`
+//! specifies when new ranges take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,7 +16,8 @@ use crate::row::{PoolExclusions, PoolRow, PoolUse, PoolUser, PoolWork};
 use crate::waiting::Waiting;
 use crate::{Range, Revision, pool_spec};
 
-/// Waiting pools that can take effect together, each with the revision of its first wait and its desired ranges.
+/// Waiting pools that can take effect together, each with the revision of its first wait and its
+/// desired ranges.
 pub(super) type ReadyPools = Vec<(Revision, PoolId, Vec<Range>)>;
 
 impl Ledger {
@@ -74,8 +75,8 @@ impl Ledger {
         }
     }
 
-    /// Activates the wanted ranges of these pools together. Each pool gives up addresses before any pool gets new ones,
-    /// so that pools can swap their ranges: R3.13, R3.14, R3.20 to R3.22.
+    /// Activates the wanted ranges of these pools together. Each pool gives up addresses before any
+    /// pool gets new ones, so that pools can swap their ranges: R3.13, R3.14, R3.20 to R3.22.
     pub(super) fn activate_ranges(&mut self, pools: &[(PoolId, Vec<Range>)]) {
         if let [_, _, ..] = pools {
             let mut left = false;
@@ -102,8 +103,8 @@ impl Ledger {
         }
     }
 
-    /// Replaces a pool's effective ranges: R3.15 to R3.18. Addresses held outside them get `cool_down` on release.
-    /// Returns whether there are any.
+    /// Replaces a pool's effective ranges: R3.15 to R3.18. Addresses held outside them get
+    /// `cool_down` on release. Returns whether there are any.
     fn set_ranges(&mut self, pool: &PoolId, ranges: &[Range], cool_down: u64) -> bool {
         let Some(row) = self
             .tables()
@@ -177,8 +178,8 @@ impl Ledger {
         })
     }
 
-    /// Like `find_held_range_blocker`, for queries of a waiting pool. It is cheaper, because an IPPool has the count
-    /// already.
+    /// Like `find_held_range_blocker`, for queries of a waiting pool. It is cheaper, because an
+    /// IPPool has the count already.
     fn describe_held_range_blocker(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
         if pool.kind == PoolKind::ExternalIpPool {
             return self.find_held_range_blocker(pool, ranges);
@@ -193,8 +194,8 @@ impl Ledger {
         })
     }
 
-    /// Held addresses that lie in the ranges in effect of a pool and not in these. Those that the ledger chose for
-    /// Egresses are left out.
+    /// Held addresses that lie in the ranges in effect of a pool and not in these. Those that the
+    /// ledger chose for Egresses are left out.
     fn held_addresses_outside<'a>(
         &'a self,
         pool: &'a PoolId,
@@ -232,8 +233,8 @@ impl Ledger {
         items.iter().any(|item| item.chosen == Some(address))
     }
 
-    /// The waiting pools that can take effect together: R3.11, R3.12. For each of the others, the address that blocks
-    /// it, if any.
+    /// The waiting pools that can take effect together: R3.11, R3.12. For each of the others, the
+    /// address that blocks it, if any.
     pub(super) fn evaluate_waiting_pools(&self) -> (ReadyPools, Vec<(Revision, Option<IpAddr>)>) {
         let wanted = |(since, pool): (Revision, &PoolId)| {
             let row = self.tables().pools().get(pool)?;
@@ -374,7 +375,8 @@ impl Ledger {
         })
     }
 
-    /// Adds the ranges `more` to the retired row of a pool, and takes those that are in effect out of it: R3.15, R3.16.
+    /// Adds the ranges `more` to the retired row of a pool, and takes those that are in effect out
+    /// of it: R3.15, R3.16.
     fn update_retired_ranges(
         &mut self,
         pool: &PoolId,
@@ -498,7 +500,8 @@ fn intersect_ranges(ranges: &[Range], others: &[Range]) -> Vec<Range> {
         .collect()
 }
 
-/// Whether a range overlaps with any of these disjoint ones, which are listed by their first address.
+/// Whether a range overlaps with any of these disjoint ones, which are listed by their first
+/// address.
 fn overlaps_claimed(claimed: &BTreeMap<IpAddr, Range>, range: Range) -> bool {
     let before = claimed.range(..=range.last()).next_back();
     before.is_some_and(|(_, other)| other.intersection(range).is_some())

@@ -1,5 +1,5 @@
-//! Previews a command's changes by applying it and rolling it back. Operators get a [`DryRun`](crate::DryRun) on a
-//! copy.
+//! Previews a command's changes by applying it and rolling it back. Operators get a
+//! [`DryRun`](crate::DryRun) on a copy.
 
 use super::{DeferredWork, Ledger};
 use crate::Change;
@@ -7,9 +7,10 @@ use crate::entry::Command;
 use crate::outcome::Rejection;
 
 impl Ledger {
-    /// Returns the changes that a command would make as an entry of its own at the ledger's current time, including its
-    /// side effects within that entry. Unfinished work of earlier entries and the command's term are ignored. The
-    /// command is applied and rolled back, so the ledger is unchanged.
+    /// Returns the changes that a command would make as an entry of its own at the ledger's current
+    /// time, including its side effects within that entry. Unfinished work of earlier entries and
+    /// the command's term are ignored. The command is applied and rolled back, so the ledger is
+    /// unchanged.
     pub fn preview(&mut self, command: &Command) -> Result<Vec<Change>, Rejection> {
         let unfinished = self.has_unfinished_work;
         let index = self.now.index;

@@ -1,4 +1,5 @@
-//! Helpers that reject a command: invalid field, object managed by another source, or object not found.
+//! Helpers that reject a command: invalid field, object managed by another source, or object not
+//! found.
 
 use crate::command::OwnerRef;
 use crate::object::Source;

@@ -1,4 +1,5 @@
-//! `ReleaseRetained`: an operator releases retained addresses that are no longer needed (R6.22 to R6.26).
+//! `ReleaseRetained`: an operator releases retained addresses that are no longer needed (R6.22 to
+//! R6.26).
 
 use super::Ledger;
 use super::rejections::not_held_outcome;

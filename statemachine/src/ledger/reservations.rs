@@ -1,4 +1,5 @@
-//! `Reserve` and `ReleaseReservation` (`spec/05-reservations.md`, R6.13). `work` allocates and releases the addresses.
+//! `Reserve` and `ReleaseReservation` (`spec/05-reservations.md`, R6.13). `work` allocates and
+//! releases the addresses.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -217,7 +218,8 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// Releases the adopted addresses of a StatefulSet that was deleted before it was declared: R16.35.
+    /// Releases the adopted addresses of a StatefulSet that was deleted before it was declared:
+    /// R16.35.
     fn release_undeclared(
         &mut self,
         source: &Source,

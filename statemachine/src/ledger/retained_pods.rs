@@ -54,7 +54,8 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// Whether every address that a Pod holds outside reservations has this identity, or none for `None`.
+    /// Whether every address that a Pod holds outside reservations has this identity, or none for
+    /// `None`.
     pub fn has_identity(&self, pod: &PodRef, identity: Option<&PodIdentity>) -> bool {
         let addresses = self.granted_to_pod(&pod.namespace, &pod.name, &pod.uid);
         addresses.iter().all(|address| {

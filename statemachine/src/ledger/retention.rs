@@ -42,8 +42,9 @@ pub(super) fn retention_when_deleted(mode: Mode, row: &ReservationRow) -> Retent
 }
 
 impl Ledger {
-    /// Decides an ordinal's retention: R6.4 to R6.9, R6.27. `leaves` is the retention that a takeover in progress
-    /// applies to unwanted ordinals: R6.16, R6.19 to R6.21. `None` if there is no such reservation.
+    /// Decides an ordinal's retention: R6.4 to R6.9, R6.27. `leaves` is the retention that a
+    /// takeover in progress applies to unwanted ordinals: R6.16, R6.19 to R6.21. `None` if there is
+    /// no such reservation.
     pub(super) fn plan_retention(
         &self,
         id: &StatefulSetId,

@@ -1,4 +1,5 @@
-//! Gives an owner that returns under its name the addresses that are set aside for it (R27.1 to R27.5).
+//! Gives an owner that returns under its name the addresses that are set aside for it (R27.1 to
+//! R27.5).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,7 +22,8 @@ pub(super) struct Claimant<'a> {
     pub(super) identity: Option<&'a Name>,
 }
 
-/// Whether an address was set aside for another interface than the one that needs an address: R27.2.
+/// Whether an address was set aside for another interface than the one that needs an address:
+/// R27.2.
 fn is_for_other_interface(former: &Holder, claimant: &Holder) -> bool {
     let Holder::Pod { pod, .. } = claimant else {
         return false;
@@ -36,13 +38,14 @@ fn is_for_other_interface(former: &Holder, claimant: &Holder) -> bool {
 }
 
 impl Ledger {
-    /// Whether the rules for returning owners apply. In mode `antrea`, Antrea's records decide who has an address.
+    /// Whether the rules for returning owners apply. In mode `antrea`, Antrea's records decide who
+    /// has an address.
     pub(super) fn returns_addresses(&self) -> bool {
         rules::returns_addresses(self.now.rules) && !self.is_antrea_mode()
     }
 
-    /// The address that an owner outside reservations gets back from these pools: R27.1 to R27.4. If it requests an
-    /// address, only that one qualifies.
+    /// The address that an owner outside reservations gets back from these pools: R27.1 to R27.4.
+    /// If it requests an address, only that one qualifies.
     pub(super) fn find_returning_address(
         &self,
         claimant: Claimant<'_>,
@@ -61,7 +64,8 @@ impl Ledger {
         self.choose_returning_address(claimant, pools, &candidates)
     }
 
-    /// Grants each ordinal in need the address that it gets back: R27.5. Returns `false` if the budget ran out first.
+    /// Grants each ordinal in need the address that it gets back: R27.5. Returns `false` if the
+    /// budget ran out first.
     pub(super) fn return_addresses_to_ordinals(
         &mut self,
         id: &StatefulSetId,
@@ -163,7 +167,8 @@ impl Ledger {
             .collect()
     }
 
-    /// The addresses that are set aside for a Pod's name or identity, and for the ordinal of its name: R27.3, R27.4.
+    /// The addresses that are set aside for a Pod's name or identity, and for the ordinal of its
+    /// name: R27.3, R27.4.
     fn list_set_aside_for_pod(
         &self,
         pod: &PodRef,

@@ -1,4 +1,5 @@
-//! Records the addresses that a StatefulSet's Pod actually uses, as the Pod object reports them (R25.8 to R25.11).
+//! Records the addresses that a StatefulSet's Pod actually uses, as the Pod object reports them
+//! (R25.8 to R25.11).
 
 use std::net::IpAddr;
 
@@ -14,7 +15,8 @@ use crate::row::{BoundPod, RunningRow};
 use crate::{Name, rules};
 
 impl Ledger {
-    /// Handles a `Grant`, and records the addresses that a StatefulSet's Pod runs with: R25.8, R25.10, R25.11.
+    /// Handles a `Grant`, and records the addresses that a StatefulSet's Pod runs with: R25.8,
+    /// R25.10, R25.11.
     pub(super) fn grant_and_record_running(
         &mut self,
         source: &Source,
@@ -54,7 +56,8 @@ impl Ledger {
             addresses: grant.addresses.clone(),
         };
         let differs = self.tables().running().get(&at) != Some(&row);
-        // This comes first, because binding releases the superseded addresses that the Pod does not seem to use.
+        // This comes first, because binding releases the superseded addresses that the Pod does not
+        // seem to use.
         if differs {
             self.put(at.clone(), row);
         }

@@ -1,5 +1,5 @@
-//! The allocation search (R4.12 to R4.15, R3.24), and the notes it emits when it takes an address from cool-down or
-//! headroom.
+//! The allocation search (R4.12 to R4.15, R3.24), and the notes it emits when it takes an address
+//! from cool-down or headroom.
 
 use std::net::IpAddr;
 
@@ -80,7 +80,8 @@ impl Ledger {
         None
     }
 
-    /// An address that is closed to all but this owner: R4.23. Those of a reservation belong to single ordinals (R5.30).
+    /// An address that is closed to all but this owner: R4.23. Those of a reservation belong to
+    /// single ordinals (R5.30).
     fn find_own_closed_address(
         &self,
         request: &AllocationRequest<'_>,
@@ -117,7 +118,8 @@ impl Ledger {
         (!is_own).then_some(row.former)
     }
 
-    /// Notes if an address that is about to be granted is cooling or in another's headroom: R4.17, R4.20.
+    /// Notes if an address that is about to be granted is cooling or in another's headroom: R4.17,
+    /// R4.20.
     pub(super) fn record_allocation_notes(
         &mut self,
         owner: &OwnerKey,

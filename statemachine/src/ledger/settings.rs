@@ -82,7 +82,8 @@ impl Ledger {
             }
             self.emit(Event::Rules { from, to });
             self.now.rules = to;
-            // The indexes must see the new cluster version before the next command, not only at the end of the entry.
+            // The indexes must see the new cluster version before the next command, not only at the
+            // end of the entry.
             self.put(
                 (),
                 Clock {

@@ -1,8 +1,9 @@
 //! The rows and their indexes, with a single write path and rollback.
 //!
-//! Every write goes through [`State::put`] or [`State::remove`]. Both save the previous row, so that a rejected command
-//! or a dry run can be rolled back, and both update [`Derived`] immediately. Rebuilding a ledger from its rows makes
-//! the same calls, so the indexes are a pure function of the rows.
+//! Every write goes through [`State::put`] or [`State::remove`]. Both save the previous row, so
+//! that a rejected command or a dry run can be rolled back, and both update [`Derived`]
+//! immediately. Rebuilding a ledger from its rows makes the same calls, so the indexes are a pure
+//! function of the rows.
 
 use std::collections::BTreeSet;
 

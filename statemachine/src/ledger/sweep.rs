@@ -1,4 +1,5 @@
-//! `Sweep`: garbage collection of objects that are missing from a full list of their source (R14.1 to R14.8).
+//! `Sweep`: garbage collection of objects that are missing from a full list of their source (R14.1
+//! to R14.8).
 
 use super::Ledger;
 use super::rejections::malformed;
@@ -67,7 +68,8 @@ impl Ledger {
             .is_some_and(|row| row.pending.is_some())
     }
 
-    /// Whether the object is of this source, has this UID, and has not changed since the list began.
+    /// Whether the object is of this source, has this UID, and has not changed since the list
+    /// began.
     fn is_sweepable(&self, source: &Source, gone: &Gone) -> bool {
         let declared = match &gone.object {
             ObjectId::Pool(id) => self.declaration_of(&Key::Pool(id.clone())),
@@ -85,8 +87,8 @@ impl Ledger {
         declared.is_some_and(|declared| matches_sweep_item(source, gone, &declared))
     }
 
-    /// A Pod can be bound to an ordinal, and another Pod of its name can hold addresses outside reservations. The one
-    /// with the UID is meant: R14.6.
+    /// A Pod can be bound to an ordinal, and another Pod of its name can hold addresses outside
+    /// reservations. The one with the UID is meant: R14.6.
     fn is_pod_sweepable(
         &self,
         source: &Source,

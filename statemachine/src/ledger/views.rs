@@ -8,7 +8,8 @@ use crate::scheduler::Explanation;
 use crate::waiting::PoolRoom;
 use crate::{Family, Millis, Name, Range};
 
-/// How many addresses of a pool are used: R3.37. `total` is `used + free`, and `closed` ones are used.
+/// How many addresses of a pool are used: R3.37. `total` is `used + free`, and `closed` ones are
+/// used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Usable addresses in the effective ranges.
@@ -43,7 +44,8 @@ pub struct Holding {
 }
 
 impl Ledger {
-    /// How much of a pool is used. `None` if there is no such pool, and nothing is held of a deleted one.
+    /// How much of a pool is used. `None` if there is no such pool, and nothing is held of a
+    /// deleted one.
     pub fn usage(&self, pool: &PoolId) -> Option<Usage> {
         let retired = self.spaces().count_retired_addresses(pool);
         let Some(space) = self.spaces().free_space(pool) else {
@@ -70,8 +72,8 @@ impl Ledger {
         self.spaces().pool_containing(address)
     }
 
-    /// The time at which the last lost Pod of an address counts as terminated, given the Nodes' current state (R19.6).
-    /// It is 0 if it already does, and `None` if there is no such Pod.
+    /// The time at which the last lost Pod of an address counts as terminated, given the Nodes'
+    /// current state (R19.6). It is 0 if it already does, and `None` if there is no such Pod.
     pub fn lost_until(&self, address: IpAddr) -> Option<Millis> {
         self.derived().lost.deadline(address)
     }

@@ -62,8 +62,8 @@ impl Ledger {
                 self.allocate_egress_item(&egress, position, None);
             }
         }
-        // Every waiter that proceeds uses budget, which guarantees that the entry ends. One that used none is parked
-        // until something else requeues it.
+        // Every waiter that proceeds uses budget, which guarantees that the entry ends. One that
+        // used none is parked until something else requeues it.
         let changed = self.now.budget_used > spent;
         debug_assert!(changed, "a waiter that can go on changes something");
         if !changed {
@@ -94,8 +94,9 @@ impl Ledger {
         unmet.is_some()
     }
 
-    /// Checks a waiter that may have just become pending. The check costs no budget, so it is done along with the
-    /// budgeted work that caused the wait, and not for all such waiters at the end of an entry.
+    /// Checks a waiter that may have just become pending. The check costs no budget, so it is done
+    /// along with the budgeted work that caused the wait, and not for all such waiters at the end
+    /// of an entry.
     pub(super) fn recheck_waiter(&mut self, since: Revision) {
         if let Some(waiter) = self.waiters().get(since).cloned() {
             self.park_if_blocked(since, &waiter);

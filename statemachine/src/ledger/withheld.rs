@@ -1,5 +1,5 @@
-//! Addresses that a pool withholds: those of its subnet, of Nodes and of other objects, and its exclusions
-//! (R25.1 to R25.7, R25.16, R25.17).
+//! Addresses that a pool withholds: those of its subnet, of Nodes and of other objects, and its
+//! exclusions (R25.1 to R25.7, R25.16, R25.17).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -32,7 +32,8 @@ impl Ledger {
         )
     }
 
-    /// The withheld addresses of a pool that nobody holds, ascending. They do not count in its usage.
+    /// The withheld addresses of a pool that nobody holds, ascending. They do not count in its
+    /// usage.
     pub fn list_idle(&self, pool: &PoolId) -> impl Iterator<Item = Range> + '_ {
         self.spaces()
             .free_space(pool)
@@ -48,7 +49,8 @@ impl Ledger {
             .flat_map(FreeSpace::withheld)
     }
 
-    /// Why an address is withheld from an owner. An object that names it on that owner's behalf is no reason: R25.17.
+    /// Why an address is withheld from an owner. An object that names it on that owner's behalf is
+    /// no reason: R25.17.
     pub fn withheld_from(&self, address: IpAddr, owner: &Holder) -> Option<Withheld> {
         self.find_withheld_from(address, &OwnerKey::from_holder(owner))
     }
@@ -72,7 +74,8 @@ impl Ledger {
             .flatten()
     }
 
-    /// Why an owner cannot have an address that [`Ledger::blocking_holder`] leaves to it: R25.3, R25.4, R25.17.
+    /// Why an owner cannot have an address that [`Ledger::blocking_holder`] leaves to it: R25.3,
+    /// R25.4, R25.17.
     pub(super) fn why_request_is_withheld(
         &self,
         address: IpAddr,
@@ -115,7 +118,8 @@ impl Ledger {
         self.users_naming(address).find(|user| !admits(user))
     }
 
-    /// The precondition of a request for an address. `None` if the owner can have it although it is withheld.
+    /// The precondition of a request for an address. `None` if the owner can have it although it is
+    /// withheld.
     pub(super) fn requested_address_condition(
         &self,
         owner: &OwnerKey,

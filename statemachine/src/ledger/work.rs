@@ -1,8 +1,9 @@
-//! Incremental reconciliation of a reservation: the steps of R5.9, within the budget of one log entry.
+//! Incremental reconciliation of a reservation: the steps of R5.9, within the budget of one log
+//! entry.
 //!
-//! An entry makes a bounded number of changes (R18.1). The remaining work is stored in the reservation's row
-//! ([`Pending`], R18.14), and later entries resume it. `plan` and `retention` decide what to allocate and release; this
-//! module applies those decisions.
+//! An entry makes a bounded number of changes (R18.1). The remaining work is stored in the
+//! reservation's row ([`Pending`], R18.14), and later entries resume it. `plan` and `retention`
+//! decide what to allocate and release; this module applies those decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,13 +20,14 @@ use crate::object::{PoolId, StatefulSetId};
 use crate::row::{OrdinalRow, Pending, ReservationRow, Retained};
 use crate::waiting::Waiting;
 
-/// Reconciling this many ordinals, or planning this many replicas, costs as much as one change: R18.3.
+/// Reconciling this many ordinals, or planning this many replicas, costs as much as one change:
+/// R18.3.
 const ORDINALS_PER_BUDGET_UNIT: u64 = 64;
 
 impl Ledger {
-    /// Starts to grant the missing addresses and release the unneeded ones: R18.12. `left` is the retention for a
-    /// previous StatefulSet's unwanted ordinals (R6.16). Returns `false` if no budget was left, so that nothing was
-    /// done: R18.7.
+    /// Starts to grant the missing addresses and release the unneeded ones: R18.12. `left` is the
+    /// retention for a previous StatefulSet's unwanted ordinals (R6.16). Returns `false` if no
+    /// budget was left, so that nothing was done: R18.7.
     pub(super) fn reconcile_reservation(
         &mut self,
         id: &StatefulSetId,
@@ -72,8 +74,8 @@ impl Ledger {
         }
     }
 
-    /// Runs a reconcile as far as the budget allows, and stores the rest: R18.16 to R18.23. Returns `false` if no
-    /// budget was left.
+    /// Runs a reconcile as far as the budget allows, and stores the rest: R18.16 to R18.23. Returns
+    /// `false` if no budget was left.
     fn run_reservation_work(&mut self, id: &StatefulSetId, mut pending: Pending) -> bool {
         if !self.has_budget() {
             self.set_pending_work(id, Some(pending));
@@ -136,7 +138,8 @@ impl Ledger {
         }
     }
 
-    /// Applies as much of a plan as the budget allows, but at least one step: R18.17. Returns whether it finished.
+    /// Applies as much of a plan as the budget allows, but at least one step: R18.17. Returns
+    /// whether it finished.
     fn execute_plan(&mut self, id: &StatefulSetId, plan: Plan) -> bool {
         for (nth, (ordinal, address)) in plan.restored.into_iter().enumerate() {
             if nth > 0 && !self.has_budget() {
@@ -199,13 +202,14 @@ impl Ledger {
         given.len()
     }
 
-    /// Reconciles the ordinals from `pending.next` on, in order and within the budget: R6.3, R18.22. Returns the
-    /// remaining work.
+    /// Reconciles the ordinals from `pending.next` on, in order and within the budget: R6.3,
+    /// R18.22. Returns the remaining work.
     fn reconcile_ordinals(&mut self, id: &StatefulSetId, pending: &Pending) -> Option<Pending> {
         let most = usize::try_from(self.budget_left().saturating_mul(ORDINALS_PER_BUDGET_UNIT))
             .unwrap_or(usize::MAX);
         let mut looked_at = 0;
-        // The budget cannot last for more than `most`. The one after those is where the next entry begins.
+        // The budget cannot last for more than `most`. The one after those is where the next entry
+        // begins.
         for ordinal in self.ordinals_from(id, pending.next, most.saturating_add(1)) {
             if !self.has_budget() {
                 return Some(Pending {
@@ -220,8 +224,9 @@ impl Ledger {
         None
     }
 
-    /// Applies [`Ledger::plan_retention`]. Setting `left` must not change the row's stamp: `address_used_by_pod` compares
-    /// it with the revisions of grants to find the address that a Pod started with.
+    /// Applies [`Ledger::plan_retention`]. Setting `left` must not change the row's stamp:
+    /// `address_used_by_pod` compares it with the revisions of grants to find the address that a
+    /// Pod started with.
     fn reconcile_ordinal(&mut self, id: &StatefulSetId, ordinal: u32, leaves: Option<Retention>) {
         let Some(plan) = self.plan_retention(id, ordinal, leaves) else {
             return;
@@ -336,7 +341,8 @@ impl Ledger {
         }
     }
 
-    /// Releases the superseded addresses of each family and pool in which no Pod uses any: R6.1, R6.2.
+    /// Releases the superseded addresses of each family and pool in which no Pod uses any: R6.1,
+    /// R6.2.
     fn release_superseded_addresses(&mut self, id: &StatefulSetId) {
         let Some(row) = self.tables().reservations().get(id) else {
             return;

@@ -13,7 +13,8 @@ use super::page::{ENTRIES_MAX, Page};
 /// An ordered map. Its methods are those of a `BTreeMap`, but they return copies.
 #[derive(Clone)]
 pub struct PackedMap<K, V> {
-    /// No page is empty. Its key is at most that of its first entry, and above those of the pages before it.
+    /// No page is empty. Its key is at most that of its first entry, and above those of the pages
+    /// before it.
     pages: BTreeMap<K, Page>,
     names: Names,
     len: usize,
@@ -194,7 +195,8 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
     }
 }
 
-/// Where a key is in a page, or else where it belongs. The last entry is tried first, for keys that ascend.
+/// Where a key is in a page, or else where it belongs. The last entry is tried first, for keys that
+/// ascend.
 fn binary_search_page<K: Pack + Ord>(page: &Page, names: &Names, key: &K) -> Result<usize, usize> {
     let mut low = 0;
     let mut high = page.len();

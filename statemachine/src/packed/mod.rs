@@ -1,7 +1,9 @@
-//! Memory-efficient ordered maps and sets that store their entries serialized. They hold the ledger's per-address data.
+//! Memory-efficient ordered maps and sets that store their entries serialized. They hold the
+//! ledger's per-address data.
 //!
-//! An entry takes a quarter of the memory that it would in a `BTreeMap`, but reads return copies, not references. The
-//! encoding never leaves the process, and no decision of the ledger depends on it.
+//! An entry takes a quarter of the memory that it would in a `BTreeMap`, but reads return copies,
+//! not references. The encoding never leaves the process, and no decision of the ledger depends on
+//! it.
 //!
 //! | module | contents |
 //! |---|---|

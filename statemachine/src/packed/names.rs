@@ -11,7 +11,8 @@ pub(super) struct Names {
     slots: Vec<(Name, u64)>,
     numbers: BTreeMap<Name, usize>,
     free: Vec<usize>,
-    /// The numbers that were looked up last. Entries that are put one after the other mostly have the same names.
+    /// The numbers that were looked up last. Entries that are put one after the other mostly have
+    /// the same names.
     recent: [usize; 4],
 }
 

@@ -1,7 +1,7 @@
 //! The compact in-memory encoding of values.
 //!
-//! Integers are varints. A name is either its interned ID, or its length and text. Unpacking cannot fail, because its
-//! input always comes from packing.
+//! Integers are varints. A name is either its interned ID, or its length and text. Unpacking cannot
+//! fail, because its input always comes from packing.
 
 use std::net::IpAddr;
 

@@ -1,6 +1,7 @@
 //! A page: a few consecutive entries, serialized together.
 
-/// A page is split when it has more entries. Fewer would take more memory, and more would make a change slower.
+/// A page is split when it has more entries. Fewer would take more memory, and more would make a
+/// change slower.
 pub(super) const ENTRIES_MAX: usize = 64;
 
 /// Entries, one after the other. It has about as much memory as they need.

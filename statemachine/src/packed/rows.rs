@@ -1,4 +1,5 @@
-//! Packed encodings of rows and their fields. Names that many rows share, such as pool names, are interned.
+//! Packed encodings of rows and their fields. Names that many rows share, such as pool names, are
+//! interned.
 
 use super::pack::{pack_enum, pack_struct};
 use crate::command::Retention;

@@ -40,7 +40,8 @@ fn any_bound() -> impl Strategy<Value = Bound<Key>> {
     ]
 }
 
-/// Puts a value under so many keys from one on, or removes them. So pages are split, and come to be empty.
+/// Puts a value under so many keys from one on, or removes them. So pages are split, and come to be
+/// empty.
 fn any_change() -> impl Strategy<Value = (Key, u32, bool, Option<Value>)> {
     (
         any_key(),

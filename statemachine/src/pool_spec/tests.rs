@@ -353,7 +353,8 @@ fn usable_addresses_in_antrea_mode() {
             &["10.0.0.0/30"],
             &["10.0.0.1-10.0.0.2"],
         ),
-        // The first 65,536 of a range; what is never given counts among them but for a CIDR's first address.
+        // The first 65,536 of a range; what is never given counts among them but for a CIDR's first
+        // address.
         (
             IpPool,
             "10.0.0.1/8",

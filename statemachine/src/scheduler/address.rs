@@ -8,7 +8,8 @@ use crate::row::CreationKey;
 /// The scheduler's input for an egress IP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressInput {
-    /// Its Egress. Addresses of one Egress are siblings, and go to different Nodes where that is possible.
+    /// Its Egress. Addresses of one Egress are siblings, and go to different Nodes where that is
+    /// possible.
     pub egress: Name,
     /// Its sort key: the Egress's creation key, and its position in the Egress from 0.
     pub order: (CreationKey, u32),
@@ -18,7 +19,8 @@ pub struct AddressInput {
     pub at: Option<(Name, bool)>,
 }
 
-/// The order of addresses: R11.5. If two addresses are given the same place, the lower one comes first.
+/// The order of addresses: R11.5. If two addresses are given the same place, the lower one comes
+/// first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Order {
     pub created: CreationKey,

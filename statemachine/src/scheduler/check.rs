@@ -6,9 +6,9 @@ use super::Scheduler;
 use crate::settings::Policy;
 
 impl Scheduler {
-    /// Returns all inconsistencies. It scans everything, so it is for tests and operators, not for every entry. Right
-    /// after a placement pass it also checks that every placement is valid, and that no unassigned address could have a
-    /// Node.
+    /// Returns all inconsistencies. It scans everything, so it is for tests and operators, not for
+    /// every entry. Right after a placement pass it also checks that every placement is valid, and
+    /// that no unassigned address could have a Node.
     pub fn check(&self) -> Vec<String> {
         let mut wrong = self.check_address_indexes();
         for (id, ring) in self.rings.iter() {
@@ -53,7 +53,8 @@ impl Scheduler {
         wrong
     }
 
-    /// Checks that each address is in the lists in which it should be, and that these have no others.
+    /// Checks that each address is in the lists in which it should be, and that these have no
+    /// others.
     fn check_address_indexes(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         for (id, address) in self.addresses.iter() {

@@ -1,7 +1,7 @@
 //! Scheduler inputs: updates to Nodes, pools, egress IPs and settings.
 //!
-//! No update moves an IP, although a removed IP leaves its Node. Updates only mark the affected placements, and
-//! [`Scheduler::place`] or [`Scheduler::recompute`] acts on them.
+//! No update moves an IP, although a removed IP leaves its Node. Updates only mark the affected
+//! placements, and [`Scheduler::place`] or [`Scheduler::recompute`] acts on them.
 
 use std::net::IpAddr;
 
@@ -15,8 +15,8 @@ use crate::command::Selector;
 use crate::settings::Policy;
 
 impl Scheduler {
-    /// Changes the policy, and moves nothing: R11.36. `ConsistentHash` ends all pins. Returns the addresses that had
-    /// one, in order.
+    /// Changes the policy, and moves nothing: R11.36. `ConsistentHash` ends all pins. Returns the
+    /// addresses that had one, in order.
     pub fn set_policy(&mut self, policy: Policy) -> Vec<IpAddr> {
         self.policy = policy;
         self.needs_recompute = true;
@@ -37,7 +37,8 @@ impl Scheduler {
         unpinned
     }
 
-    /// Changes how many addresses a Node without a capacity of its own may host. Clamped to 0..=255.
+    /// Changes how many addresses a Node without a capacity of its own may host. Clamped to
+    /// 0..=255.
     pub fn set_default_capacity(&mut self, capacity: u32) {
         let capacity = capacity.min(LARGEST_CAPACITY);
         if capacity == self.default_capacity {
@@ -62,7 +63,8 @@ impl Scheduler {
         }
     }
 
-    /// Changes the share of a pool's Nodes, in percent, that must be not ready for placements to stay on them: R11.24.
+    /// Changes the share of a pool's Nodes, in percent, that must be not ready for placements to
+    /// stay on them: R11.24.
     pub fn set_unready_share(&mut self, share: u32) {
         let before = std::mem::replace(&mut self.unready_share, share);
         let over = |ring: &Ring| ring.is_disrupted(before) && !ring.is_disrupted(share);
@@ -109,7 +111,8 @@ impl Scheduler {
         self.remove_node_if_unused(id);
     }
 
-    /// Replaces what is declared of a Node. A pool gets its own ring with its first exclusion, and loses it with its last.
+    /// Replaces what is declared of a Node. A pool gets its own ring with its first exclusion, and
+    /// loses it with its last.
     fn set_node_input(&mut self, id: u32, input: Option<NodeInput>) {
         let now = input
             .as_ref()
@@ -163,8 +166,8 @@ impl Scheduler {
         self.remove_pool_if_unused(pool);
     }
 
-    /// Declares a granted address, and where it is. For an address that is known already everything is replaced, its
-    /// placement included.
+    /// Declares a granted address, and where it is. For an address that is known already everything
+    /// is replaced, its placement included.
     pub fn put_address(&mut self, ip: IpAddr, input: AddressInput) {
         self.remove_address(ip);
         self.needs_recompute = true;
@@ -312,8 +315,8 @@ impl Scheduler {
                 }
                 _ => {}
             }
-            // That can also be so where the Node left: a point that it shared may be the first one that another Node
-            // owns.
+            // That can also be so where the Node left: a point that it shared may be the first one
+            // that another Node owns.
             if ring.has_room() && !ring.unassigned.is_empty() {
                 self.pending_rings.insert(ring_id);
             }

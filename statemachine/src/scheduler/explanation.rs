@@ -15,7 +15,8 @@ pub struct Explanation {
     pub no_agent: u32,
     /// Nodes that do not run Linux.
     pub not_linux: u32,
-    /// Nodes that the pool's selector does not match. If the pool is unknown, these are all that pass the tests before.
+    /// Nodes that the pool's selector does not match. If the pool is unknown, these are all that
+    /// pass the tests before.
     pub selector_mismatch: u32,
     /// Nodes that are drained.
     pub drained: u32,
@@ -23,10 +24,11 @@ pub struct Explanation {
     pub excluded: u32,
     /// Nodes without room.
     pub at_capacity: u32,
-    /// Nodes that pass every test. An address can be without a Node all the same, if each point of these Nodes belongs
-    /// to a Node with a smaller name.
+    /// Nodes that pass every test. An address can be without a Node all the same, if each point of
+    /// these Nodes belongs to a Node with a smaller name.
     pub eligible: u32,
-    /// Whether it stays on a Node that is not ready, because most of the pool's Nodes are not: R11.24.
+    /// Whether it stays on a Node that is not ready, because most of the pool's Nodes are not:
+    /// R11.24.
     pub stays: bool,
     /// Each Node by name, and the first test that it fails.
     pub nodes: Vec<(Name, Option<Ineligible>)>,

@@ -1,15 +1,18 @@
-//! The egress IP scheduler, which assigns egress IPs to Nodes (`spec/11-placement.md`, `spec/12-operators.md`).
+//! The egress IP scheduler, which assigns egress IPs to Nodes (`spec/11-placement.md`,
+//! `spec/12-operators.md`).
 //!
-//! [`Scheduler`] is an in-memory index derived from the rows: Nodes, the node selectors of pools, and egress IPs. It
-//! returns its placements as [`Decision`]s, and must never know about rows or revisions. Decisions depend on the
-//! declared objects and the current placements, never on the order of updates, so a scheduler rebuilt from the rows
-//! decides exactly like the one that it replaces.
+//! [`Scheduler`] is an in-memory index derived from the rows: Nodes, the node selectors of pools,
+//! and egress IPs. It returns its placements as [`Decision`]s, and must never know about rows or
+//! revisions. Decisions depend on the declared objects and the current placements, never on the
+//! order of updates, so a scheduler rebuilt from the rows decides exactly like the one that it
+//! replaces.
 //!
-//! Pools with equal selectors share a hash ring, except that a pool with an excluded Node has its own. Work is
-//! proportional to the change. A Node that joins, leaves, fills up or regains capacity touches only its own ring
-//! points, and placing an IP searches only Nodes with spare capacity.
+//! Pools with equal selectors share a hash ring, except that a pool with an excluded Node has its
+//! own. Work is proportional to the change. A Node that joins, leaves, fills up or regains capacity
+//! touches only its own ring points, and placing an IP searches only Nodes with spare capacity.
 //!
-//! `declare` takes updates, `place` and `recompute` make the decisions, and `operate` has the operator commands.
+//! `declare` takes updates, `place` and `recompute` make the decisions, and `operate` has the
+//! operator commands.
 
 mod address;
 mod bitmap;
@@ -90,8 +93,8 @@ impl Default for Scheduler {
 }
 
 impl Scheduler {
-    /// A scheduler that knows nothing yet. `default_capacity` is how many addresses a Node without a capacity of its
-    /// own may host. It is clamped to 0..=255.
+    /// A scheduler that knows nothing yet. `default_capacity` is how many addresses a Node without
+    /// a capacity of its own may host. It is clamped to 0..=255.
     pub fn new(policy: Policy, default_capacity: u32) -> Scheduler {
         Scheduler {
             policy,

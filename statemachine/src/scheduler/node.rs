@@ -47,8 +47,8 @@ pub(super) struct Node {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RingKey {
     pub selector: Selector,
-    /// The ring's only pool, while any Node is excluded from it. So a further exclusion touches one Node's points, and
-    /// does not build another ring.
+    /// The ring's only pool, while any Node is excluded from it. So a further exclusion touches one
+    /// Node's points, and does not build another ring.
     pub pool: Option<Name>,
 }
 
@@ -91,8 +91,9 @@ impl Node {
         self.seats.iter().any(|seat| seat.ring == ring)
     }
 
-    /// The first eligibility test, except capacity, that it fails for a pool with this selector: R11.1. An unknown pool
-    /// has no selector, and matches no Node. `pool` may be omitted if no Node is excluded from it.
+    /// The first eligibility test, except capacity, that it fails for a pool with this selector:
+    /// R11.1. An unknown pool has no selector, and matches no Node. `pool` may be omitted if no
+    /// Node is excluded from it.
     pub fn why_ineligible(
         &self,
         selector: Option<&Selector>,
@@ -143,8 +144,8 @@ impl Node {
                 .is_none()
     }
 
-    /// Why an address of this pool, with this selector, can no longer be on it: R11.10. With `unready_stays`, it does
-    /// not matter whether the Node is ready.
+    /// Why an address of this pool, with this selector, can no longer be on it: R11.10. With
+    /// `unready_stays`, it does not matter whether the Node is ready.
     pub fn eviction_reason(
         &self,
         selector: &Selector,

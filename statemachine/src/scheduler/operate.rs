@@ -12,9 +12,9 @@ use crate::outcome::Ineligible;
 use crate::settings::Policy;
 
 impl Scheduler {
-    /// Puts an address on a Node if it is elsewhere, and pins it there: R12.1, R12.2. Siblings do not matter. An
-    /// unknown Node counts as not live, and an unknown address changes nothing. Under `ConsistentHash` nothing changes
-    /// either.
+    /// Puts an address on a Node if it is elsewhere, and pins it there: R12.1, R12.2. Siblings do
+    /// not matter. An unknown Node counts as not live, and an unknown address changes nothing.
+    /// Under `ConsistentHash` nothing changes either.
     pub fn pin(&mut self, ip: IpAddr, node: &str) -> Result<Option<Decision>, Ineligible> {
         let Some(&address) = self.address_ids.get(&ip) else {
             return Ok(None);
@@ -40,11 +40,12 @@ impl Scheduler {
         std::mem::take(&mut self.addresses[*address].pinned)
     }
 
-    /// Moves addresses to Nodes that host fewer, one after the other: R12.10 to R12.12. If all eligible Nodes host
-    /// siblings, an address can move to one of them only if its own Node hosts one, too.
+    /// Moves addresses to Nodes that host fewer, one after the other: R12.10 to R12.12. If all
+    /// eligible Nodes host siblings, an address can move to one of them only if its own Node hosts
+    /// one, too.
     ///
-    /// Returns the decisions in the order in which they were made. An address can move more than once. Under
-    /// `ConsistentHash` there are none.
+    /// Returns the decisions in the order in which they were made. An address can move more than
+    /// once. Under `ConsistentHash` there are none.
     pub fn rebalance(&mut self, max_moves: u32) -> Vec<Decision> {
         let mut decisions = Vec::new();
         if self.policy == Policy::ConsistentHash {

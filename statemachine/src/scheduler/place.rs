@@ -1,5 +1,5 @@
-//! The placement pass of the `sticky` and `spread` policies. It evicts egress IPs from ineligible Nodes, and assigns
-//! those that have no Node.
+//! The placement pass of the `sticky` and `spread` policies. It evicts egress IPs from ineligible
+//! Nodes, and assigns those that have no Node.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,11 +18,12 @@ type Evictions = BTreeMap<u32, (Name, MoveReason)>;
 impl Scheduler {
     /// Makes one placement pass: R11.10 to R11.16. Under `ConsistentHash` it does nothing.
     ///
-    /// It ends at most `most` placements, and makes at most as many. [`Scheduler::is_behind`] says whether more are
-    /// due.
+    /// It ends at most `most` placements, and makes at most as many. [`Scheduler::is_behind`] says
+    /// whether more are due.
     ///
-    /// Returns one decision for each address that has another Node than before, or none, in the order of addresses. If
-    /// an address left its Node and found another, that is one decision, with the reason why it left.
+    /// Returns one decision for each address that has another Node than before, or none, in the
+    /// order of addresses. If an address left its Node and found another, that is one decision,
+    /// with the reason why it left.
     pub fn place(&mut self, most: usize) -> Vec<Decision> {
         if self.policy == Policy::ConsistentHash {
             return Vec::new();
@@ -46,7 +47,8 @@ impl Scheduler {
             .collect()
     }
 
-    /// The decision about an address that has its new Node already. `left` is the Node that it left, and why.
+    /// The decision about an address that has its new Node already. `left` is the Node that it
+    /// left, and why.
     pub(super) fn build_decision(
         &self,
         address: u32,
@@ -81,8 +83,8 @@ impl Scheduler {
         }
     }
 
-    /// Whether an address stays on a Node that is not ready, because too many of its pool's Nodes are not: R11.24,
-    /// R11.28.
+    /// Whether an address stays on a Node that is not ready, because too many of its pool's Nodes
+    /// are not: R11.24, R11.28.
     pub(super) fn stays_on_unready_node(&self, address: u32, node: u32) -> bool {
         self.policy != Policy::ConsistentHash
             && self.ring_of(address).is_some_and(|ring| {
@@ -165,8 +167,8 @@ impl Scheduler {
             .collect()
     }
 
-    /// Assigns unassigned addresses in order. One sweep is enough: a placement only uses capacity, so an address
-    /// without an eligible Node has none later either.
+    /// Assigns unassigned addresses in order. One sweep is enough: a placement only uses capacity,
+    /// so an address without an eligible Node has none later either.
     fn place_unassigned(&mut self, most: usize) -> Vec<u32> {
         let mut placed = Vec::new();
         let mut next: BTreeMap<Order, u32> = BTreeMap::new();

@@ -9,9 +9,9 @@ use crate::settings::Policy;
 type PreviousPlacements = Vec<(u32, Option<u32>)>;
 
 impl Scheduler {
-    /// Recomputes the placement of all addresses, in order, as if there were no placements: R11.29 to R11.33. It does
-    /// nothing under the other policies, or if nothing changed since the last time. At most `most` addresses move.
-    /// [`Scheduler::is_behind`] says whether more are due.
+    /// Recomputes the placement of all addresses, in order, as if there were no placements: R11.29
+    /// to R11.33. It does nothing under the other policies, or if nothing changed since the last
+    /// time. At most `most` addresses move. [`Scheduler::is_behind`] says whether more are due.
     ///
     /// Returns only what differs, in the order of addresses.
     pub fn recompute(&mut self, most: usize) -> Vec<Decision> {
@@ -95,7 +95,8 @@ impl Scheduler {
         }
     }
 
-    /// Places an address on `to`, or on no Node. `from` is the emptied Node on which it was, if it was on any.
+    /// Places an address on `to`, or on no Node. `from` is the emptied Node on which it was, if it
+    /// was on any.
     fn reassign(&mut self, address: u32, from: Option<u32>, to: Option<u32>) {
         match (from, to) {
             (None, Some(node)) => self.assign(address, node),

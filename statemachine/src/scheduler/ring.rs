@@ -8,7 +8,8 @@ use super::node::{Node, RingKey};
 use super::ring_points::{Insertion, Removal, RingPoints};
 use super::slab::Slab;
 
-/// The Nodes that pass all tests for a key but that of capacity. They are its *members*, each with its points.
+/// The Nodes that pass all tests for a key but that of capacity. They are its *members*, each with
+/// its points.
 #[derive(Clone, Debug)]
 pub(super) struct Ring {
     pub key: RingKey,
@@ -29,8 +30,8 @@ struct Member {
     node: u32,
     load: u32,
     room: bool,
-    /// How many of its points are its own. A Node can share all its points with one of a smaller name. CRC-32 is
-    /// linear, so two names of one length and one hash have all points in common.
+    /// How many of its points are its own. A Node can share all its points with one of a smaller
+    /// name. CRC-32 is linear, so two names of one length and one hash have all points in common.
     owned: usize,
     /// Its slot in its level, while it is in one.
     slot: Option<usize>,
@@ -49,7 +50,8 @@ impl Ring {
         }
     }
 
-    /// Whether so many Nodes are not ready that placements stay on them: R11.24 to R11.27. `share` is in percent.
+    /// Whether so many Nodes are not ready that placements stay on them: R11.24 to R11.27. `share`
+    /// is in percent.
     pub fn is_disrupted(&self, share: u32) -> bool {
         let all = self.unready as usize + self.members.len();
         let unready = self.unready as usize;
@@ -157,7 +159,8 @@ impl Ring {
             .map(|seat| self.members[seat].node)
     }
 
-    /// The `wanted` Node with room that hosts the fewest addresses. Of several, it is the first from this key on.
+    /// The `wanted` Node with room that hosts the fewest addresses. Of several, it is the first
+    /// from this key on.
     pub fn find_least_loaded_node(
         &self,
         key: u32,
@@ -185,10 +188,11 @@ impl Ring {
         let list = self.levels.members_at(level);
         let wanted =
             |seat: u32| self.members[seat].load == level && wanted(self.members[seat].node);
-        // This ends at the first wanted Node, and saves the walk if a whole level is in a zone that is taken.
+        // This ends at the first wanted Node, and saves the walk if a whole level is in a zone that
+        // is taken.
         list.iter().find(|seat| wanted(**seat))?;
-        // A walk along the ring meets a Node of this level after about `len / list` Nodes. If this level has only a
-        // few, it is shorter to compute the distance of each.
+        // A walk along the ring meets a Node of this level after about `len / list` Nodes. If this
+        // level has only a few, it is shorter to compute the distance of each.
         if list.len() * list.len() * 4 < self.levels.len() {
             return list
                 .iter()
@@ -279,7 +283,8 @@ mod tests {
     use crate::scheduler::NodeInput;
     use crate::session::Life;
 
-    /// Asking each Node of a level and walking the circle must find the same one, also behind the wrap.
+    /// Asking each Node of a level and walking the circle must find the same one, also behind the
+    /// wrap.
     #[test]
     fn scanning_a_level_and_walking_the_ring_find_the_same_node() {
         let mut nodes = Slab::new();

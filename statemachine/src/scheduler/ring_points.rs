@@ -4,7 +4,8 @@ use super::bitmap::Bitmap;
 
 /// How many points a Node has on a ring. It has fewer if two of its own have one hash.
 const POINTS: u32 = 50;
-/// The buckets are doubled when they have more points than this on average. So one is read in a cache line or two.
+/// The buckets are doubled when they have more points than this on average. So one is read in a
+/// cache line or two.
 const MAX_POINTS_PER_BUCKET: usize = 8;
 const MIN_BUCKETS: usize = 64;
 
@@ -21,8 +22,8 @@ pub(super) fn node_points(name: &str) -> Box<[u32]> {
     points.into()
 }
 
-/// Points in the order of their hashes. A point is *open* if its member owns it and has room. A search sees only open
-/// points, and skips buckets that have none.
+/// Points in the order of their hashes. A point is *open* if its member owns it and has room. A
+/// search sees only open points, and skips buckets that have none.
 #[derive(Clone, Debug)]
 pub(super) struct RingPoints {
     buckets: Vec<Bucket>,
@@ -93,8 +94,8 @@ impl RingPoints {
         (hash >> self.shift) as usize
     }
 
-    /// Adds a point, which is closed at first. `precedes(other)` says whether the new member's name is smaller than
-    /// that of `other`.
+    /// Adds a point, which is closed at first. `precedes(other)` says whether the new member's name
+    /// is smaller than that of `other`.
     pub fn insert(&mut self, hash: u32, member: u32, precedes: impl Fn(u32) -> bool) -> Insertion {
         if self.points >= self.buckets.len() * MAX_POINTS_PER_BUCKET {
             self.grow();
@@ -196,7 +197,8 @@ impl RingPoints {
         }
     }
 
-    /// The member of the first open point from the key on that `wanted` accepts. After the last point comes the first.
+    /// The member of the first open point from the key on that `wanted` accepts. After the last
+    /// point comes the first.
     pub fn find_open_member(&self, key: u32, wanted: impl Fn(u32) -> bool) -> Option<u32> {
         let find = |points: &[Point]| {
             points

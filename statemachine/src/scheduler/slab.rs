@@ -2,8 +2,8 @@
 
 use std::ops::{Index, IndexMut};
 
-/// Values by id. The ids of removed values are used again. So an id says nothing about order or age, and must never
-/// decide anything that is visible outside.
+/// Values by id. The ids of removed values are used again. So an id says nothing about order or
+/// age, and must never decide anything that is visible outside.
 #[derive(Clone, Debug)]
 pub(super) struct Slab<T> {
     items: Vec<Option<T>>,

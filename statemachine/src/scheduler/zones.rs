@@ -1,4 +1,5 @@
-//! Zone anti-affinity: spreads the IPs of one family of an Egress with `balance: zone` over different zones (R11.43).
+//! Zone anti-affinity: spreads the IPs of one family of an Egress with `balance: zone` over
+//! different zones (R11.43).
 
 use std::net::IpAddr;
 
@@ -45,8 +46,8 @@ impl Scheduler {
         Some(self.relocate(address, to, MoveReason::Rebalance))
     }
 
-    /// The zones that an address skips while it has a choice, the longest list first. `None` stands for the Nodes
-    /// without a zone. There is no list unless its Egress is zonal.
+    /// The zones that an address skips while it has a choice, the longest list first. `None` stands
+    /// for the Nodes without a zone. There is no list unless its Egress is zonal.
     pub(super) fn list_skipped_zones(&self, address: u32) -> Vec<Vec<Option<&Name>>> {
         let own = &self.addresses[address];
         if self.policy == Policy::ConsistentHash

@@ -9,8 +9,9 @@ use super::{Store, index};
 use crate::{Applied, Entry, Ledger};
 
 impl Store {
-    /// Applies an entry to the ledger, and atomically writes its changes with the caller's position. They survive a
-    /// process crash after [`Store::flush`]. After an error the store rejects further writes.
+    /// Applies an entry to the ledger, and atomically writes its changes with the caller's
+    /// position. They survive a process crash after [`Store::flush`]. After an error the store
+    /// rejects further writes.
     pub fn apply(&self, entry: &Entry, position: &[u8]) -> Result<Applied, StoreError> {
         self.apply_with(position, |ledger| ledger.apply(entry))
     }
@@ -20,7 +21,8 @@ impl Store {
         self.apply_with(position, |_| Applied::default()).map(drop)
     }
 
-    /// Whether the history exceeds its bounds by more than the last entry could drop. Each further entry drops more.
+    /// Whether the history exceeds its bounds by more than the last entry could drop. Each further
+    /// entry drops more.
     pub fn has_trim_backlog(&self) -> bool {
         self.has_trim_backlog.load(Ordering::Relaxed)
     }

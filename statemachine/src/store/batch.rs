@@ -31,7 +31,8 @@ impl<'a> StagedBatch<'a> {
         }
     }
 
-    /// Puts a value, or removes it if `new` is `None`. `old` is the whole value that is stored under the key now.
+    /// Puts a value, or removes it if `new` is `None`. `old` is the whole value that is stored
+    /// under the key now.
     pub(super) fn put(
         &mut self,
         key: &[u8],
@@ -49,8 +50,8 @@ impl<'a> StagedBatch<'a> {
         Ok(())
     }
 
-    /// Puts a value in parts, and removes the further parts of a longer value before it. An empty value removes all
-    /// parts.
+    /// Puts a value in parts, and removes the further parts of a longer value before it. An empty
+    /// value removes all parts.
     fn put_parts(&mut self, key: &[u8], new: &[u8]) -> Result<(), StoreError> {
         let before = self.disk.tree.get(key)?.as_deref().map_or(0, count_parts);
         let mut chunks = new.chunks(PART_BYTES);
@@ -71,8 +72,8 @@ impl<'a> StagedBatch<'a> {
         Ok(())
     }
 
-    /// Puts a value of the history under a key that was never used. Readers of the whole store see from the revision in
-    /// the key that it is newer than what they read, and leave it out.
+    /// Puts a value of the history under a key that was never used. Readers of the whole store see
+    /// from the revision in the key that it is newer than what they read, and leave it out.
     pub(super) fn put_new(&mut self, key: &[u8], value: &[u8]) {
         if value.len() <= PART_BYTES {
             self.batch.insert(key.into(), Some(value.into()));
@@ -95,7 +96,8 @@ impl<'a> StagedBatch<'a> {
         }
     }
 
-    /// Writes the batch. In the same step, readers of the whole store get the old values that they have yet to read.
+    /// Writes the batch. In the same step, readers of the whole store get the old values that they
+    /// have yet to read.
     pub(super) fn commit(mut self, meta: &Meta, buffer: &mut Vec<u8>) -> Result<(), StoreError> {
         buffer.clear();
         codec::encode_into(Kind::Meta, meta, buffer)

@@ -1,7 +1,7 @@
 //! A sled tree that coalesces the writes of several entries into one batch.
 //!
-//! sled 0.34.7 hands its buffer to another thread for every batch (`PageCache::pin_log`), which costs more than
-//! a small entry itself. Readers see the pending writes as if sled had them.
+//! sled 0.34.7 hands its buffer to another thread for every batch (`PageCache::pin_log`), which
+//! costs more than a small entry itself. Readers see the pending writes as if sled had them.
 
 use std::ops::{Bound, RangeBounds};
 
@@ -58,16 +58,18 @@ impl BufferedTree {
         self.chunks.range(range)
     }
 
-    /// See [`Chunks::last_in_range`], also for what may be removed meanwhile. It includes the pending writes.
+    /// See [`Chunks::last_in_range`], also for what may be removed meanwhile. It includes the
+    /// pending writes.
     pub(crate) fn last_in_range(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
         self.write_pending_for(&(from..to))?;
         self.chunks.last_in_range(from, to)
     }
 
-    /// The last key of a short range that has the length of `last`, with its value. It may have been removed since sled
-    /// got it.
+    /// The last key of a short range that has the length of `last`, with its value. It may have
+    /// been removed since sled got it.
     ///
-    /// This leaves the pending writes alone. It is only right where keys are put in ascending order, and only once.
+    /// This leaves the pending writes alone. It is only right where keys are put in ascending
+    /// order, and only once.
     pub(crate) fn last_appended(
         &self,
         first: &[u8],
@@ -109,13 +111,14 @@ impl BufferedTree {
         }
     }
 
-    /// Hands the pending writes to sled. If that fails they stay pending, so the next caller fails too.
+    /// Hands the pending writes to sled. If that fails they stay pending, so the next caller fails
+    /// too.
     pub(crate) fn write_pending(&self) -> Result<(), StoreError> {
         self.flush_to_sled(&mut self.pending.lock())
     }
 
-    /// Hands all pending writes to sled if one of them is in the range. A batch may wait for the disk, and entries wait
-    /// behind it, so a reader of other keys must not cause one.
+    /// Hands all pending writes to sled if one of them is in the range. A batch may wait for the
+    /// disk, and entries wait behind it, so a reader of other keys must not cause one.
     fn write_pending_for<K: AsRef<[u8]>>(
         &self,
         range: &impl RangeBounds<K>,

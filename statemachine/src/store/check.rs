@@ -23,14 +23,16 @@ impl Store {
         self.check().map(|meta| meta.digest)
     }
 
-    /// Reads everything that is stored as of the latest entry, while later entries go on. Checks that:
+    /// Reads everything that is stored as of the latest entry, while later entries go on. Checks
+    /// that:
     ///
     /// - every value decodes,
     /// - the rows have the number and the digest that are recorded,
     /// - the rows make a ledger without a violation,
     /// - the history has no gap,
     /// - the index has the pairs of the changes that the history keeps, and no others,
-    /// - the audit trail has the records that its queues count, and its index has those of addresses.
+    /// - the audit trail has the records that its queues count, and its index has those of
+    ///   addresses.
     pub fn check(self: &Arc<Store>) -> Result<Meta, StoreError> {
         loop {
             match self.check_once() {
@@ -69,7 +71,8 @@ struct Tally {
     trail: trail::Tally,
     text: String,
     buffer: Vec<u8>,
-    /// A value of which not all parts are read: its key, the parts so far, and how many are to come.
+    /// A value of which not all parts are read: its key, the parts so far, and how many are to
+    /// come.
     partial: Option<(IVec, Vec<u8>, u16)>,
 }
 
@@ -196,7 +199,8 @@ struct IndexTally {
     sum: u128,
     /// The last pair read of each run.
     ends: BTreeMap<Run, IndexPair>,
-    /// The first piece of each run. Some of its pairs may be merged into the next level already, which is read later.
+    /// The first piece of each run. Some of its pairs may be merged into the next level already,
+    /// which is read later.
     heads: Vec<(Run, Vec<IndexPair>)>,
 }
 

@@ -1,11 +1,12 @@
 //! Packs adjacent records into one compressed sled value, a *chunk*.
 //!
-//! sled 0.34.7 has at most 16 values in a page, and keeps some hundred bytes in memory for every page, cached or not.
-//! With one value per row, that would nearly double the ledger's memory.
+//! sled 0.34.7 has at most 16 values in a page, and keeps some hundred bytes in memory for every
+//! page, cached or not. With one value per row, that would nearly double the ledger's memory.
 //!
-//! A chunk is stored under an upper bound of its keys, so the chunk of a key is the first one from there on. Records
-//! whose keys differ in the first byte never share a chunk. Where chunks end depends on how the writes were joined, so
-//! it may differ between replicas. Digests and snapshots know only records.
+//! A chunk is stored under an upper bound of its keys, so the chunk of a key is the first one from
+//! there on. Records whose keys differ in the first byte never share a chunk. Where chunks end
+//! depends on how the writes were joined, so it may differ between replicas. Digests and snapshots
+//! know only records.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
@@ -16,8 +17,9 @@ use snap::raw::{Decoder, Encoder, decompress_len};
 use super::error::StoreError;
 use super::records::{Record, put_record, record_bytes, take_records};
 
-/// The most bytes of a chunk with several records, before it is compressed. Each change of a record writes its chunk
-/// again, and sled may keep 16,384 pages beyond the size of its cache (`Lru::accessed`).
+/// The most bytes of a chunk with several records, before it is compressed. Each change of a record
+/// writes its chunk again, and sled may keep 16,384 pages beyond the size of its cache
+/// (`Lru::accessed`).
 const CHUNK_BYTES: usize = 2 * 1024;
 /// Snappy's maximum expansion factor. A chunk that claims more is corrupt.
 const EXPANSION_MAX: usize = 22;
@@ -90,8 +92,8 @@ fn damaged_chunk_error(key: &[u8]) -> StoreError {
 pub(crate) struct Chunks(pub(super) Tree);
 
 impl Chunks {
-    /// The first chunk from a key of sled on, unless its first byte is beyond the records up to `to`. A batch is seen
-    /// whole or not at all (`Iter::next`).
+    /// The first chunk from a key of sled on, unless its first byte is beyond the records up to
+    /// `to`. A batch is seen whole or not at all (`Iter::next`).
     fn first_chunk_in(
         &self,
         from: Bound<&[u8]>,
@@ -128,7 +130,8 @@ impl Chunks {
             .map(|(_, value)| value.into()))
     }
 
-    /// The records in a range. None is missed that is there during the whole reading, whatever is written meanwhile.
+    /// The records in a range. None is missed that is there during the whole reading, whatever is
+    /// written meanwhile.
     pub(super) fn range<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Iter<'_> {
         let [from, to] = [range.start_bound(), range.end_bound()]
             .map(|bound| bound.map(|key| key.as_ref().into()));
@@ -141,9 +144,11 @@ impl Chunks {
         }
     }
 
-    /// The last record from `from` on that is before `to`. Where records are removed meanwhile, the lowest must go first.
+    /// The last record from `from` on that is before `to`. Where records are removed meanwhile, the
+    /// lowest must go first.
     pub(super) fn last_in_range(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
-        // The chunk of `to` may begin after it, so the search begins with the last record of the chunk before.
+        // The chunk of `to` may begin after it, so the search begins with the last record of the
+        // chunk before.
         let before = self
             .0
             .range(chunk_key(from)..chunk_key(to))
@@ -160,7 +165,8 @@ impl Chunks {
         self.range(from..to).last().transpose()
     }
 
-    /// Makes all writes in one batch. After a crash, sled 0.34.7 has it whole or not at all (`Tree::apply_batch`).
+    /// Makes all writes in one batch. After a crash, sled 0.34.7 has it whole or not at all
+    /// (`Tree::apply_batch`).
     pub(super) fn write(&self, writes: &Writes) -> Result<(), StoreError> {
         let mut batch = Batch::default();
         let mut encoder = Encoder::new();
@@ -191,14 +197,16 @@ impl Chunks {
             put_chunks(&mut batch, &mut encoder, &key, &records);
         }
 
-        // sled 0.34.7 has no backpressure, and can deadlock once all its I/O threads are busy (`bump_tip`). Before
-        // the batch, unlike after it, this costs nothing if the replica's periodic flush has come in between.
+        // sled 0.34.7 has no backpressure, and can deadlock once all its I/O threads are busy
+        // (`bump_tip`). Before the batch, unlike after it, this costs nothing if the replica's
+        // periodic flush has come in between.
         self.0.flush()?;
         Ok(self.0.apply_batch(batch)?)
     }
 }
 
-/// Replaces a chunk by as many as these records need, which are of about equal size. The last one keeps the key.
+/// Replaces a chunk by as many as these records need, which are of about equal size. The last one
+/// keeps the key.
 fn put_chunks(batch: &mut Batch, encoder: &mut Encoder, key: &IVec, records: &[Record<'_>]) {
     let total: usize = records.iter().map(record_bytes).sum();
     if total == 0 {
@@ -229,8 +237,8 @@ fn put_chunks(batch: &mut Batch, encoder: &mut Encoder, key: &IVec, records: &[R
 
 /// The records of a range, ascending.
 ///
-/// It does a fresh lookup for each chunk. An iterator of sled keeps a copy of its page, and would miss a chunk that a
-/// split has put there since.
+/// It does a fresh lookup for each chunk. An iterator of sled keeps a copy of its page, and would
+/// miss a chunk that a split has put there since.
 #[derive(Debug)]
 pub(crate) struct Iter<'a> {
     chunks: &'a Chunks,

@@ -1,4 +1,5 @@
-//! Copies the ledger from its stored rows. Cloning it would keep entries waiting for as long as that takes.
+//! Copies the ledger from its stored rows. Cloning it would keep entries waiting for as long as
+//! that takes.
 
 use std::sync::Arc;
 

@@ -21,12 +21,13 @@ use super::search_keys::{IndexPair, for_each_index_hash};
 use crate::codec::{self, Kind};
 use crate::{Change, Key, Ledger, Revision, Row};
 
-/// A longer value is cut into parts of this many bytes. sled 0.34.7 writes up to 16 chunks as one page, and writes the
-/// page again whenever one of them changes. It puts a page of more than 128 KiB into a file of its own, which it never
-/// syncs (`Log::reserve`).
+/// A longer value is cut into parts of this many bytes. sled 0.34.7 writes up to 16 chunks as one
+/// page, and writes the page again whenever one of them changes. It puts a page of more than 128
+/// KiB into a file of its own, which it never syncs (`Log::reserve`).
 pub(crate) const PART_BYTES: usize = 4 * 1024;
 
-/// The most changes that are written as one value. They take about 2 KiB, and all are decoded to read one.
+/// The most changes that are written as one value. They take about 2 KiB, and all are decoded to
+/// read one.
 pub(super) const BLOCK_CHANGES: usize = 8;
 /// The most that the format allows.
 const BLOCK_CHANGES_MAX: usize = 16;
@@ -42,7 +43,8 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Opens a database, or makes a new one. sled panics on some kinds of damage, which is an error here.
+    /// Opens a database, or makes a new one. sled panics on some kinds of damage, which is an error
+    /// here.
     pub(crate) fn open(path: &Path, cache_bytes: u64) -> Result<Disk, StoreError> {
         super::layout::check_or_mark_version(path)?;
         let config = sled::Config::new()
@@ -94,7 +96,8 @@ impl Disk {
         Ok(IVec::from(whole))
     }
 
-    /// Reads the block of changes that contains a revision. It is empty once the block's removal has reached sled.
+    /// Reads the block of changes that contains a revision. It is empty once the block's removal
+    /// has reached sled.
     pub(crate) fn read_change_block(&self, revision: Revision) -> Result<Vec<Change>, StoreError> {
         // The parts of a long value come after its key, and have longer keys.
         let within = |changes: usize| {
@@ -132,8 +135,8 @@ impl Disk {
         })
     }
 
-    /// Loads all rows. Checks that each of them decodes to what its key names, and that the store's metadata agrees
-    /// with their number and digest.
+    /// Loads all rows. Checks that each of them decodes to what its key names, and that the store's
+    /// metadata agrees with their number and digest.
     pub(crate) fn load(&self) -> Result<Loaded, StoreError> {
         catch_sled_panic(|| self.load_unguarded())
     }
@@ -176,7 +179,8 @@ impl Disk {
         })
     }
 
-    /// Sends all rows in the order of their keys, and then checks them against the store's metadata.
+    /// Sends all rows in the order of their keys, and then checks them against the store's
+    /// metadata.
     #[allow(
         clippy::needless_pass_by_value,
         reason = "dropping the sender tells the receiver that no more rows come"
@@ -215,7 +219,8 @@ impl Disk {
         }
     }
 
-    /// Reads all rows whose keys begin with one of these bytes. Each value is put together from its parts.
+    /// Reads all rows whose keys begin with one of these bytes. Each value is put together from its
+    /// parts.
     pub(super) fn for_each_row(
         &self,
         first: Range<u8>,
@@ -272,7 +277,8 @@ impl Disk {
         })
     }
 
-    /// Reads the history and its index. sled 0.34.7 checks every page that it reads (`logger::read_message`).
+    /// Reads the history and its index. sled 0.34.7 checks every page that it reads
+    /// (`logger::read_message`).
     pub(super) fn verify_history_pages(&self) -> Result<(), StoreError> {
         let trail = [TRAIL]..[ROWS];
         let feed = [CHANGES]..[INDEX + 1];
@@ -338,7 +344,8 @@ impl Disk {
         }
     }
 
-    /// Hands all that is written to the operating system. sled 0.34.7 has written all of it when `Db::flush` returns.
+    /// Hands all that is written to the operating system. sled 0.34.7 has written all of it when
+    /// `Db::flush` returns.
     pub(crate) fn flush(&self) -> Result<(), StoreError> {
         self.tree.write_pending()?;
         self.db.flush()?;
@@ -356,8 +363,8 @@ impl Disk {
     }
 }
 
-/// Tries for a second to open something that is in use. A process that ends keeps its locks for a moment, and so do
-/// sled's threads after a database was closed.
+/// Tries for a second to open something that is in use. A process that ends keeps its locks for a
+/// moment, and so do sled's threads after a database was closed.
 pub(super) fn retry_while_in_use<T>(
     mut attempt: impl FnMut() -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {

@@ -1,8 +1,10 @@
-//! Wraps a snapshot file so that the CLIs of releases before 0.4.0 can save it, but no build of them can restore it.
+//! Wraps a snapshot file so that the CLIs of releases before 0.4.0 can save it, but no build of
+//! them can restore it.
 //!
-//! Those CLIs keep a backup only if its header has a cluster version that they support, and read no row of it. So an
-//! envelope is itself a snapshot file, with cluster version 0 in its header. Its records have the bytes of the real
-//! file. Their keys are in the range of rows but name none, so loading them as rows fails, and the error shows the key.
+//! Those CLIs keep a backup only if its header has a cluster version that they support, and read no
+//! row of it. So an envelope is itself a snapshot file, with cluster version 0 in its header. Its
+//! records have the bytes of the real file. Their keys are in the range of rows but name none, so
+//! loading them as rows fails, and the error shows the key.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -19,8 +21,8 @@ use crate::codec::{self, Kind};
 
 /// The cluster version in an envelope's header. No ledger has it.
 pub(super) const ENVELOPE_VERSION: Rules = 0;
-/// The first cluster version that no release before 0.4.0 supports. An earlier snapshot is never wrapped, because a
-/// rollback may need it.
+/// The first cluster version that no release before 0.4.0 supports. An earlier snapshot is never
+/// wrapped, because a rollback may need it.
 const FIRST_WRAPPED_VERSION: Rules = 4;
 
 /// The key of an envelope's record.

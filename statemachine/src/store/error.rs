@@ -36,7 +36,8 @@ pub enum StoreError {
         /// The underlying error.
         source: CodecError,
     },
-    /// The data was written under a cluster version that this build does not support. It is left as it is.
+    /// The data was written under a cluster version that this build does not support. It is left as
+    /// it is.
     #[error("the data is at cluster version {found}; this build supports up to version {known}")]
     Rules {
         /// The cluster version in effect there.
@@ -57,13 +58,16 @@ pub enum StoreError {
     /// The stored data is inconsistent.
     #[error("{0}")]
     Damaged(String),
-    /// The files of an open store are corrupt: see [`Store::check_files`](super::Store::check_files).
+    /// The files of an open store are corrupt: see
+    /// [`Store::check_files`](super::Store::check_files).
     #[error("the database files are corrupt; affected row kinds: {}", kinds.join(", "))]
     Rotten {
-        /// The kinds of rows that differ or cannot be read, as in [`Key`](crate::Key), or `History`.
+        /// The kinds of rows that differ or cannot be read, as in [`Key`](crate::Key), or
+        /// `History`.
         kinds: Vec<&'static str>,
     },
-    /// An earlier write failed, so memory and disk may differ. The store takes no more writes until it is opened again.
+    /// An earlier write failed, so memory and disk may differ. The store takes no more writes until
+    /// it is opened again.
     #[error("the store is read-only because an earlier write failed")]
     Failed,
     /// The change right after that revision is no longer in the history.
@@ -88,8 +92,8 @@ pub enum StoreError {
         /// The reason.
         why: String,
     },
-    /// So much changed while a snapshot was written that more old values had to be set aside than allowed. The store is
-    /// not affected, and another snapshot can be taken.
+    /// So much changed while a snapshot was written that more old values had to be set aside than
+    /// allowed. The store is not affected, and another snapshot can be taken.
     #[error(
         "too many writes during a snapshot: {bytes} bytes of old values exceed the limit of {allowed}"
     )]

@@ -1,5 +1,5 @@
-//! Appends changes to the feed, and hands the oldest to the audit trail. Up to [`BLOCK_CHANGES`] changes of one entry
-//! share one value, a *block*.
+//! Appends changes to the feed, and hands the oldest to the audit trail. Up to [`BLOCK_CHANGES`]
+//! changes of one entry share one value, a *block*.
 
 use super::batch::{StagedBatch, value_error};
 use super::disk::{BLOCK_CHANGES, Disk};
@@ -11,8 +11,9 @@ use super::trail::Trail;
 use crate::codec::{self, Kind};
 use crate::{Change, Ledger, Millis, Revision, rules};
 
-/// One entry drops up to `TRIM_MIN` changes, or [`TRIM_FACTOR`] times as many as it adds, if that is more. So no entry
-/// takes long after a bound was lowered, and the history comes back to its bounds however much entries add.
+/// One entry drops up to `TRIM_MIN` changes, or [`TRIM_FACTOR`] times as many as it adds, if that
+/// is more. So no entry takes long after a bound was lowered, and the history comes back to its
+/// bounds however much entries add.
 const TRIM_MIN: u64 = 1_000;
 /// See [`TRIM_MIN`].
 const TRIM_FACTOR: u64 = 2;
@@ -98,8 +99,9 @@ impl Feed {
         Ok(())
     }
 
-    /// Drops the oldest changes while there are too many or the oldest one is too old, and trims the trail. The changes
-    /// of this entry, which begin at `fresh`, all stay. Returns how many records are lost before their age.
+    /// Drops the oldest changes while there are too many or the oldest one is too old, and trims
+    /// the trail. The changes of this entry, which begin at `fresh`, all stay. Returns how many
+    /// records are lost before their age.
     pub(super) fn trim(
         &mut self,
         staged: &mut StagedBatch<'_>,
@@ -109,7 +111,8 @@ impl Feed {
         fresh: Revision,
     ) -> Result<u64, StoreError> {
         let steps = TRIM_FACTOR * (meta.history.next - fresh);
-        // A restore empties the feed into the trail, which has the feed's room until the feed needs it.
+        // A restore empties the feed into the trail, which has the feed's room until the feed needs
+        // it.
         let most = bounds.total - meta.history.count().min(bounds.rows);
         // A change has up to two records.
         let mut lost = trail.trim(staged, bounds.since, most, TRIM_MIN.max(2 * steps))?;
@@ -136,8 +139,8 @@ impl Feed {
                 self.oldest.clear();
             }
         }
-        // Records that the trail has just received are trimmed by the next entry, or each write to a full history would
-        // cost two.
+        // Records that the trail has just received are trimmed by the next entry, or each write to
+        // a full history would cost two.
         let dropped = meta.history.first - kept_from;
         self.has_trim_backlog |=
             dropped == budget || (dropped > 0 && steps == 0) || meta.history.count() > bounds.rows;

@@ -1,7 +1,8 @@
 //! Reads a store of format 0, which commit 19a7e00 wrote before the first release.
 //!
-//! Its values claim format version 1 like those of the release, so only their layouts tell the two apart. Rows are
-//! converted to the bytes of format 1, which every later build reads. So nothing here follows later changes of a row.
+//! Its values claim format version 1 like those of the release, so only their layouts tell the two
+//! apart. Rows are converted to the bytes of format 1, which every later build reads. So nothing
+//! here follows later changes of a row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -94,15 +95,16 @@ const RECORD_BYTES_MAX: usize = 16 << 10;
 
 /// The sled database of the store in `dir`, if it has format 0. This writes nothing.
 ///
-/// sled cannot open a database without writing to it. So this searches sled's file for the store's record, which format
-/// 0 wrote with every entry, uncompressed and with a checksum.
+/// sled cannot open a database without writing to it. So this searches sled's file for the store's
+/// record, which format 0 wrote with every entry, uncompressed and with a checksum.
 pub fn database(dir: &Path) -> Result<Option<PathBuf>, StoreError> {
     let Ok(current) = fs::read_to_string(dir.join("CURRENT")) else {
         return Ok(None);
     };
     let database = dir.join(current.trim_end());
     let path = database.join("db");
-    // A database that has this file was opened in a later format, which spares most starts the search.
+    // A database that has this file was opened in a later format, which spares most starts the
+    // search.
     if database.join("layout-1").exists() || !path.is_file() {
         return Ok(None);
     }
@@ -140,8 +142,8 @@ fn starts_with_frame<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> bool {
     frame.is_some_and(|frame| codec::decode_version::<T>(kind, 1, frame).is_ok())
 }
 
-/// Writes a snapshot of format 1 with the rows and the history of a database of format 0. The database is only read:
-/// sled opens a copy at `scratch`, which the caller removes.
+/// Writes a snapshot of format 1 with the rows and the history of a database of format 0. The
+/// database is only read: sled opens a copy at `scratch`, which the caller removes.
 pub fn convert(
     database: &Path,
     scratch: &Path,
@@ -172,7 +174,8 @@ pub fn convert(
             ));
         }
         let new = convert_rows(&old)?;
-        // The changes have kept their layout. Their index has not, and is built again by the first entry.
+        // The changes have kept their layout. Their index has not, and is built again by the first
+        // entry.
         let indexed = (history.first - 1) / RUN_CHANGES * RUN_CHANGES + 1;
         let meta = Meta {
             position,
@@ -244,7 +247,8 @@ fn put_format_1_row(
 
 fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
     let mut new = Rows::new();
-    // For each range: its pool and that pool's cool-down. Pools precede cooling addresses in the order of keys.
+    // For each range: its pool and that pool's cool-down. Pools precede cooling addresses in the
+    // order of keys.
     let mut ranges: Vec<(Range, PoolId, Millis)> = Vec::new();
     let Settings {
         policy,
@@ -312,7 +316,8 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
                 let (until, former): (Millis, Holder) = decode_old_row(key, value)?;
                 let cooling = super::decode_key(&[&[0x16], &key[1..]].concat());
                 let has = |range: &Range| matches!(cooling, Some(crate::Key::Cooling(it)) if range.contains(it));
-                // An address that no pool has cannot be allocated, so it has nothing to cool down for.
+                // An address that no pool has cannot be allocated, so it has nothing to cool down
+                // for.
                 if let Some((_, pool, cool_down)) = ranges.iter().find(|(range, ..)| has(range)) {
                     put_format_1_row(
                         &mut new,

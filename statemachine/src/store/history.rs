@@ -1,4 +1,5 @@
-//! History queries: changes in revision order, and intervals built from their opening and closing changes.
+//! History queries: changes in revision order, and intervals built from their opening and closing
+//! changes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +18,8 @@ use crate::row::{GrantRow, Holder, PlacementRow, PoolId};
 use crate::stamp::Stamp;
 use crate::{Change, Millis, Revision, Tables};
 
-/// How many rows are read at a time while the ledger is locked. That takes a fraction of a millisecond, for which
-/// entries may have to wait.
+/// How many rows are read at a time while the ledger is locked. That takes a fraction of a
+/// millisecond, for which entries may have to wait.
 const ROWS_AT_A_TIME: usize = 256;
 
 fn read_changes(
@@ -57,9 +58,11 @@ fn read_changes(
 /// The filter and page of an interval query.
 #[derive(Clone, Copy, Debug)]
 pub struct Search {
-    /// Only intervals that began before this revision. For the next page, pass that of the last interval's `from`.
+    /// Only intervals that began before this revision. For the next page, pass that of the last
+    /// interval's `from`.
     pub before: Option<Revision>,
-    /// The page size. Intervals without a known beginning all come on the last page, regardless of it.
+    /// The page size. Intervals without a known beginning all come on the last page, regardless of
+    /// it.
     pub limit: usize,
     /// Only intervals that include this time, or may include it because their beginning is unknown.
     pub at: Option<Millis>,
@@ -146,18 +149,18 @@ impl IntervalBuilder {
 }
 
 impl Store {
-    /// At most `limit` changes right after a revision, ascending and without a gap. There are none if the revision is
-    /// the latest, or one that this replica has yet to reach. [`StoreError::TooOld`] if the first of them is no longer
-    /// kept.
+    /// At most `limit` changes right after a revision, ascending and without a gap. There are none
+    /// if the revision is the latest, or one that this replica has yet to reach.
+    /// [`StoreError::TooOld`] if the first of them is no longer kept.
     pub fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, StoreError> {
         read_changes(&self.disk.read(), self.history_extent(), after, limit)
     }
 
     /// The intervals in which an address was held, hosted or attached, latest first.
     ///
-    /// Returns at most `limit` intervals that began before the revision `before`, if that is given. For the next page,
-    /// `before` is the revision of the last interval's `from`. Intervals that began before the history all come on the
-    /// last page.
+    /// Returns at most `limit` intervals that began before the revision `before`, if that is given.
+    /// For the next page, `before` is the revision of the last interval's `from`. Intervals that
+    /// began before the history all come on the last page.
     pub fn history_of_address(
         &self,
         address: IpAddr,
@@ -167,8 +170,8 @@ impl Store {
         self.intervals(SearchKey::Address(address), Search::page(before, limit))
     }
 
-    /// The intervals of an owner, paged like [`Store::history_of_address`]. The owner is named by the text that
-    /// [`owner_text`](super::owner_text) gives, and a Node by `node/NAME`.
+    /// The intervals of an owner, paged like [`Store::history_of_address`]. The owner is named by
+    /// the text that [`owner_text`](super::owner_text) gives, and a Node by `node/NAME`.
     pub fn history_of_owner(
         &self,
         owner: &str,
@@ -178,7 +181,8 @@ impl Store {
         self.intervals(SearchKey::Owner(owner), Search::page(before, limit))
     }
 
-    /// The intervals of an address or an owner, the latest first, and last those whose beginning is not known.
+    /// The intervals of an address or an owner, the latest first, and last those whose beginning is
+    /// not known.
     pub fn intervals(
         &self,
         search_key: SearchKey<'_>,
@@ -231,8 +235,9 @@ impl Store {
         Ok(pairing.finish())
     }
 
-    /// The addresses that an owner gave up in its last `limit` changes of the feed, latest first, each with its pool and
-    /// the holder that it had. Unlike [`Store::history_of_owner`], this reads neither the audit trail nor any row.
+    /// The addresses that an owner gave up in its last `limit` changes of the feed, latest first,
+    /// each with its pool and the holder that it had. Unlike [`Store::history_of_owner`], this
+    /// reads neither the audit trail nor any row.
     pub fn recent_releases(
         &self,
         owner: &str,
@@ -271,8 +276,8 @@ impl Store {
 
     /// The revisions that the index has for a hash, ascending.
     fn find_indexed_revisions(&self, disk: &Disk, hash: u32) -> Result<Vec<Revision>, StoreError> {
-        // The tail comes before the stored runs. So a pair that moves from here to there meanwhile is found twice, not
-        // missed.
+        // The tail comes before the stored runs. So a pair that moves from here to there meanwhile
+        // is found twice, not missed.
         let mut revisions: Vec<Revision> = self
             .tail
             .read()
@@ -391,8 +396,8 @@ fn hosted_subject(address: IpAddr, row: &PlacementRow) -> Subject {
     }
 }
 
-/// Calls `each` for every address of an attachment. The row has the stamp of the last one, and the changes of the
-/// others came right before it: R21.16.
+/// Calls `each` for every address of an attachment. The row has the stamp of the last one, and the
+/// changes of the others came right before it: R21.16.
 fn for_each_attached_subject(
     id: &AttachmentId,
     row: &AttachmentRow,

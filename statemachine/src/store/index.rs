@@ -1,18 +1,20 @@
 //! The history index, an LSM tree that finds changes by the hash of an address or owner.
 //!
-//! The index is a set of pairs, each of a hash and the revision of a change. The pairs are sorted in *runs*. A run of
-//! level 0 has the pairs of [`RUN_CHANGES`] changes. It is written when all of these changes are there; until then
-//! their pairs are in memory. [`FAN_IN`] neighbouring runs of one level are merged into one run of the next level. So
-//! there are only about a dozen runs on each level, and a pair is written once for each level.
+//! The index is a set of pairs, each of a hash and the revision of a change. The pairs are sorted
+//! in *runs*. A run of level 0 has the pairs of [`RUN_CHANGES`] changes. It is written when all of
+//! these changes are there; until then their pairs are in memory. [`FAN_IN`] neighbouring runs of
+//! one level are merged into one run of the next level. So there are only about a dozen runs on
+//! each level, and a pair is written once for each level.
 //!
-//! A run is stored in pieces of at most [`PIECE_PAIRS`] pairs, and the key of a piece is its first pair. So a search
-//! reads only the pieces that can have its hash. A merge goes on with every few entries and writes a few pieces at a
-//! time. The same batch removes the pieces that were merged whole, so the index is complete after every entry, and the
-//! pieces that are stored show how far the merge has come. A piece that was merged in part stays, as the first one of
-//! its run.
+//! A run is stored in pieces of at most [`PIECE_PAIRS`] pairs, and the key of a piece is its first
+//! pair. So a search reads only the pieces that can have its hash. A merge goes on with every few
+//! entries and writes a few pieces at a time. The same batch removes the pieces that were merged
+//! whole, so the index is complete after every entry, and the pieces that are stored show how far
+//! the merge has come. A piece that was merged in part stays, as the first one of its run.
 //!
-//! Pairs move from lower levels to higher ones, and a search goes in the same direction. So it may find a pair twice,
-//! but never misses one. The index depends on nothing but the entries that were applied.
+//! Pairs move from lower levels to higher ones, and a search goes in the same direction. So it may
+//! find a pair twice, but never misses one. The index depends on nothing but the entries that were
+//! applied.
 
 use super::batch::{StagedBatch, value_error};
 use super::chunks::Iter;
@@ -24,19 +26,21 @@ use super::search_keys::IndexPair;
 use crate::Revision;
 use crate::codec::{self, Kind};
 
-/// How many changes a run of level 0 covers. These runs begin at revisions 1, 1 + `RUN_CHANGES`, and so on.
+/// How many changes a run of level 0 covers. These runs begin at revisions 1, 1 + `RUN_CHANGES`,
+/// and so on.
 pub(super) const RUN_CHANGES: u64 = 1_024;
 /// How many runs of one level make one of the next.
 const FAN_IN: u64 = 16;
-/// The most pairs of a piece, which then takes about 1 KiB. sled reads and writes up to 16 chunks at a time.
+/// The most pairs of a piece, which then takes about 1 KiB. sled reads and writes up to 16 chunks
+/// at a time.
 const PIECE_PAIRS: usize = 124;
 /// The most hashes that one change has: those of its address and of three owners.
 const HASHES_MAX: u64 = 4;
-/// Runs are merged and dropped once for every so many changes that are made or dropped. More often would cost more
-/// reading, and more seldom would leave more to a single entry.
+/// Runs are merged and dropped once for every so many changes that are made or dropped. More often
+/// would cost more reading, and more seldom would leave more to a single entry.
 const STEP_CHANGES: u64 = 256;
-/// How many pieces are written, and how many dropped, on each level for `STEP_CHANGES` changes. Half as many would be
-/// enough to keep up.
+/// How many pieces are written, and how many dropped, on each level for `STEP_CHANGES` changes.
+/// Half as many would be enough to keep up.
 const STEP_PIECES: u64 = (2 * HASHES_MAX * STEP_CHANGES).div_ceil(PIECE_PAIRS as u64);
 
 /// A run is named by its level and the first revision that it covers.
@@ -103,8 +107,8 @@ impl Run {
     }
 }
 
-/// How many changes a run of this level covers. `None` above the highest level: the place of a change in its run has 32
-/// bits.
+/// How many changes a run of this level covers. `None` above the highest level: the place of a
+/// change in its run has 32 bits.
 fn changes_per_run(level: u8) -> Option<u64> {
     let span = FAN_IN.checked_pow(level.into())?.checked_mul(RUN_CHANGES)?;
     (span <= 1 << 32).then_some(span)
@@ -148,8 +152,8 @@ pub(crate) fn decode_piece(
         .collect())
 }
 
-/// Appends the revisions from `first` on that the stored runs have for a hash. They are in no order, and some come
-/// twice.
+/// Appends the revisions from `first` on that the stored runs have for a hash. They are in no
+/// order, and some come twice.
 pub(super) fn find_revisions(
     disk: &Disk,
     hash: u32,
@@ -210,9 +214,9 @@ fn find_in_run(
     Ok(())
 }
 
-/// Writes the runs of level 0 that are complete now, and merges and drops runs as far as that is due. `tail` has the
-/// pairs that no run covered before the entry, and `fresh` those of the entry, both by ascending revision. `before` is
-/// the history as it was before the entry.
+/// Writes the runs of level 0 that are complete now, and merges and drops runs as far as that is
+/// due. `tail` has the pairs that no run covered before the entry, and `fresh` those of the entry,
+/// both by ascending revision. `before` is the history as it was before the entry.
 pub(super) fn stage_updates(
     staged: &mut StagedBatch<'_>,
     tail: &[IndexPair],
@@ -274,12 +278,13 @@ fn put_piece(
         .collect();
     buffer.clear();
     codec::encode_into(Kind::Index, &stored, buffer).map_err(value_error(&run))?;
-    // `put_new` would not do: from the key of a piece a snapshot that is being written cannot tell that the piece is
-    // newer.
+    // `put_new` would not do: from the key of a piece a snapshot that is being written cannot tell
+    // that the piece is newer.
     staged.put(&key, Some(buffer), None)
 }
 
-/// The merging and dropping of one entry. It sees the runs that are stored, and not those that its own batch writes.
+/// The merging and dropping of one entry. It sees the runs that are stored, and not those that its
+/// own batch writes.
 struct Compaction<'a, 'b> {
     staged: &'a mut StagedBatch<'b>,
     /// The oldest change kept.
@@ -310,8 +315,9 @@ impl Compaction<'_, '_> {
         Ok(())
     }
 
-    /// Merges runs of this level, the oldest first, and writes up to `most` pieces. Runs that would be merged into one
-    /// with dropped changes stay as they are, since they are soon dropped themselves.
+    /// Merges runs of this level, the oldest first, and writes up to `most` pieces. Runs that would
+    /// be merged into one with dropped changes stay as they are, since they are soon dropped
+    /// themselves.
     fn merge(&mut self, level: u8, mut most: u64) -> Result<(), StoreError> {
         let Some(wider) = changes_per_run(level + 1) else {
             return Ok(());
@@ -348,7 +354,8 @@ impl Compaction<'_, '_> {
         Ok(target.end() <= self.indexed)
     }
 
-    /// Continues a merge until `most` pieces are written or nothing is left. Returns how many were written.
+    /// Continues a merge until `most` pieces are written or nothing is left. Returns how many were
+    /// written.
     fn merge_into(&mut self, target: Run, most: u64) -> Result<u64, StoreError> {
         let disk = self.staged.disk;
         let done = match disk
@@ -399,7 +406,8 @@ impl Compaction<'_, '_> {
 struct MergeInput<'a> {
     run: Run,
     items: Iter<'a>,
-    /// The piece that is being merged: its key, its value, its pairs, and the index of the next pair.
+    /// The piece that is being merged: its key, its value, its pairs, and the index of the next
+    /// pair.
     piece: Option<(sled::IVec, sled::IVec, Vec<IndexPair>, usize)>,
 }
 

@@ -1,4 +1,5 @@
-//! History intervals: the period during which an address was allocated, hosted or attached, or a Pod was bound.
+//! History intervals: the period during which an address was allocated, hosted or attached, or a
+//! Pod was bound.
 
 use std::net::IpAddr;
 
@@ -53,7 +54,8 @@ pub enum Subject {
         /// The Pod.
         pod: PodRef,
     },
-    /// An interface of a Pod's sandbox had an address. A sandbox that is recreated may overlap with the previous one.
+    /// An interface of a Pod's sandbox had an address. A sandbox that is recreated may overlap with
+    /// the previous one.
     Attached {
         /// The address.
         address: IpAddr,

@@ -4,7 +4,8 @@ use crate::{Key, Revision};
 
 /// The key of the store's metadata.
 pub(crate) const META: &[u8] = &[0x00];
-/// The key of the audit trail's head. The trail lies before the rows, where builds without it do not look.
+/// The key of the audit trail's head. The trail lies before the rows, where builds without it do
+/// not look.
 pub(crate) const TRAIL: u8 = 0x01;
 /// The first bytes of the keys of the trail's queues, records and index: see `trail::record`.
 pub(crate) const TRAIL_QUEUES: u8 = 0x02;
@@ -57,8 +58,8 @@ pub(crate) fn revision_in_key(key: &[u8]) -> Option<Revision> {
     }
 }
 
-/// The key of part `number` of a value, from 1 on. The first part, number 0, is under `key` itself. No key is the
-/// beginning of another one, so the parts of a value lie right after its first one.
+/// The key of part `number` of a value, from 1 on. The first part, number 0, is under `key` itself.
+/// No key is the beginning of another one, so the parts of a value lie right after its first one.
 pub(crate) fn part_key(key: &[u8], number: u16) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(key.len() + 2);
     bytes.extend_from_slice(key);

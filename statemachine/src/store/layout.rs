@@ -1,10 +1,11 @@
 //! The layout version of a database: how keys and values are arranged in sled.
 //!
-//! The version is the name of an empty file, `layout-N`, in the database's directory. It can be read before sled opens
-//! anything, and a crash cannot tear it. A database without such a file has layout 1.
+//! The version is the name of an empty file, `layout-N`, in the database's directory. It can be
+//! read before sled opens anything, and a crash cannot tear it. A database without such a file has
+//! layout 1.
 //!
-//! A layout change takes the next number and migrates older databases here. It must not rely on their being quarantined
-//! as corrupt.
+//! A layout change takes the next number and migrates older databases here. It must not rely on
+//! their being quarantined as corrupt.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -15,7 +16,8 @@ use super::error::StoreError;
 const CURRENT: u32 = 1;
 const PREFIX: &str = "layout-";
 
-/// Refuses a database of a newer layout without touching it. Any other gets the file, unless it has it.
+/// Refuses a database of a newer layout without touching it. Any other gets the file, unless it has
+/// it.
 pub(super) fn check_or_mark_version(database: &Path) -> Result<(), StoreError> {
     fs::create_dir_all(database).map_err(StoreError::io("create", database))?;
     let mut newest = None;

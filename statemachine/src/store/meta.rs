@@ -6,13 +6,15 @@ use super::error::StoreError;
 use crate::Revision;
 use crate::rules::{self, Rules};
 
-/// The store's metadata. It is written with every batch, so that opening the store can check that nothing is missing.
+/// The store's metadata. It is written with every batch, so that opening the store can check that
+/// nothing is missing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
-    /// The position that the caller gave with the last entry. The store does not interpret it. `None` before the first
-    /// one.
+    /// The position that the caller gave with the last entry. The store does not interpret it.
+    /// `None` before the first one.
     pub position: Option<Vec<u8>>,
-    /// The sum, modulo 2^128, of the XXH3-128 of key and value over all rows. The history does not count.
+    /// The sum, modulo 2^128, of the XXH3-128 of key and value over all rows. The history does not
+    /// count.
     pub digest: u128,
     /// The number of rows. The history does not count.
     pub rows: u64,

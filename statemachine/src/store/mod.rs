@@ -1,18 +1,20 @@
 //! Persistence: the in-memory ledger, its rows in sled, and its change history.
 //!
-//! sled's flush does not survive a power loss. It does not have to, because the store can be rebuilt from a snapshot
-//! and the Raft log. All corruption is therefore handled alike: a store that fails to open or to verify is moved aside
-//! and replaced by an empty one without a log position, which the caller rebuilds.
+//! sled's flush does not survive a power loss. It does not have to, because the store can be
+//! rebuilt from a snapshot and the Raft log. All corruption is therefore handled alike: a store
+//! that fails to open or to verify is moved aside and replaced by an empty one without a log
+//! position, which the caller rebuilds.
 //!
-//! From the bottom up, `chunks` packs records into sled, `buffered` coalesces writes, and `disk` loads rows. The history
-//! has two parts: `feed` has the latest changes, and `trail` what is kept of older ones.
+//! From the bottom up, `chunks` packs records into sled, `buffered` coalesces writes, and `disk`
+//! loads rows. The history has two parts: `feed` has the latest changes, and `trail` what is kept
+//! of older ones.
 //!
-//! An entry writes its rows, its history and the store's metadata ([`Meta`]), which includes the caller's log position.
-//! sled receives one or more whole entries as one batch. There is one writer at a time. Readers share the ledger's
-//! lock, which is never held during sled I/O.
+//! An entry writes its rows, its history and the store's metadata ([`Meta`]), which includes the
+//! caller's log position. sled receives one or more whole entries as one batch. There is one writer
+//! at a time. Readers share the ledger's lock, which is never held during sled I/O.
 //!
-//! At worst, a panic under a lock leaves a half-applied entry in memory. The writer has recorded that a write began and
-//! rejects further writes, so reads can still be served from memory.
+//! At worst, a panic under a lock leaves a half-applied entry in memory. The writer has recorded
+//! that a write began and rejects further writes, so reads can still be served from memory.
 
 mod apply;
 mod batch;
@@ -110,20 +112,22 @@ impl Store {
         &self.dir
     }
 
-    /// Reads the ledger as of the latest entry. Entries wait until `read` returns, so it must be short.
+    /// Reads the ledger as of the latest entry. Entries wait until `read` returns, so it must be
+    /// short.
     pub fn read<T>(&self, read: impl FnOnce(&Ledger) -> T) -> T {
         read(&self.ledger.read())
     }
 
-    /// Returns the changes that a command would make: see [`Ledger::preview`]. It blocks entries and readers.
+    /// Returns the changes that a command would make: see [`Ledger::preview`]. It blocks entries
+    /// and readers.
     ///
-    /// A preview only locks the ledger, and does not wait for sled. So it can run after an entry was applied to the
-    /// ledger and before its rows are read again to be written. That is safe, because a preview leaves every row as it
-    /// was.
+    /// A preview only locks the ledger, and does not wait for sled. So it can run after an entry
+    /// was applied to the ledger and before its rows are read again to be written. That is safe,
+    /// because a preview leaves every row as it was.
     pub fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection> {
         self.with_ledger_mut(|ledger| {
-            // After a panic the ledger would be half-changed. The flag stays set then, and no entry is applied any
-            // more.
+            // After a panic the ledger would be half-changed. The flag stays set then, and no entry
+            // is applied any more.
             self.previewing.store(true, Ordering::Release);
             let changes = ledger.preview(command);
             self.previewing.store(false, Ordering::Release);
@@ -142,7 +146,8 @@ impl Store {
         done
     }
 
-    /// The longest time that an entry or a preview had the ledger locked exclusively, since the store was opened.
+    /// The longest time that an entry or a preview had the ledger locked exclusively, since the
+    /// store was opened.
     pub fn longest_hold(&self) -> Duration {
         Duration::from_nanos(self.longest_hold.load(Ordering::Relaxed))
     }
@@ -177,8 +182,9 @@ impl Store {
         self.meta.read().history
     }
 
-    /// Hands all that is written to the operating system. Then it survives the end of the process, but not a loss of
-    /// power. Without this call, sled gets entries only when they are many, or when a reader needs that.
+    /// Hands all that is written to the operating system. Then it survives the end of the process,
+    /// but not a loss of power. Without this call, sled gets entries only when they are many, or
+    /// when a reader needs that.
     pub fn flush(&self) -> Result<(), StoreError> {
         self.disk.read().flush()
     }

@@ -1,8 +1,8 @@
 //! Opens a store, and replaces it atomically when a snapshot is installed.
 //!
-//! The file `CURRENT` in the store's directory names the active sled database, `rows-N`. It is replaced by rename, so a
-//! crash at any step leaves either the old store or the new one. Any other database is a leftover of a crash, and is
-//! removed.
+//! The file `CURRENT` in the store's directory names the active sled database, `rows-N`. It is
+//! replaced by rename, so a crash at any step leaves either the old store or the new one. Any other
+//! database is a leftover of a crash, and is removed.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
@@ -20,10 +20,11 @@ use super::writer::Writer;
 /// How to open a store.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The size of sled's cache of pages, in bytes. sled may exceed it by the pages that were read last.
+    /// The size of sled's cache of pages, in bytes. sled may exceed it by the pages that were read
+    /// last.
     pub cache_bytes: u64,
-    /// How many bytes of old values may be set aside while a snapshot is written. If there are more, the snapshot
-    /// fails.
+    /// How many bytes of old values may be set aside while a snapshot is written. If there are
+    /// more, the snapshot fails.
     pub aside_bytes: usize,
     /// The time, in seconds since the Unix epoch. A directory that is set aside has it in its name.
     pub now_seconds: u64,
@@ -61,11 +62,11 @@ pub struct SetAside {
 const CURRENT: &str = "CURRENT";
 
 impl Store {
-    /// Opens the store in `dir`, or makes one. A damaged store is set aside, and an empty one takes its place, which
-    /// the caller then rebuilds from snapshot and log.
+    /// Opens the store in `dir`, or makes one. A damaged store is set aside, and an empty one takes
+    /// its place, which the caller then rebuilds from snapshot and log.
     ///
-    /// An error means that the store is in use, that the file system refused something, or that the data was written by
-    /// a newer build. The data is left as it is then.
+    /// An error means that the store is in use, that the file system refused something, or that the
+    /// data was written by a newer build. The data is left as it is then.
     pub fn open(dir: &Path, options: Options) -> Result<Opened, StoreError> {
         fs::create_dir_all(dir).map_err(StoreError::io("create", dir))?;
         let lock = take_lock(dir)?;
@@ -106,8 +107,8 @@ impl Store {
         Ok(Opened { store, set_aside })
     }
 
-    /// Replaces what is stored by a snapshot, which is verified first. The last step is one rename: a crash before it
-    /// leaves the previous store, and a crash after it the new one.
+    /// Replaces what is stored by a snapshot, which is verified first. The last step is one rename:
+    /// a crash before it leaves the previous store, and a crash after it the new one.
     pub fn install(&self, path: &Path) -> Result<SnapshotInfo, StoreError> {
         let info = snapshot::verify(path)?;
         let mut writer = self.writer.lock();
@@ -153,7 +154,8 @@ impl Store {
 }
 
 impl Store {
-    /// Marks the store as corrupt, so that the next start quarantines it and begins with an empty one.
+    /// Marks the store as corrupt, so that the next start quarantines it and begins with an empty
+    /// one.
     pub fn mark_corrupt(&self, why: &StoreError) -> Result<(), StoreError> {
         write_current(&self.dir, &why.to_string())
     }
@@ -283,8 +285,8 @@ pub(super) fn is_damage(error: &StoreError) -> bool {
     }
 }
 
-/// Removes the stores that were set aside, but for the newest two, which are kept for an investigation. Each is as
-/// large as the ledger.
+/// Removes the stores that were set aside, but for the newest two, which are kept for an
+/// investigation. Each is as large as the ledger.
 fn prune_quarantined(dir: &Path, newest: &Path) -> Result<(), StoreError> {
     let (Some(parent), Some(name)) = (newest.parent(), dir.file_name()) else {
         return Ok(());

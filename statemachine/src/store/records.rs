@@ -8,7 +8,8 @@ pub(super) fn record_bytes((key, value): &Record<'_>) -> usize {
     8 + key.len() + value.len()
 }
 
-/// Appends the length of the key, the length of the value (4 bytes each, little-endian), the key and the value.
+/// Appends the length of the key, the length of the value (4 bytes each, little-endian), the key
+/// and the value.
 pub(super) fn put_record(bytes: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     for length in [key.len(), value.len()] {
         let length =

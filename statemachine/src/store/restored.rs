@@ -26,11 +26,11 @@ impl Store {
         self.write_restored_at(path, position, raise, 0)
     }
 
-    /// Writes a snapshot of this ledger at another position, with a revision that is higher by `raise` or a little
-    /// more. Its history has a gap from the ledger's time until `now`.
+    /// Writes a snapshot of this ledger at another position, with a revision that is higher by
+    /// `raise` or a little more. Its history has a gap from the ledger's time until `now`.
     ///
-    /// A feed cannot have a gap, so this store's changes are first moved to its audit trail. Nothing else may write to
-    /// the store meanwhile.
+    /// A feed cannot have a gap, so this store's changes are first moved to its audit trail.
+    /// Nothing else may write to the store meanwhile.
     pub fn write_restored_at(
         &self,
         path: &Path,
@@ -67,7 +67,8 @@ impl Store {
         }
         let mut head = self.history_head()?;
         let from = self.read(|ledger| ledger.tables().clock().time);
-        // A ledger that never had an entry has no time, and its loss is the beginning of the history.
+        // A ledger that never had an entry has no time, and its loss is the beginning of the
+        // history.
         if from == 0 {
             head.revision = next;
             head.at = now;
@@ -90,7 +91,8 @@ impl Store {
     }
 }
 
-/// The rows of a ledger after its restore at `revision`, in the order of their keys. The clock is always among them.
+/// The rows of a ledger after its restore at `revision`, in the order of their keys. The clock is
+/// always among them.
 pub fn restored_rows(tables: &Tables, revision: Revision) -> Vec<(Key, Row)> {
     let restored = |row: Row| match row {
         Row::Placement(row) => Row::Placement(PlacementRow {

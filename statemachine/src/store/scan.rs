@@ -13,11 +13,12 @@ use super::snapshot::{self, SnapshotInfo};
 use super::view::View;
 use crate::Revision;
 
-/// How many keys are read in one step. Entries wait while a step is merged with the old values, so it is short.
+/// How many keys are read in one step. Entries wait while a step is merged with the old values, so
+/// it is short.
 const STEP_KEYS: usize = 256;
 
-/// A scan of everything that is stored, as of the entry at which the scan began. While it exists, the store sets old
-/// values aside for it.
+/// A scan of everything that is stored, as of the entry at which the scan began. While it exists,
+/// the store sets old values aside for it.
 #[derive(Debug)]
 pub struct SnapshotScan {
     store: Arc<Store>,
@@ -44,8 +45,8 @@ impl SnapshotScan {
         self.view.lock().bytes
     }
 
-    /// Writes a snapshot to `path`. After an error there is no new file of that name, and one that was there before is
-    /// unchanged.
+    /// Writes a snapshot to `path`. After an error there is no new file of that name, and one that
+    /// was there before is unchanged.
     pub fn write_to(mut self, path: &Path) -> Result<SnapshotInfo, StoreError> {
         let info = SnapshotInfo {
             meta: self.meta.clone(),
@@ -60,7 +61,8 @@ impl SnapshotScan {
         self.view.lock().skip_trail();
     }
 
-    /// Appends the next stored keys and values to `items`, ascending. Returns `false` after the last.
+    /// Appends the next stored keys and values to `items`, ascending. Returns `false` after the
+    /// last.
     pub(crate) fn read_batch(&mut self, items: &mut Vec<(IVec, IVec)>) -> Result<bool, StoreError> {
         let disk = self.store.disk.read();
         if !self.is_written {
@@ -87,8 +89,8 @@ impl Drop for SnapshotScan {
 }
 
 impl Store {
-    /// Begins to read everything that is stored as of the latest entry. This only waits for an entry that is being
-    /// written.
+    /// Begins to read everything that is stored as of the latest entry. This only waits for an
+    /// entry that is being written.
     pub fn begin_snapshot(self: &Arc<Store>) -> SnapshotScan {
         let _writer = self.writer.lock();
         let meta = self.meta();

@@ -1,8 +1,8 @@
 //! Scrubs the files of an open store.
 //!
-//! An open store serves reads from memory and from sled's cache, so disk corruption would go unnoticed until the next
-//! restart. The scrub does what a restart would: it opens a copy of the database, and compares its rows with what was
-//! written.
+//! An open store serves reads from memory and from sled's cache, so disk corruption would go
+//! unnoticed until the next restart. The scrub does what a restart would: it opens a copy of the
+//! database, and compares its rows with what was written.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,8 @@ use super::kind_digests::KindDigests;
 use super::open::{is_damage, remove_path};
 use crate::kinds::KINDS;
 
-/// The copy. [`Store::open`] removes one that a crash has left, because no store is ever in the database of this number.
+/// The copy. [`Store::open`] removes one that a crash has left, because no store is ever in the
+/// database of this number.
 const COPY: &str = "rows-0";
 /// sled's cache for a copy, which is read once.
 const CACHE_BYTES: u64 = 4 << 20;
@@ -22,11 +23,12 @@ const CACHE_BYTES: u64 = 4 << 20;
 const HISTORY: &str = "History";
 
 impl Store {
-    /// Reads everything back from disk and compares it with what was written. The error is [`StoreError::Rotten`] if
-    /// data is lost, and any other if the files could not be checked.
+    /// Reads everything back from disk and compares it with what was written. The error is
+    /// [`StoreError::Rotten`] if data is lost, and any other if the files could not be checked.
     ///
-    /// This needs disk space for a copy of the files, and does not block entries. Only if the copy is invalid, perhaps
-    /// because sled wrote meanwhile, are entries blocked while a second one is made.
+    /// This needs disk space for a copy of the files, and does not block entries. Only if the copy
+    /// is invalid, perhaps because sled wrote meanwhile, are entries blocked while a second one is
+    /// made.
     pub fn check_files(&self) -> Result<(), StoreError> {
         let copy = self.dir.join(COPY);
         let checked = self.check_copies(&copy);
@@ -55,7 +57,8 @@ impl Store {
         }
     }
 
-    /// Copies the files without blocking entries. Returns whether the copy is valid and has all earlier writes.
+    /// Copies the files without blocking entries. Returns whether the copy is valid and has all
+    /// earlier writes.
     fn check_online_copy(&self, copy: &Path) -> Result<bool, StoreError> {
         let disk = self.disk.read();
         let before = self.meta();
@@ -74,7 +77,8 @@ impl Store {
     }
 }
 
-/// The kinds of rows in a database that are not as they were written, or are damaged. All, if it is too damaged to open.
+/// The kinds of rows in a database that are not as they were written, or are damaged. All, if it is
+/// too damaged to open.
 fn find_corrupt_kinds(path: &Path, written: &KindDigests) -> Result<Vec<&'static str>, StoreError> {
     let Some(disk) = none_if_damaged(Disk::open(path, CACHE_BYTES))? else {
         return Ok(KINDS
@@ -95,7 +99,8 @@ fn find_corrupt_kinds(path: &Path, written: &KindDigests) -> Result<Vec<&'static
     Ok(kinds)
 }
 
-/// `None` if the data is damaged. A full disk or too many open files say nothing about the data, and stay errors.
+/// `None` if the data is damaged. A full disk or too many open files say nothing about the data,
+/// and stay errors.
 fn none_if_damaged<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
     match read {
         Err(error) if is_damage(&error) => Ok(None),

@@ -11,8 +11,9 @@ use crate::conflict::Conflict;
 use crate::holder::{Holder, PodRef};
 use crate::object::StatefulSetId;
 
-/// The text that names a holder in a search of the history: `statefulset/NAMESPACE/NAME/ORDINAL`, `named/NAME`,
-/// `pod/NAMESPACE/NAME`, `egress/NAME` or `observed/OWNER`. A Node is named by `node/NAME`.
+/// The text that names a holder in a search of the history: `statefulset/NAMESPACE/NAME/ORDINAL`,
+/// `named/NAME`, `pod/NAMESPACE/NAME`, `egress/NAME` or `observed/OWNER`. A Node is named by
+/// `node/NAME`.
 pub fn owner_text(holder: &Holder) -> String {
     let mut text = String::new();
     push_holder(holder, &mut text);
@@ -38,7 +39,8 @@ fn push_pod(pod: &PodRef, text: &mut String) {
 }
 
 fn push_ordinal(id: &StatefulSetId, ordinal: u32, text: &mut String) {
-    // Without the network, so that one search finds all networks of an ordinal, also those that it has left.
+    // Without the network, so that one search finds all networks of an ordinal, also those that it
+    // has left.
     push_strs(
         text,
         &["statefulset/", &id.namespace, "/", id.set_name(), "/"],
@@ -46,11 +48,12 @@ fn push_ordinal(id: &StatefulSetId, ordinal: u32, text: &mut String) {
     write!(text, "{ordinal}").expect("writing to a String cannot fail");
 }
 
-/// A pair of the index: the hash of an address or an owner that a change concerns, and the change's revision.
+/// A pair of the index: the hash of an address or an owner that a change concerns, and the change's
+/// revision.
 pub(crate) type IndexPair = (u32, Revision);
 
-/// The hash of an address in the index. Different addresses and owners can have the same hash of 32 bits, so every
-/// change that is found has to be compared with what was looked for.
+/// The hash of an address in the index. Different addresses and owners can have the same hash of 32
+/// bits, so every change that is found has to be compared with what was looked for.
 pub(crate) fn address_hash(address: IpAddr) -> u32 {
     match address {
         IpAddr::V4(v4) => upper_32_bits(xxh3_64_with_seed(&v4.octets(), ADDRESS)),

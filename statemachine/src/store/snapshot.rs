@@ -1,8 +1,8 @@
 //! The snapshot file format: all rows and the history at one log entry.
 //!
-//! A file is a magic string followed by blocks: a header, records and a trailer. Each block has its own checksum, which
-//! locates corruption. The trailer has a hash of everything before it, which detects missing, duplicated or reordered
-//! blocks. `raft/FORMATS.md` specifies every byte.
+//! A file is a magic string followed by blocks: a header, records and a trailer. Each block has its
+//! own checksum, which locates corruption. The trailer has a hash of everything before it, which
+//! detects missing, duplicated or reordered blocks. `raft/FORMATS.md` specifies every byte.
 //!
 //! Every reader here also accepts a snapshot in an [`Envelope`].
 
@@ -24,23 +24,25 @@ use super::records::{Record, put_record, take_records};
 use crate::Revision;
 use crate::codec::{self, Kind};
 
-/// Every file begins with this. It never changes: the version of the format is in the frame of the header.
+/// Every file begins with this. It never changes: the version of the format is in the frame of the
+/// header.
 pub(super) const MAGIC: &[u8; 12] = b"HOLDFAST0001";
 pub(super) const HEADER: u8 = b'H';
 pub(super) const RECORDS: u8 = b'R';
 pub(super) const TRAILER: u8 = b'T';
-/// The header of a block: its tag, the length of its payload, and the CRC-32 of both and of the payload.
+/// The header of a block: its tag, the length of its payload, and the CRC-32 of both and of the
+/// payload.
 pub(super) const BLOCK_HEADER_BYTES: usize = 9;
 /// Where the header's value begins in a file.
 pub(super) const HEADER_AT: usize = MAGIC.len() + BLOCK_HEADER_BYTES;
 /// A block of records is written when it has this many bytes.
 pub(super) const BLOCK_BYTES: usize = 64 * 1024;
-/// The most bytes of a payload. A block is at most one record longer than [`BLOCK_BYTES`], and the size of requests
-/// bounds the key of that record.
+/// The most bytes of a payload. A block is at most one record longer than [`BLOCK_BYTES`], and the
+/// size of requests bounds the key of that record.
 const BLOCK_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// A snapshot's file is synced after every so many bytes. A sync of the log on the same disk waits for what is being
-/// written, which would otherwise be the whole file.
+/// A snapshot's file is synced after every so many bytes. A sync of the log on the same disk waits
+/// for what is being written, which would otherwise be the whole file.
 pub const SYNC_BYTES: usize = 256 << 10;
 
 /// The store state that a snapshot captures.
@@ -60,8 +62,8 @@ pub(super) struct Trailer {
     pub(super) hash: u128,
 }
 
-/// Writes a snapshot to a file beside `path`, syncs it, and renames it. `next` appends the next keys and values,
-/// ascending, and returns whether there are more.
+/// Writes a snapshot to a file beside `path`, syncs it, and renames it. `next` appends the next
+/// keys and values, ascending, and returns whether there are more.
 pub(super) fn write(
     path: &Path,
     info: &SnapshotInfo,
@@ -137,8 +139,8 @@ pub fn verify(path: &Path) -> Result<SnapshotInfo, StoreError> {
     read(path, |_| Ok(()))
 }
 
-/// Like [`verify`], but accepts a snapshot of any later build, because it interprets no record. Returns `None` if the
-/// header has a later format.
+/// Like [`verify`], but accepts a snapshot of any later build, because it interprets no record.
+/// Returns `None` if the header has a later format.
 pub fn verify_checksums(path: &Path) -> Result<Option<SnapshotInfo>, StoreError> {
     let (mut file, header) = BlockReader::open(path)?;
     let info = match file.decode_value(Kind::SnapshotHeader, &header) {
@@ -402,8 +404,8 @@ impl BlockReader {
         Ok((header[0], payload))
     }
 
-    /// Reads the next block of records, which the caller passes to [`Self::split_records`]. `None` once the trailer has
-    /// confirmed all blocks.
+    /// Reads the next block of records, which the caller passes to [`Self::split_records`]. `None`
+    /// once the trailer has confirmed all blocks.
     fn read_records_block(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
         if self.is_past_trailer {
             return Ok(None);

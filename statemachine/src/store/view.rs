@@ -1,12 +1,13 @@
 //! A consistent read view of the whole store at one log entry, while writes continue.
 //!
-//! sled has no snapshot iterators. The reader therefore scans the keys in order, a few at a time, and each write saves
-//! the old values of the keys that the reader has not reached yet (copy-on-write).
-//! [`Options::aside_bytes`](super::Options::aside_bytes) bounds the saved data. New history records have new keys,
-//! which the reader skips by revision.
+//! sled has no snapshot iterators. The reader therefore scans the keys in order, a few at a time,
+//! and each write saves the old values of the keys that the reader has not reached yet
+//! (copy-on-write). [`Options::aside_bytes`](super::Options::aside_bytes) bounds the saved data.
+//! New history records have new keys, which the reader skips by revision.
 //!
-//! A write saves the old values before sled gets the new ones. Whatever the reader finds in sled is thus either
-//! unchanged or overridden by a saved value, so it reads sled without a lock that entries would wait for.
+//! A write saves the old values before sled gets the new ones. Whatever the reader finds in sled is
+//! thus either unchanged or overridden by a saved value, so it reads sled without a lock that
+//! entries would wait for.
 
 use std::collections::BTreeMap;
 
@@ -28,8 +29,8 @@ pub(super) struct View {
     pub(super) next: Vec<u8>,
     /// Changes from this revision on are newer than the scan.
     history_end: Revision,
-    /// The old values of keys from `next` on that were changed since the reader began. `None` for a key that was not
-    /// there.
+    /// The old values of keys from `next` on that were changed since the reader began. `None` for a
+    /// key that was not there.
     saved_values: BTreeMap<IVec, Option<IVec>>,
     pub(super) bytes: usize,
     allowed: usize,
@@ -80,8 +81,8 @@ impl View {
         revision_in_key(key).is_some_and(|revision| revision >= self.history_end)
     }
 
-    /// Appends the next keys and values to `items`, ascending. `stored` has the first that sled had from `next` on, at
-    /// any time since the reader began. Returns `false` after the last.
+    /// Appends the next keys and values to `items`, ascending. `stored` has the first that sled had
+    /// from `next` on, at any time since the reader began. Returns `false` after the last.
     pub(super) fn advance(
         &mut self,
         stored: Vec<Item>,

@@ -29,7 +29,8 @@ struct EncodedRow {
     key_end: usize,
     /// `None` if the row is gone.
     value_end: Option<usize>,
-    /// Whether it was not there before the entry, so that sled need not be searched for its old value.
+    /// Whether it was not there before the entry, so that sled need not be searched for its old
+    /// value.
     is_fresh: bool,
 }
 

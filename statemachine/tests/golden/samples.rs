@@ -1,5 +1,6 @@
-//! Golden samples: one value of every variant of every stored or logged type. The exhaustive lists make a new variant
-//! fail to compile here until it is counted, and then fail the test until it has a sample.
+//! Golden samples: one value of every variant of every stored or logged type. The exhaustive lists
+//! make a new variant fail to compile here until it is counted, and then fail the test until it has
+//! a sample.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;

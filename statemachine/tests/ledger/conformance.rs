@@ -1,5 +1,5 @@
-//! Conformance with the tables of Antrea's tests for pools, reservations and Egress scheduling, and where Holdfast
-//! differs.
+//! Conformance with the tables of Antrea's tests for pools, reservations and Egress scheduling, and
+//! where Holdfast differs.
 
 use holdfast_statemachine::command::{Contiguity, PutSettings, ReserveSpec};
 use holdfast_statemachine::row::{Holder, Policy};
@@ -766,8 +766,8 @@ fn egress_waits_for_a_freed_address<M: Machine>() {
     assert_eq!(fixture.egress_addresses("three"), ["1.1.1.0"]);
 }
 
-/// R11.10 to R11.12. 100 Nodes are exactly full with 1,000 Egresses, and only those addresses move whose placement
-/// became impossible.
+/// R11.10 to R11.12. 100 Nodes are exactly full with 1,000 Egresses, and only those addresses move
+/// whose placement became impossible.
 #[test]
 fn stickiness() {
     let mut fixture = Fixture::<Ledger>::new();

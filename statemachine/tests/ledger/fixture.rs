@@ -96,7 +96,8 @@ pub fn pool(id: PoolId, subnet: &str, texts: &[&str]) -> PutPool {
     }
 }
 
-/// The spec of a StatefulSet whose rollout is complete. It keeps ordinals that are not wanted until it is deleted.
+/// The spec of a StatefulSet whose rollout is complete. It keeps ordinals that are not wanted until
+/// it is deleted.
 pub fn spec(replicas: u32, pools: &[&str]) -> ReserveSpec {
     ReserveSpec {
         start: 0,
@@ -380,7 +381,8 @@ impl<M: Machine> Fixture<M> {
         }))
     }
 
-    /// Says that Pod `NAME-ORDINAL` may still run on a Node. A kubelet that is ready needs 1,000 ms to end it.
+    /// Says that Pod `NAME-ORDINAL` may still run on a Node. A kubelet that is ready needs 1,000 ms
+    /// to end it.
     pub fn lose(&mut self, name: &str, ordinal: u32, uid: &str, node: Option<&str>) -> Outcome {
         let namespace = "n".into();
         let name = format!("{name}-{ordinal}").into();
@@ -477,8 +479,8 @@ impl<M: Machine> Fixture<M> {
         }
     }
 
-    /// Applies empty entries until one changes nothing. Before each of them the machine is rebuilt from its rows.
-    /// Returns how many changes each entry made.
+    /// Applies empty entries until one changes nothing. Before each of them the machine is rebuilt
+    /// from its rows. Returns how many changes each entry made.
     pub fn until_at_rest(&mut self) -> Vec<usize> {
         let mut changed = Vec::new();
         loop {
@@ -521,7 +523,8 @@ impl<M: Machine> Fixture<M> {
         .collect()
     }
 
-    /// What a reservation holds, by ordinal, each as `ORDINAL ADDRESS`. Former addresses have a `!` at their end.
+    /// What a reservation holds, by ordinal, each as `ORDINAL ADDRESS`. Former addresses have a `!`
+    /// at their end.
     pub fn addresses(&self, name: &str) -> Vec<String> {
         let mut all = Vec::new();
         for (key, row) in self.machine.rows() {

@@ -19,7 +19,8 @@ use crate::model::Model;
 type Rows = BTreeMap<Key, Row>;
 type Held = Result<(), TestCaseError>;
 
-/// Checks all invariants after an entry. `spent` is whether the entry spent its budget, and so may have left work.
+/// Checks all invariants after an entry. `spent` is whether the entry spent its budget, and so may
+/// have left work.
 pub fn hold(before: &Rows, after: &Rows, entry: &Entry, changes: &[Change], spent: bool) -> Held {
     rows_go_together(after)?;
     one_holder(after)?;
@@ -74,7 +75,8 @@ fn reservation<'a>(rows: &'a Rows, id: &StatefulSetId) -> Option<&'a Reservation
     }
 }
 
-/// Whether a reservation has work left. Until that is done, it may still hold what it does not want.
+/// Whether a reservation has work left. Until that is done, it may still hold what it does not
+/// want.
 fn is_pending(rows: &Rows, id: &StatefulSetId) -> bool {
     reservation(rows, id).is_some_and(|row| row.pending.is_some())
 }
@@ -162,7 +164,8 @@ fn rows_go_together(rows: &Rows) -> Held {
     Ok(())
 }
 
-/// 1. An address has at most one holder. So each address in the row of an Egress is held by that Egress.
+/// 1. An address has at most one holder. So each address in the row of an Egress is held by that
+///    Egress.
 fn one_holder(rows: &Rows) -> Held {
     let mut said = BTreeSet::new();
     for (key, row) in rows {
@@ -209,7 +212,8 @@ fn one_current_address(rows: &Rows) -> Held {
     Ok(())
 }
 
-/// 2. An ordinal keeps its current address while it is wanted, bound or retained, and its pool is named.
+/// 2. An ordinal keeps its current address while it is wanted, bound or retained, and its pool is
+///    named.
 fn ordinals_keep_their_addresses(after: &Rows, changes: &[Change]) -> Held {
     for change in changes {
         let Event::Released {
@@ -289,8 +293,8 @@ fn what_is_left_comes_to_an_end(rows: &Rows) -> Held {
     Ok(())
 }
 
-/// After a Reserve with another UID, alone in its entry, the ordinals that it does not want are left if they have a
-/// Pod. Those without one are gone, or kept for a time.
+/// After a Reserve with another UID, alone in its entry, the ordinals that it does not want are
+/// left if they have a Pod. Those without one are gone, or kept for a time.
 fn a_successor_keeps_nothing_it_does_not_want(before: &Rows, after: &Rows, entry: &Entry) -> Held {
     let [
         Command {
@@ -362,7 +366,8 @@ fn capacity(rows: &Rows) -> Held {
     Ok(())
 }
 
-/// 4. An egress IP is on at most one Node, since it is the key of the placement. It is held by its Egress.
+/// 4. An egress IP is on at most one Node, since it is the key of the placement. It is held by its
+///    Egress.
 fn placements_are_of_granted_addresses(rows: &Rows) -> Held {
     for (key, row) in rows {
         let (Key::Placement(address), Row::Placement(row)) = (key, row) else {
@@ -386,7 +391,8 @@ fn placements_are_of_granted_addresses(rows: &Rows) -> Held {
     Ok(())
 }
 
-/// 5. Every held address lies in the ranges of its pool, or of its retired row. 8. So used + free = total.
+/// 5. Every held address lies in the ranges of its pool, or of its retired row. 8. So used + free =
+///    total.
 fn held_addresses_lie_in_their_pools(rows: &Rows) -> Held {
     for (address, pool, holder) in grants(rows) {
         let ranges = ranges_of(rows, pool);
@@ -415,8 +421,8 @@ fn held_addresses_lie_in_their_pools(rows: &Rows) -> Held {
     Ok(())
 }
 
-/// Nobody but its former holder gets an address with which a lost Pod may still run, or that cools strictly: R4.22. An
-/// API and an observer that say who uses it are believed.
+/// Nobody but its former holder gets an address with which a lost Pod may still run, or that cools
+/// strictly: R4.22. An API and an observer that say who uses it are believed.
 fn closed_addresses_go_to_their_former_holders(
     before: &Rows,
     entry: &Entry,
@@ -468,8 +474,9 @@ matches!(&it.action, Action::AttachRetained(it) if it.attach.pod.uid == pod.uid 
     Ok(())
 }
 
-/// An address is on one interface of one Pod on one Node: R21.1. Only two Pods of a VM, on two Nodes, may share one:
-/// R26.6. If it is freed, it is kept for exactly as long as it has attachments or lost Pods: R21.20.
+/// An address is on one interface of one Pod on one Node: R21.1. Only two Pods of a VM, on two
+/// Nodes, may share one: R26.6. If it is freed, it is kept for exactly as long as it has
+/// attachments or lost Pods: R21.20.
 fn attached_addresses_are_exclusive(rows: &Rows) -> Held {
     let mut users = BTreeMap::new();
     for (key, row) in rows {
@@ -539,7 +546,8 @@ fn nothing_waits_in_vain(rows: &Rows, spent: bool) -> Held {
     Ok(())
 }
 
-/// Whether a placement pass may have left something to the next entry, because it moved as many addresses as it may.
+/// Whether a placement pass may have left something to the next entry, because it moved as many
+/// addresses as it may.
 fn may_be_behind(before: &Rows, after: &Rows, changes: &[Change]) -> bool {
     let moves =
         |change: &&Change| matches!(change.event, Event::Placed { .. } | Event::Unplaced { .. });
@@ -549,7 +557,8 @@ fn may_be_behind(before: &Rows, after: &Rows, changes: &[Change]) -> bool {
     changes.iter().filter(moves).count() >= most as usize
 }
 
-/// No placement is impossible, and no address without a Node has an eligible one. This holds whatever was spent.
+/// No placement is impossible, and no address without a Node has an eligible one. This holds
+/// whatever was spent.
 fn everything_is_where_it_is_to_be(rows: &Rows) -> Held {
     prop_assert!(
         Model::from_rows(rows.clone()).is_placed(),
@@ -580,7 +589,8 @@ fn time_moves_by_an_hour_at_most(before: &Rows, after: &Rows, entry: &Entry) -> 
     Ok(())
 }
 
-/// 7. Under `sticky` and `spread` only those addresses move whose placement became impossible, or that a command moves.
+/// 7. Under `sticky` and `spread` only those addresses move whose placement became impossible, or
+///    that a command moves.
 fn only_what_must_moves(before: &Rows, entry: &Entry, changes: &[Change]) -> Held {
     // An earlier entry may have left moves to this one.
     if !Model::from_rows(before.clone()).is_placed() {

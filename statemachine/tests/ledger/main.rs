@@ -1,5 +1,5 @@
-//! Tests the ledger against `spec/`: differential tests with a naive model written from the rules, and scenarios that
-//! both must pass.
+//! Tests the ledger against `spec/`: differential tests with a naive model written from the rules,
+//! and scenarios that both must pass.
 
 mod conformance;
 mod dry_run;

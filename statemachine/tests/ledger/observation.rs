@@ -85,7 +85,8 @@ proptest! {
     }
 }
 
-/// The Pod of an ordinal is about to be unbound. Then others may take what the ordinal holds: R14.24.
+/// The Pod of an ordinal is about to be unbound. Then others may take what the ordinal holds:
+/// R14.24.
 #[test]
 fn the_diff_includes_the_entries_of_a_rebound_ordinal() {
     let mut fixture = Fixture::<Ledger>::new();

@@ -1,6 +1,6 @@
-//! Property tests over random histories. The ledger and the naive model produce the same outcomes, changes and rows,
-//! and the invariants hold. A ledger rebuilt from its log or its rows equals the original, and a preview matches the
-//! real run.
+//! Property tests over random histories. The ledger and the naive model produce the same outcomes,
+//! changes and rows, and the invariants hold. A ledger rebuilt from its log or its rows equals the
+//! original, and a preview matches the real run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,7 +105,8 @@ fn is_sound(ledger: &Ledger, entry: &Entry) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// A leader proposes an empty entry by what the ledger says: at once, while anything can go on without a command.
+/// A leader proposes an empty entry by what the ledger says: at once, while anything can go on
+/// without a command.
 fn says_when_to_go_on(ledger: &Ledger, model: &Model, entry: &Entry) -> Result<(), TestCaseError> {
     let time = ledger.tables().clock().time;
     let at_once = ledger.next_deadline().is_some_and(|next| next <= time);
@@ -126,7 +127,8 @@ fn says_when_to_go_on(ledger: &Ledger, model: &Model, entry: &Entry) -> Result<(
     Ok(())
 }
 
-/// Ledgers made from the rows at some points go on as the one that never stopped, and so does one that replays the log.
+/// Ledgers made from the rows at some points go on as the one that never stopped, and so does one
+/// that replays the log.
 fn comes_back(steps: &[Step], points: &[usize]) -> Result<(), TestCaseError> {
     let entries = entries(steps);
     let points: Vec<usize> = points.iter().map(|point| point % entries.len()).collect();
@@ -184,14 +186,16 @@ fn told(changes: &[Change]) -> Told {
         .collect()
 }
 
-/// Whether the next entry begins with its commands: nothing is left to do, and no deadline is passed.
+/// Whether the next entry begins with its commands: nothing is left to do, and no deadline is
+/// passed.
 fn is_at_rest(ledger: &Ledger) -> bool {
     ledger
         .next_deadline()
         .is_none_or(|next| next > ledger.tables().clock().time)
 }
 
-/// A preview changes nothing, and predicts what an entry with this command alone changes, or why it is refused.
+/// A preview changes nothing, and predicts what an entry with this command alone changes, or why it
+/// is refused.
 fn tells_what_happens(
     ledger: &mut Ledger,
     command: &Command,
@@ -241,8 +245,8 @@ fn tells_what_happens(
     Ok(())
 }
 
-/// Previews between entries, of a ledger that goes on and of one made from its rows. `from`: the first of every fourth
-/// entry behind which commands are asked of.
+/// Previews between entries, of a ledger that goes on and of one made from its rows. `from`: the
+/// first of every fourth entry behind which commands are asked of.
 fn previews_tell_what_happens(
     steps: &[Step],
     questions: &[Command],

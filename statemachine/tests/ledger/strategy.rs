@@ -1,5 +1,5 @@
-//! Proptest strategies for random histories. Few names, small pools and low Node capacities make identities recur,
-//! exhaust pools, and cause waits, pins and drains to interact.
+//! Proptest strategies for random histories. Few names, small pools and low Node capacities make
+//! identities recur, exhaust pools, and cause waits, pins and drains to interact.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -63,8 +63,8 @@ pub fn entries(steps: &[Step]) -> Vec<Entry> {
     entries
 }
 
-/// The entry with revisions of grants that there are before it, where a release is to name such a one.
-/// A `SetAside` from [`returning::any_holder`] takes the address from whoever has it.
+/// The entry with revisions of grants that there are before it, where a release is to name such a
+/// one. A `SetAside` from [`returning::any_holder`] takes the address from whoever has it.
 pub fn resolved(entry: &Entry, rows: &BTreeMap<Key, Row>) -> Entry {
     let mut entry = entry.clone();
     for command in &mut entry.commands {
@@ -555,7 +555,8 @@ fn reserve() -> BoxedStrategy<Action> {
     reserve_of(stateful_set(), uid(), size, ip_pools(), fixed(), rules).boxed()
 }
 
-/// `size`: first ordinal, replicas, headroom. `rules`: when scaled, when deleted, whether its rollout is complete.
+/// `size`: first ordinal, replicas, headroom. `rules`: when scaled, when deleted, whether its
+/// rollout is complete.
 fn reserve_of(
     id: impl Strategy<Value = StatefulSetId> + 'static,
     uid: impl Strategy<Value = Name> + 'static,

@@ -1,4 +1,5 @@
-//! Placement (`spec/11-placement.md`): Antrea's test vectors, and differential tests against a naive scheduler.
+//! Placement (`spec/11-placement.md`): Antrea's test vectors, and differential tests against a
+//! naive scheduler.
 
 mod naive;
 mod properties;

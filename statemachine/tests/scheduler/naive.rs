@@ -106,7 +106,8 @@ impl Naive {
         Some(Ineligible::AtCapacity { carried, capacity })
     }
 
-    /// The Nodes of an address's ring with room, in the order in which a walk from the address meets them.
+    /// The Nodes of an address's ring with room, in the order in which a walk from the address
+    /// meets them.
     fn walk(&self, at: usize) -> Vec<Name> {
         let address = &self.addresses[at];
         let mut owners: BTreeMap<u32, Name> = BTreeMap::new();
@@ -196,7 +197,8 @@ impl Naive {
             return Some(MoveReason::NodeGone);
         }
         let mut as_if = self.clone();
-        // An address whose pool is gone stays until it is given up, as if the pool matched every Node.
+        // An address whose pool is gone stays until it is given up, as if the pool matched every
+        // Node.
         as_if.pools.entry(address.pool.clone()).or_default();
         let may_stay =
             self.policy != Policy::ConsistentHash && self.pools.contains_key(&address.pool);

@@ -1,4 +1,5 @@
-//! Property tests: under random operations, the scheduler and the naive one agree on every decision and query.
+//! Property tests: under random operations, the scheduler and the naive one agree on every decision
+//! and query.
 
 use std::collections::BTreeMap;
 

@@ -68,7 +68,8 @@ fn behind_its_back(dir: &Path) -> sled::Db {
     }
 }
 
-/// Changes the records, behind the store's back. This reads and writes chunks as `raft/FORMATS.md` describes them.
+/// Changes the records, behind the store's back. This reads and writes chunks as `raft/FORMATS.md`
+/// describes them.
 pub fn tamper(dir: &Path, change: impl FnOnce(&sled::Tree)) {
     let db = behind_its_back(dir);
     let chunks = db.open_tree("rows").unwrap();
@@ -296,8 +297,8 @@ fn a_database_of_random_bytes_is_quarantined() {
     }
 }
 
-/// sled takes a database cut short for one that was not flushed: an older state, whole, is as good as an empty one,
-/// because the caller goes on from its position.
+/// sled takes a database cut short for one that was not flushed: an older state, whole, is as good
+/// as an empty one, because the caller goes on from its position.
 #[test]
 fn a_truncated_database_is_quarantined_or_opens_at_an_older_entry() {
     for part in [0, 1, 2, 3] {

@@ -261,7 +261,8 @@ fn a_long_history_is_found_page_by_page_and_dropped_by_its_bounds() {
             .eq(oldest..oldest + 1_000)
     );
 
-    // What began before the history: known from its row while it lasts, and not known once it ended.
+    // What began before the history: known from its row while it lasts, and not known once it
+    // ended.
     let lasting = store.history_of_owner("named/lasting", None, 10).unwrap();
     assert_eq!(
         lasting.iter().map(brief).collect::<Vec<_>>(),
@@ -355,7 +356,8 @@ fn long_entries_do_not_make_the_history_grow() {
     assert_eq!(store.check().unwrap(), store.meta());
 }
 
-/// Runs of several levels, while they are merged and dropped: every owner finds its intervals, and nobody else's.
+/// Runs of several levels, while they are merged and dropped: every owner finds its intervals, and
+/// nobody else's.
 #[test]
 fn every_history_query_matches_a_scan_of_the_changes() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! The ledger in its store: new rows, previews that run concurrently with entries, and how long the ledger stays locked.
+//! The ledger in its store: new rows, previews that run concurrently with entries, and how long the
+//! ledger stays locked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,8 @@ fn command(action: Action) -> Command {
     }
 }
 
-/// The store does not look for the old value of a fresh row, so a wrong answer would leave that value in the digest.
+/// The store does not look for the old value of a fresh row, so a wrong answer would leave that
+/// value in the digest.
 #[test]
 fn a_row_is_fresh_only_if_it_was_absent_before_the_entry() {
     let dir = tempfile::tempdir().unwrap();

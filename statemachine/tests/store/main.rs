@@ -1,4 +1,5 @@
-//! Tests of the store's public API: data survives reopening, snapshots are consistent, and corruption is detected.
+//! Tests of the store's public API: data survives reopening, snapshots are consistent, and
+//! corruption is detected.
 
 mod crash;
 mod damage;

@@ -33,7 +33,8 @@ fn with_rules(record: &[u8], rules: u32) -> Vec<u8> {
     codec::encode(Kind::Meta, &Meta { rules, ..meta }).unwrap()
 }
 
-/// Opens a store of a newer build, twice: the first time has changed nothing. Then puts back what was replaced.
+/// Opens a store of a newer build, twice: the first time has changed nothing. Then puts back what
+/// was replaced.
 fn is_left_alone(
     dir: &Path,
     key: &[u8],

@@ -76,7 +76,8 @@ fn the_digest_depends_on_the_rows_and_not_on_their_history() {
     assert_eq!(a.digest(), b.digest());
 }
 
-/// The digest is the sum of those of the kinds, also of a store that was opened again or came out of a snapshot.
+/// The digest is the sum of those of the kinds, also of a store that was opened again or came out
+/// of a snapshot.
 #[test]
 fn kinds_of_row_have_digests_of_their_own() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,8 +1,9 @@
-//! The behaviour of sled 0.34.7 on which the store relies. If one of these tests fails with a new version of sled, the
-//! code that it names needs review.
+//! The behaviour of sled 0.34.7 on which the store relies. If one of these tests fails with a new
+//! version of sled, the code that it names needs review.
 //!
-//! Two more are elsewhere: `crash` shows that a batch is applied whole or not at all (`Tree::apply_batch`), and
-//! `damage::a_database_locked_by_another_is_not_damage` that the error of `Config::open` for a database in use is known.
+//! Two more are elsewhere: `crash` shows that a batch is applied whole or not at all
+//! (`Tree::apply_batch`), and `damage::a_database_locked_by_another_is_not_damage` that the error
+//! of `Config::open` for a database in use is known.
 
 use std::fs;
 use std::path::Path;
@@ -22,8 +23,8 @@ fn own_files(path: &Path) -> usize {
     fs::read_dir(path.join("blobs")).map_or(0, Iterator::count)
 }
 
-/// sled puts a page of more than a quarter of a segment into a file of its own (`Log::reserve`), and does not sync that
-/// file. So `Disk` keeps longer values in parts of `PART_BYTES`.
+/// sled puts a page of more than a quarter of a segment into a file of its own (`Log::reserve`),
+/// and does not sync that file. So `Disk` keeps longer values in parts of `PART_BYTES`.
 #[test]
 fn values_of_4_kib_stay_in_the_log_and_a_long_one_does_not() {
     let root = tempfile::tempdir().unwrap();
@@ -43,8 +44,8 @@ fn values_of_4_kib_stay_in_the_log_and_a_long_one_does_not() {
     assert!(own_files(root.path()) > 0);
 }
 
-/// Everything is in the files when `Db::flush` returns. So `Disk::sync` only has to sync them, and `Store::check_files`
-/// may read a copy of them.
+/// Everything is in the files when `Db::flush` returns. So `Disk::sync` only has to sync them, and
+/// `Store::check_files` may read a copy of them.
 #[test]
 fn a_flush_writes_everything_to_the_files() {
     let root = tempfile::tempdir().unwrap();

@@ -10,7 +10,8 @@ use crate::fixture::{
     any_entries, apply_all, entry, grant, open, options, position, put_pool, release,
 };
 
-/// Entries that give and take addresses all over a pool, so that rows before and behind any reader change.
+/// Entries that give and take addresses all over a pool, so that rows before and behind any reader
+/// change.
 fn churn(entries: u64) -> Vec<Entry> {
     let mut all = vec![entry(
         1,
@@ -218,7 +219,8 @@ fn leftovers_of_a_crash_are_removed() {
         apply_all(&store, &churn(5));
         store.meta()
     };
-    // As an installation leaves it that ended before the rename: the new database half built, CURRENT not replaced.
+    // As an installation leaves it that ended before the rename: the new database half built,
+    // CURRENT not replaced.
     fs::create_dir(dir.path().join("rows-2")).unwrap();
     fs::write(dir.path().join("rows-2/db"), b"half").unwrap();
     fs::write(dir.path().join("CURRENT.new"), b"rows-2\n").unwrap();

@@ -1,4 +1,5 @@
-//! The annotation reference. It must have a row for every annotation that the Kubernetes bridge reads.
+//! The annotation reference. It must have a row for every annotation that the Kubernetes bridge
+//! reads.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,8 @@ use super::{assert_page, code, table};
 
 pub struct Annotation {
     pub name: &'static str,
-    /// Values other than the default, as `export` prints them. The test of the views generates objects from them.
+    /// Values other than the default, as `export` prints them. The test of the views generates
+    /// objects from them.
     pub examples: &'static [&'static str],
     pub objects: &'static str,
     text: &'static str,

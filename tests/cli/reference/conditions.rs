@@ -1,4 +1,5 @@
-//! The reference of conditions and Events. The Kubernetes bridge's tests check its source list against the code.
+//! The reference of conditions and Events. The Kubernetes bridge's tests check its source list
+//! against the code.
 
 use serde_json::Value;
 

@@ -22,7 +22,8 @@ pub fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
         .filter(|arg| !arg.is_hide_set() && arg.get_id().as_str() != "help")
 }
 
-/// A command's long help, without its usage and flags. Paragraphs with indented lines keep their layout.
+/// A command's long help, without its usage and flags. Paragraphs with indented lines keep their
+/// layout.
 pub fn description(command: &Command) -> String {
     let about = command.get_long_about().or_else(|| command.get_about());
     let after = command
@@ -64,10 +65,12 @@ impl Flag {
             .unwrap_or_else(|| panic!("{arg} has no help"))
             .to_string();
         let mut text = one_line(&help.replace(".\n\n", "\n\n").replace("\n\n", ". "));
-        // Where the code resolves a variable or a default itself, the help text names it in clap's notation.
+        // Where the code resolves a variable or a default itself, the help text names it in clap's
+        // notation.
         let variable = take_note(&mut text, "[env: ");
         let default = take_note(&mut text, "[default: ");
-        // The defaults of settings have their own column, which is filled from the ledger's constants.
+        // The defaults of settings have their own column, which is filled from the ledger's
+        // constants.
         take_note(&mut text, "[initially: ");
         let variable = arg
             .get_env()

@@ -1,6 +1,8 @@
-//! Generates the pages of `docs/reference`. Each test renders one page and compares it with the file.
+//! Generates the pages of `docs/reference`. Each test renders one page and compares it with the
+//! file.
 //!
-//! A page's prose is in the `*.md.in` template beside its module. `cargo xtask generate` writes the pages.
+//! A page's prose is in the `*.md.in` template beside its module. `cargo xtask generate` writes the
+//! pages.
 
 pub mod annotations;
 mod cli;
@@ -57,7 +59,8 @@ fn code(text: impl std::fmt::Display) -> String {
     }
 }
 
-/// A help text or a comment as Markdown: one line, escaped outside code spans, and ending with a period.
+/// A help text or a comment as Markdown: one line, escaped outside code spans, and ending with a
+/// period.
 fn prose(text: &str) -> String {
     let escape = |(at, part): (usize, &str)| {
         if at.is_multiple_of(2) {

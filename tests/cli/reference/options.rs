@@ -72,10 +72,26 @@ fn ipam() -> String {
             "the `ipam.antrea.io/ippools` annotation of the Pod, or else of its Namespace",
             "IPPools, in order of preference.",
         ),
-        ("ippools", "", "Antrea's name for `pools`. Set only one of them."),
-        ("routes", "", "As for host-local. Routes are skipped for an IP family in which the Pod has no address."),
-        ("dns", "", "The `dns` of the CNI result: `nameservers`, `domain`, `search` and `options`."),
-        ("resolvConf", "", "A resolv.conf file on the Node, which is merged into `dns`."),
+        (
+            "ippools",
+            "",
+            "Antrea's name for `pools`. Set only one of them.",
+        ),
+        (
+            "routes",
+            "",
+            "As for host-local. Routes are skipped for an IP family in which the Pod has no address.",
+        ),
+        (
+            "dns",
+            "",
+            "The `dns` of the CNI result: `nameservers`, `domain`, `search` and `options`.",
+        ),
+        (
+            "resolvConf",
+            "",
+            "A resolv.conf file on the Node, which is merged into `dns`.",
+        ),
         ("agentDir", directory.as_str(), "The agent's `--agent-dir`."),
     ]
     .map(|(key, default, text)| [code(key), default.to_owned(), text.to_owned()]);
@@ -152,7 +168,8 @@ fn the_page_is_current() {
     assert_page("options", &page);
 }
 
-/// `serve` applies its defaults after it has read the configuration file, so its help states them by hand.
+/// `serve` applies its defaults after it has read the configuration file, so its help states them
+/// by hand.
 #[test]
 fn passing_a_documented_default_to_serve_changes_nothing() {
     let serve = subcommand(&["serve"]);
@@ -172,7 +189,8 @@ fn passing_a_documented_default_to_serve_changes_nothing() {
     for arg in arguments(&serve) {
         let default = Flag::of(arg).default;
         // Numbers, sizes, durations and addresses. The other defaults may be descriptions.
-        // `--default-capacity` overrides a setting of the ledger, and is absent from the configuration unless given.
+        // `--default-capacity` overrides a setting of the ledger, and is absent from the
+        // configuration unless given.
         if default.starts_with(|first: char| first.is_ascii_digit())
             && !default.contains(' ')
             && arg.get_id() != "default_capacity"

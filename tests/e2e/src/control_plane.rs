@@ -1,7 +1,8 @@
-//! A real control plane on loopback: etcd, an API server, and the controllers that create StatefulSet Pods.
+//! A real control plane on loopback: etcd, an API server, and the controllers that create
+//! StatefulSet Pods.
 //!
-//! Each test has exclusive use of one and then hands it to a later test, so there is one per test thread. There is no
-//! kubelet and no scheduler.
+//! Each test has exclusive use of one and then hands it to a later test, so there is one per test
+//! thread. There is no kubelet and no scheduler.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -37,8 +38,8 @@ const MANAGER: &str = "system:kube-controller-manager";
 const CONTROLLERS: &str = "--controllers=garbage-collector-controller,namespace-controller,serviceaccount-controller,\
     statefulset-controller,disruption-controller";
 
-/// Records the requests of ServiceAccounts. Of the control plane itself and of the tests' administrator it records only
-/// deletions.
+/// Records the requests of ServiceAccounts. Of the control plane itself and of the tests'
+/// administrator it records only deletions.
 const AUDIT_POLICY: &str = "\
 apiVersion: audit.k8s.io/v1
 kind: Policy
@@ -102,8 +103,9 @@ impl Deref for Exclusive {
 
 impl Drop for Exclusive {
     fn drop(&mut self) {
-        // A failed test may have left anything behind. After a restart of the API server, the controllers' watches back
-        // off for up to a minute, which is longer than a new control plane takes.
+        // A failed test may have left anything behind. After a restart of the API server, the
+        // controllers' watches back off for up to a minute, which is longer than a new control
+        // plane takes.
         if !std::thread::panicking() && !self.restarted.load(Ordering::Relaxed) {
             IDLE.lock().extend(self.0.take());
         }
@@ -137,7 +139,8 @@ pub fn new_control_plane() -> ControlPlane {
 }
 
 impl ControlPlane {
-    /// Starts the servers one after the other, and waits until they are ready. The cluster has nothing of Holdfast.
+    /// Starts the servers one after the other, and waits until they are ready. The cluster has
+    /// nothing of Holdfast.
     pub fn start(setup: Setup) -> Result<ControlPlane, String> {
         let Setup {
             directory,
@@ -262,8 +265,8 @@ impl ControlPlane {
         kubectl(&self.kubeconfig, args)
     }
 
-    /// Runs a script in this directory as the administrator. It ends at the first command that fails. The script finds
-    /// kubectl, Helm 3 and holdfast.
+    /// Runs a script in this directory as the administrator. It ends at the first command that
+    /// fails. The script finds kubectl, Helm 3 and holdfast.
     #[track_caller]
     pub fn shell(&self, directory: &Path, script: &str) -> Ran {
         let mut shell = Command::new("bash");
@@ -304,8 +307,8 @@ impl ControlPlane {
         .await
     }
 
-    /// A token of a ServiceAccount, like those of its Pods. A token that is bound to a Secret is valid as long as the
-    /// Secret exists.
+    /// A token of a ServiceAccount, like those of its Pods. A token that is bound to a Secret is
+    /// valid as long as the Secret exists.
     pub async fn token_of(
         &self,
         namespace: &str,
@@ -373,7 +376,8 @@ impl ControlPlane {
     }
 
     fn etcd_revision(&self) -> u64 {
-        // "AA==" is the key of one zero byte. There is no such key, so the answer has only the current revision.
+        // "AA==" is the key of one zero byte. There is no such key, so the answer has only the
+        // current revision.
         let answer = self.ask_etcd("kv/range", &json!({"key": "AA=="}));
         answer["header"]["revision"]
             .as_str()
@@ -388,8 +392,9 @@ impl ControlPlane {
 
     /// Replaces all objects by the copy. The API server must be stopped.
     ///
-    /// This does what `etcdutl snapshot restore --bump-revision --mark-compacted` does, as Kubernetes documents it: the
-    /// objects have their previous versions, new versions are higher than any before, and no watch can resume.
+    /// This does what `etcdutl snapshot restore --bump-revision --mark-compacted` does, as
+    /// Kubernetes documents it: the objects have their previous versions, new versions are higher
+    /// than any before, and no watch can resume.
     pub fn restore_etcd(&self) {
         let before = self.etcd_revision();
         self.restore_etcd_without_bump();
@@ -399,8 +404,8 @@ impl ControlPlane {
         self.compact_etcd();
     }
 
-    /// Replaces all objects by the copy, as a plain `etcdutl snapshot restore` does: earlier versions are used again.
-    /// An API server that keeps running then has a stale cache.
+    /// Replaces all objects by the copy, as a plain `etcdutl snapshot restore` does: earlier
+    /// versions are used again. An API server that keeps running then has a stale cache.
     pub fn restore_etcd_without_bump(&self) {
         self.restart_etcd("etcd-copy", "etcd");
     }

@@ -24,7 +24,8 @@ const POOLS: &str = "ipam.antrea.io/ippools";
 /// The addresses that Pods get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addresses {
-    /// The reserved addresses, once the status of the pools shows them. Pods that draw from no pool get others.
+    /// The reserved addresses, once the status of the pools shows them. Pods that draw from no pool
+    /// get others.
     Reserved,
     /// Addresses of no pool, whatever the ledger says.
     Others,
@@ -202,8 +203,8 @@ impl Tending {
         }
     }
 
-    /// One address of each family of the Pod's pools. The list is empty while one is missing. `None` if the Pod draws
-    /// from no pool.
+    /// One address of each family of the Pod's pools. The list is empty while one is missing.
+    /// `None` if the Pod draws from no pool.
     async fn reserved(&self, pod: &Pod) -> Option<Vec<IpAddr>> {
         let namespace = pod.namespace()?;
         let name = pod.name_any();

@@ -1,4 +1,5 @@
-//! A Raft cluster of `holdfast serve` processes for fault injection, each with its own data directory.
+//! A Raft cluster of `holdfast serve` processes for fault injection, each with its own data
+//! directory.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
@@ -11,8 +12,8 @@ use holdfast_api::{Access, Client, ClientError};
 use holdfast_test_support::{Ran, SLOW_ELECTIONS, binary, command, eventually, run};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-/// The port of every replica. Each has a loopback address of its own, so that no outgoing connection takes the port of
-/// a replica that is down.
+/// The port of every replica. Each has a loopback address of its own, so that no outgoing
+/// connection takes the port of a replica that is down.
 const PORT: u16 = 7_946;
 /// How long a test waits for anything. Only a stuck machine needs longer.
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -24,7 +25,8 @@ pub struct Replica {
     pub name: String,
     /// `host:port` where others reach it.
     pub address: String,
-    /// `host:port` where it listens. This is the same unless a [`Network`](crate::network::Network) is between.
+    /// `host:port` where it listens. This is the same unless a [`Network`](crate::network::Network)
+    /// is between.
     pub listen: String,
     /// Its data directory.
     pub data: PathBuf,
@@ -64,7 +66,8 @@ impl FaultCluster {
         FaultCluster::with_founders(size, size, options)
     }
 
-    /// The same, but only the first `founders` replicas form the cluster. The others wait to be added.
+    /// The same, but only the first `founders` replicas form the cluster. The others wait to be
+    /// added.
     pub fn with_founders(founders: usize, size: usize, options: &[&str]) -> FaultCluster {
         let dir = tempfile::Builder::new()
             .prefix("holdfast-faults-")
@@ -178,7 +181,8 @@ impl FaultCluster {
         }
     }
 
-    /// Sends a signal to a replica that runs. For SIGSTOP, returns when all its threads have stopped.
+    /// Sends a signal to a replica that runs. For SIGSTOP, returns when all its threads have
+    /// stopped.
     pub fn signal(&self, number: usize, signal: Signal) {
         let pid = Pid::from_child(self.replicas[number].child.as_ref().expect("it runs"));
         kill_process(pid, signal).expect("our own child");
@@ -256,7 +260,8 @@ impl FaultCluster {
         eventually("there is a leader", async || self.leads().await).await
     }
 
-    /// The replica that says that it leads and answers a linearizable read, which a deposed leader cannot.
+    /// The replica that says that it leads and answers a linearizable read, which a deposed leader
+    /// cannot.
     async fn leads(&self) -> Option<usize> {
         for number in 0..self.replicas.len() {
             if self.replicas[number].child.is_none() {
@@ -278,8 +283,8 @@ impl FaultCluster {
         None
     }
 
-    /// Waits until all running replicas have applied the whole log, and returns their statuses. Nobody may propose
-    /// meanwhile.
+    /// Waits until all running replicas have applied the whole log, and returns their statuses.
+    /// Nobody may propose meanwhile.
     pub async fn quiescent(&self) -> Vec<StatusResponse> {
         eventually("all replicas have applied the same", async || {
             let mut all = Vec::new();
@@ -295,7 +300,8 @@ impl FaultCluster {
         .await
     }
 
-    /// Waits like [`quiescent`](FaultCluster::quiescent), and asserts that all digests are equal and no invariant is broken.
+    /// Waits like [`quiescent`](FaultCluster::quiescent), and asserts that all digests are equal
+    /// and no invariant is broken.
     pub async fn assert_equal_digests(&self) -> Vec<StatusResponse> {
         let all = self.quiescent().await;
         for status in &all {

@@ -1,8 +1,9 @@
 //! Runs test cases on LANs of their own.
 //!
-//! The cases of a [`Suite`] share one fixture, such as a cluster, and run one after the other. For each suite with a
-//! selected case, the test program runs itself again in new network, PID and mount namespaces (`cluster/namespaces`).
-//! Suites run in parallel. Everything on a LAN ends with the test program, however that ends.
+//! The cases of a [`Suite`] share one fixture, such as a cluster, and run one after the other. For
+//! each suite with a selected case, the test program runs itself again in new network, PID and
+//! mount namespaces (`cluster/namespaces`). Suites run in parallel. Everything on a LAN ends with
+//! the test program, however that ends.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader};
@@ -19,7 +20,8 @@ use tokio::runtime::Runtime;
 
 use crate::server::log_directory;
 
-/// The variable that is set only on a LAN. It names the directory for logs and data, whose name is that of the LAN.
+/// The variable that is set only on a LAN. It names the directory for logs and data, whose name is
+/// that of the LAN.
 const DIRECTORY: &str = "HOLDFAST_LAN_DIRECTORY";
 /// After this many failures a fixture counts as broken, and its other cases fail at once.
 const FAILURES_MAX: usize = 3;
@@ -102,7 +104,8 @@ impl Suite {
     }
 }
 
-/// The `main` of a test program. It takes the arguments of libtest. `--test-threads` limits the suites that run at once.
+/// The `main` of a test program. It takes the arguments of libtest. `--test-threads` limits the
+/// suites that run at once.
 pub fn main(suites: Vec<Suite>) -> ExitCode {
     let mut arguments = Arguments::from_args();
     if arguments.list {
@@ -170,7 +173,8 @@ fn run_suites(suites: &[&Suite], concurrency: usize) -> usize {
     })
 }
 
-/// The `main` of a program that is no test. It runs `program` on a LAN, with the directory for logs and data.
+/// The `main` of a program that is no test. It runs `program` on a LAN, with the directory for logs
+/// and data.
 pub fn run(program: impl AsyncFnOnce(PathBuf)) -> ExitCode {
     match directory() {
         Some(directory) => RUNTIME.block_on(program(directory)),
@@ -184,18 +188,21 @@ fn directory() -> Option<PathBuf> {
     std::env::var_os(DIRECTORY).map(PathBuf::from)
 }
 
-/// Runs this program again, with the same arguments, on a LAN of this name. Returns whether it succeeded.
+/// Runs this program again, with the same arguments, on a LAN of this name. Returns whether it
+/// succeeded.
 fn run_again(name: &str) -> bool {
     let directory = log_directory(name);
     let mut again = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/namespaces"));
-    // The script removes the cgroups of this name when it exits, so the name must be unique on this machine.
+    // The script removes the cgroups of this name when it exits, so the name must be unique on this
+    // machine.
     again
         .arg(format!("holdfast-{:08x}", rand::random::<u32>()))
         .arg(std::env::current_exe().expect("this program"));
     again
         .args(std::env::args_os().skip(1))
         .env(DIRECTORY, &directory);
-    // In its own process group it gets no SIGINT from Ctrl-C. It cleans up and exits when its input is closed.
+    // In its own process group it gets no SIGINT from Ctrl-C. It cleans up and exits when its input
+    // is closed.
     let mut again = again
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -1,4 +1,5 @@
-//! The network between the replicas. Any pair can be partitioned while clients still reach all of them.
+//! The network between the replicas. Any pair can be partitioned while clients still reach all of
+//! them.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -16,15 +17,17 @@ use crate::fault_cluster::{FaultCluster, Replica};
 /// The port at which each replica listens behind the network.
 const BEHIND: u16 = 7_947;
 
-/// How often a connection is looked for. Reading `/proc/net/tcp` may skip lines while other sockets are closed.
+/// How often a connection is looked for. Reading `/proc/net/tcp` may skip lines while other sockets
+/// are closed.
 const LOOKS: usize = 3;
 
 /// A proxy in front of each replica.
 ///
-/// The test reaches every replica at any time. Other processes, such as the CLI, must call the `listen` addresses.
+/// The test reaches every replica at any time. Other processes, such as the CLI, must call the
+/// `listen` addresses.
 ///
-/// What is sent over a cut link is neither lost nor refused. It arrives once the link is healed, as after a partition
-/// that was shorter than TCP's patience.
+/// What is sent over a cut link is neither lost nor refused. It arrives once the link is healed, as
+/// after a partition that was shorter than TCP's patience.
 pub struct Network {
     /// The replicas that no other replica reaches, and that reach no other.
     isolated: watch::Sender<BTreeSet<usize>>,
@@ -132,7 +135,8 @@ async fn pass(
     }
 }
 
-/// The process that opened a connection, if that is one of these or this one, and the connection is still open.
+/// The process that opened a connection, if that is one of these or this one, and the connection is
+/// still open.
 pub fn owner_of(client: SocketAddr, server: SocketAddr, processes: &[Option<u32>]) -> Option<u32> {
     // Connections to different servers may have the same local port, so both ends must match.
     let ends = [client, server].map(|end| {

@@ -9,7 +9,8 @@ use std::sync::LazyLock;
 /// Kills a process when its own standard input ends. That happens when the test's process ends.
 const GUARD: &str = "read -r _ || kill -9 \"$1\"";
 
-/// Makes an empty directory for logs and data, `target/e2e/PROGRAM/NAME`. It stays until this program's next run.
+/// Makes an empty directory for logs and data, `target/e2e/PROGRAM/NAME`. It stays until this
+/// program's next run.
 pub fn log_directory(name: &str) -> PathBuf {
     static OF_PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
         let path = std::env::current_exe().expect("this program");
@@ -41,7 +42,8 @@ impl Server {
     pub fn start(command: &mut Command, log: &Path) -> Server {
         let file = File::create(log).expect("a file for the log");
         let both = file.try_clone().expect("a file for the log");
-        // The server is in a process group of its own, so Ctrl-C reaches only the test. The guard then ends the server.
+        // The server is in a process group of its own, so Ctrl-C reaches only the test. The guard
+        // then ends the server.
         let child = command
             .stdin(Stdio::null())
             .stdout(file)
@@ -74,7 +76,8 @@ impl Server {
         *self = start();
     }
 
-    /// Kills the server. An API server that is asked to end waits for its clients for up to a minute.
+    /// Kills the server. An API server that is asked to end waits for its clients for up to a
+    /// minute.
     pub fn end(mut self) {
         self.kill();
     }

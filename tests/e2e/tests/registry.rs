@@ -1,4 +1,5 @@
-//! The files of `cargo xtask dist` are pushed to a registry on loopback, and a cluster installs Holdfast from there.
+//! The files of `cargo xtask dist` are pushed to a registry on loopback, and a cluster installs
+//! Holdfast from there.
 
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
-//! The manual's `helm upgrade` and `helm rollback`, from the chart and the image of each release, on real kubelets.
-//! Pods send through their Egress all the time, and every timeout has its default.
+//! The manual's `helm upgrade` and `helm rollback`, from the chart and the image of each release,
+//! on real kubelets. Pods send through their Egress all the time, and every timeout has its
+//! default.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -175,7 +176,8 @@ impl Site {
         assert_eq!(self.cluster.example_ips().await, pods);
     }
 
-    /// Checks the Pods, the CRDs and the cluster version. A rollback keeps the CRDs that kubectl has installed.
+    /// Checks the Pods, the CRDs and the cluster version. A rollback keeps the CRDs that kubectl
+    /// has installed.
     async fn expect_versions(&self, version: &str, cluster_version: u32) {
         let pods = "kubectl -n holdfast get pods -l 'app.kubernetes.io/name in (holdfast, holdfast-agent)'";
         let images = self.shell(&format!(

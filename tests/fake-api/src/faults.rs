@@ -1,5 +1,5 @@
-//! Calls a store without a socket, records the requests, and injects faults. Its watches yield no events,
-//! except with [`Api::watching_client`].
+//! Calls a store without a socket, records the requests, and injects faults. Its watches yield no
+//! events, except with [`Api::watching_client`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -52,7 +52,8 @@ struct State {
     pruned: Option<&'static str>,
     /// The status codes of the next LIST responses.
     lists: VecDeque<u16>,
-    /// Requests whose path contains the first text are answered by a proxy, with the code 404 and this body.
+    /// Requests whose path contains the first text are answered by a proxy, with the code 404 and
+    /// this body.
     proxied: Option<(String, String)>,
 }
 
@@ -204,7 +205,8 @@ impl Api {
             .push_back((path.to_owned(), code, details));
     }
 
-    /// Refuses all writes of an object's spec with this code, as a webhook or a policy does. Its status can be written.
+    /// Refuses all writes of an object's spec with this code, as a webhook or a policy does. Its
+    /// status can be written.
     pub fn refuse_spec(&self, path: &str, code: u16) {
         self.0
             .state

@@ -1,7 +1,7 @@
 //! A fake Kubernetes API server. [`Store`] has its objects, and answers requests.
 //!
-//! [`Store::serve`] serves it to whole replicas over HTTP. [`Api`] calls it in the test's process, records the requests,
-//! and injects faults.
+//! [`Store::serve`] serves it to whole replicas over HTTP. [`Api`] calls it in the test's process,
+//! records the requests, and injects faults.
 
 mod faults;
 mod loopback;

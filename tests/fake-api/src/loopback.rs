@@ -15,7 +15,8 @@ use tokio::net::TcpListener;
 use crate::store::{Store, Target, respond};
 
 impl Store {
-    /// Serves the store until the current runtime ends. Returns a kubeconfig for it, which is written to `directory`.
+    /// Serves the store until the current runtime ends. Returns a kubeconfig for it, which is
+    /// written to `directory`.
     pub async fn serve(self: &Arc<Self>, address: &str, directory: &Path) -> io::Result<PathBuf> {
         let listener = TcpListener::bind(address).await?;
         let config = json!({

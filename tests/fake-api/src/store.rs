@@ -35,7 +35,8 @@ pub struct Store {
 pub struct Collection {
     /// By `NAMESPACE/NAME`.
     pub(crate) objects: BTreeMap<String, Value>,
-    /// The watch event of each write. An object's resourceVersion is the number of its event, plus one.
+    /// The watch event of each write. An object's resourceVersion is the number of its event, plus
+    /// one.
     events: watch::Sender<Vec<Bytes>>,
     written: Instant,
 }
@@ -111,7 +112,8 @@ impl Store {
         self.with(plural, |it| it.put(&namespace, object));
     }
 
-    /// When an object of a collection was last written. The counts of Pods never rest, and are ignored.
+    /// When an object of a collection was last written. The counts of Pods never rest, and are
+    /// ignored.
     pub fn written(&self, plural: &str) -> Instant {
         self.with(plural, |it| it.written)
     }
@@ -168,7 +170,8 @@ impl Store {
         }
     }
 
-    /// One page. Its token has the offset of the next, and the version of the first, from which the watch begins.
+    /// One page. Its token has the offset of the next, and the version of the first, from which the
+    /// watch begins.
     fn list(
         &self,
         &Target {

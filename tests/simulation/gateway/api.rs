@@ -43,7 +43,8 @@ pub struct Api {
     pub generations: [u8; IPS as usize],
     pub status: BTreeMap<(Name, IpAddr), Realisation>,
     pub has_changed: bool,
-    /// If set, the last IP is that of a Cilium policy with this `spec.egressGateway`, and has no Pods.
+    /// If set, the last IP is that of a Cilium policy with this `spec.egressGateway`, and has no
+    /// Pods.
     pub cilium_gateway: Option<Value>,
 }
 
@@ -178,7 +179,8 @@ impl Api {
         }
     }
 
-    /// The commands that make a ledger match the objects. An import also takes the placements from the status.
+    /// The commands that make a ledger match the objects. An import also takes the placements from
+    /// the status.
     pub fn build_commands(&self, ledger: &Ledger) -> Vec<Action> {
         let tables = ledger.tables();
         let mut actions = vec![Action::PutPool(pool())];

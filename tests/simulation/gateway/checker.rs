@@ -48,7 +48,8 @@ impl Checker {
         None
     }
 
-    /// Only the agents' routes tell a new leader which shared ports an IP has used. Call it when a leader is elected.
+    /// Only the agents' routes tell a new leader which shared ports an IP has used. Call it when a
+    /// leader is elected.
     pub fn forget_unrouted_ips(&mut self, machines: &[Machine]) {
         let routes = || {
             machines

@@ -96,7 +96,8 @@ impl Leader {
         }
     }
 
-    /// Sends the outputs for streams, and returns the others. A deposed leader has no newer `ledger`.
+    /// Sends the outputs for streams, and returns the others. A deposed leader has no newer
+    /// `ledger`.
     fn run_coordinator(
         &mut self,
         ledger: Option<&Ledger>,
@@ -254,8 +255,8 @@ impl Controller {
         network.term = self.term;
     }
 
-    /// Cuts the leader off from the quorum. With a slow clock, its own lease outlasts the next election by up to an
-    /// election timeout.
+    /// Cuts the leader off from the quorum. With a slow clock, its own lease outlasts the next
+    /// election by up to an election timeout.
     pub fn isolate_leader(&mut self, network: &mut Network) {
         let Some(leader) = self.leader.take_if(|_| self.faults.is_empty()) else {
             return;
@@ -365,7 +366,8 @@ impl Controller {
         });
     }
 
-    /// Handles what has arrived. The coordinator takes a turn if there is an input, or in any case on a tick.
+    /// Handles what has arrived. The coordinator takes a turn if there is an input, or in any case
+    /// on a tick.
     pub fn run_leader(
         &mut self,
         is_tick: bool,

@@ -1,7 +1,8 @@
-//! A random history: rounds of overlapping operations and faults, each followed by a recovery, and then a Node's loss.
+//! A random history: rounds of overlapping operations and faults, each followed by a recovery, and
+//! then a Node's loss.
 //!
-//! It keeps to the assumptions of `egress/FENCING.md`. A Node is off while it is deleted or out of service, and a
-//! restore begins while the agents run.
+//! It keeps to the assumptions of `egress/FENCING.md`. A Node is off while it is deleted or out of
+//! service, and a restore begins while the agents run.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::machine::{NodeFault, Release};
 use crate::world::World;
 
 const ROUNDS: usize = 3;
-/// From the end of all faults until every IP is hosted: a restart lease, the witnesses' grace, and a failover.
+/// From the end of all faults until every IP is hosted: a restart lease, the witnesses' grace, and
+/// a failover.
 const RECOVERY_MS: u64 = 35_000;
 /// After this long, no lease, vouch or presumption from before a recovery is left.
 const CALM_MS: u64 = 13_000;
@@ -104,7 +106,8 @@ impl History {
         }
         world.machines[0].release = oldest_release;
         world.checker.ignores_ports = oldest_release == Release::First;
-        // Every third history has a Cilium policy, and half of those have agents without a tunnel or witnesses.
+        // Every third history has a Cilium policy, and half of those have agents without a tunnel
+        // or witnesses.
         world.api.cilium_gateway = seed.is_multiple_of(3).then(|| serde_json::json!({}));
         world
             .machines
@@ -134,7 +137,8 @@ impl History {
             3 => self.deselect_nodes(),
             _ => {}
         }
-        // Each round has its own few kinds of events, so that rare combinations and long runs of one kind both occur.
+        // Each round has its own few kinds of events, so that rare combinations and long runs of
+        // one kind both occur.
         let kinds: Vec<u64> = (0..=self.draw(5)).map(|_| self.draw(30)).collect();
         for _ in 0..2 + self.draw(8) {
             let kind = kinds[self.world.network.random.random_range(0..kinds.len())];
@@ -325,7 +329,8 @@ impl History {
         self.update_healthy_nodes();
     }
 
-    /// A Node without a fault of its own keeps its lease while it has either the leader or the witnesses.
+    /// A Node without a fault of its own keeps its lease while it has either the leader or the
+    /// witnesses.
     fn update_healthy_nodes(&mut self) {
         let Damage {
             failed_nodes,
@@ -373,7 +378,8 @@ impl History {
             outage,
             import,
         ));
-        // Without witnesses, only the time that a restore takes ends the leases that its ledger lacks.
+        // Without witnesses, only the time that a restore takes ends the leases that its ledger
+        // lacks.
         let outage = outage + 7_000;
         self.record_damage(Event::LeaderChange(outage));
         self.apply_event(Event::LeaderChange(outage));
@@ -415,8 +421,8 @@ impl History {
     fn recover(&mut self) {
         let world = &mut self.world;
         world.log_event(&"recovery");
-        // Only an agent that has not rebooted or run 0.1.0 can tell a restored leader that its witnesses have left.
-        // Otherwise the status asks for their labels.
+        // Only an agent that has not rebooted or run 0.1.0 can tell a restored leader that its
+        // witnesses have left. Otherwise the status asks for their labels.
         let has_forgotten = |node: usize| {
             world.machines[node].is_deselected || self.damage.failed_nodes.contains(&node)
         };

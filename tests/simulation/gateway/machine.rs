@@ -138,7 +138,8 @@ impl Machine {
         }
     }
 
-    /// Ends faults, starts the agent, and fires its timers. `term` is that of a leader that accepts streams.
+    /// Ends faults, starts the agent, and fires its timers. `term` is that of a leader that accepts
+    /// streams.
     pub fn advance_time(&mut self, term: Option<u64>, network: &mut Network) {
         let now = network.now;
         self.boot.kernel.set_time(now);

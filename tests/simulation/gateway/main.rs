@@ -1,5 +1,6 @@
-//! The Egress gateway in virtual time: the real engines of the leader and of the agents, the real ledger, and a model
-//! of the kernel's fence and conntrack. Raft, the network, the data plane and the Kubernetes bridge are models.
+//! The Egress gateway in virtual time: the real engines of the leader and of the agents, the real
+//! ledger, and a model of the kernel's fence and conntrack. Raft, the network, the data plane and
+//! the Kubernetes bridge are models.
 //!
 //! | file | has |
 //! |---|---|
@@ -13,7 +14,8 @@
 //! | `scenarios` | scripted cases: timing, remedies, and agents that lie |
 //! | `moves` | scripted planned moves |
 //!
-//! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORIES` their number. `HOLDFAST_TRACE=1` prints every message.
+//! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORIES` their number. `HOLDFAST_TRACE=1`
+//! prints every message.
 
 mod api;
 mod checker;

@@ -1,4 +1,5 @@
-//! Planned moves of an IP that has connections on shared ports. The checker finds any that reaches another Pod.
+//! Planned moves of an IP that has connections on shared ports. The checker finds any that reaches
+//! another Pod.
 
 use crate::api::egress_ip;
 use crate::machine::{NodeFault, Release};
@@ -38,7 +39,8 @@ impl World {
         self.machines[node].passing_ips().contains(&egress_ip(0))
     }
 
-    /// Begins a move, and returns once the holder has closed its fence. Its data plane resumes after `stall`.
+    /// Begins a move, and returns once the holder has closed its fence. Its data plane resumes
+    /// after `stall`.
     fn begin_slow_move(&mut self, stall: u64) {
         self.add_fault(HOLDER, NodeFault::StalledDataPlane, stall);
         assert!(self.pin_ip(0, NEXT));

@@ -1,4 +1,5 @@
-//! The streams between agents and leaders. Like TCP, they keep their order, and deliver late after a partition.
+//! The streams between agents and leaders. Like TCP, they keep their order, and deliver late after
+//! a partition.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;

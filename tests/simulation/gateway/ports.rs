@@ -1,7 +1,8 @@
-//! Opens connections on shared ports, and checks that no Pod gets a port for which the server still has another Pod.
+//! Opens connections on shared ports, and checks that no Pod gets a port for which the server still
+//! has another Pod.
 //!
-//! An IP has two sets of shared ports. So the port of a broken connection may return to use with the next change of
-//! host that loses connections or switches the set, and no sooner.
+//! An IP has two sets of shared ports. So the port of a broken connection may return to use with
+//! the next change of host that loses connections or switches the set, and no sooner.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -88,8 +89,9 @@ impl PortUsage {
     }
 }
 
-/// Whether an agent of 0.3.0 or earlier is routed to the other set than that of its connections, as after a lapsed lease.
-/// It cannot report that it has kept them. So no set is free for its successor, which the manual lists as a limit.
+/// Whether an agent of 0.3.0 or earlier is routed to the other set than that of its connections, as
+/// after a lapsed lease. It cannot report that it has kept them. So no set is free for its
+/// successor, which the manual lists as a limit.
 fn uses_both_sets(machine: &Machine, ip: IpAddr, block: u32) -> bool {
     let is_earlier = machine
         .running_release()

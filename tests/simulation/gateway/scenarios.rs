@@ -1,4 +1,5 @@
-//! Scripted cases, for what a random history does not judge: timing, load, remedies, and agents that lie.
+//! Scripted cases, for what a random history does not judge: timing, load, remedies, and agents
+//! that lie.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -159,7 +159,8 @@ impl World {
         }
     }
 
-    /// The Node whose kernel passes an IP, if the status shows it, and all Nodes with agents route by it.
+    /// The Node whose kernel passes an IP, if the status shows it, and all Nodes with agents route
+    /// by it.
     pub fn find_host(&self, ip: u8) -> Option<usize> {
         let host = self
             .machines

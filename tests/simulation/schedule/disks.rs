@@ -21,8 +21,8 @@ struct LooseDisk {
 }
 
 impl Schedule {
-    /// Swaps disks among the other random faults, as many at once as the dice say. Afterwards only as many voters get
-    /// their disks back as a quorum needs, and the cluster has to do the rest.
+    /// Swaps disks among the other random faults, as many at once as the dice say. Afterwards only
+    /// as many voters get their disks back as a quorum needs, and the cluster has to do the rest.
     pub fn run_with_self_repair(mut self) -> Report {
         self.world.has_self_repair = true;
         self.report(|schedule| {
@@ -30,7 +30,8 @@ impl Schedule {
             let mut loose = Vec::new();
             let end = schedule.now + SWAPPING;
             while schedule.now < end {
-                // A second swap often ends the quorum, and nothing is written or repaired without one.
+                // A second swap often ends the quorum, and nothing is written or repaired without
+                // one.
                 if schedule.is_repaired() || schedule.dice.one_in(4) {
                     schedule.swap_random_disk(&mut loose);
                 }
@@ -66,8 +67,9 @@ impl Schedule {
         self.swap_disk(host, returning, loose);
     }
 
-    /// Replaces a host's disk, unless all hosts would then have empty ones. That cannot be told from a first install,
-    /// so the replicas would bootstrap a new cluster. A returning disk is empty if its replica never joined.
+    /// Replaces a host's disk, unless all hosts would then have empty ones. That cannot be told
+    /// from a first install, so the replicas would bootstrap a new cluster. A returning disk is
+    /// empty if its replica never joined.
     fn swap_disk(&mut self, host: usize, returning: Option<usize>, loose: &mut Vec<LooseDisk>) {
         let others = self
             .hosts

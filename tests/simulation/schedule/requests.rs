@@ -9,7 +9,8 @@ use crate::disk::Death;
 use crate::host::{Request, address};
 use crate::workload::Fate;
 
-/// Removes a member whose data is lost and adds an empty replica of its name. Every step may have been made before.
+/// Removes a member whose data is lost and adds an empty replica of its name. Every step may have
+/// been made before.
 async fn add_anew(
     node: &Node,
     name: &str,
@@ -52,7 +53,8 @@ impl Schedule {
         done.unwrap_or(Ok(()))
     }
 
-    /// Requests a replica to transfer its leadership. [`has_answered`](Schedule::has_answered) says when that has ended.
+    /// Requests a replica to transfer its leadership. [`has_answered`](Schedule::has_answered) says
+    /// when that has ended.
     pub fn transfer_leadership(&mut self, host: usize, to: usize) {
         let to = self.name(to);
         self.note(format!(
@@ -69,8 +71,8 @@ impl Schedule {
         self.calm = None;
     }
 
-    /// Has a replica's client add a Node of this name, with a label of so many bytes. [`fate`](Schedule::fate) says what
-    /// became of it.
+    /// Has a replica's client add a Node of this name, with a label of so many bytes.
+    /// [`fate`](Schedule::fate) says what became of it.
     pub fn write_on(&mut self, host: usize, name: &str, bytes: usize, patience: Duration) {
         let client = self.hosts[host].view().client.clone();
         let (Some(client), name) = (client, name.to_owned()) else {
@@ -82,7 +84,8 @@ impl Schedule {
         });
     }
 
-    /// The commands that were in progress at any time between these two, had half a second more, and were not applied.
+    /// The commands that were in progress at any time between these two, had half a second more,
+    /// and were not applied.
     pub fn failed_calls(&self, from: Duration, to: Duration) -> Vec<String> {
         let calls = self.world.history.calls();
         let failed = calls.writes.iter().filter(|(_, write)| {
@@ -134,8 +137,8 @@ impl Schedule {
         self.removed = None;
     }
 
-    /// From now on the others try to remove the previous replica of a host that has lost its data, and to add its new
-    /// one.
+    /// From now on the others try to remove the previous replica of a host that has lost its data,
+    /// and to add its new one.
     pub fn remove_and_add(&mut self, host: usize, former: Option<NodeId>) {
         self.lost = Some(host);
         self.removed = former;
@@ -146,7 +149,8 @@ impl Schedule {
         self.lost.is_none()
     }
 
-    /// Has one of the others replace the host that lost its data, and tries again until that is done.
+    /// Has one of the others replace the host that lost its data, and tries again until that is
+    /// done.
     pub(super) fn replace_lost(&mut self) {
         let Some(lost) = self.lost else { return };
         if self.replaced_by.is_none() && self.hosts[lost].is_on() {

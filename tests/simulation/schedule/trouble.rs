@@ -9,8 +9,8 @@ use crate::network::Link;
 const SKEWS: [i64; 6] = [0, 1_000, -1_000, 86_400_000, -86_400_000, 315_360_000_000];
 
 impl Schedule {
-    /// Makes one of 13 kinds of trouble for one of the hosts. Some kinds need a host that is running, and do nothing
-    /// otherwise.
+    /// Makes one of 13 kinds of trouble for one of the hosts. Some kinds need a host that is
+    /// running, and do nothing otherwise.
     pub(super) fn make_trouble(&mut self) {
         let host = self.dice.below(self.hosts.len());
         let kind = self.dice.below(13);

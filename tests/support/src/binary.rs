@@ -3,17 +3,19 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// How long the calls of client subcommands may take. A machine that runs many tests at once is slower than any user's.
+/// How long the calls of client subcommands may take. A machine that runs many tests at once is
+/// slower than any user's.
 pub const PATIENCE: (&str, &str) = ("HOLDFAST_TIMEOUT", "60s");
 
-/// The election timeouts of replicas, unless a test gives flags. They are longer than the defaults, so that a leader
-/// keeps its lease on such a machine.
+/// The election timeouts of replicas, unless a test gives flags. They are longer than the defaults,
+/// so that a leader keeps its lease on such a machine.
 pub const SLOW_ELECTIONS: [(&str, &str); 2] = [
     ("HOLDFAST_ELECTION_MIN", "1500ms"),
     ("HOLDFAST_ELECTION_MAX", "2500ms"),
 ];
 
-/// The binary under test. Cargo names it for the root package's tests, and `cargo xtask` for all others.
+/// The binary under test. Cargo names it for the root package's tests, and `cargo xtask` for all
+/// others.
 pub fn binary() -> PathBuf {
     let named = ["HOLDFAST_TEST_BINARY", "CARGO_BIN_EXE_holdfast"]
         .into_iter()

@@ -47,7 +47,8 @@ pub fn credentials(directory: &Path, with_own: bool) -> Arc<Credentials> {
     Arc::new(Credentials::read(files).expect("they are right"))
 }
 
-/// Asserts that a generated file, named from the repository's root, is current. `cargo xtask generate` writes it.
+/// Asserts that a generated file, named from the repository's root, is current.
+/// `cargo xtask generate` writes it.
 #[track_caller]
 pub fn assert_generated(name: &str, text: &str) {
     let path = Path::new(ROOT).join(name);

@@ -138,8 +138,8 @@ impl LocalCluster {
     }
 }
 
-/// Addresses at which nobody listens. Each call gets a loopback address of its own, in every test process. On
-/// 127.0.0.1, another test could take a free port at any moment.
+/// Addresses at which nobody listens. Each call gets a loopback address of its own, in every test
+/// process. On 127.0.0.1, another test could take a free port at any moment.
 pub fn free_addresses(count: usize) -> Vec<String> {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
     let call = 10 + CALLS.fetch_add(1, Ordering::Relaxed) % 240;

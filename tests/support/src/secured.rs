@@ -13,7 +13,8 @@ pub struct Secured {
 }
 
 impl Secured {
-    /// Starts the cluster. Certificates are made for these users as well: each is `NAME=ORGANIZATION`.
+    /// Starts the cluster. Certificates are made for these users as well: each is
+    /// `NAME=ORGANIZATION`.
     pub fn start(users: &[&str]) -> Secured {
         Secured::start_with(users, None)
     }

@@ -1,4 +1,5 @@
-//! Which files have changed, and which tiers they can affect. A file that no rule here names affects all of them.
+//! Which files have changed, and which tiers they can affect. A file that no rule here names
+//! affects all of them.
 
 use std::fmt::{self, Display, Formatter};
 use std::path::Path;
@@ -55,7 +56,8 @@ impl Tree {
             .with_context(|| format!("{commit:?} is unknown: expected a commit, a branch or a tag"))
     }
 
-    /// Includes changes that are not committed, and new files that are not ignored. It leaves git's index alone.
+    /// Includes changes that are not committed, and new files that are not ignored. It leaves git's
+    /// index alone.
     pub fn of_working_tree(sh: &Shell) -> Result<Tree> {
         let directory = sh.create_temp_dir()?;
         let _index = sh.push_env("GIT_INDEX_FILE", directory.path().join("index"));

@@ -1,7 +1,9 @@
-//! The system tests that every commit must pass. The full run has all others, so a new test needs no entry here.
+//! The system tests that every commit must pass. The full run has all others, so a new test needs
+//! no entry here.
 //!
-//! These are the tests that ARCHITECTURE.md names for its invariants, the README's install, and a few main
-//! paths. A cold `.ci/run` must stay within 45 minutes on two cores: check its table when you add one.
+//! These are the tests that ARCHITECTURE.md names for its invariants, the README's install, and a
+//! few main paths. A cold `.ci/run` must stay within 45 minutes on two cores: check its table when
+//! you add one.
 
 use crate::tiers::{APISERVER, EGRESS, FAULTS, KUBELET, Tier, UPGRADE_FROM_LAST};
 

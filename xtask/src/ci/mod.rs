@@ -31,7 +31,8 @@ const MAIN_SEED: u64 = 1;
 
 #[derive(Args)]
 pub struct Ci {
-    /// Then run all other tests too, and use a fresh seed. This resumes a full run that has failed or was interrupted
+    /// Then run all other tests too, and use a fresh seed. This resumes a full run that has failed
+    /// or was interrupted
     #[arg(long)]
     full: bool,
     /// Skip the tiers that no difference between this commit and the working tree can affect
@@ -156,7 +157,8 @@ impl Ci {
     }
 }
 
-/// A release relies on the full run, so it succeeds only if every step has passed with the files as they are now.
+/// A release relies on the full run, so it succeeds only if every step has passed with the files as
+/// they are now.
 fn require_current_passes(
     sh: &Shell,
     steps: &[Step],

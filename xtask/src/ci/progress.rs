@@ -1,4 +1,5 @@
-//! The steps that a run has passed. A full run keeps them in a file until its end, so that it can resume.
+//! The steps that a run has passed. A full run keeps them in a file until its end, so that it can
+//! resume.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -129,7 +129,8 @@ fn while_installing(
         tools::install(&sh, tools)
     });
 
-    // This waits even after a failure, because a compiler that is left behind would race with the next run.
+    // This waits even after a failure, because a compiler that is left behind would race with the
+    // next run.
     let outcome = test();
     outcome.and(
         installer

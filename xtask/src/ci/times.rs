@@ -47,8 +47,8 @@ impl Stopwatch {
     }
 }
 
-/// The busy time of all cores. getrusage(2) would miss the test clusters, which end with their PID namespace without
-/// being waited for.
+/// The busy time of all cores. getrusage(2) would miss the test clusters, which end with their PID
+/// namespace without being waited for.
 fn read_machine_cpu() -> Result<Duration> {
     let stat = std::fs::read_to_string("/proc/stat")?;
     let ticks: Vec<u64> = stat

@@ -1,7 +1,8 @@
 //! The certificate authority (CA): issues certificates and rotates itself.
 //!
-//! A rotation has three steps, so that no connection fails. The next CA is added to every trust bundle. Once that has
-//! propagated, it reissues all certificates. Once those have propagated, the previous CA is removed from the bundles.
+//! A rotation has three steps, so that no connection fails. The next CA is added to every trust
+//! bundle. Once that has propagated, it reissues all certificates. Once those have propagated, the
+//! previous CA is removed from the bundles.
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -20,8 +21,8 @@ const CA_LIFETIME: Duration = Duration::days(3_650);
 const LEAF_LIFETIME: Duration = Duration::days(365);
 /// Clocks may differ by this much.
 const CLOCK_SKEW: Duration = Duration::minutes(10);
-/// The time for new certificates to reach everybody. Kubernetes needs up to two minutes to update the files of a
-/// Secret, and replicas check them every two seconds.
+/// The time for new certificates to reach everybody. Kubernetes needs up to two minutes to update
+/// the files of a Secret, and replicas check them every two seconds.
 const PROPAGATION_DELAY: Duration = Duration::hours(1);
 
 /// The current CA and, during a rotation, the next or the previous one.
@@ -88,9 +89,11 @@ impl Authority {
         })
     }
 
-    /// Creates the CA, or takes the next step of a rotation that is due or requested. Returns the lines to print.
+    /// Creates the CA, or takes the next step of a rotation that is due or requested. Returns the
+    /// lines to print.
     ///
-    /// `all` are the bundles of all replicas and users. An interrupted run may have updated only some of them.
+    /// `all` are the bundles of all replicas and users. An interrupted run may have updated only
+    /// some of them.
     pub fn advance_rotation(
         &mut self,
         now: OffsetDateTime,
@@ -168,7 +171,8 @@ impl Authority {
         pairs.chain(self.previous.as_deref()).collect()
     }
 
-    /// Returns a certificate's new files and the reason for them, or `None` if the existing ones are up to date.
+    /// Returns a certificate's new files and the reason for them, or `None` if the existing ones
+    /// are up to date.
     pub fn renew_if_needed(
         &self,
         wanted: &CertificateSpec,

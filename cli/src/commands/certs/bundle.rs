@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use holdfast_api::host::Host;
 
-/// Files by name, in the form that Secrets of the type `kubernetes.io/tls` and cert-manager have: `tls.crt`, `tls.key`
-/// and `ca.crt`.
+/// Files by name, in the form that Secrets of the type `kubernetes.io/tls` and cert-manager have:
+/// `tls.crt`, `tls.key` and `ca.crt`.
 pub type Files = BTreeMap<String, String>;
 
 /// The certificate chain.

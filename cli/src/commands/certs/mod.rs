@@ -131,8 +131,8 @@ pub async fn run(args: CertsArgs) -> Result<(), Failure> {
     print_lines(messages.join("\n"))
 }
 
-/// Generates the cluster token if there is none. Replicas compare it for the Raft cluster's lifetime, so it is never
-/// replaced.
+/// Generates the cluster token if there is none. Replicas compare it for the Raft cluster's
+/// lifetime, so it is never replaced.
 async fn ensure_cluster_token(store: &Store) -> Result<Option<String>, Failure> {
     let (name, file) = CLUSTER_TOKEN;
     let previous = store.read(name).await?;

@@ -90,8 +90,8 @@ impl Store {
         }
     }
 
-    /// Replaces a bundle. Fails if its Secret has changed since it was read, which means that another process is
-    /// renewing certificates.
+    /// Replaces a bundle. Fails if its Secret has changed since it was read, which means that
+    /// another process is renewing certificates.
     pub async fn write(
         &self,
         name: &str,
@@ -112,8 +112,8 @@ impl Store {
                     .into_iter()
                     .map(|(key, value)| (key, ByteString(value.into_bytes())))
                     .collect();
-                // With server-side apply, the request names the object that it creates. So RBAC can limit `create` to
-                // certain names.
+                // With server-side apply, the request names the object that it creates. So RBAC can
+                // limit `create` to certain names.
                 let patch = Patch::Apply(json!({
                     "apiVersion": "v1", "kind": "Secret", "type": of_type,
                     "metadata": {"name": name, "resourceVersion": previous.version}, "data": data,
@@ -128,7 +128,8 @@ impl Store {
         }
     }
 
-    /// Publishes the CA bundle as a ConfigMap. A directory needs none, because its `ca.crt` files are world-readable.
+    /// Publishes the CA bundle as a ConfigMap. A directory needs none, because its `ca.crt` files
+    /// are world-readable.
     pub async fn publish_ca_bundle(&self, authorities: &str) -> Result<(), Failure> {
         let Store::Secrets { client, namespace } = self else {
             return Ok(());

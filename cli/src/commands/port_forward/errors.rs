@@ -7,7 +7,8 @@ use holdfast_k8s_client::cause;
 
 use crate::failure::Failure;
 
-/// The roles of Holdfast, the highest first. `deploy/group/people.yaml` has a Role of Kubernetes for each.
+/// The roles of Holdfast, the highest first. `deploy/group/people.yaml` has a Role of Kubernetes
+/// for each.
 pub const ROLES: [&str; 3] = ["admin", "operator", "viewer"];
 
 /// Whether the error is a 403.

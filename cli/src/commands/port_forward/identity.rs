@@ -1,6 +1,8 @@
-//! Client credentials for `--kubernetes`: the CA bundle, and a certificate or a ServiceAccount token.
+//! Client credentials for `--kubernetes`: the CA bundle, and a certificate or a ServiceAccount
+//! token.
 //!
-//! The kubeconfig's own credentials are never sent to a replica, which could use them to impersonate the user.
+//! The kubeconfig's own credentials are never sent to a replica, which could use them to
+//! impersonate the user.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -15,10 +15,12 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
 use super::errors::{is_forbidden, role_binding_remedy};
 
-/// The timeout for opening a connection, which passes through the API server and the kubelet to the replica.
+/// The timeout for opening a connection, which passes through the API server and the kubelet to the
+/// replica.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Opens connections to the Pods of a Namespace over the API server. No port of this machine is used.
+/// Opens connections to the Pods of a Namespace over the API server. No port of this machine is
+/// used.
 pub fn connector(client: Client, namespace: String) -> Connect {
     Connect::new(move |address| {
         let client = client.clone();

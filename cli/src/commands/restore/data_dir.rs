@@ -1,4 +1,5 @@
-//! Replaces the contents of a data directory, which may be a mount point. Nothing of a replica is deleted.
+//! Replaces the contents of a data directory, which may be a mount point. Nothing of a replica is
+//! deleted.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -10,7 +11,8 @@ use crate::failure::Failure;
 
 /// The file that a running replica has locked.
 const LOCK: &str = "lock";
-/// The subdirectory in which a restore is prepared, so that a failure leaves the replica's data unchanged.
+/// The subdirectory in which a restore is prepared, so that a failure leaves the replica's data
+/// unchanged.
 const STAGING: &str = "staging";
 /// The name prefix of the directories with previous data.
 const REPLACED_PREFIX: &str = "replaced-";
@@ -49,7 +51,8 @@ impl DataDir {
         }
     }
 
-    /// Rejects a directory that has another program's files, unless it has both a replica's identity and its lock.
+    /// Rejects a directory that has another program's files, unless it has both a replica's
+    /// identity and its lock.
     pub fn require_empty_or_replica(path: &Path) -> Result<(), Failure> {
         let refused = |why: &str| Failure::Usage(format!("--data-dir {}: {why}", path.display()));
         let names = list_names(path).map_err(|error| refused(&error.to_string()))?;
@@ -68,7 +71,8 @@ impl DataDir {
         }
     }
 
-    /// Returns the directory to restore into, after removing the leftovers of an interrupted restore.
+    /// Returns the directory to restore into, after removing the leftovers of an interrupted
+    /// restore.
     pub fn prepare_staging(&self) -> Result<PathBuf, Failure> {
         let staging = self.path.join(STAGING);
         if staging.exists() {

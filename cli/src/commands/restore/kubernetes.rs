@@ -1,11 +1,13 @@
 //! Restores the replicas of a StatefulSet in their own volumes.
 //!
 //! 1. The StatefulSet is scaled to zero.
-//! 2. A Pod with the first member's volume bootstraps the new Raft cluster. If that fails, no volume has changed.
+//! 2. A Pod with the first member's volume bootstraps the new Raft cluster. If that fails, no
+//!    volume has changed.
 //! 3. A Pod with each other volume sets its data aside.
 //! 4. The StatefulSet is scaled up, and the empty replicas are added and promoted.
 //!
-//! No PVC is deleted, so this works with any storage. It may be repeated after an interruption at any step.
+//! No PVC is deleted, so this works with any storage. It may be repeated after an interruption at
+//! any step.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -34,14 +36,15 @@ use crate::failure::Failure;
 
 /// The annotation that has the StatefulSet's size while a restore has scaled it to zero.
 const REPLICAS_ANNOTATION: &str = "holdfast.dev/replicas-before-restore";
-/// The annotation that names the first member during step 4, so that an interrupted restore resumes there.
+/// The annotation that names the first member during step 4, so that an interrupted restore resumes
+/// there.
 const FIRST_MEMBER_ANNOTATION: &str = "holdfast.dev/restored-replica";
 /// The claim template of the data directory, as in `deploy/group/statefulset.yaml`.
 const VOLUME: &str = "data";
 /// The data directory. The kubelet expands this in a container's arguments.
 const DATA_DIR: &str = "--data-dir=$(HOLDFAST_DATA_DIR)";
-/// How long a Pod may take to start or stop, and a replica to join. It is the limit of the replicas' startup probe.
-/// The transfer and the restore itself have no limit.
+/// How long a Pod may take to start or stop, and a replica to join. It is the limit of the
+/// replicas' startup probe. The transfer and the restore itself have no limit.
 const STEP_TIMEOUT: Duration = Duration::from_mins(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STOPPED_HINT: &str =
@@ -52,7 +55,8 @@ const STDIN_BUFFER_BYTES: usize = 64 << 10;
 /// The StatefulSet to restore.
 #[derive(Args, Clone, Debug)]
 pub struct Target {
-    /// Restore all replicas of this StatefulSet in their existing volumes [default: holdfast/holdfast]
+    /// Restore all replicas of this StatefulSet in their existing volumes [default:
+    /// holdfast/holdfast]
     #[arg(long, help_heading = "Kubernetes", value_name = "NAMESPACE/NAME", conflicts_with_all = ["data_dir", "address"])]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "holdfast/holdfast")]
     kubernetes: Option<Namespaced>,
@@ -84,7 +88,8 @@ impl Target {
         Ok(())
     }
 
-    /// Runs all steps. If the plan names no first member, the first Pod's name is passed as `--name`.
+    /// Runs all steps. If the plan names no first member, the first Pod's name is passed as
+    /// `--name`.
     pub async fn restore(&self, plan: Plan<'_>) -> Result<(), Failure> {
         let name = self
             .kubernetes
@@ -275,7 +280,8 @@ impl Replicas {
             .with_timeout(Duration::from_secs(30)))
     }
 
-    /// The Pods of a restore have no anti-affinity to each other, so they must not decide where a volume is.
+    /// The Pods of a restore have no anti-affinity to each other, so they must not decide where a
+    /// volume is.
     async fn check_claims(&self) -> Result<(), Failure> {
         let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), &self.namespace);
         for name in self
@@ -434,7 +440,8 @@ impl Replicas {
                 tokio::io::copy(&mut file, &mut stdin).await?;
                 stdin.shutdown().await
             };
-            // A write blocks for ever once the connection has ended. The Pod then fails on a truncated snapshot.
+            // A write blocks for ever once the connection has ended. The Pod then fails on a
+            // truncated snapshot.
             tokio::select! {
                 result = send => result.map_err(|error| Failure::Replica(format!("{what}: sending the file: {error}")))?,
                 _ = process.take_status().expect("it is taken once") => {}
@@ -463,7 +470,8 @@ impl Replicas {
         }
     }
 
-    /// A Pod with a replica's image, user, environment and volume. It has no labels, so no Service selects it.
+    /// A Pod with a replica's image, user, environment and volume. It has no labels, so no Service
+    /// selects it.
     fn build_restore_pod(&self, replica: &str, mut args: Vec<String>, has_input: bool) -> Pod {
         args.push(DATA_DIR.to_owned());
         let container = Container {

@@ -1,5 +1,5 @@
-//! Disaster recovery: `holdfast recover` and `holdfast snapshot restore` create a new Raft cluster from a replica's
-//! data, a snapshot or an archive.
+//! Disaster recovery: `holdfast recover` and `holdfast snapshot restore` create a new Raft cluster
+//! from a replica's data, a snapshot or an archive.
 //!
 //! | file | does |
 //! |---|---|
@@ -52,7 +52,8 @@ struct FirstMember {
     /// The address at which other replicas will reach this one [default: its previous address]
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
-    /// Raise the log index and the revision by at least this much; it must exceed the number of lost changes
+    /// Raise the log index and the revision by at least this much; it must exceed the number of
+    /// lost changes
     #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_RAISE)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=RAISE_MAX))]
     raise: u64,
@@ -72,7 +73,8 @@ Examples:
 pub struct RecoverArgs {
     #[command(flatten)]
     first_member: FirstMember,
-    /// Create the new Raft cluster. Without it, the command only describes the data and exits with 2
+    /// Create the new Raft cluster. Without it, the command only describes the data and exits with
+    /// 2
     #[arg(long)]
     force_new_group: bool,
     /// Restore this snapshot file into an empty data directory, like `snapshot restore`
@@ -105,7 +107,8 @@ pub struct RestoreArgs {
     /// A snapshot file, or - for standard input
     #[arg(required_unless_present = "archive", conflicts_with = "archive")]
     file: Option<PathBuf>,
-    /// Restore the newest intact snapshot and the log after it from this archive: a directory, or `s3://BUCKET/PREFIX`
+    /// Restore the newest intact snapshot and the log after it from this archive: a directory, or
+    /// `s3://BUCKET/PREFIX`
     #[arg(long, value_name = "LOCATION")]
     archive: Option<Location>,
     /// The ID of the lost Raft cluster, if the archive has several
@@ -117,7 +120,8 @@ pub struct RestoreArgs {
     /// The replica's name [default: the first member by name]
     #[arg(long, conflicts_with = "kubernetes", value_parser = member_name)]
     name: Option<String>,
-    /// Allow a data directory that has a replica's data; its contents move to a subdirectory once the restore has succeeded
+    /// Allow a data directory that has a replica's data; its contents move to a subdirectory once
+    /// the restore has succeeded
     #[arg(long, conflicts_with = "kubernetes")]
     replace: bool,
     #[command(flatten)]
@@ -194,8 +198,8 @@ pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
     }
 }
 
-/// Builds the arguments for the same restore in a Pod. A file is verified first, because the replicas are stopped for
-/// it.
+/// Builds the arguments for the same restore in a Pod. A file is verified first, because the
+/// replicas are stopped for it.
 fn build_pod_plan(args: &RestoreArgs) -> Result<Plan<'_>, Failure> {
     let mut words = ["snapshot", "restore", "--replace"]
         .map(String::from)

@@ -1,4 +1,5 @@
-//! Gives the files that root has written in a data directory to the directory's owner, who runs the replica.
+//! Gives the files that root has written in a data directory to the directory's owner, who runs the
+//! replica.
 
 use std::fs::Metadata;
 use std::io::{self, ErrorKind};

@@ -12,7 +12,8 @@ use super::passwords::Passwords;
 use super::policy::Policy;
 use crate::gateway::speaker_config::{BgpPeer, SpeakerConfig};
 
-/// The Nodes that one policy selects, counted by the policy that takes precedence on them (which may be itself).
+/// The Nodes that one policy selects, counted by the policy that takes precedence on them (which
+/// may be itself).
 pub type Winners = BTreeMap<Name, u32>;
 
 #[derive(Default)]
@@ -97,7 +98,8 @@ impl PolicyIndex {
         !self.stale.is_empty()
     }
 
-    /// Returns the Nodes whose configuration has changed since the last call. `None` marks a deleted Node.
+    /// Returns the Nodes whose configuration has changed since the last call. `None` marks a
+    /// deleted Node.
     pub fn take_changes(&mut self) -> Vec<(Name, Option<SpeakerConfig>)> {
         let mut changes = Vec::new();
         for node in std::mem::take(&mut self.stale) {
@@ -153,7 +155,8 @@ impl PolicyIndex {
         }
     }
 
-    /// `None` if the Node must keep its configuration: a typo or an unreadable Secret must not end or weaken a session.
+    /// `None` if the Node must keep its configuration: a typo or an unreadable Secret must not end
+    /// or weaken a session.
     fn compute_config(&self, node: &Name, router_id: Ipv4Addr) -> Option<SpeakerConfig> {
         let lacks_selector = |policy: &Policy| policy.selector.is_none();
         let name = self.matches.get(node).and_then(|all| all.first());
@@ -191,7 +194,8 @@ impl PolicyIndex {
     }
 }
 
-/// As in Antrea: the Node's annotation, or else its IPv4 address, or else the FNV-1a hash of its name.
+/// As in Antrea: the Node's annotation, or else its IPv4 address, or else the FNV-1a hash of its
+/// name.
 fn router_id(node: &Node) -> Ipv4Addr {
     let annotated = node.metadata.annotations.get(annotations::ROUTER_ID);
     let of_kind = |kind: &'static str| {

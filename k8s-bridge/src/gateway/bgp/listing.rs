@@ -15,7 +15,8 @@ use tracing::{debug, warn};
 /// The cached objects of a watched resource.
 #[derive(Clone, Default)]
 pub struct Listing {
-    /// The objects by name. `None` until the first list. After a failure, the last known objects are kept.
+    /// The objects by name. `None` until the first list. After a failure, the last known objects
+    /// are kept.
     pub objects: Option<BTreeMap<String, Arc<DynamicObject>>>,
     /// The current error in listing them.
     pub failure: Option<String>,

@@ -1,7 +1,8 @@
-//! Turns BGPPolicies, their passwords and the Nodes into the configuration of each agent's BGP speaker.
+//! Turns BGPPolicies, their passwords and the Nodes into the configuration of each agent's BGP
+//! speaker.
 //!
-//! None of this is in the ledger. An agent keeps its configuration until a leader sends another, so a leader that
-//! cannot work out a Node's configuration sends none.
+//! None of this is in the ledger. An agent keeps its configuration until a leader sends another, so
+//! a leader that cannot work out a Node's configuration sends none.
 //!
 //! | file | purpose |
 //! |---|---|

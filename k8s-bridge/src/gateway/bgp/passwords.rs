@@ -45,7 +45,8 @@ impl Passwords {
     }
 }
 
-/// A peer's key, `ADDRESS-ASN`. The API server allows no colon in a key, so an IPv6 address has `-` in its place.
+/// A peer's key, `ADDRESS-ASN`. The API server allows no colon in a key, so an IPv6 address has `-`
+/// in its place.
 pub fn format_secret_key(peer: &BgpPeer) -> String {
     format!("{}-{}", peer.address, peer.asn).replace(':', "-")
 }

@@ -1,4 +1,5 @@
-//! Reads and validates a BGPPolicy. The CRD may be Antrea's, of any release, so nothing relies on its schema.
+//! Reads and validates a BGPPolicy. The CRD may be Antrea's, of any release, so nothing relies on
+//! its schema.
 
 use std::net::IpAddr;
 
@@ -64,7 +65,8 @@ impl Policy {
         let selector = reader.read_selector(&spec["nodeSelector"]);
         let local_asn = reader.read_asn("spec.localASN", &spec["localASN"]);
         let mut peers = reader.read_peers(&spec["bgpPeers"]);
-        // The API server defaults the TTL to 1, but an iBGP peer such as a route reflector may be many hops away.
+        // The API server defaults the TTL to 1, but an iBGP peer such as a route reflector may be
+        // many hops away.
         peers
             .iter_mut()
             .filter(|it| it.asn == local_asn && it.ttl == 1)

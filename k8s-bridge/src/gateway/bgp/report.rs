@@ -24,7 +24,8 @@ pub struct PolicyCondition {
     holds: bool,
     reason: ConditionReason,
     pub message: String,
-    /// The reason of the Warning Event that repeats it. Antrea's CRD has no status, so there users see only the Event.
+    /// The reason of the Warning Event that repeats it. Antrea's CRD has no status, so there users
+    /// see only the Event.
     pub event: Option<EventReason>,
 }
 
@@ -131,7 +132,8 @@ impl PolicyReport {
         self
     }
 
-    /// Builds `status`. An unchanged condition keeps its transition time, so a new leader writes nothing.
+    /// Builds `status`. An unchanged condition keeps its transition time, so a new leader writes
+    /// nothing.
     pub fn status(&self, now: &str) -> Value {
         let written = self.object.data["status"]["conditions"].as_array();
         let condition = |it: &PolicyCondition| {

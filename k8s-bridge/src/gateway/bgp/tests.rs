@@ -1,4 +1,5 @@
-//! Tests that BGPPolicies, Nodes and the Secret yield each Node's configuration and each policy's status.
+//! Tests that BGPPolicies, Nodes and the Secret yield each Node's configuration and each policy's
+//! status.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Writes the status and the Events of BGPPolicies. It runs beside the controller, so no agent waits for a write.
+//! Writes the status and the Events of BGPPolicies. It runs beside the controller, so no agent
+//! waits for a write.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -108,7 +109,8 @@ async fn write_status(api: &Api<DynamicObject>, report: &PolicyReport, logs_fail
     };
     let written = with_timeout(async {
         match api.replace_status(&name, &params, &object).await {
-            // Antrea's CRD has no status, but may be replaced. After a conflict, the watch brings the newer version.
+            // Antrea's CRD has no status, but may be replaced. After a conflict, the watch brings
+            // the newer version.
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(false),
             answer => answer.map(|_| true),
         }

@@ -1,7 +1,9 @@
-//! The Reservation controller: maintains one Reservation object for each StatefulSet that has a reservation.
+//! The Reservation controller: maintains one Reservation object for each StatefulSet that has a
+//! reservation.
 //!
-//! The rest of `mirror` updates objects that users create. Reservations belong to the bridge, which creates, repairs
-//! and deletes them. Nothing depends on them, so they are written sequentially, and the bridge works without their CRD.
+//! The rest of `mirror` updates objects that users create. Reservations belong to the bridge, which
+//! creates, repairs and deletes them. Nothing depends on them, so they are written sequentially,
+//! and the bridge works without their CRD.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -1,7 +1,8 @@
 //! Create, update and delete requests for a Reservation.
 //!
-//! Each is conditional on the version that was read, so a previous leader cannot overwrite its successor. The status is
-//! replaced as a whole, because server-side apply would keep fields that another writer has added.
+//! Each is conditional on the version that was read, so a previous leader cannot overwrite its
+//! successor. The status is replaced as a whole, because server-side apply would keep fields that
+//! another writer has added.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Tests of the Reservation controller with an in-memory ledger and API server, and simulated watches.
+//! Tests of the Reservation controller with an in-memory ledger and API server, and simulated
+//! watches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +56,8 @@ fn id() -> StatefulSetId {
 }
 
 impl Fixture {
-    /// A leader session that has listed all Reservations. There are no others than those of the API server.
+    /// A leader session that has listed all Reservations. There are no others than those of the API
+    /// server.
     fn new(api: Api, ledger: InMemory) -> Fixture {
         let report = Arc::new(Report::default());
         let feedback = Arc::new(Feedback::new(Recorder::new(report.clone()).0, report));
@@ -139,7 +141,8 @@ impl Fixture {
         made.iter().skip(count - last).map(line).collect()
     }
 
-    /// Lets the writer look at the Reservation once more, and says how many requests there were in all.
+    /// Lets the writer look at the Reservation once more, and says how many requests there were in
+    /// all.
     async fn settled(&self) -> usize {
         let asked = timeout(PATIENCE, async {
             // When the key is taken a second time, the first pass over it has ended.

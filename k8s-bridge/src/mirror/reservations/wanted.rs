@@ -24,10 +24,11 @@ use crate::watch::Objects;
 pub enum Owner {
     /// The StatefulSet with this UID.
     StatefulSet(Name),
-    /// None: addresses are retained after the StatefulSet's deletion, and the Reservation says until when.
+    /// None: addresses are retained after the StatefulSet's deletion, and the Reservation says
+    /// until when.
     Nobody,
-    /// The current owner. The StatefulSet is gone and nothing is retained, so the garbage collector may delete the
-    /// Reservation, and it is not created again.
+    /// The current owner. The StatefulSet is gone and nothing is retained, so the garbage collector
+    /// may delete the Reservation, and it is not created again.
     Unchanged,
 }
 
@@ -38,7 +39,8 @@ pub struct DesiredReservation {
     pub status: Value,
 }
 
-/// It is not known yet whether the pool's status lists the StatefulSet's addresses for Antrea's agents.
+/// It is not known yet whether the pool's status lists the StatefulSet's addresses for Antrea's
+/// agents.
 #[derive(Debug)]
 pub struct ListingUnknown;
 
@@ -133,7 +135,8 @@ pub fn build_desired_reservation(
     let mut status = serde_json::to_value(status)
         .expect("a status holds only numbers, texts and lists, which are JSON");
     if let Some(refusal) = refusal {
-        // The generation that is refused is the StatefulSet's, and a condition names that of its own object.
+        // The generation that is refused is the StatefulSet's, and a condition names that of its
+        // own object.
         let kept = if is_known {
             "; the last accepted spec stays in effect"
         } else {
@@ -155,8 +158,8 @@ pub fn build_desired_reservation(
     Ok(Some(DesiredReservation { owner, status }))
 }
 
-/// In mode `antrea`, the pools of which the ordinals of a StatefulSet have addresses, each with the revision at which
-/// the newest of these was granted.
+/// In mode `antrea`, the pools of which the ordinals of a StatefulSet have addresses, each with the
+/// revision at which the newest of these was granted.
 fn newest_grant_revisions(rows: &Rows, id: &StatefulSetId) -> BTreeMap<PoolId, Revision> {
     let mut granted = BTreeMap::new();
     if is_antrea_mode(rows) {
@@ -180,7 +183,8 @@ fn is_antrea_mode(rows: &Rows) -> bool {
         .is_some_and(|adoption| adoption.mode == Mode::Antrea)
 }
 
-/// The ledger keeps the row of a StatefulSet that no longer names pools, so a row alone is not enough.
+/// The ledger keeps the row of a StatefulSet that no longer names pools, so a row alone is not
+/// enough.
 fn needs_reservation_object(rows: &Rows, id: &StatefulSetId, row: &ReservationRow) -> bool {
     let names_pools = row.spec.as_ref().is_some_and(|spec| !spec.pools.is_empty());
     row.source == Source::Kubernetes && (names_pools || !rows.holdings_from(id, 0, 1).is_empty())

@@ -1,6 +1,7 @@
 //! Watches Reservations.
 //!
-//! If their CRD is missing, the bridge works without them, reports that in its status, and keeps retrying.
+//! If their CRD is missing, the bridge works without them, reports that in its status, and keeps
+//! retrying.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -79,12 +79,14 @@ impl Reservations {
                 return self.queues.reservations.add_after(key, after);
             }
         }
-        // Otherwise the object has changed or is gone. The backoff gives the watch time to report that.
+        // Otherwise the object has changed or is gone. The backoff gives the watch time to report
+        // that.
         self.queues.reservations.retry(key);
     }
 
     async fn reconcile_reservation(&self, key: &Key) -> Result<(), Failure> {
-        // The current state is unknown until the initial list is complete. Then all Reservations are queued.
+        // The current state is unknown until the initial list is complete. Then all Reservations
+        // are queued.
         let there = match &*self.reservation_cache.lock() {
             Some(views) => views.get(key).cloned(),
             None => return Ok(()),

@@ -82,7 +82,8 @@ impl Fixture {
         self.start_mirror(None);
     }
 
-    /// Ends what runs, and starts the mirror of this term in a Raft cluster whose agents realise Egresses.
+    /// Ends what runs, and starts the mirror of this term in a Raft cluster whose agents realise
+    /// Egresses.
     pub fn start_with_gateway(&mut self, term: u64) -> Arc<GatewayStatus> {
         self.tasks.abort_all();
         self.term_ledger = TermLedger::new(AnyLedger::new(self.ledger.clone()), term, CLUSTER);

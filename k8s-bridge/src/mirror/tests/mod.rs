@@ -79,7 +79,8 @@ async fn after_a_conflict_the_object_is_read_and_the_older_version_in_the_cache_
     );
 }
 
-/// etcd is restored to a state before the last write. A list then shows a version that was seen before.
+/// etcd is restored to a state before the last write. A list then shows a version that was seen
+/// before.
 #[tokio::test]
 async fn a_status_that_etcd_has_lost_is_written_again() {
     let mut fixture = Fixture::new();

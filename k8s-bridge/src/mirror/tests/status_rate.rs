@@ -1,4 +1,5 @@
-//! Tests of the byte rate limit on status writes. The clock is paused, and advances when all tasks are idle.
+//! Tests of the byte rate limit on status writes. The clock is paused, and advances when all tasks
+//! are idle.
 
 use std::time::Duration;
 
@@ -200,8 +201,8 @@ async fn all_statuses_keep_to_the_rate_limit_and_small_ones_pass_large_ones() {
     }
 }
 
-/// A user in the Namespace `loop` makes ten StatefulSets a second, and deletes them again. Returns the bytes of status
-/// that are written meanwhile.
+/// A user in the Namespace `loop` makes ten StatefulSets a second, and deletes them again. Returns
+/// the bytes of status that are written meanwhile.
 async fn make_sets_in_a_loop(fixture: &Fixture, seconds: u64) -> u64 {
     let before = fixture.feedback.report.state().status_bytes;
     for number in 0..seconds * 10 {

@@ -1,4 +1,5 @@
-//! Tests of adoption after a restore, when objects have changed since the snapshot. All addresses are in 10.0.0.0/24.
+//! Tests of adoption after a restore, when objects have changed since the snapshot. All addresses
+//! are in 10.0.0.0/24.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -256,7 +257,8 @@ async fn an_ordinal_gets_the_address_that_its_pod_runs_with() {
     }
 }
 
-/// Egresses with the addresses that were chosen for them and their Nodes, after their pool and the Nodes `m` and `n`.
+/// Egresses with the addresses that were chosen for them and their Nodes, after their pool and the
+/// Nodes `m` and `n`.
 fn egresses(egresses: &[(&str, u8, &str)]) -> Vec<Listed> {
     let spec = json!({"ipRanges": [{"start": ip(10), "end": ip(19)}], "nodeSelector": {}});
     let mut listed = vec![to_cached::<ExternalIpPools>(

@@ -1,4 +1,5 @@
-//! A whole bridge on a fake API server, with stand-ins for the controllers, the scheduler, the kubelet and Multus.
+//! A whole bridge on a fake API server, with stand-ins for the controllers, the scheduler, the
+//! kubelet and Multus.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -225,7 +226,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Lets everything run for this many seconds of paused time. The kubelet may be ahead of the bridge.
+    /// Lets everything run for this many seconds of paused time. The kubelet may be ahead of the
+    /// bridge.
     pub async fn run_for(&mut self, seconds: u32) {
         for _ in 0..seconds {
             self.create_stateful_set_pods();

@@ -71,7 +71,8 @@ impl Owner {
         }
     }
 
-    /// The one object that is applied for it. `generation` distinguishes the names of a Deployment's Pods.
+    /// The one object that is applied for it. `generation` distinguishes the names of a
+    /// Deployment's Pods.
     pub fn manifest(&self, generation: u32) -> Value {
         let name = &self.name;
         let labels = json!({"owner": name});

@@ -1,5 +1,5 @@
-//! Generated restores, imports and re-creations: each owner ends with its IPs, or with a Warning if nothing could have
-//! known them.
+//! Generated restores, imports and re-creations: each owner ends with its IPs, or with a Warning if
+//! nothing could have known them.
 //!
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORIES` their number.
 
@@ -231,7 +231,8 @@ impl History {
         }
     }
 
-    /// Creates the missing objects and some newcomers. Returns the slots whose IPs were taken before anything knew them.
+    /// Creates the missing objects and some newcomers. Returns the slots whose IPs were taken
+    /// before anything knew them.
     async fn create_missing(
         &mut self,
         transition: &mut Transition,
@@ -312,7 +313,8 @@ impl History {
         cluster.run_for(40).await;
         self.check_owners(&cluster, &had, &taken)?;
 
-        // An IP is the owner's only if its next Pod gets it too. An Egress that waits for a taken IP is given up.
+        // An IP is the owner's only if its next Pod gets it too. An Egress that waits for a taken
+        // IP is given up.
         let has = cluster.read_ips();
         self.log.push("all Pods restart".to_owned());
         self.owners

@@ -573,7 +573,8 @@ fn a_pod_found_by_name_is_bound_if_it_may_use_its_ordinals_addresses() {
     }
 }
 
-/// The Namespace named pools when the Pod was created, and does not any more. The Pod reports no address yet.
+/// The Namespace named pools when the Pod was created, and does not any more. The Pod reports no
+/// address yet.
 #[test]
 fn a_pod_that_starts_may_use_the_pools_that_its_namespace_named_before() {
     let id = StatefulSetId {

@@ -81,7 +81,8 @@ fn names(names: &[&str]) -> Vec<Name> {
     names.iter().map(|name| Name::from(*name)).collect()
 }
 
-/// A StatefulSet `db/pg`: annotations of its own, of its template, and more lines of `spec` and below.
+/// A StatefulSet `db/pg`: annotations of its own, of its template, and more lines of `spec` and
+/// below.
 fn set(own: &str, template: &str, more: &str) -> String {
     format!(
         "apiVersion: apps/v1\nkind: StatefulSet\nmetadata:\n  namespace: db\n  name: pg\n  annotations: {{{own}}}\n\

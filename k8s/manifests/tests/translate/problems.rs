@@ -107,7 +107,8 @@ fn invalid_pools_of_a_namespace_are_reported_once_on_the_namespace() {
         + &pod("pg-0", "", "StatefulSet, name: pg", "");
     let found = read_text("x.yaml", &text).expect_err("must be refused");
     assert_eq!(found.len(), 1, "{found:#?}");
-    // Without the check of each object by itself, as an informer has it: still once, and nothing is planned.
+    // Without the check of each object by itself, as an informer has it: still once, and nothing is
+    // planned.
     let read = |yaml: &str| {
         read_text("x.yaml", yaml)
             .expect("reads")

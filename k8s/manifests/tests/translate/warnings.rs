@@ -149,7 +149,8 @@ fn a_static_address_of_two_egresses() {
     let expected =
         "Egress b: static IP 192.0.2.200 is also used by Egress a; both Egresses keep it";
     assert_eq!(warnings(&text), [expected]);
-    // A static address is not granted, so the ledger does not see that a pool gives it to another Egress.
+    // A static address is not granted, so the ledger does not see that a pool gives it to another
+    // Egress.
     let of_pool = named("a", "egressIP: 192.0.2.200, externalIPPool: p");
     assert_eq!(
         warnings(&(of_pool.clone() + &named("b", "egressIP: 192.0.2.200"))),

@@ -35,7 +35,8 @@ fn integer_between(min: u32, max: u32) -> Value {
     json!({"type": "integer", "format": format, "minimum": min, "maximum": max})
 }
 
-/// antrea-agent may read the same objects, and relies on the defaults, also those of fields that Holdfast ignores.
+/// antrea-agent may read the same objects, and relies on the defaults, also those of fields that
+/// Holdfast ignores.
 fn with_default(mut schema: Value, default: u32) -> Value {
     schema["default"] = default.into();
     schema

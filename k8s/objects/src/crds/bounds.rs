@@ -1,4 +1,5 @@
-//! Length limits for lists and strings, which keep the CEL rules within the API server's cost budget.
+//! Length limits for lists and strings, which keep the CEL rules within the API server's cost
+//! budget.
 
 /// The maximum number of `ipRanges` in a pool.
 pub const RANGES_MAX: u32 = 256;

@@ -4,7 +4,8 @@ use serde_json::{Map, Value, json};
 
 use super::schema::{described, object};
 
-/// The label that distinguishes our CRDs from Antrea's; its value is the mode that may run over them.
+/// The label that distinguishes our CRDs from Antrea's; its value is the mode that may run over
+/// them.
 pub const LABEL: &str = "holdfast.dev/crds";
 /// The value of [`LABEL`].
 pub const STANDALONE: &str = "standalone";

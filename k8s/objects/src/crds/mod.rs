@@ -1,13 +1,15 @@
 //! Generates the CRDs: IPPool, ExternalIPPool, Egress, BGPPolicy, and Holdfast's own Reservation.
 //!
-//! The first three use Antrea's API group, names, columns, schemas and formats (`crd.antrea.io/v1beta1`), so manifests
-//! written for Antrea apply unchanged. CEL rules replace Antrea's validating webhook for checks that need only one
-//! object. The ledger checks the rest (the order of IPv6 addresses, overlaps, references to other objects) and reports
-//! the result in the pool's `Ready` condition.
+//! The first three use Antrea's API group, names, columns, schemas and formats
+//! (`crd.antrea.io/v1beta1`), so manifests written for Antrea apply unchanged. CEL rules replace
+//! Antrea's validating webhook for checks that need only one object. The ledger checks the rest
+//! (the order of IPv6 addresses, overlaps, references to other objects) and reports the result in
+//! the pool's `Ready` condition.
 //!
-//! The API server estimates the cost of CEL rules before it accepts a CRD, so the lists and strings that they iterate
-//! over are bounded: [`RANGES_MAX`], [`ADDRESS_LENGTH_MAX`], [`CIDR_LENGTH_MAX`]. Antrea has neither these limits nor
-//! [`EGRESS_ITEMS_MAX`]; otherwise both accept the same objects.
+//! The API server estimates the cost of CEL rules before it accepts a CRD, so the lists and strings
+//! that they iterate over are bounded: [`RANGES_MAX`], [`ADDRESS_LENGTH_MAX`], [`CIDR_LENGTH_MAX`].
+//! Antrea has neither these limits nor [`EGRESS_ITEMS_MAX`]; otherwise both accept the same
+//! objects.
 
 pub mod bgp_policy;
 mod bounds;
@@ -32,7 +34,8 @@ pub const NAMES: [&str; 3] = [
     "externalippools.crd.antrea.io",
     "ippools.crd.antrea.io",
 ];
-/// The API groups of the CRDs, each with a file in `deploy/crds`. Alongside Antrea, only the last one is applied.
+/// The API groups of the CRDs, each with a file in `deploy/crds`. Alongside Antrea, only the last
+/// one is applied.
 pub const GROUPS: [&str; 2] = ["crd.antrea.io", "holdfast.dev"];
 /// `madeBy` of every Reservation.
 pub const MADE_BY: &str = "holdfast";
@@ -58,7 +61,8 @@ pub fn all_definitions() -> Vec<Value> {
     std::iter::once(bgp_policy).chain(definitions()).collect()
 }
 
-/// The JSON schema (`spec` and `status`) of a kind that is defined here, or null for any other kind.
+/// The JSON schema (`spec` and `status`) of a kind that is defined here, or null for any other
+/// kind.
 pub fn openapi_schema(kind: Kind) -> Value {
     let mut definition = match kind {
         Kind::IpPool => pool::ip_pool_definition(),

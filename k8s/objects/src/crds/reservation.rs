@@ -1,7 +1,7 @@
 //! The Reservation CRD: a read-only view of a StatefulSet's reserved and pending addresses.
 //!
-//! It has no `spec`. A CEL rule requires a field that only the bridge sets, so a hand-written Reservation is rejected
-//! with an explanation.
+//! It has no `spec`. A CEL rule requires a field that only the bridge sets, so a hand-written
+//! Reservation is rejected with an explanation.
 
 use serde_json::{Value, json};
 

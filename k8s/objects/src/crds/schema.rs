@@ -113,7 +113,8 @@ pub(super) fn pool_rules() -> Value {
         family("r"),
         family("self.ipRanges[0]")
     );
-    // If `prefixLength` is too long for its family there is no subnet. The rule of `subnetInfo` reports that.
+    // If `prefixLength` is too long for its family there is no subnet. The rule of `subnetInfo`
+    // reports that.
     let no_subnet = "!has(self.subnetInfo) || ip(self.subnetInfo.gateway).family() == 4 && self.subnetInfo.prefixLength > 31";
     let holds =
         "has(r.cidr) ? s.containsCIDR(r.cidr) : s.containsIP(r.start) && s.containsIP(r.end)";
@@ -130,8 +131,8 @@ pub(super) fn pool_rules() -> Value {
     ])
 }
 
-/// A CEL expression for the subnet as a CIDR. `string(prefixLength)` would be simpler, but CEL's cost estimate treats
-/// its result as unbounded, which exceeds the budget of a rule.
+/// A CEL expression for the subnet as a CIDR. `string(prefixLength)` would be simpler, but CEL's
+/// cost estimate treats its result as unbounded, which exceeds the budget of a rule.
 fn cel_subnet_cidr() -> String {
     let length = "self.subnetInfo.prefixLength";
     let digit = |of: &str| format!("'0123456789'.substring({of}, {of} + 1)");
@@ -189,9 +190,9 @@ pub(super) fn usage_schema() -> Value {
     )
 }
 
-/// The schema of `status.conditions`. Like every list in a status it is atomic (the default): the bridge writes the
-/// whole status, and no other manager may own an item. With map lists, `managedFields` would name each item, which
-/// would double the size of a large pool in etcd.
+/// The schema of `status.conditions`. Like every list in a status it is atomic (the default): the
+/// bridge writes the whole status, and no other manager may own an item. With map lists,
+/// `managedFields` would name each item, which would double the size of a large pool in etcd.
 pub(super) fn conditions_schema() -> Value {
     array(object(
         &[],
@@ -218,7 +219,8 @@ pub(super) fn ledger_version_schema() -> Value {
     )
 }
 
-/// The columns of both kinds of pools. Antrea's come first and in its order, so that scripts find them.
+/// The columns of both kinds of pools. Antrea's come first and in its order, so that scripts find
+/// them.
 pub(super) fn pool_columns() -> Value {
     json!([
         {

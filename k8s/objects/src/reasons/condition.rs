@@ -9,7 +9,8 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(test, derive(serde::Deserialize))]
 pub enum ConditionType {
-    /// Whether the ranges in a pool's spec are in effect, or whether the gateway hosts all IPs of an Egress.
+    /// Whether the ranges in a pool's spec are in effect, or whether the gateway hosts all IPs of
+    /// an Egress.
     Ready,
     /// Whether a pool has no free address.
     Exhausted,
@@ -49,8 +50,8 @@ impl fmt::Display for ConditionType {
 
 /// The reason of a condition: a machine-readable CamelCase word.
 ///
-/// It is one of the constants here, or a reason code of the ledger. There is no other constructor, so a test can
-/// check that all reasons are documented.
+/// It is one of the constants here, or a reason code of the ledger. There is no other constructor,
+/// so a test can check that all reasons are documented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct ConditionReason(&'static str);

@@ -124,7 +124,8 @@ impl EventReason {
 
     /// The priority of its Events when they are first recorded.
     ///
-    /// Findings that hold until the object is edited come last, because each new leader detects them again.
+    /// Findings that hold until the object is edited come last, because each new leader detects
+    /// them again.
     pub fn priority(self) -> EventPriority {
         use EventReason::{
             AddressNotUsed, AddressShared, AddressWithheld, AnnotationIgnored, AnnotationMalformed,

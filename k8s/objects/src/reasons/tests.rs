@@ -34,7 +34,8 @@ fn reasons(sections: &[&str]) -> BTreeSet<String> {
     reasons
 }
 
-/// An enum's variant names, taken from the error that its derived `Deserialize` gives for an unknown one.
+/// An enum's variant names, taken from the error that its derived `Deserialize` gives for an
+/// unknown one.
 fn variants<T: DeserializeOwned>() -> BTreeSet<String> {
     let error = serde_json::from_value::<T>(json!("?"))
         .err()

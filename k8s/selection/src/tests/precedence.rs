@@ -1,4 +1,5 @@
-//! Model test: for each destination, the resolved CIDRs give the Egress that a comparison of all Egresses gives.
+//! Model test: for each destination, the resolved CIDRs give the Egress that a comparison of all
+//! Egresses gives.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,9 +1,10 @@
 //! The data plane: reconciles the kernel with the desired state.
 //!
-//! It runs on its own thread, so it never delays a heartbeat. However far it lags, it cannot make two Nodes answer for
-//! one IP, because only the session opens the fence.
+//! It runs on its own thread, so it never delays a heartbeat. However far it lags, it cannot make
+//! two Nodes answer for one IP, because only the session opens the fence.
 //!
-//! This file has the event loop, `schedule` decides when a pass is due, and `pass` has the steps of one.
+//! This file has the event loop, `schedule` decides when a pass is due, and `pass` has the steps of
+//! one.
 
 mod pass;
 mod schedule;
@@ -83,7 +84,8 @@ pub struct DataPlane {
     dequeued: OrderId,
     orders: DesiredState,
     is_leased: bool,
-    /// Whether the kernel has reached the desired state. Any change by a later pass is then a repair.
+    /// Whether the kernel has reached the desired state. Any change by a later pass is then a
+    /// repair.
     is_settled: bool,
     /// Whether the last pass got as far as writing the rules.
     has_rules: bool,

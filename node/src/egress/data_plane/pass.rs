@@ -1,5 +1,5 @@
-//! One pass of the data plane. Its steps are ordered so that an IP gets no packet before its conntrack entries and its
-//! SNAT rules exist.
+//! One pass of the data plane. Its steps are ordered so that an IP gets no packet before its
+//! conntrack entries and its SNAT rules exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,7 +31,8 @@ impl DataPlane {
     pub(super) fn reconcile(&mut self) -> io::Result<()> {
         self.state.readings().updating_since = (!self.is_settled).then(Instant::now);
 
-        // A plan borrows these two and a copy of the network, while the steps change everything else.
+        // A plan borrows these two and a copy of the network, while the steps change everything
+        // else.
         let mut orders = std::mem::take(&mut self.orders);
         let options = self.options.clone();
         let result = self.run_steps(&options, &mut orders);
@@ -95,8 +96,8 @@ impl DataPlane {
         Ok(())
     }
 
-    /// Without a lease the Node keeps neither addresses nor SNAT, so that it stays silent even if the fence is flushed.
-    /// It hands its connections over to itself.
+    /// Without a lease the Node keeps neither addresses nor SNAT, so that it stays silent even if
+    /// the fence is flushed. It hands its connections over to itself.
     fn suspend_without_lease(&mut self, orders: &DesiredState) -> io::Result<()> {
         if self.is_leased || self.claims.is_suspended {
             return Ok(());
@@ -160,7 +161,8 @@ impl DataPlane {
         Ok(())
     }
 
-    /// Keeps the previous agent's tables until a leader has listed the Pods, unless the fence was removed.
+    /// Keeps the previous agent's tables until a leader has listed the Pods, unless the fence was
+    /// removed.
     fn keep_inherited_state(&mut self) -> io::Result<()> {
         if tables::read_fence_checks(&self.netfilter)?.is_empty() {
             self.claims.all.clear();
@@ -262,7 +264,8 @@ impl DataPlane {
         Ok(routing)
     }
 
-    /// Fails while the link of an IP has no carrier, even after the IP has moved, so that the IP does not return.
+    /// Fails while the link of an IP has no carrier, even after the IP has moved, so that the IP
+    /// does not return.
     fn check_links(&mut self, routing: &Routing, orders: &DesiredState) -> io::Result<()> {
         let pooled = routing
             .exits
@@ -361,7 +364,8 @@ impl DataPlane {
         self.stop_at_failpoint("announced", taken);
 
         if !hosted.is_empty() {
-            // The Nodes of the Pods wait for this to tickle them, so it does not wait for the sweep.
+            // The Nodes of the Pods wait for this to tickle them, so it does not wait for the
+            // sweep.
             self.reporter
                 .send_status(&self.claims, plan.network, Vec::new());
             info!(addresses = ?hosted, "hosting egress IPs");

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay after a failed pass.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Notifications come in bursts. A pass waits this long for the rest, and at least as long as the last pass took.
+/// Notifications come in bursts. A pass waits this long for the rest, and at least as long as the
+/// last pass took.
 const DEBOUNCE: Duration = Duration::from_millis(10);
 /// After passes have failed for this long, the Node reports that it cannot host IPs.
 const FAILURE_GRACE: Duration = Duration::from_secs(2);

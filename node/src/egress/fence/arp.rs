@@ -1,7 +1,7 @@
 //! The nftables table `arp holdfast-fence`.
 //!
-//! Linux answers ARP for any of its addresses on any link. The lease is checked only on uplinks, so no other link may
-//! answer for an egress IP, including one that appears while no agent runs.
+//! Linux answers ARP for any of its addresses on any link. The lease is checked only on uplinks, so
+//! no other link may answer for an egress IP, including one that appears while no agent runs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -56,6 +56,9 @@ fn is_supported(netlink: &Netlink) -> bool {
         trial.ensure_table(&build_table(&Networks::default(), &BTreeMap::new()));
         trial.remove_table(TABLE);
         let why = "without CONFIG_NF_TABLES_ARP, a second interface on the LAN is not fenced unless it has an address";
-        trial.commit(netlink).inspect_err(|error| warn!(%error, "{why}")).is_ok()
+        trial
+            .commit(netlink)
+            .inspect_err(|error| warn!(%error, "{why}"))
+            .is_ok()
     })
 }

@@ -58,7 +58,8 @@ impl Slots for Nftables {
 
 pub struct Leases {
     slots: Box<dyn Slots>,
-    /// The armings by slot. Arming a slot again replaces its key, so a grant matches only its own arming.
+    /// The armings by slot. Arming a slot again replaces its key, so a grant matches only its own
+    /// arming.
     armings: BTreeMap<u32, Arming>,
     last_key: u32,
     /// The slots that have a grant, and about when the last of them expires.
@@ -85,7 +86,8 @@ impl Leases {
         leases.read_timers().map(|_| leases)
     }
 
-    /// The approximate expiry of the current lease. Safety never depends on it, only on the kernel's timer.
+    /// The approximate expiry of the current lease. Safety never depends on it, only on the
+    /// kernel's timer.
     pub fn end(&self) -> Option<Instant> {
         self.end
     }
@@ -97,7 +99,8 @@ impl Leases {
         length: Duration,
         is_for_restart: bool,
     ) -> io::Result<u32> {
-        // A burst of reports shares an arming, or it would use up the slots before the first answer comes.
+        // A burst of reports shares an arming, or it would use up the slots before the first answer
+        // comes.
         let is_recent = |arming: &&Arming| self.slots.now() - arming.at < length / 12;
         let mut alike = self
             .armings
@@ -115,11 +118,13 @@ impl Leases {
             Command::Arm
         };
 
-        // The response to the slot's previous heartbeat must not grant the new timer, even if a step below fails.
+        // The response to the slot's previous heartbeat must not grant the new timer, even if a
+        // step below fails.
         self.armings.remove(&slot);
         self.slots.send_command(secret, command, slot)?;
 
-        // A longer timer, or a grant that is left over, would give a lease for which the leader does not wait.
+        // A longer timer, or a grant that is left over, would give a lease for which the leader
+        // does not wait.
         let has_timer = self
             .read_timers()?
             .get(&slot)
@@ -141,8 +146,8 @@ impl Leases {
         Ok(self.last_key)
     }
 
-    /// The slot to arm next: an unused one, or else the oldest, with those for a restart last. It skips granted slots,
-    /// because arming a slot revokes its grant.
+    /// The slot to arm next: an unused one, or else the oldest, with those for a restart last. It
+    /// skips granted slots, because arming a slot revokes its grant.
     fn choose_slot(&self) -> u32 {
         let age = |slot: &u32| {
             self.armings
@@ -155,9 +160,11 @@ impl Leases {
             .unwrap_or_default()
     }
 
-    /// Sends `Grant` or `Extend` for an arming. Returns whether that lease or a later one is now the only one.
+    /// Sends `Grant` or `Extend` for an arming. Returns whether that lease or a later one is now
+    /// the only one.
     pub fn grant(&mut self, secret: &Secret, command: Command, key: u32) -> io::Result<bool> {
-        // A slot that was armed again has another key, because its timer started after the answered heartbeat.
+        // A slot that was armed again has another key, because its timer started after the answered
+        // heartbeat.
         let Some((&slot, &arming)) = self.armings.iter().find(|(_, it)| it.key == key) else {
             return Ok(false);
         };
@@ -168,7 +175,8 @@ impl Leases {
             return Ok(true);
         }
 
-        // A command frame has no response, so only the sets show whether the kernel has executed it.
+        // A command frame has no response, so only the sets show whether the kernel has executed
+        // it.
         self.slots.send_command(secret, command, slot)?;
         self.read_timers()?;
         Ok(self.granted == [slot])

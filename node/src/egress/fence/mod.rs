@@ -1,10 +1,12 @@
-//! Fencing: the kernel drops every frame from an egress IP unless the Node hosts that IP under a valid lease.
+//! Fencing: the kernel drops every frame from an egress IP unless the Node hosts that IP under a
+//! valid lease.
 //!
-//! A lease is *armed* before its heartbeat is sent, which starts its timer in the kernel. The response only *grants*
-//! it, so no stall of the agent can extend a lease. `egress/FENCING.md` has the safety argument.
+//! A lease is *armed* before its heartbeat is sent, which starts its timer in the kernel. The
+//! response only *grants* it, so no stall of the agent can extend a lease. `egress/FENCING.md` has
+//! the safety argument.
 //!
-//! The table has two writers. Only the session decides which frames pass, through [`Fence`]. The data plane decides
-//! which frames are checked, through [`build_check_table`].
+//! The table has two writers. Only the session decides which frames pass, through [`Fence`]. The
+//! data plane decides which frames are checked, through [`build_check_table`].
 
 pub mod arp;
 mod leases;
@@ -89,7 +91,8 @@ impl Fence {
         &self.open
     }
 
-    /// Whether the current lease is from a release that renewed by transactions and had no witnesses.
+    /// Whether the current lease is from a release that renewed by transactions and had no
+    /// witnesses.
     pub fn is_inherited(&self) -> bool {
         self.wanted.keeps_inherited
     }
@@ -130,7 +133,8 @@ impl Fence {
             .is_none_or(|previous| previous.secret != written.secret);
         self.written = Some(written);
 
-        // While a later transaction is pending, the kernel may still have IPs that are no longer wanted.
+        // While a later transaction is pending, the kernel may still have IPs that are no longer
+        // wanted.
         if self.is_committed() {
             self.open.clone_from(&self.wanted.carried);
         }
@@ -148,12 +152,14 @@ impl Fence {
             .is_some_and(|it| it.serial == self.wanted.serial)
     }
 
-    /// Whether every removal so far is committed. Before that, a new lease would cover an address that the Node has lost.
+    /// Whether every removal so far is committed. Before that, a new lease would cover an address
+    /// that the Node has lost.
     pub fn may_grant(&self) -> bool {
         self.open.len() == self.wanted.carried.len()
     }
 
-    /// Starts the timer of a lease, and returns its key. It is `None` until the kernel has rules for these lengths.
+    /// Starts the timer of a lease, and returns its key. It is `None` until the kernel has rules
+    /// for these lengths.
     pub fn arm_lease(&mut self, is_for_restart: bool) -> io::Result<Option<u32>> {
         let written = self
             .written
@@ -183,8 +189,8 @@ impl Fence {
         Ok(is_granted)
     }
 
-    /// Like a grant, but without a leader. The kernel refuses it once the lease has expired, because another Node may
-    /// have the IPs by then.
+    /// Like a grant, but without a leader. The kernel refuses it once the lease has expired,
+    /// because another Node may have the IPs by then.
     pub fn extend_lease(&mut self, key: u32) -> io::Result<bool> {
         self.send_command(Command::Extend, key)
     }

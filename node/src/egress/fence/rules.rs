@@ -1,10 +1,11 @@
 //! The nftables table `netdev holdfast-fence`.
 //!
-//! A lease occupies one of a few *slots*. The slot's element in `armed` is its timer, and its element in `granted`
-//! makes it valid. Rules on the loopback link update both on a command frame, so a renewal needs no transaction.
+//! A lease occupies one of a few *slots*. The slot's element in `armed` is its timer, and its
+//! element in `granted` makes it valid. Rules on the loopback link update both on a command frame,
+//! so a renewal needs no transaction.
 //!
-//! The names `carried` and `lease`, and the epochs in comments, are shared with the release that renewed by
-//! transactions. Its agent revokes our leases by replacing the rules of `lease`.
+//! The names `carried` and `lease`, and the epochs in comments, are shared with the release that
+//! renewed by transactions. Its agent revokes our leases by replacing the rules of `lease`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,7 +21,8 @@ use crate::netlink::nft::Field::{self, Constant};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, TableId, Value};
 
 pub const TABLE: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast-fence");
-/// One slot is active, one may hold the restart lease, and the others wait for responses for most of a lease.
+/// One slot is active, one may hold the restart lease, and the others wait for responses for most
+/// of a lease.
 pub const SLOTS: Range<u32> = 0..7;
 /// The set of leases of the release that renewed by transactions.
 pub const LEGACY_LEASE_SET: &str = "leases";
@@ -36,7 +38,8 @@ const NEIGHBOUR_ADVERTISEMENT: u8 = 136;
 
 /// Addresses with the epochs of their placements.
 pub type Epochs = BTreeMap<IpAddr, u64>;
-/// The prefix of each command frame. Reading it from the rules takes the capability that could also remove them.
+/// The prefix of each command frame. Reading it from the rules takes the capability that could also
+/// remove them.
 pub type Secret = [u8; 16];
 
 /// The durations of the regular lease and of the restart lease.
@@ -84,7 +87,8 @@ pub fn is_in_grant_table(name: &str) -> bool {
     name == LEGACY_LEASE_SET || names.contains(&name)
 }
 
-/// The set and the chain that [`build_check_table`] refers to. They are empty, and so let nothing through.
+/// The set and the chain that [`build_check_table`] refers to. They are empty, and so let nothing
+/// through.
 pub fn build_closed_table() -> Table {
     let mut table = Table::new(TABLE);
     table.add_set("carried", []);
@@ -117,7 +121,8 @@ pub fn build_grant_table(carried: &Epochs, lengths: LeaseDurations, secret: &Sec
         rule.in_set(Constant(slot), "granted")
             .in_set(Constant(slot), "armed")
     };
-    // A grant on another CPU can move the lease to a slot that a packet has already passed, so it looks twice.
+    // A grant on another CPU can move the lease to a slot that a packet has already passed, so it
+    // looks twice.
     table.add_chain(
         "slots",
         None,
@@ -168,22 +173,24 @@ pub fn build_grant_table(carried: &Epochs, lengths: LeaseDurations, secret: &Sec
     table
 }
 
-/// For each of these links, a match of the packets that will pass its hook. Some kernels attach a hook to the link and
-/// others to its name, so a link that was recreated or renamed must not match.
+/// For each of these links, a match of the packets that will pass its hook. Some kernels attach a
+/// hook to the link and others to its name, so a link that was recreated or renamed must not match.
 pub fn match_hooked_links(links: &BTreeMap<u32, &str>) -> impl Iterator<Item = Rule> {
     links
         .iter()
         .map(|(index, name)| Rule::any().oif(*index).oifname(name))
 }
 
-/// The hooks and the checked addresses, which the data plane writes. `held` has the IPs that this Node may translate to.
+/// The hooks and the checked addresses, which the data plane writes. `held` has the IPs that this
+/// Node may translate to.
 pub fn build_check_table(
     fenced: &Networks,
     held: impl IntoIterator<Item = IpAddr>,
     uplinks: &BTreeMap<u32, &str>,
     ports: &BTreeMap<u32, &str>,
 ) -> Table {
-    // A frame claims an IP as its source, as the sender in ARP, or as the target of a neighbour advertisement.
+    // A frame claims an IP as its source, as the sender in ARP, or as the target of a neighbour
+    // advertisement.
     let advertisement = Rule::ip(Family::V6)
         .equals(NEXT_HEADER, [ICMPV6])
         .equals(ICMPV6_TYPE, [NEIGHBOUR_ADVERTISEMENT]);

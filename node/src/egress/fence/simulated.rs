@@ -36,7 +36,8 @@ impl Kernel {
         self.0.lock().time = Some(now);
     }
 
-    /// Makes the timers slow, as by a drifting clock. The agent cannot see that, because it reads the same clock.
+    /// Makes the timers slow, as by a drifting clock. The agent cannot see that, because it reads
+    /// the same clock.
     pub fn set_timer_lag(&self, lag: Duration) {
         self.0.lock().lag = lag;
     }

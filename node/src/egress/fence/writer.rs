@@ -1,5 +1,5 @@
-//! Commits the fence's transactions on a separate thread, because another program may hold the nftables commit mutex
-//! for longer than a lease.
+//! Commits the fence's transactions on a separate thread, because another program may hold the
+//! nftables commit mutex for longer than a lease.
 
 use std::io;
 use std::sync::Arc;
@@ -61,7 +61,8 @@ impl Writer {
                 continue;
             };
 
-            // The durations are part of the rules, and a new secret tells the session that the rules are new.
+            // The durations are part of the rules, and a new secret tells the session that the
+            // rules are new.
             let secret = last_commit
                 .filter(|(_, last_lengths, _)| last_lengths == lengths)
                 .map(|(.., secret)| secret);
@@ -69,7 +70,8 @@ impl Writer {
             let result = self.write(wanted, *lengths, secret);
 
             if let Ok(secret) = result {
-                // Writing the same state again changes the kernel only if the table was not as it had been written.
+                // Writing the same state again changes the kernel only if the table was not as it
+                // had been written.
                 let previous = last_commit.replace((*serial, *lengths, secret));
                 let is_same_state =
                     previous.is_some_and(|(last_serial, ..)| last_serial == *serial);
@@ -106,7 +108,8 @@ impl Writer {
         let lease_rule = rules::lease_rule();
         let had_rule = present.has_rule("lease", &lease_rule);
 
-        // An older agent's lease is in its own set and rules, which must stay until this agent has a grant.
+        // An older agent's lease is in its own set and rules, which must stay until this agent has
+        // a grant.
         let inherits = wanted.keeps_inherited && present.has_set(LEGACY_LEASE_SET);
         if inherits {
             present = present.filter_by_name(|name| name != "lease" && name != LEGACY_LEASE_SET);

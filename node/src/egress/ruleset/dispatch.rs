@@ -1,7 +1,7 @@
 //! Verdict maps that select a chain by a packet's Pod IP, and then by its remote IP.
 //!
-//! That costs one hash lookup. A Pod whose Egresses have destinations needs a second lookup, in an interval map. Pods
-//! with the same ranges and chains share that map.
+//! That costs one hash lookup. A Pod whose Egresses have destinations needs a second lookup, in an
+//! interval map. Pods with the same ranges and chains share that map.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,8 @@ use crate::netlink::ranges::Ranges;
 /// An empty chain. Going there accepts the packet.
 pub const BYPASS_CHAIN: &str = "left-alone";
 
-/// Adds the verdict map `name`, whose keys are Pods. `far` is the field that has the other end's address.
+/// Adds the verdict map `name`, whose keys are Pods. `far` is the field that has the other end's
+/// address.
 pub fn add_dispatch_map(
     table: &mut Table,
     name: &str,
@@ -31,7 +32,8 @@ pub fn add_dispatch_map(
     table.add_map(name, SetKind::ToChain, elements);
 }
 
-/// The destinations to which an Egress applies, for a Pod that the kernel's map sends to this chain.
+/// The destinations to which an Egress applies, for a Pod that the kernel's map sends to this
+/// chain.
 pub fn read_selected_destinations(present: &KernelTable, pod: IpAddr, chain: &str) -> Ranges<bool> {
     let is_claimed = |value: &Value| !matches!(value, Value::Goto(chain) if chain == BYPASS_CHAIN);
     Ranges::new(

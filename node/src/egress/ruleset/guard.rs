@@ -17,17 +17,18 @@ use crate::netlink::nft::Field::{self, Destination, OriginalSource, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, TableId, Value};
 use crate::netlink::{tunnel, vlan};
 
-/// The set of the connections from the tunnel to the Node itself. After this long without a packet, a reply takes the
-/// CNI's route, until the Pod sends again.
+/// The set of the connections from the tunnel to the Node itself. After this long without a packet,
+/// a reply takes the CNI's route, until the Pod sends again.
 const TO_NODE: &str = "connections-to-node";
 const TO_NODE_TIMEOUT: Duration = Duration::from_mins(5);
 const RESETTING: &str = "resetting";
-/// The set of the egress IPs whose replies have come to this Node by mistake, and the chain that drops those.
+/// The set of the egress IPs whose replies have come to this Node by mistake, and the chain that
+/// drops those.
 pub const MISDIRECTED: &str = "misdirected";
 pub const MISDIRECTED_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A table that only keeps conntrack and NAT hooked through an `nft flush ruleset`. Without them, the Node would answer
-/// the replies to its egress IPs with resets.
+/// A table that only keeps conntrack and NAT hooked through an `nft flush ruleset`. Without them,
+/// the Node would answer the replies to its egress IPs with resets.
 pub fn build_nat_hook_table() -> Table {
     let mut table = Table::new(TableId(INET.0, "holdfast-hooks"));
     table.add_chain(
@@ -58,10 +59,12 @@ fn match_icmp(family: Family, kind: u8) -> Rule {
 
 impl Plan<'_> {
     pub(super) fn add_guard_chains(&self, table: &mut Table) {
-        // An egress IP answers echo requests and neighbour discovery. This comes before a NodePort's DNAT.
+        // An egress IP answers echo requests and neighbour discovery. This comes before a
+        // NodePort's DNAT.
         table.add_set("held", self.held_ips());
         let held = for_both_families(|rule| rule.in_set(Destination, "held").goto("inbound"));
-        // Drop external packets to an IP that has moved to another Node, instead of forwarding them.
+        // Drop external packets to an IP that has moved to another Node, instead of forwarding
+        // them.
         table.add_interval_set("fenced", &self.fenced_networks());
         let former = for_both_families(|rule| {
             rule.in_set(Destination, "fenced")
@@ -84,7 +87,8 @@ impl Plan<'_> {
             None,
             rules.chain([Rule::any().goto(MISDIRECTED)]),
         );
-        // The agent's VLAN links must not open the Node to those networks, nor to their router advertisements.
+        // The agent's VLAN links must not open the Node to those networks, nor to their router
+        // advertisements.
         let vlans = self
             .network
             .links
@@ -130,8 +134,9 @@ impl Plan<'_> {
             [Rule::any().jump("allowed-icmp"), Rule::any().discard()],
         );
 
-        // Only Nodes may send into the tunnel, and not their Pods, which a masquerade would make look like them.
-        // Its packets stay tracked, although that is slower, because host firewalls allow ports in the state NEW.
+        // Only Nodes may send into the tunnel, and not their Pods, which a masquerade would make
+        // look like them. Its packets stay tracked, although that is slower, because host firewalls
+        // allow ports in the state NEW.
         table.add_set("nodes", self.orders.nodes.values().flatten().copied());
         let foreign = for_both_families(|rule| {
             self.match_vxlan(rule)
@@ -153,8 +158,8 @@ impl Plan<'_> {
             .chain(self.restore_mark_rules());
         table.add_chain("forward", Some(Hook::Filter(Forward, -400)), forward);
 
-        // The Node routes a bridged Pod's packets back onto the link that they came from, and would send ICMP redirects
-        // to both ends.
+        // The Node routes a bridged Pod's packets back onto the link that they came from, and would
+        // send ICMP redirects to both ends.
         let to_pod = Family::BOTH
             .map(|family| match_icmp(family, family.pick(5, 137)).in_set(Destination, SELECTED));
         let about_pod = Family::BOTH.map(|family| {
@@ -168,7 +173,8 @@ impl Plan<'_> {
         let tickles = [SELECTED, RESETTING].map(|set| {
             for_both_families(|rule| is_tickle(rule).in_set(Destination, set).notrack())
         });
-        // The Node's own errors about a tunnelled connection, such as "fragmentation needed", pass no prerouting.
+        // The Node's own errors about a tunnelled connection, such as "fragmentation needed", pass
+        // no prerouting.
         let errors = for_both_families(|rule| {
             let is_error = rule
                 .has_any_of(Field::State, RELATED)
@@ -180,7 +186,8 @@ impl Plan<'_> {
                 .set_mark(u32::MAX, self.options.icmp_error_mark())
                 .goto("icmp-error")
         });
-        // An error after SNAT comes from the egress IP, which the Pod's Node would not let onto its bridge.
+        // An error after SNAT comes from the egress IP, which the Pod's Node would not let onto its
+        // bridge.
         let sources = self.node_ips().map(|own| {
             let family = Family::from_address(own);
             Rule::ip(family)
@@ -197,8 +204,8 @@ impl Plan<'_> {
         table.add_chain("raw-output", Some(Hook::Reroute(-300)), rules.chain(errors));
     }
 
-    /// Lets the Pods of other Nodes reach this Node's other addresses, such as a VIP, which their own Nodes cannot tell from
-    /// an outside server. The replies return through the tunnel.
+    /// Lets the Pods of other Nodes reach this Node's other addresses, such as a VIP, which their
+    /// own Nodes cannot tell from an outside server. The replies return through the tunnel.
     fn add_vip_chains(&self, table: &mut Table) {
         let connection = Field::ConnectionId(0);
         table.add_number_set(TO_NODE);

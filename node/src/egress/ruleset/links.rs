@@ -13,7 +13,8 @@ use crate::netlink::nft::Field::{self, Destination, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
 use crate::netlink::tunnel;
 
-/// Adds a chain that sets a frame's destination MAC address and then applies `rest`. Returns its name.
+/// Adds a chain that sets a frame's destination MAC address and then applies `rest`. Returns its
+/// name.
 fn add_set_mac_chain(table: &mut Table, mac: Mac, rest: fn(Rule) -> Rule) -> String {
     let name = format!(
         "to-{:012x}",
@@ -73,8 +74,9 @@ impl Plan<'_> {
         table
     }
 
-    /// Hands the packets of selected Pods to the Node's routing, where the Node only bridges them to its LAN.
-    /// The `deselected` traffic is still handed over, so that its connections can be reset.
+    /// Hands the packets of selected Pods to the Node's routing, where the Node only bridges them
+    /// to its LAN. The `deselected` traffic is still handed over, so that its connections can be
+    /// reset.
     pub fn build_bridge_table(&self, deselected: &SelectedTraffic) -> Option<Table> {
         let network = self.network;
         self.bridges().next()?;
@@ -104,7 +106,8 @@ impl Plan<'_> {
                     BYPASS_CHAIN.to_owned()
                 }
             });
-            // Conntrack must see a Pod's inbound packets, to distinguish its replies from its own connections.
+            // Conntrack must see a Pod's inbound packets, to distinguish its replies from its own
+            // connections.
             inward.extend(route.gateway.is_none().then(|| (address, chains.clone())));
             outward.push((address, chains));
         }
@@ -144,8 +147,9 @@ impl Plan<'_> {
         Some(table)
     }
 
-    /// A packet that `br_netfilter` forwards gets its SNAT after the last bridge hook, and never passes the bridge's own
-    /// egress hook. So it may only take a port that has the fence, or go to a Pod of this Node.
+    /// A packet that `br_netfilter` forwards gets its SNAT after the last bridge hook, and never
+    /// passes the bridge's own egress hook. So it may only take a port that has the fence, or go to
+    /// a Pod of this Node.
     fn restrict_bridge_ports(&self, table: &mut Table) {
         table.add_chain(
             "ports",

@@ -1,8 +1,8 @@
-//! Saves and restores the packet mark (fwmark). The agent's mark is for policy routing, and for the check of a bridge's
-//! ports.
+//! Saves and restores the packet mark (fwmark). The agent's mark is for policy routing, and for the
+//! check of a bridge's ports.
 //!
-//! Other programs use the same bits, and a packet has no other spare field. Their value is therefore saved under the
-//! conntrack ID, and restored after routing.
+//! Other programs use the same bits, and a packet has no other spare field. Their value is
+//! therefore saved under the conntrack ID, and restored after routing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -94,7 +94,8 @@ impl Plan<'_> {
             .map(|rule| rule.goto("restore-mark"))
     }
 
-    /// Rules that make a packet take a route class. They come after [`Plan::neutralise_mark_rules`].
+    /// Rules that make a packet take a route class. They come after
+    /// [`Plan::neutralise_mark_rules`].
     pub(super) fn route_class_rules(&self, class: RouteClass) -> Vec<Rule> {
         let mask = self.options.mark_mask;
         let neutral = self.options.mark_for(RouteClass::DIRECT);
@@ -107,10 +108,12 @@ impl Plan<'_> {
         }
     }
 
-    /// A match for each mark that the agent sets. The neutral one is first, so that no mark is saved twice.
+    /// A match for each mark that the agent sets. The neutral one is first, so that no mark is
+    /// saved twice.
     fn match_reserved_marks(&self) -> impl Iterator<Item = Rule> {
         let neutral = self.options.mark_for(RouteClass::DIRECT);
-        // The tunnel's mark is the neutral one with the mask's lowest bit, so one rule matches both.
+        // The tunnel's mark is the neutral one with the mask's lowest bit, so one rule matches
+        // both.
         [Rule::any().has_mark(neutral, neutral)]
             .into_iter()
             .chain(self.match_snat_marks())

@@ -1,7 +1,8 @@
-//! Counts new connections where they enter this Node, where they leave it, and when they are answered.
+//! Counts new connections where they enter this Node, where they leave it, and when they are
+//! answered.
 //!
-//! The packets of established connections reach none of these rules: they pass no NAT chain, and the other chains
-//! branch here only until conntrack calls a connection assured.
+//! The packets of established connections reach none of these rules: they pass no NAT chain, and
+//! the other chains branch here only until conntrack calls a connection assured.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,23 +22,26 @@ use crate::netlink::tunnel;
 
 /// The chains for a connection's first packet before and after routing, and for its first replies.
 ///
-/// A reply counts as it arrives on the Egress Node of another Node's Pod, and as it leaves for a local Pod. So wherever
-/// it is dropped, the Pod's Node misses it.
+/// A reply counts as it arrives on the Egress Node of another Node's Pod, and as it leaves for a
+/// local Pod. So wherever it is dropped, the Pod's Node misses it.
 pub const COUNT_ATTEMPT: &str = "count-attempt";
 pub const COUNT_SENT: &str = "count-sent";
 pub const COUNT_GUEST_REPLY: &str = "count-guest-reply";
 pub const COUNT_LOCAL_REPLY: &str = "count-local-reply";
 /// The chain that finds a connection's path.
 const COUNT: &str = "count";
-/// The sets of the Pods and destinations of the latest new connections. A stall is found before they expire.
+/// The sets of the Pods and destinations of the latest new connections. A stall is found before
+/// they expire.
 pub const ATTEMPTS_TCP: &str = "attempts-tcp";
 pub const ATTEMPTS_UDP: &str = "attempts-udp";
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The set of the routers to which another program of this Node has just tried to open a BGP session.
+/// The set of the routers to which another program of this Node has just tried to open a BGP
+/// session.
 pub const BGP_ROUTERS: &str = "bgp-routers";
 pub const BGP_ROUTER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The traffic of one Node's Pods through one egress IP. This Node is the Pods' Node, the Egress Node, or both.
+/// The traffic of one Node's Pods through one egress IP. This Node is the Pods' Node, the Egress
+/// Node, or both.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PathId {
     pub address: IpAddr,
@@ -57,7 +61,8 @@ impl PathId {
         })
     }
 
-    /// The chain with its counters: retransmitted, entered, sent by TCP and otherwise, and answered by TCP and otherwise.
+    /// The chain with its counters: retransmitted, entered, sent by TCP and otherwise, and answered
+    /// by TCP and otherwise.
     pub fn chain_name(&self) -> String {
         let nodes = xxhash_rust::xxh3::xxh3_64(
             format!("{} {}", self.pod_node, self.egress_node).as_bytes(),
@@ -144,8 +149,8 @@ impl Plan<'_> {
     }
 }
 
-/// Rules for a NAT chain that fill [`BGP_ROUTERS`]. A router that has the speaker's session closes such a connection
-/// too soon for its socket to be seen.
+/// Rules for a NAT chain that fill [`BGP_ROUTERS`]. A router that has the speaker's session closes
+/// such a connection too soon for its socket to be seen.
 pub fn track_bgp_connections(table: &mut Table) -> [Rule; 2] {
     table.add_map(BGP_ROUTERS, SetKind::Dynamic, []);
     for_both_families(|rule| {

@@ -51,9 +51,11 @@ pub const TUNNEL: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast");
 pub const DROP_CHAINS: [&str; 4] = ["unplaced", "unknown", "stray", MISDIRECTED];
 /// The set of all Pods that an Egress selects, as far as they concern this Node.
 pub const SELECTED: &str = "selected";
-/// The set of this Node's Pods that no Egress selects. These are most Pods, so chains accept their packets early.
+/// The set of this Node's Pods that no Egress selects. These are most Pods, so chains accept their
+/// packets early.
 const UNSELECTED: &str = "unselected";
-/// The map of this Node's selected Pods that says which of their traffic must leave from an egress IP.
+/// The map of this Node's selected Pods that says which of their traffic must leave from an egress
+/// IP.
 const VERIFIED: &str = "verified";
 
 /// The destinations to which an Egress applies, by Pod.
@@ -82,7 +84,8 @@ pub fn exit_chain_name(address: IpAddr) -> String {
     format!("from-{address}").replace(':', ".")
 }
 
-/// The traffic that the previous agent's table selects. A Pod without destinations is selected for all.
+/// The traffic that the previous agent's table selects. A Pod without destinations is selected for
+/// all.
 pub fn read_selected_traffic(present: &KernelTable) -> SelectedTraffic {
     let everywhere =
         |(pod, _): (IpAddr, &Value)| (pod, Ranges::new(Family::from_address(pod), true, []));
@@ -102,8 +105,8 @@ fn for_both_families(rule: impl Fn(Rule) -> Rule) -> [Rule; 2] {
     Family::BOTH.map(|family| rule(Rule::ip(family)))
 }
 
-/// Rules that accept both directions of the connections that an unselected Pod has opened. They exclude ICMP errors about
-/// such a connection, which any Pod can send.
+/// Rules that accept both directions of the connections that an unselected Pod has opened. They
+/// exclude ICMP errors about such a connection, which any Pod can send.
 fn accept_unselected_pods() -> [Rule; 2] {
     Family::BOTH.map(|family| {
         Rule::connection(family)

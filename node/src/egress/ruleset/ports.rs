@@ -1,13 +1,14 @@
 //! Chooses the source port of a new connection.
 //!
-//! A Pod's own Node maps its ports into the Pod's block, and the Egress Node preserves them. After a failover, the next
-//! Egress Node therefore gives each connection the same port, without any state from the last one. Connections beyond
-//! the block enter the tunnel with a port of [`SHARED_BLOCK`], which asks the Egress Node to choose one.
+//! A Pod's own Node maps its ports into the Pod's block, and the Egress Node preserves them. After
+//! a failover, the next Egress Node therefore gives each connection the same port, without any
+//! state from the last one. Connections beyond the block enter the tunnel with a port of
+//! [`SHARED_BLOCK`], which asks the Egress Node to choose one.
 //!
-//! NAT drops a connection for which it finds no port, and cannot try a second range. So a block must count as full
-//! before it is. A meter for each Pod and server admits half of the block at once, and then an eighth a minute, which
-//! bounds bursts and `TIME_WAIT`. The agent counts the connections that stay, and lists the blocks that lack room for
-//! another burst.
+//! NAT drops a connection for which it finds no port, and cannot try a second range. So a block
+//! must count as full before it is. A meter for each Pod and server admits half of the block at
+//! once, and then an eighth a minute, which bounds bursts and `TIME_WAIT`. The agent counts the
+//! connections that stay, and lists the blocks that lack room for another burst.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -25,7 +26,8 @@ const FULL: [&str; 2] = ["full-privileged", "full"];
 /// The block of all ports.
 const ALL_PORTS: u32 = 1;
 
-/// Whether a block with so many connections to a server would overflow if the meter admitted a whole burst.
+/// Whether a block with so many connections to a server would overflow if the meter admitted a
+/// whole burst.
 pub fn could_burst_overflow_block(block: &RangeInclusive<u16>, connections: usize) -> bool {
     8 * connections >= 3 * block.len()
 }

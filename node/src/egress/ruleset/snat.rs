@@ -24,7 +24,8 @@ fn choose_translation(address: IpAddr, pod: &Pod, path: &Path) -> Option<Transla
     match path.verdict {
         Verdict::Snat(source) if pod.is_local => Some(Translation::Local(source, path.ports)),
         Verdict::Snat(source) => Some(Translation::Remote(source, path.ports.shared)),
-        // Only a connection's first NAT applies, so this one pre-empts the CNI's masquerade at priority 100.
+        // Only a connection's first NAT applies, so this one pre-empts the CNI's masquerade at
+        // priority 100.
         Verdict::Tunnel if pod.is_local => {
             let shared = if path.ports.shared == 0 {
                 0
@@ -44,8 +45,8 @@ fn choose_translation(address: IpAddr, pod: &Pod, path: &Path) -> Option<Transla
 }
 
 impl Plan<'_> {
-    /// Matches the packets that need no check: no selected Pod has opened their connection, and their source is no
-    /// egress IP. Untracked packets and ICMP errors do not match.
+    /// Matches the packets that need no check: no selected Pod has opened their connection, and
+    /// their source is no egress IP. Untracked packets and ICMP errors do not match.
     fn match_unchecked_packets(&self, family: Family) -> Rule {
         let rule = Rule::connection(family)
             .not_in_set(OriginalSource, SELECTED)
@@ -94,7 +95,8 @@ impl Plan<'_> {
             from_guest(rule).vmap(Source, "guest-snat")
         }));
         rules.extend(track_bgp_connections(table));
-        // The kernel may choose an egress IP as the Node's own source, briefly or if it has no other.
+        // The kernel may choose an egress IP as the Node's own source, briefly or if it has no
+        // other.
         rules.extend(self.node_ips().map(|own| {
             Rule::ip(Family::from_address(own))
                 .in_set(Source, "held")
@@ -104,7 +106,8 @@ impl Plan<'_> {
         rules.extend(for_both_families(|rule| rule.vmap(Source, "pod-snat")));
         table.add_chain("translate", Some(Hook::Snat(99)), rules);
 
-        // A missing route or an old connection must not let a packet out under another source, or past the fence.
+        // A missing route or an old connection must not let a packet out under another source, or
+        // past the fence.
         let check = |path: &Path| {
             String::from(if path.verdict == Verdict::Bypass {
                 BYPASS_CHAIN
@@ -134,8 +137,9 @@ impl Plan<'_> {
             self.match_vxlan(Rule::any()).accept(),
         ]);
         rules.extend(for_both_families(|rule| to_guest(rule).goto("stray")));
-        // The lease is checked on uplinks. By other links only Pods get packets from an egress IP, whether those are the
-        // Node's own, ICMP errors of a translated connection, or masqueraded by another program.
+        // The lease is checked on uplinks. By other links only Pods get packets from an egress IP,
+        // whether those are the Node's own, ICMP errors of a translated connection, or masqueraded
+        // by another program.
         let cluster: Networks = self
             .orders
             .networks

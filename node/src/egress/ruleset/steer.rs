@@ -1,4 +1,5 @@
-//! Prerouting: decides whether a packet is ignored, dropped, tunnelled, or routed out of the cluster.
+//! Prerouting: decides whether a packet is ignored, dropped, tunnelled, or routed out of the
+//! cluster.
 
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 
@@ -16,7 +17,8 @@ use crate::netlink::nft::Field::{self, Destination, OriginalSource, ReplyDestina
 use crate::netlink::nft::{Hook, Rule, Table};
 use crate::netlink::tunnel;
 
-/// `RTN_LOCAL`, a value of `fib daddr type`. `RTN_BROADCAST` differs only in the last bit, so one lookup finds both.
+/// `RTN_LOCAL`, a value of `fib daddr type`. `RTN_BROADCAST` differs only in the last bit, so one
+/// lookup finds both.
 const RTN_LOCAL: u32 = 2;
 
 fn match_syn(rule: Rule) -> Rule {
@@ -57,7 +59,8 @@ impl Plan<'_> {
 
         let mut rules: Vec<_> = self.neutralise_mark_rules().collect();
         rules.push(Rule::any().iifname(tunnel::NAME).goto("from-tunnel"));
-        // Not before the tunnel's packets, whose sender may know that the Pod's IP is selected on another Node by now.
+        // Not before the tunnel's packets, whose sender may know that the Pod's IP is selected on
+        // another Node by now.
         rules.extend(accept_unselected_pods());
         rules.push(Rule::any().equals(Field::Direction, REPLY).goto("replies"));
         rules.extend(self.exempt_rules());
@@ -97,8 +100,8 @@ impl Plan<'_> {
                 .in_set(Destination, SELECTED)
                 .goto("clamp")
         });
-        // A reply to an IP that has moved would reach the Pod's Node outside the tunnel, and be tracked there as a new
-        // connection to the Pod.
+        // A reply to an IP that has moved would reach the Pod's Node outside the tunnel, and be
+        // tracked there as a new connection to the Pod.
         let former = for_both_families(|rule| {
             rule.in_set(ReplyDestination, "fenced")
                 .not_in_set(OriginalSource, "fenced")
@@ -107,7 +110,8 @@ impl Plan<'_> {
         table.add_chain("replies", None, [remote, local, former].concat());
 
         let mut rules = vec![Rule::any().equals(Field::Direction, REPLY).accept()];
-        // A connection to a VIP of this Node never leaves it, so it must not count as one that fails to.
+        // A connection to a VIP of this Node never leaves it, so it must not count as one that
+        // fails to.
         rules.extend(for_both_families(|rule| {
             let first = rule
                 .has_none_of(Field::Status, CONFIRMED)
@@ -131,7 +135,8 @@ impl Plan<'_> {
             rules.into_iter().chain([Rule::any().goto("stray")]),
         );
 
-        // Also connections that leave from their Pod's Node get small segments, because the address may move.
+        // Also connections that leave from their Pod's Node get small segments, because the address
+        // may move.
         let clamp = |family: Family| {
             let size = u16::try_from(tunnel_mtu?.checked_sub(family.pick(40, 60))?).ok()?;
             Some(match_syn(Rule::ip(family)).clamp_mss(size))
@@ -153,7 +158,8 @@ impl Plan<'_> {
         self.add_exit_chains(table);
     }
 
-    /// Rules that accept packets from other machines, which cannot be from an unknown Pod of this Node.
+    /// Rules that accept packets from other machines, which cannot be from an unknown Pod of this
+    /// Node.
     fn transit_rules(&self) -> Vec<Rule> {
         let mut rules = Vec::new();
         for (index, uplink) in &self.uplinks {
@@ -204,8 +210,9 @@ impl Plan<'_> {
                 .bridges()
                 .filter(|_| exit.route_class == RouteClass::DIRECT)
             {
-                // br_netfilter bridges a packet whose route after DNAT leads back to its bridge. And only the packets
-                // of `bridged` Pods are handed to the Node's routing in the first place.
+                // br_netfilter bridges a packet whose route after DNAT leads back to its bridge.
+                // And only the packets of `bridged` Pods are handed to the Node's routing in the
+                // first place.
                 let from_bridge = |rule: Rule| rule.iifname(&bridge.name);
                 rules.push(
                     from_bridge(Rule::any())

@@ -15,10 +15,12 @@ pub const PASSED: &str = "unknown-passed";
 pub const ON_HOLD: &str = "on-hold";
 /// How long a source is held back from its first packet on, unless the agent renews that.
 pub const HOLD_TIMEOUT: Duration = Duration::from_secs(15);
-/// A source that the leader never sends, such as a container on the host, is held back at most once in this time.
+/// A source that the leader never sends, such as a container on the host, is held back at most once
+/// in this time.
 pub const SEEN_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// These sources as elements of the set `seen`. Removing one lets the next Pod with that IP be held back.
+/// These sources as elements of the set `seen`. Removing one lets the next Pod with that IP be held
+/// back.
 pub fn build_seen_set(id: TableId, sources: impl IntoIterator<Item = IpAddr>) -> Table {
     let mut table = Table::new(id);
     table.add_map(
@@ -29,7 +31,8 @@ pub fn build_seen_set(id: TableId, sources: impl IntoIterator<Item = IpAddr>) ->
     table
 }
 
-/// These sources as elements of both hold sets. Removing them lets the next packet begin a new hold.
+/// These sources as elements of both hold sets. Removing them lets the next packet begin a new
+/// hold.
 pub fn build_hold_sets(id: TableId, sources: &BTreeSet<IpAddr>) -> Table {
     let mut table = build_seen_set(id, sources.iter().copied());
     table.add_map(

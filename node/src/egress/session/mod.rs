@@ -1,7 +1,9 @@
-//! The agent's engine: it sends heartbeats, and updates the fence as the leader or the witnesses allow.
+//! The agent's engine: it sends heartbeats, and updates the fence as the leader or the witnesses
+//! allow.
 //!
-//! Inputs and the time go in, and outputs come out. Two effects must be complete before the next step, and so are
-//! calls through an interface: the kernel's lease commands, and saving the witnesses' configuration.
+//! Inputs and the time go in, and outputs come out. Two effects must be complete before the next
+//! step, and so are calls through an interface: the kernel's lease commands, and saving the
+//! witnesses' configuration.
 //!
 //! | file | does |
 //! |---|---|
@@ -35,8 +37,9 @@ use super::witness::Witness;
 
 /// How long a stopping agent waits for the leader's shutdown ack (`farewell`).
 const SHUTDOWN_ACK_TIMEOUT: Duration = Duration::from_secs(4);
-/// How much longer an idle agent waits for an answer. It has no lease to lose, and a new connection would add a TLS
-/// handshake to the work of a busy leader. HTTP/2 pings find a dead connection sooner.
+/// How much longer an idle agent waits for an answer. It has no lease to lose, and a new connection
+/// would add a TLS handshake to the work of a busy leader. HTTP/2 pings find a dead connection
+/// sooner.
 const IDLE_RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How much longer an idle agent waits before it repeats a heartbeat.
 const IDLE_TICK: Duration = Duration::from_secs(4);
@@ -44,7 +47,8 @@ const IDLE_TICK: Duration = Duration::from_secs(4);
 const COMMIT_FAILURES_MAX: u32 = 3;
 
 pub enum Input {
-    /// A leader has accepted a stream, which replaces the current one. The routes are those of selected Pods.
+    /// A leader has accepted a stream, which replaces the current one. The routes are those of
+    /// selected Pods.
     Welcome(v1::Welcome, Vec<v1::PodRoute>),
     Order(Box<v1::NodeOrder>),
     StreamEnded,

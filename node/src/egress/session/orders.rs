@@ -99,7 +99,8 @@ impl Session {
         }
     }
 
-    /// Activates the lease that the leader has granted, once every removal from the fence is committed.
+    /// Activates the lease that the leader has granted, once every removal from the fence is
+    /// committed.
     pub(super) fn grant_lease(&mut self) {
         let Some(stream) = &mut self.stream else {
             return;
@@ -128,7 +129,8 @@ impl Session {
             self.outputs
                 .extend(self.orders.drain(..).map(Output::DataPlane));
         }
-        // The data plane of an idle agent has nothing to withdraw, and is spared two passes for each heartbeat.
+        // The data plane of an idle agent has nothing to withdraw, and is spared two passes for
+        // each heartbeat.
         let is_leased = self.is_idle()
             || self.fence.is_inherited()
             || self.fence.lease_end().is_some_and(|end| now < end);

@@ -1,4 +1,5 @@
-//! Keeps the connections of released IPs until the leader no longer awaits them, and repeats them on each new stream.
+//! Keeps the connections of released IPs until the leader no longer awaits them, and repeats them
+//! on each new stream.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -77,7 +78,8 @@ impl Outbox {
 
         let mut sent = Vec::new();
         for (mut hand_over, lost) in hand_overs.into_iter().zip(lost) {
-            // That leader would take a part for the whole, and let the next Node reuse the ports of the rest.
+            // That leader would take a part for the whole, and let the next Node reuse the ports of
+            // the rest.
             if lost > 0 && is_earlier_leader && hand_over.shared_block() == 0 {
                 self.discard(
                     &hand_over.address,

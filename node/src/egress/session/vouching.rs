@@ -9,7 +9,8 @@ use rand::RngExt;
 use super::{Output, Session};
 
 impl Session {
-    /// Arms a lease, and then asks the witnesses. An expired lease cannot be extended, and a longer one need not be.
+    /// Arms a lease, and then asks the witnesses. An expired lease cannot be extended, and a longer
+    /// one need not be.
     pub(super) fn renew_without_leader(&mut self, lease: Duration, now: Instant) {
         let is_running_out = self
             .fence

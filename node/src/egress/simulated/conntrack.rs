@@ -1,4 +1,5 @@
-//! A model of a Node's SNAT on shared ports. All connections go to one server, so a port has one connection at most.
+//! A model of a Node's SNAT on shared ports. All connections go to one server, so a port has one
+//! connection at most.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

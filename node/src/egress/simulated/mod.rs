@@ -1,8 +1,9 @@
 //! Simulated agents that need no kernel state. This API is not stable.
 //!
-//! `cargo xtask bench fleet` runs thousands with [`run_simulated_agent`], and the simulation drives a few as a
-//! [`Process`]. Each uses the real code to talk to the controller and the witnesses: streams, heartbeats, leases and
-//! vouches. Only nftables, the tunnel and the data plane are simulated.
+//! `cargo xtask bench fleet` runs thousands with [`run_simulated_agent`], and the simulation drives
+//! a few as a [`Process`]. Each uses the real code to talk to the controller and the witnesses:
+//! streams, heartbeats, leases and vouches. Only nftables, the tunnel and the data plane are
+//! simulated.
 
 #[doc(hidden)]
 mod conntrack;
@@ -60,7 +61,8 @@ pub struct Machine {
     pub observed: Rc<RefCell<Observed>>,
 }
 
-/// Runs an agent with the default options, until it fails. While the future is not polled, the agent is silent.
+/// Runs an agent with the default options, until it fails. While the future is not polled, the
+/// agent is silent.
 pub fn run_simulated_agent(mut machine: Machine) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
     Box::pin(async move {
         let controller = Arc::new(Controller::new(
@@ -164,7 +166,8 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
             () = sleep_until(due.unwrap_or_else(Instant::now).into()), if due.is_some() => {}
         }
 
-        // A real data plane also takes all waiting events before each pass, and never holds up a connection.
+        // A real data plane also takes all waiting events before each pass, and never holds up a
+        // connection.
         for event in events.try_iter() {
             plane.handle_event(event, Instant::now());
         }

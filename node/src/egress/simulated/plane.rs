@@ -20,7 +20,8 @@ use crate::egress::status::{DataPlaneStatus, NEIGHBOURS, OrderId};
 /// How long the probes for a duplicate IP take.
 const PROBE_DURATION: Duration = Duration::from_millis(150);
 
-/// The state of a simulated agent. Times are by the wall clock, so that other processes can compare them.
+/// The state of a simulated agent. Times are by the wall clock, so that other processes can compare
+/// them.
 #[derive(Default)]
 pub struct Observed {
     /// The streams on which a leader has granted it a lease.

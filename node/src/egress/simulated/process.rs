@@ -24,7 +24,8 @@ use crate::egress::witness::Witness;
 pub struct Boot {
     pub kernel: Kernel,
     pub conntrack: Conntrack,
-    /// The routes that the kernel steers and translates by, which the agent also saves for its successor.
+    /// The routes that the kernel steers and translates by, which the agent also saves for its
+    /// successor.
     pub routes: Vec<v1::PodRoute>,
     /// The agent's file of witnesses.
     pub witnesses: Arc<Mutex<v1::WitnessConfig>>,

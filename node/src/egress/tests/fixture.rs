@@ -184,7 +184,8 @@ impl Node {
         self.desired.routes.insert(ip(address), route);
     }
 
-    /// Gives a Pod another route for some destinations. `egress` is as in [`Node::pod`], and its IP is also its name.
+    /// Gives a Pod another route for some destinations. `egress` is as in [`Node::pod`], and its IP
+    /// is also its name.
     pub fn destinations(&mut self, pod: &str, cidrs: &[&str], egress: Option<(&str, &str)>) {
         let (source, egress_node) = egress.unwrap_or_default();
         let route = v1::DestinationRoute {

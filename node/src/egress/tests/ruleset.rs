@@ -1,5 +1,6 @@
-//! Golden rule sets. A change of what the agent programs shows as a diff of `golden/`, which `cargo xtask generate`
-//! writes. The Egress tier shows that a kernel does the right thing with them.
+//! Golden rule sets. A change of what the agent programs shows as a diff of `golden/`, which
+//! `cargo xtask generate` writes. The Egress tier shows that a kernel does the right thing with
+//! them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

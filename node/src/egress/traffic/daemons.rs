@@ -1,4 +1,5 @@
-//! Finds the routers to which another BGP daemon of this Node tries to connect. No clock and no I/O.
+//! Finds the routers to which another BGP daemon of this Node tries to connect. No clock and no
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,7 +19,8 @@ pub struct Daemons {
 impl Daemons {
     /// `recent` has the time of each router's last attempt, for some seconds after it.
     ///
-    /// An administrator who tries the port once is no daemon. A daemon listens on it, or tries again.
+    /// An administrator who tries the port once is no daemon. A daemon listens on it, or tries
+    /// again.
     pub fn find_contested(
         &mut self,
         recent: &BTreeMap<IpAddr, Instant>,

@@ -1,4 +1,5 @@
-//! Measures the egress traffic: samples the counters of new connections, and audits the source ports in use.
+//! Measures the egress traffic: samples the counters of new connections, and audits the source
+//! ports in use.
 //!
 //! It has its own thread, because listing a large conntrack table must not delay a failover.
 
@@ -230,7 +231,8 @@ impl Monitor {
         let stalls = trackers.iter_mut().filter_map(|(path, tracker)| {
             let last_answered = tracker.last_answered();
             let (step, misses) = tracker.find_stall(now)?;
-            // If other connections have passed the step meanwhile, a firewall denies these on purpose.
+            // If other connections have passed the step meanwhile, a firewall denies these on
+            // purpose.
             let last_passed = if step == Step::Sent {
                 last_forwarded
             } else {
@@ -350,7 +352,8 @@ impl Monitor {
     }
 }
 
-/// Gives each new stall the latest attempt on its path. All attempts have failed since the stall began.
+/// Gives each new stall the latest attempt on its path. All attempts have failed since the stall
+/// began.
 fn find_examples(
     netlink: &Netlink,
     targets: &Targets,

@@ -1,11 +1,13 @@
-//! Finds the step at which the new connections of a path stop, from samples of its counters. No clock and no I/O.
+//! Finds the step at which the new connections of a path stop, from samples of its counters. No
+//! clock and no I/O.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1::traffic_report::Step;
 
-/// A step has stalled after this many consecutive misses, the first of which is older than [`STALL_GRACE`].
+/// A step has stalled after this many consecutive misses, the first of which is older than
+/// [`STALL_GRACE`].
 const MISSED_MIN: u64 = 3;
 pub const STALL_GRACE: Duration = Duration::from_secs(3);
 /// A stall ends when a connection passes, or after this time without any.
@@ -20,8 +22,8 @@ pub type Example = (IpAddr, SocketAddr);
 /// The counters of a path, in the order of its chain. A pair is for TCP and for other protocols.
 #[derive(Clone, Copy, Default)]
 pub struct Counts {
-    /// The SYNs that were repeated after they were sent on. One that was dropped before has no conntrack entry, so it enters
-    /// again.
+    /// The SYNs that were repeated after they were sent on. One that was dropped before has no
+    /// conntrack entry, so it enters again.
     pub retransmitted: u64,
     pub entered: u64,
     pub sent: [u64; 2],

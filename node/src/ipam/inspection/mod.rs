@@ -1,4 +1,5 @@
-//! Checks that the Node can run the configured CNI networks, and that its container runtime will use them.
+//! Checks that the Node can run the configured CNI networks, and that its container runtime will
+//! use them.
 //!
 //! Each problem is one line that names its remedy. The agent never changes the Node to fix one.
 
@@ -23,10 +24,11 @@ use super::plugins::{Plugins, Support};
 use crate::netlink::network::{Link, Network};
 use crate::netlink::socket::Netlink;
 
-/// The highest version that is installed if a plugin cannot be asked. The reference plugins have supported it since
-/// their 1.0, and it has no STATUS, whose failure makes a Node `NotReady`.
+/// The highest version that is installed if a plugin cannot be asked. The reference plugins have
+/// supported it since their 1.0, and it has no STATUS, whose failure makes a Node `NotReady`.
 const SAFE_VERSION: &str = "1.0.0";
-/// A runtime creates a sandbox's network namespace before it calls a plugin, but not this long before.
+/// A runtime creates a sandbox's network namespace before it calls a plugin, but not this long
+/// before.
 const SANDBOX_SETUP: Duration = Duration::from_secs(10);
 
 /// The checks' inputs other than the CNI directories.
@@ -62,7 +64,8 @@ pub struct Inspector {
 
 #[derive(Default)]
 pub struct Inspection {
-    /// The networks to install, by their names without `.conflist`. With `None` the installed ones stay as they are.
+    /// The networks to install, by their names without `.conflist`. With `None` the installed ones
+    /// stay as they are.
     pub networks: Option<BTreeMap<String, Conflist>>,
     pub problems: Vec<String>,
 }
@@ -136,8 +139,8 @@ impl Inspector {
         }
     }
 
-    /// An installed network passes unless a plugin reports an error, because the runtime may search several
-    /// directories.
+    /// An installed network passes unless a plugin reports an error, because the runtime may search
+    /// several directories.
     async fn check_plugins(
         &mut self,
         bin_dir: &Path,
@@ -194,7 +197,8 @@ impl Inspector {
                 "bridge is {name}, but that interface is not a Linux bridge: name a bridge instead"
             ));
         }
-        // The uplink of a Node in a container is a veth too, but the bridge plugin has not named it.
+        // The uplink of a Node in a container is a veth too, but the bridge plugin has not named
+        // it.
         let is_of_pod = |port: &Link| port.kind == "veth" && port.name.starts_with("veth");
         let has_uplink = links
             .values()
@@ -230,7 +234,8 @@ impl Inspector {
             .collect()
     }
 
-    /// The agent cannot read the runtime's settings, but it can detect Pods that no network in this directory created.
+    /// The agent cannot read the runtime's settings, but it can detect Pods that no network in this
+    /// directory created.
     fn check_conf_dir(&self, conf_dir: &Path) -> Option<String> {
         if self.is_called || !list_foreign_networks(conf_dir).is_empty() {
             return None;
@@ -254,7 +259,8 @@ impl Inspector {
     }
 }
 
-/// `holdfast-ipam` is of no use without a main plugin. The kubelet creates a directory that is missing.
+/// `holdfast-ipam` is of no use without a main plugin. The kubelet creates a directory that is
+/// missing.
 fn check_bin_dir(bin_dir: &Path) -> Option<String> {
     let is_foreign = |name: &str| !PLUGINS.contains(&name) && !name.starts_with('.');
     let has_others = list_files_with_suffix(bin_dir, "")
@@ -270,7 +276,8 @@ fn check_bin_dir(bin_dir: &Path) -> Option<String> {
     })
 }
 
-/// The runtime takes the first file by name. Multus in turn delegates to the next one, unless it names another.
+/// The runtime takes the first file by name. Multus in turn delegates to the next one, unless it
+/// names another.
 fn check_order(conf_dir: &Path, ours: &str) -> Option<String> {
     let renamed = conf_dir.join(format!("{ours}.cilium_bak"));
     if renamed.exists() {

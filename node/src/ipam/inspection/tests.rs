@@ -94,7 +94,8 @@ impl Node {
         fs::remove_file(self.path(name)).expect("it is there");
     }
 
-    /// A script that a test has just written could not be executed while another thread forks. So this is a link.
+    /// A script that a test has just written could not be executed while another thread forks. So
+    /// this is a link.
     fn plugin(&self, name: &str, versions: &str) {
         self.write(&format!("bin/.{name}"), &format!("{versions}\n"));
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/plugin");
@@ -110,7 +111,8 @@ impl Node {
         fs::read_to_string(self.path("net.d/10-pods.holdfast.conflist")).ok()
     }
 
-    /// Runs the installation. Asserts that there is exactly one problem containing each of the texts.
+    /// Runs the installation. Asserts that there is exactly one problem containing each of the
+    /// texts.
     async fn expect(&mut self, expected: &[&str]) {
         let Inspection { networks, problems } = self.inspector.inspect(&self.installation).await;
         if let Some(networks) = networks {

@@ -1,4 +1,5 @@
-//! A table as text, for the golden rule sets. Rules are listed expression by expression, like `nft --debug=netlink`.
+//! A table as text, for the golden rule sets. Rules are listed expression by expression, like
+//! `nft --debug=netlink`.
 
 use std::fmt;
 

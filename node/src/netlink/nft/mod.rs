@@ -1,6 +1,8 @@
-//! nftables over netlink. The constants are from Linux's `include/uapi/linux/netfilter/nf_tables.h`.
+//! nftables over netlink. The constants are from Linux's
+//! `include/uapi/linux/netfilter/nf_tables.h`.
 //!
-//! A [`Table`] is the desired state, [`KernelTable`] is the kernel's, and a [`Transaction`] reconciles them atomically.
+//! A [`Table`] is the desired state, [`KernelTable`] is the kernel's, and a [`Transaction`]
+//! reconciles them atomically.
 
 mod encoding;
 #[cfg(test)]

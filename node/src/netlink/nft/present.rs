@@ -143,8 +143,9 @@ impl KernelTable {
     }
 }
 
-/// The comment that names a chain's hook, unless the kernel has detached the chain from its link. Some kernels keep
-/// such a chain when the link is deleted, and do not attach it to the next link of that name.
+/// The comment that names a chain's hook, unless the kernel has detached the chain from its link.
+/// Some kernels keep such a chain when the link is deleted, and do not attach it to the next link
+/// of that name.
 fn parse_hook_comment(chain: Attributes) -> Option<String> {
     let link = chain
         .get(NFTA_CHAIN_HOOK)
@@ -156,7 +157,8 @@ fn parse_hook_comment(chain: Attributes) -> Option<String> {
     parse_comment(chain, NFTA_CHAIN_USERDATA).filter(is_true)
 }
 
-/// Returns the numbers that are in a dynamic set, each with its remaining time. Does not wait for transactions.
+/// Returns the numbers that are in a dynamic set, each with its remaining time. Does not wait for
+/// transactions.
 pub fn look_up_elements(
     netlink: &Netlink,
     table: TableId,
@@ -221,7 +223,8 @@ pub fn read_expiries(
     Ok(four?.into_iter().chain(six?).collect())
 }
 
-/// The clients and servers in a dynamic set of flows, of both families, each with the time until it expires.
+/// The clients and servers in a dynamic set of flows, of both families, each with the time until it
+/// expires.
 pub fn read_flows(
     netlink: &Netlink,
     table: TableId,
@@ -331,7 +334,8 @@ fn dump_rules<T>(
     })
 }
 
-/// Whether an object can be read as a chain, a rule with a counter, or a set's element. Each is tried.
+/// Whether an object can be read as a chain, a rule with a counter, or a set's element. Each is
+/// tried.
 pub fn is_parsable(object: Attributes) -> bool {
     [
         parse_hook_comment(object).is_some(),

@@ -1,4 +1,5 @@
-//! A builder for rules, in the terms of nft(8). Each match loads a field into the first register and compares it there.
+//! A builder for rules, in the terms of nft(8). Each match loads a field into the first register
+//! and compares it there.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -97,7 +98,8 @@ impl Rule {
         Rule::ether_type(family, family.pick(0x0800, 0x86dd))
     }
 
-    /// Like [`Rule::ip`], for a rule that first loads an address from conntrack, which fails for the other family.
+    /// Like [`Rule::ip`], for a rule that first loads an address from conntrack, which fails for
+    /// the other family.
     pub fn connection(family: Family) -> Rule {
         Rule {
             family: Some(family),
@@ -167,7 +169,8 @@ impl Rule {
         self.load(field).dynset(NFT_DYNSET_OP_UPDATE, set, timeout)
     }
 
-    /// `update @SET { FIELD timeout TIME limit rate over RATE/hour burst BURST packets }`: a token bucket for each key.
+    /// `update @SET { FIELD timeout TIME limit rate over RATE/hour burst BURST packets }`: a token
+    /// bucket for each key.
     pub fn exceeds_meter(self, field: Field, set: &str, per_hour: u32, burst: u32) -> Rule {
         let rate = attribute(1, u64::from(per_hour).to_be_bytes());
         let hour = attribute(2, 3_600u64.to_be_bytes());
@@ -251,7 +254,8 @@ impl Rule {
     /// `ip saddr set ADDRESS`, for ICMP. Only the checksum of IPv6's ICMP covers the address.
     pub fn set_icmp_source(self, address: IpAddr) -> Rule {
         let family = self.family();
-        // The base, offset, length and register; and the checksum's type and offset, or its flag "pseudo-header".
+        // The base, offset, length and register; and the checksum's type and offset, or its flag
+        // "pseudo-header".
         let mut store = vec![
             u32_attribute(2, 1),
             u32_attribute(3, family.pick(12, 8)),
@@ -355,7 +359,8 @@ impl Rule {
         self.immediate(Register::Verdict, verdict_data(Verdict::Jump, Some(chain)))
     }
 
-    /// The rule's comment in the kernel. Rules are compared by it, because the kernel dumps them in another form.
+    /// The rule's comment in the kernel. Rules are compared by it, because the kernel dumps them in
+    /// another form.
     pub(super) fn digest(&self) -> String {
         format!(
             "{:016x}",

@@ -45,12 +45,14 @@ pub enum SetKind {
     Intervals,
     /// Rules fill it, and its elements may expire. They are neither read nor compared.
     Dynamic,
-    /// Like `Plain` and `Dynamic`, but each key is a source IP, a destination IP and a destination port.
+    /// Like `Plain` and `Dynamic`, but each key is a source IP, a destination IP and a destination
+    /// port.
     Flows,
     DynamicFlows,
     ToMac,
     ToChain,
-    /// Intervals without gaps. Only their starts are elements here, since each is also the end of the one before.
+    /// Intervals without gaps. Only their starts are elements here, since each is also the end of
+    /// the one before.
     RangesToChain,
 }
 
@@ -120,8 +122,9 @@ impl Table {
         );
     }
 
-    /// Removes the rules that need a key from an empty set, because each rule costs every packet that reaches it. A
-    /// transaction that fills the set also restores them. No rule may have an effect before its last lookup.
+    /// Removes the rules that need a key from an empty set, because each rule costs every packet
+    /// that reaches it. A transaction that fills the set also restores them. No rule may have an
+    /// effect before its last lookup.
     pub fn remove_unmatchable_rules(&mut self) {
         let stays_empty = |set: &Set| {
             set.elements.is_empty() && !matches!(set.kind, SetKind::Dynamic | SetKind::DynamicFlows)
@@ -216,7 +219,8 @@ impl Table {
         self.add_map(name, SetKind::Intervals, bounds);
     }
 
-    /// A verdict map for one family. Returns its name, which follows from its content, so that it never changes.
+    /// A verdict map for one family. Returns its name, which follows from its content, so that it
+    /// never changes.
     pub fn add_range_map(&mut self, prefix: &str, chains: &Ranges<String>) -> String {
         let content = chains
             .starts()

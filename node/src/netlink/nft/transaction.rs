@@ -46,7 +46,8 @@ impl Transaction {
         netlink.send_changes(&self.0)
     }
 
-    /// Adds the differences between the two states. Objects are removed after everything that refers to them.
+    /// Adds the differences between the two states. Objects are removed after everything that
+    /// refers to them.
     pub fn reconcile_table(&mut self, wanted: &Table, present: &KernelTable) {
         let id = wanted.id;
         if present.is_empty() {
@@ -128,7 +129,8 @@ impl Transaction {
         unwanted.for_each(|name| self.remove_chain(id, name));
     }
 
-    /// Creates the table, its chains and its sets if they are missing. Their contents stay as they are.
+    /// Creates the table, its chains and its sets if they are missing. Their contents stay as they
+    /// are.
     pub fn ensure_table(&mut self, wanted: &Table) {
         self.push(
             wanted.id,
@@ -146,7 +148,8 @@ impl Transaction {
             .for_each(|(name, set)| self.add_set(wanted.id, name, set));
     }
 
-    /// Creates a table without sets that no other process can change or flush. It is deleted when the socket closes.
+    /// Creates a table without sets that no other process can change or flush. It is deleted when
+    /// the socket closes.
     pub fn create_owned_table(&mut self, wanted: &Table) {
         let mut message = table_message(wanted.id);
         message
@@ -400,7 +403,8 @@ impl Transaction {
     }
 }
 
-/// The elements of a set as the kernel takes them: it demands the end of each range before the start of the next.
+/// The elements of a set as the kernel takes them: it demands the end of each range before the
+/// start of the next.
 fn kernel_elements(set: &Set) -> impl Iterator<Item = (&Vec<u8>, &Value)> {
     static END: Value = Value::End;
     let has_ranges = set.kind == SetKind::RangesToChain;

@@ -137,8 +137,8 @@ fn configs(dir: &std::path::Path) -> Vec<NodeConfig> {
     members.iter().map(config).collect()
 }
 
-/// Crashes the first member after the step `last`, and the others too if `all_crash` is set. Then bootstrap starts
-/// again.
+/// Crashes the first member after the step `last`, and the others too if `all_crash` is set. Then
+/// bootstrap starts again.
 fn crash_after(last: BootstrapStep, all_crash: bool) {
     let dir = tempfile::tempdir().expect("a directory");
     let configs = configs(dir.path());

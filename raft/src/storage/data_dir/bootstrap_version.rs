@@ -1,5 +1,6 @@
-//! The file `bootstrap-version`: the newest cluster version of the build with which this replica bootstrapped its
-//! cluster. No older release has run there, so that version needs no rollback window.
+//! The file `bootstrap-version`: the newest cluster version of the build with which this replica
+//! bootstrapped its cluster. No older release has run there, so that version needs no rollback
+//! window.
 
 use std::path::Path;
 

@@ -20,7 +20,8 @@ pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_parent(path)
 }
 
-/// Syncs the directory that names a file. Without that, a loss of power may undo the file's creation or renaming.
+/// Syncs the directory that names a file. Without that, a loss of power may undo the file's
+/// creation or renaming.
 pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),

@@ -26,7 +26,8 @@ pub enum EphemeralStorage {
 }
 
 impl EphemeralStorage {
-    /// Applies the policy to a directory, which need not exist yet. Returns the file system to warn of.
+    /// Applies the policy to a directory, which need not exist yet. Returns the file system to warn
+    /// of.
     pub fn check(self, data_dir: &Path) -> Result<Option<&'static str>, Error> {
         if self == EphemeralStorage::Allow {
             return Ok(None);

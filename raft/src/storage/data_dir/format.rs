@@ -7,7 +7,8 @@ use holdfast_statemachine::store::first_format;
 
 use crate::error::Error;
 
-/// Refuses a data directory of format 0, whose store and snapshots would be mistaken for corrupt. This writes nothing.
+/// Refuses a data directory of format 0, whose store and snapshots would be mistaken for corrupt.
+/// This writes nothing.
 pub(crate) fn ensure_not_first_format(data_dir: &Path) -> Result<(), Error> {
     let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|it| it == "snapshot");
     let has_snapshot = || {

@@ -16,7 +16,8 @@ const FILE: &str = "group";
 /// The low bits of an id are random. The others count milliseconds, and last until the year 2109.
 const RANDOM_BITS: u32 = 22;
 
-/// The cluster that a replica belongs to. This is on disk before the replica takes any part in the cluster.
+/// The cluster that a replica belongs to. This is on disk before the replica takes any part in the
+/// cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClusterRecord {
     pub(crate) cluster: ClusterId,

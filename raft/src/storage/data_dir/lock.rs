@@ -14,8 +14,8 @@ pub(crate) struct DirLock {
 }
 
 impl DirLock {
-    /// Locks a data directory, which is created if there is none. Waits for up to a second, because a process that ends
-    /// holds its lock for a moment.
+    /// Locks a data directory, which is created if there is none. Waits for up to a second, because
+    /// a process that ends holds its lock for a moment.
     pub(crate) fn acquire(dir: &Path) -> Result<DirLock, Error> {
         std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
         // A mounted volume may belong to another user, who has then chosen its mode.
@@ -42,7 +42,8 @@ impl DirLock {
 
 /// Removes all permissions for "other" users, because the directory is as sensitive as a backup.
 ///
-/// A shared directory is left unchanged: one that is world-writable, or that has files but no replica identity.
+/// A shared directory is left unchanged: one that is world-writable, or that has files but no
+/// replica identity.
 fn make_private(dir: &Path) -> std::io::Result<()> {
     let mode = dir.metadata()?.permissions().mode();
     let is_empty = dir

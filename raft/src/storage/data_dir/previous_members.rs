@@ -11,7 +11,8 @@ use crate::types::NodeId;
 
 const FILE: &str = "former";
 
-/// The members of the clusters from which this replica was restored. A snapshot has their ids, but not their cluster's.
+/// The members of the clusters from which this replica was restored. A snapshot has their ids, but
+/// not their cluster's.
 #[derive(Debug)]
 pub(crate) struct PreviousMembers(pub(crate) BTreeSet<NodeId>);
 

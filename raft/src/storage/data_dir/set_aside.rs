@@ -13,7 +13,8 @@ pub(super) const SET_ASIDE_PREFIX: &str = "replaced-";
 
 /// Returns the subdirectory. The caller holds the directory's lock, and [`Marker::Removed`] exists.
 ///
-/// The marker moves last. So after a crash no replica starts on half of the files, and this can be repeated.
+/// The marker moves last. So after a crash no replica starts on half of the files, and this can be
+/// repeated.
 pub(crate) fn set_aside_removed_data(data_dir: &Path) -> Result<PathBuf, Error> {
     let aside = data_dir.join(format!("{SET_ASIDE_PREFIX}{}", wall_clock_ms()));
     move_files(data_dir, &aside).map_err(Error::io("set aside", data_dir))?;

@@ -13,7 +13,8 @@ impl DiskReserve {
     /// Its size in bytes. That is room for thousands of votes.
     const BYTES: usize = 4 << 20;
 
-    /// The reserve in a data directory. It is removed at once if the disk is full: the replica must write to start.
+    /// The reserve in a data directory. It is removed at once if the disk is full: the replica must
+    /// write to start.
     pub(crate) fn open(dir: &Path, disk: &DataDisk) -> DiskReserve {
         let reserve = DiskReserve(dir.join("disk-reserve"));
         if disk
@@ -25,8 +26,8 @@ impl DiskReserve {
         reserve
     }
 
-    /// Removes the file when free space falls below half its size. Recreates it when it fits above the watermark. A
-    /// watermark of 0 disables the reserve.
+    /// Removes the file when free space falls below half its size. Recreates it when it fits above
+    /// the watermark. A watermark of 0 disables the reserve.
     pub(crate) fn release_or_restore(&self, free: u64, watermark: u64) {
         if watermark == 0 {
             return;

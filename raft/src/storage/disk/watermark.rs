@@ -30,8 +30,8 @@ pub(crate) struct Watermark {
 enum AdmissionLevel {
     /// Fewer than a quorum have a quarter of the watermark free. What is left is for elections.
     Nothing,
-    /// Fewer than a quorum have the watermark free. Commands that release something or report a Node's state are
-    /// accepted.
+    /// Fewer than a quorum have the watermark free. Commands that release something or report a
+    /// Node's state are accepted.
     Freeing,
     All,
 }
@@ -111,16 +111,16 @@ impl Watermark {
     }
 }
 
-/// Whether a full disk keeps a quorum of voters from having `bytes` free. Voters that do not respond may be down, which
-/// is not a disk problem: Raft decides whether the others are enough.
+/// Whether a full disk keeps a quorum of voters from having `bytes` free. Voters that do not
+/// respond may be down, which is not a disk problem: Raft decides whether the others are enough.
 fn quorum_lacks_space(voters: &[VoterSpace], bytes: u64) -> bool {
     let known = voters.iter().filter_map(|(_, free)| *free);
     let (enough, less): (Vec<u64>, Vec<u64>) = known.partition(|free| *free >= bytes);
     !less.is_empty() && enough.len() <= voters.len() / 2
 }
 
-/// Whether an action releases something, bounds the history, or reports on a Node, its agent, the end of a Pod or
-/// the IPs of another object. Every other action adds or moves rows.
+/// Whether an action releases something, bounds the history, or reports on a Node, its agent, the
+/// end of a Pod or the IPs of another object. Every other action adds or moves rows.
 fn is_allowed_on_low_disk(action: &Action) -> bool {
     if let Action::PutSettings(put) = action {
         return PutSettings {

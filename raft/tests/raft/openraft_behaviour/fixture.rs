@@ -49,7 +49,8 @@ pub enum Call {
     Backoff,
 }
 
-/// The state shared by the mock log, ledger and peers: recorded calls, stored data and configured behaviour.
+/// The state shared by the mock log, ledger and peers: recorded calls, stored data and configured
+/// behaviour.
 pub struct Shared {
     calls: watch::Sender<Vec<Call>>,
     pub peers: watch::Sender<Peers>,
@@ -87,7 +88,8 @@ pub enum Peers {
     OneFollows,
     /// Number 4 lacks the entries before every append, and never answers to a snapshot.
     Lack,
-    /// Number 4 accepts none of the entries from the beginning of the log, and calls that a partial success.
+    /// Number 4 accepts none of the entries from the beginning of the log, and calls that a partial
+    /// success.
     TakeNothing,
     /// They never answer.
     Hang,
@@ -494,7 +496,8 @@ pub async fn reaches(
     there.unwrap_or_else(|| panic!("{what}: {:?}", raft.metrics().borrow()))
 }
 
-/// Whether openraft runs for ten election timeouts, and its metrics do not satisfy a condition meanwhile.
+/// Whether openraft runs for ten election timeouts, and its metrics do not satisfy a condition
+/// meanwhile.
 pub async fn never_reaches(
     raft: &Raft<TypeConfig>,
     is_there: impl FnMut(&Metrics) -> bool,

@@ -1,5 +1,5 @@
-//! The behaviour of openraft 0.9.25 that this crate relies on or works around. If a test fails with a new version of
-//! openraft, review the code that it names.
+//! The behaviour of openraft 0.9.25 that this crate relies on or works around. If a test fails with
+//! a new version of openraft, review the code that it names.
 
 mod fixture;
 
@@ -18,9 +18,9 @@ use self::fixture::{
 };
 use crate::cluster::soon;
 
-/// `Engine::handle_vote_req` honours a leader's lease while the vote for it is committed. `LogStore::read_vote` returns
-/// no vote as committed, so a replica that has just started has to honour the lease by itself
-/// (`PreVote::has_just_started`).
+/// `Engine::handle_vote_req` honours a leader's lease while the vote for it is committed.
+/// `LogStore::read_vote` returns no vote as committed, so a replica that has just started has to
+/// honour the lease by itself (`PreVote::has_just_started`).
 #[tokio::test]
 async fn a_leader_lease_is_honoured_while_its_vote_is_committed() {
     let shared = Shared::new();
@@ -58,8 +58,8 @@ async fn a_leader_lease_is_honoured_while_its_vote_is_committed() {
     );
 }
 
-/// `Engine::startup` lets a replica that led when it stopped resume leading in the same term. So `LogStore::read_vote`
-/// returns no vote as committed.
+/// `Engine::startup` lets a replica that led when it stopped resume leading in the same term. So
+/// `LogStore::read_vote` returns no vote as committed.
 #[tokio::test]
 async fn a_leader_that_restarts_leads_at_once() {
     let shared = Shared::new();
@@ -82,7 +82,8 @@ async fn a_leader_that_restarts_leads_at_once() {
     );
 }
 
-/// openraft stores a vote before it grants it. So no replica votes twice in a term, whenever it is killed.
+/// openraft stores a vote before it grants it. So no replica votes twice in a term, whenever it is
+/// killed.
 #[tokio::test]
 async fn a_vote_is_stored_before_it_is_granted() {
     let shared = Shared::new();
@@ -106,8 +107,8 @@ async fn a_vote_is_stored_before_it_is_granted() {
     );
 }
 
-/// `FollowingHandler::install_full_snapshot` purges the log while the snapshot is being installed. So `PeerService`
-/// gives the snapshot its final name before it hands it to openraft.
+/// `FollowingHandler::install_full_snapshot` purges the log while the snapshot is being installed.
+/// So `PeerService` gives the snapshot its final name before it hands it to openraft.
 #[tokio::test]
 async fn the_log_is_purged_before_a_snapshot_is_installed() {
     let shared = Shared::new();
@@ -137,7 +138,8 @@ async fn the_log_is_purged_before_a_snapshot_is_installed() {
     );
 }
 
-/// A follower acknowledges entries once the log has reported by `LogFlushed::log_io_completed` that they are on disk.
+/// A follower acknowledges entries once the log has reported by `LogFlushed::log_io_completed` that
+/// they are on disk.
 #[tokio::test]
 async fn entries_are_acknowledged_once_they_are_on_disk() {
     let shared = Shared::new();
@@ -168,8 +170,8 @@ async fn entries_are_acknowledged_once_they_are_on_disk() {
     assert!(matches!(answer, AppendEntriesResponse::Success));
 }
 
-/// A leader counts itself for the quorum only once its own entries are on disk. One other replica that has them is not
-/// enough.
+/// A leader counts itself for the quorum only once its own entries are on disk. One other replica
+/// that has them is not enough.
 #[tokio::test]
 async fn a_leader_counts_itself_once_its_entries_are_on_disk() {
     let shared = Shared::new();
@@ -191,8 +193,8 @@ async fn a_leader_counts_itself_once_its_entries_are_on_disk() {
     writing.await.expect("the entry is committed");
 }
 
-/// `RaftCore::handle_tick_election` never ends the term of a leader that reaches no other replica. So `LeaderLease`
-/// ends it.
+/// `RaftCore::handle_tick_election` never ends the term of a leader that reaches no other replica.
+/// So `LeaderLease` ends it.
 #[tokio::test]
 async fn an_isolated_leader_does_not_step_down() {
     let shared = Shared::new();
@@ -201,7 +203,8 @@ async fn an_isolated_leader_does_not_step_down() {
     assert!(never_reaches(&raft, |metrics| metrics.current_leader != Some(1)).await);
 }
 
-/// Without `Config::enable_elect`, openraft does not start an election by itself. So `PreVote` decides.
+/// Without `Config::enable_elect`, openraft does not start an election by itself. So `PreVote`
+/// decides.
 #[tokio::test]
 async fn without_its_timer_openraft_starts_an_election_only_when_triggered() {
     let with_timer = Shared::new();
@@ -229,8 +232,8 @@ async fn without_its_timer_openraft_starts_an_election_only_when_triggered() {
     assert!(never_reaches(&silent, |metrics| metrics.current_term > 1).await);
 }
 
-/// `ReplicationCore::send_log_entries` gives up an append that takes longer than a heartbeat, and sends the same
-/// entries again. So `PeerNetwork` sends a large append by a task of its own.
+/// `ReplicationCore::send_log_entries` gives up an append that takes longer than a heartbeat, and
+/// sends the same entries again. So `PeerNetwork` sends a large append by a task of its own.
 #[tokio::test]
 async fn an_append_times_out_after_a_heartbeat() {
     let shared = Shared::new();
@@ -270,8 +273,8 @@ async fn leader_with_a_snapshot_to_send(shared: &Arc<Shared>, peers: Peers) -> R
     raft
 }
 
-/// `ReplicationHandler::send_to_target` sends no heartbeats to a peer that is being sent a snapshot. So `PeerNetwork`
-/// sends them.
+/// `ReplicationHandler::send_to_target` sends no heartbeats to a peer that is being sent a
+/// snapshot. So `PeerNetwork` sends them.
 #[tokio::test]
 async fn a_peer_that_is_sent_a_snapshot_is_sent_nothing_else() {
     let shared = Shared::new();
@@ -293,8 +296,8 @@ async fn a_peer_that_is_sent_a_snapshot_is_sent_nothing_else() {
     }
 }
 
-/// `ReplicationCore::main` waits before it sends again to a peer that was unreachable, and after no other error. So
-/// `PeerNetwork` reports every error of a snapshot transfer as `Unreachable`.
+/// `ReplicationCore::main` waits before it sends again to a peer that was unreachable, and after no
+/// other error. So `PeerNetwork` reports every error of a snapshot transfer as `Unreachable`.
 #[tokio::test]
 async fn openraft_waits_only_after_unreachable() {
     let shared = Shared::new();
@@ -305,8 +308,8 @@ async fn openraft_waits_only_after_unreachable() {
     shared.called(Call::Backoff, 1).await;
 }
 
-/// `sm::Worker::build_snapshot` stops openraft permanently if a snapshot cannot be taken. So `SnapshotBuilder` never
-/// fails.
+/// `sm::Worker::build_snapshot` stops openraft permanently if a snapshot cannot be taken. So
+/// `SnapshotBuilder` never fails.
 #[tokio::test]
 async fn openraft_stops_if_a_snapshot_cannot_be_taken() {
     let shared = Shared::new();
@@ -322,8 +325,8 @@ async fn openraft_stops_if_a_snapshot_cannot_be_taken() {
     .await;
 }
 
-/// `Engine::finish_building_snapshot` ignores a snapshot that is not newer than the one it knows. So `SnapshotBuilder`
-/// may return an older one if it fails.
+/// `Engine::finish_building_snapshot` ignores a snapshot that is not newer than the one it knows.
+/// So `SnapshotBuilder` may return an older one if it fails.
 #[tokio::test]
 async fn a_snapshot_that_is_not_newer_is_ignored() {
     let shared = Shared::new();
@@ -344,8 +347,8 @@ async fn a_snapshot_that_is_not_newer_is_ignored() {
     write(&raft, 1).await;
 }
 
-/// `ReplicationCore::stream_snapshot` stops openraft permanently if a leader has no snapshot to send. So `SnapshotDir`
-/// returns a broken one until there is another.
+/// `ReplicationCore::stream_snapshot` stops openraft permanently if a leader has no snapshot to
+/// send. So `SnapshotDir` returns a broken one until there is another.
 #[tokio::test]
 async fn openraft_stops_if_a_leader_has_no_snapshot_to_send() {
     let shared = Shared::new();
@@ -357,8 +360,8 @@ async fn openraft_stops_if_a_leader_has_no_snapshot_to_send() {
     .await;
 }
 
-/// With this `Config::snapshot_policy` and this `Config::max_in_snapshot_log_to_keep`, openraft purges the log only on
-/// request. So `SnapshotSchedule` says how far.
+/// With this `Config::snapshot_policy` and this `Config::max_in_snapshot_log_to_keep`, openraft
+/// purges the log only on request. So `SnapshotSchedule` says how far.
 #[tokio::test]
 async fn the_log_is_purged_only_on_request() {
     let shared = Shared::new();
@@ -384,8 +387,9 @@ async fn the_log_is_purged_only_on_request() {
     .await;
 }
 
-/// `Raft::add_learner` calls a learner up to date that lacks up to `Config::replication_lag_threshold` entries, which
-/// may be all entries of a short log. So `MemberChanger` waits until a member has every entry.
+/// `Raft::add_learner` calls a learner up to date that lacks up to
+/// `Config::replication_lag_threshold` entries, which may be all entries of a short log. So
+/// `MemberChanger` waits until a member has every entry.
 #[tokio::test]
 async fn an_empty_learner_counts_as_up_to_date() {
     let shared = Shared::new();
@@ -409,8 +413,8 @@ async fn an_empty_learner_counts_as_up_to_date() {
     );
 }
 
-/// `ReplicationHandler::append_membership` ends the replication to a member before it has the entry that removes it. So
-/// `RemovalCheck` asks the others.
+/// `ReplicationHandler::append_membership` ends the replication to a member before it has the entry
+/// that removes it. So `RemovalCheck` asks the others.
 #[tokio::test]
 async fn a_member_is_not_sent_the_entry_that_removes_it() {
     let shared = Shared::new();
@@ -429,8 +433,8 @@ async fn a_member_is_not_sent_the_entry_that_removes_it() {
     );
 }
 
-/// `StorageHelper::get_initial_state` does not install a snapshot that is newer than the ledger. So `open_store` does.
-/// With debug assertions, openraft panics there instead.
+/// `StorageHelper::get_initial_state` does not install a snapshot that is newer than the ledger. So
+/// `open_store` does. With debug assertions, openraft panics there instead.
 #[tokio::test]
 async fn a_ledger_behind_its_snapshot_is_left_behind() {
     let shared = Shared::new();
@@ -454,8 +458,9 @@ async fn a_ledger_behind_its_snapshot_is_left_behind() {
     );
 }
 
-/// A leader's heartbeats do not renew the lease that binds its own vote (`VoteHandler::update_vote`). So
-/// `LeadershipTransfer` gets its vote for the successor at once, and `PeerService` gives up the lease with every vote.
+/// A leader's heartbeats do not renew the lease that binds its own vote
+/// (`VoteHandler::update_vote`). So `LeadershipTransfer` gets its vote for the successor at once,
+/// and `PeerService` gives up the lease with every vote.
 #[tokio::test]
 async fn a_leader_that_is_followed_votes_for_another() {
     let shared = Shared::new();
@@ -474,8 +479,9 @@ async fn a_leader_that_is_followed_votes_for_another() {
     }
 }
 
-/// `ReplicationHandler::update_matching` asserts that a partial success names an entry. So `PeerNetwork` never answers
-/// entries with the answer to an empty append from the beginning of the log.
+/// `ReplicationHandler::update_matching` asserts that a partial success names an entry. So
+/// `PeerNetwork` never answers entries with the answer to an empty append from the beginning of the
+/// log.
 #[tokio::test]
 #[cfg_attr(not(debug_assertions), ignore = "it is a debug assertion")]
 async fn openraft_stops_at_a_partial_success_without_an_entry() {

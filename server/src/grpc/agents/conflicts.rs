@@ -12,10 +12,11 @@ fn is_mac(text: &str) -> bool {
             .all(|pair| pair.len() == 2 && pair.bytes().all(|it| it.is_ascii_hexdigit()))
 }
 
-/// Builds the Decline commands that follow these Detaches. `conflicts` has a MAC address for each IP.
+/// Builds the Decline commands that follow these Detaches. `conflicts` has a MAC address for each
+/// IP.
 ///
-/// A Node can decline only the addresses of its own sandboxes. Others are skipped rather than rejected, because the
-/// Detaches must still succeed.
+/// A Node can decline only the addresses of its own sandboxes. Others are skipped rather than
+/// rejected, because the Detaches must still succeed.
 pub fn build_decline_actions<'a>(
     ledger: &Ledger,
     detaches: &[Action],
@@ -65,7 +66,8 @@ pub fn explain_shared_claim(claim: &Name, first: &Name) -> String {
     )
 }
 
-/// Adds the cause or the remedy to a rejection, if another Pod has the address or the pool's ranges are not in effect.
+/// Adds the cause or the remedy to a rejection, if another Pod has the address or the pool's ranges
+/// are not in effect.
 pub fn explain_rejection(ledger: &Ledger, rejection: &Rejection) -> Option<String> {
     if let Rejection::PoolExhausted { pool, .. } = rejection {
         return Some(format!(

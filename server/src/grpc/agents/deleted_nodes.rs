@@ -1,6 +1,8 @@
-//! Removes the agent of a deleted Node once it is silent, which ends that Node's attachments (R21.24).
+//! Removes the agent of a deleted Node once it is silent, which ends that Node's attachments
+//! (R21.24).
 //!
-//! An agent that the ledger has removed for any reason must register again, so it may no longer skip heartbeats.
+//! An agent that the ledger has removed for any reason must register again, so it may no longer
+//! skip heartbeats.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

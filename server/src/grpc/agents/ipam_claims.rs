@@ -1,4 +1,5 @@
-//! Attaches the interfaces of VMs: those for which a Pod names an IPAMClaim, and those of a migration's target.
+//! Attaches the interfaces of VMs: those for which a Pod names an IPAMClaim, and those of a
+//! migration's target.
 
 use std::net::IpAddr;
 
@@ -9,7 +10,8 @@ use holdfast_statemachine::attachment::{Attach, AttachClaim};
 use holdfast_statemachine::command::{Kubelet, StatefulSetId};
 use holdfast_statemachine::{Action, Ledger, Name, rules};
 
-/// The interface of the Pod network, whose IP a guest does not see under KubeVirt's masquerade binding.
+/// The interface of the Pod network, whose IP a guest does not see under KubeVirt's masquerade
+/// binding.
 const POD_INTERFACE: &str = "eth0";
 
 /// An interface, with the claim and the VM of its Pod. It may have neither.
@@ -22,8 +24,8 @@ pub struct VmInterface {
 }
 
 impl VmInterface {
-    /// `None` if the Pod gets an IP of its own: without a claim, below cluster version 3, or if it already runs with
-    /// another than its claim's.
+    /// `None` if the Pod gets an IP of its own: without a claim, below cluster version 3, or if it
+    /// already runs with another than its claim's.
     pub fn build_action(
         &self,
         ledger: &Ledger,
@@ -83,7 +85,8 @@ impl VmInterface {
             .is_some_and(Launcher::is_migration_target)
     }
 
-    /// The source of this target, with its IPs on the interface. If another IPAM allocated them, it has no attachment.
+    /// The source of this target, with its IPs on the interface. If another IPAM allocated them, it
+    /// has no attachment.
     fn find_source(
         &self,
         ledger: &Ledger,
@@ -114,7 +117,8 @@ impl VmInterface {
             })
     }
 
-    /// Without a claim, a target would get another IP, and the guest would go on using one that is then freed.
+    /// Without a claim, a target would get another IP, and the guest would go on using one that is
+    /// then freed.
     fn check_not_migrating(&self, pods: &PodView, target: &Attach) -> Result<(), Unserved> {
         let is_guest_interface = !self.in_use && &*target.id.interface != POD_INTERFACE;
         let launcher = self
@@ -163,7 +167,8 @@ fn check_source_has_claimed_addresses(
     )))
 }
 
-/// A VM whose IP another IPAM allocated has no attachment, so the ledger alone would let a second Pod have that IP.
+/// A VM whose IP another IPAM allocated has no attachment, so the ledger alone would let a second
+/// Pod have that IP.
 fn check_no_imported_vm(
     ledger: &Ledger,
     pods: &PodView,

@@ -1,7 +1,7 @@
 //! The time of each agent's last heartbeat, to detect cloned machines and the end of deleted Nodes.
 //!
-//! To the ledger, a machine with a copy of a Node's disk looks like that Node after a reboot. Only the original's
-//! heartbeats distinguish them.
+//! To the ledger, a machine with a copy of a Node's disk looks like that Node after a reboot. Only
+//! the original's heartbeats distinguish them.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -11,7 +11,8 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 use parking_lot::Mutex;
 
-/// The heartbeat interval for this number of agents. Up to 5,000 agents send about 500 heartbeats per second in total.
+/// The heartbeat interval for this number of agents. Up to 5,000 agents send about 500 heartbeats
+/// per second in total.
 pub fn heartbeat_interval(agents: usize) -> Duration {
     Duration::from_millis(agents as u64 * 2).clamp(IPAM_HEARTBEAT, Duration::from_secs(10))
 }
@@ -27,7 +28,8 @@ pub struct LastSeen(Mutex<Option<Term>>);
 
 struct Term {
     number: u64,
-    /// Counts as a heartbeat of every recorded agent, which may have been in contact with the previous leader.
+    /// Counts as a heartbeat of every recorded agent, which may have been in contact with the
+    /// previous leader.
     began: Instant,
     last_heartbeats: HashMap<Name, Heartbeat>,
 }
@@ -104,7 +106,8 @@ impl LastSeen {
         }
     }
 
-    /// Ends the skipping of the agents that are not `recorded` with their boot ID, as after a Node is fenced.
+    /// Ends the skipping of the agents that are not `recorded` with their boot ID, as after a Node
+    /// is fenced.
     pub fn revoke_skipping(&self, is_recorded: impl Fn(&Name, &Name) -> bool) {
         let mut term = self.0.lock();
         for (node, last) in term.iter_mut().flat_map(|term| &mut term.last_heartbeats) {
@@ -114,8 +117,8 @@ impl LastSeen {
         }
     }
 
-    /// Records a report of the gateway's stream. Returns `false` once after a revocation: the stream must then end, which
-    /// makes the agent call again.
+    /// Records a report of the gateway's stream. Returns `false` once after a revocation: the
+    /// stream must then end, which makes the agent call again.
     pub fn try_record_report(&self, agent: &PutAgent, now: Instant) -> bool {
         let mut term = self.0.lock();
         let last = term
@@ -136,8 +139,9 @@ impl LastSeen {
         true
     }
 
-    /// Records a heartbeat. Returns `false` instead if another agent of the Node may be alive. `is_recorded` says
-    /// whether the ledger's agent for the Node has this boot ID, and is `None` if there is none.
+    /// Records a heartbeat. Returns `false` instead if another agent of the Node may be alive.
+    /// `is_recorded` says whether the ledger's agent for the Node has this boot ID, and is `None`
+    /// if there is none.
     pub fn try_record_heartbeat(
         &self,
         term_number: u64,
@@ -150,7 +154,8 @@ impl LastSeen {
         let term = Term::get_or_start(&mut term, term_number, now);
         if is_recorded != Some(true) {
             let is_recent = |at: Instant| now.saturating_duration_since(at) < silence;
-            // Prune only before the map would grow, so that a heartbeat takes amortized constant time.
+            // Prune only before the map would grow, so that a heartbeat takes amortized constant
+            // time.
             if term.last_heartbeats.len() == term.last_heartbeats.capacity()
                 && !term.last_heartbeats.contains_key(&agent.node)
             {

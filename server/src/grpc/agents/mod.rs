@@ -1,4 +1,5 @@
-//! The `Agent` gRPC service, for node agents. Only the leader serves it, because only the leader watches Pods.
+//! The `Agent` gRPC service, for node agents. Only the leader serves it, because only the leader
+//! watches Pods.
 
 mod conflicts;
 mod deleted_nodes;
@@ -36,7 +37,8 @@ use crate::wire::Invalid;
 use ipam_claims::VmInterface;
 pub use last_seen::LastSeen;
 
-/// How long one Attach waits for a pending allocation. The agent then retries, and so detects a hung leader.
+/// How long one Attach waits for a pending allocation. The agent then retries, and so detects a
+/// hung leader.
 const ATTACH_WAIT: Duration = Duration::from_secs(2);
 /// The maximum number of attachments in one Detach, which is one log entry.
 const DETACH_MAX: usize = 64;
@@ -58,8 +60,8 @@ struct AgentCall {
 }
 
 impl AgentCall {
-    /// The source is `Kubernetes`: the bridge releases a Pod's addresses when it ends, but only those of its own
-    /// source.
+    /// The source is `Kubernetes`: the bridge releases a Pod's addresses when it ends, but only
+    /// those of its own source.
     fn build_command(&self, action: Action) -> Command {
         Command {
             source: Source::Kubernetes,
@@ -158,7 +160,8 @@ pub fn authorize_agent(caller: &Caller, agent: Option<&v1::AgentId>) -> Result<P
     Ok(agent)
 }
 
-/// Rejects the token of a Node that has since been recreated. Only the leader's ledger is recent enough for this.
+/// Rejects the token of a Node that has since been recreated. Only the leader's ledger is recent
+/// enough for this.
 fn check_node_uid(node: &Node, caller: &Caller, name: &Name) -> Result<(), Status> {
     let uid = node.read(|ledger| ledger.tables().nodes().get(name).map(|row| row.uid.clone()));
     if caller
@@ -236,7 +239,8 @@ impl AgentService {
         call: &AgentCall,
         commands: Vec<Command>,
     ) -> Result<Option<Rejection>, Status> {
-        // The history records what Nodes do. The audit log records when somebody else acts on their behalf.
+        // The history records what Nodes do. The audit log records when somebody else acts on their
+        // behalf.
         let audit = commands
             .first()
             .filter(|_| call.caller.role != Role::Node)
@@ -325,7 +329,8 @@ impl AgentService {
         }
     }
 
-    /// The commands that record a new agent. A rejection becomes the Node's problem, because its Pods get no IPs.
+    /// The commands that record a new agent. A rejection becomes the Node's problem, because its
+    /// Pods get no IPs.
     fn plan_registration(&self, call: &AgentCall) -> Result<Vec<Action>, Status> {
         let put = Action::PutAgent(call.agent.clone());
         let refusal = match self.node.preview(&call.build_command(put.clone())) {
@@ -376,7 +381,8 @@ impl AgentService {
     ) -> Result<PodFacts, AttachError> {
         if in_use && let Some(uid) = self.previous_sandbox_pod_uid(attach) {
             attach.pod.uid = uid;
-            // If the earlier sandbox ends first, nothing may be allocated to this Pod, which was not checked.
+            // If the earlier sandbox ends first, nothing may be allocated to this Pod, which was
+            // not checked.
             attach.pools.clear();
             return Ok(PodFacts::default());
         }
@@ -442,8 +448,8 @@ impl AgentService {
         })
     }
 
-    /// Proposes an attachment as soon as the ledger accepts it. Waits for at most `ATTACH_WAIT`. Returns whether it
-    /// has an IPAMClaim's addresses for the target of a live migration.
+    /// Proposes an attachment as soon as the ledger accepts it. Waits for at most `ATTACH_WAIT`.
+    /// Returns whether it has an IPAMClaim's addresses for the target of a live migration.
     async fn propose_attach(
         &self,
         call: &AgentCall,
@@ -513,8 +519,9 @@ impl AgentService {
                     Some(passing) if is_transient(&passing) => {
                         AttachError::NotYet(passing.to_string())
                     }
-                    // A restored ledger has sandboxes that ended long ago. An agent reports their ends once it has the
-                    // list, and after its running sandboxes, so waiting here for its own would be in vain.
+                    // A restored ledger has sandboxes that ended long ago. An agent reports their
+                    // ends once it has the list, and after its running sandboxes, so waiting here
+                    // for its own would be in vain.
                     Some(Rejection::InUse { address, by, .. })
                         if in_use
                             && (by.node == call.agent.node
@@ -530,7 +537,8 @@ impl AgentService {
                         );
                         return Err(AttachError::NotYet(why));
                     }
-                    // The previous Pod's DEL, or a pool that was made with the Pod, may be a moment late.
+                    // The previous Pod's DEL, or a pool that was made with the Pod, may be a moment
+                    // late.
                     Some(late @ (Rejection::InUse { .. } | Rejection::Unknown { .. })) => {
                         rejection_status(&late).into()
                     }
@@ -584,7 +592,8 @@ impl Agent for AgentService {
                 listed,
                 attachments,
                 pause_ms: pause.as_millis().try_into().unwrap_or(u32::MAX),
-                // An agent that skips calls learns later of changes to its attachments, so only a busy leader allows it.
+                // An agent that skips calls learns later of changes to its attachments, so only a
+                // busy leader allows it.
                 counts_session_heartbeats: pause > IPAM_HEARTBEAT
                     || holdfast_egress::simulates_large_cluster(),
             }

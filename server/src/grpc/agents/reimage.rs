@@ -1,12 +1,14 @@
 //! Recognises a Node that was reimaged: the same machine, with an empty disk and a new boot.
 //!
-//! The ledger rejects an agent that differs in both (R21.3), because the previous machine may still run its Pods. A
-//! machine runs one boot at a time, so the same firmware UUID proves that those Pods have ended.
+//! The ledger rejects an agent that differs in both (R21.3), because the previous machine may still
+//! run its Pods. A machine runs one boot at a time, so the same firmware UUID proves that those
+//! Pods have ended.
 
 use holdfast_statemachine::attachment::PutAgent;
 use holdfast_statemachine::{Action, Ledger};
 
-/// An agent's `machine` is this many random digits from its disk, followed by the firmware UUID if there is one.
+/// An agent's `machine` is this many random digits from its disk, followed by the firmware UUID if
+/// there is one.
 const DISK_ID_LENGTH: usize = 32;
 const UUID_LENGTH: usize = 36;
 /// Values that firmware vendors leave in place of a UUID, in both byte orders.
@@ -30,8 +32,8 @@ pub enum Unproven {
     Shared(String),
 }
 
-/// The commands that record a reimaged Node's agent: first its reboot, and then its new disk. The agent then finds
-/// that the sandboxes of the previous boot are gone, and detaches them.
+/// The commands that record a reimaged Node's agent: first its reboot, and then its new disk. The
+/// agent then finds that the sandboxes of the previous boot are gone, and detaches them.
 pub fn build_rejoin_actions(ledger: &Ledger, agent: &PutAgent) -> Result<Vec<Action>, Unproven> {
     let agents = ledger.tables().agents();
     let previous = agents

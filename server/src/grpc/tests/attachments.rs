@@ -56,7 +56,8 @@ async fn apply(served: &TestServer, actions: Vec<Action>) {
     }
 }
 
-/// The Pod `web` has 10.0.0.10 in two sandboxes on Node `a`, and the Pod `db` has 10.0.0.11 on Node `b`.
+/// The Pod `web` has 10.0.0.10 in two sandboxes on Node `a`, and the Pod `db` has 10.0.0.11 on Node
+/// `b`.
 async fn with_three_attachments() -> TestServer {
     let served = TestServer::start().await;
     let agent = |node: &str| {

@@ -320,14 +320,29 @@ async fn an_unallocatable_address_is_explained() {
     expect(
         &served,
         &[
-            ("192.0.2.200", "is in no pool; Egress own uses it as a static IP"),
-            ("10.0.0.25", "is in no pool yet: it is in the spec of IPPool late, which has been waiting since revision"),
+            (
+                "192.0.2.200",
+                "is in no pool; Egress own uses it as a static IP",
+            ),
+            (
+                "10.0.0.25",
+                "is in no pool yet: it is in the spec of IPPool late, which has been waiting since revision",
+            ),
             ("10.0.0.1", "is never allocated by IPPool"),
             ("10.0.0.1", "it is the gateway"),
-            ("198.51.100.0", "is never allocated by ExternalIPPool x: it is the first address of a CIDR"),
+            (
+                "198.51.100.0",
+                "is never allocated by ExternalIPPool x: it is the first address of a CIDR",
+            ),
             ("198.51.100.3", "it is the last address of a CIDR"),
-            ("10.0.5.11", "is free, but IPPool gone no longer allocates it"),
-            ("gone", "is retired, 1 address still held; still held: 10.0.5.10 by keeper"),
+            (
+                "10.0.5.11",
+                "is free, but IPPool gone no longer allocates it",
+            ),
+            (
+                "gone",
+                "is retired, 1 address still held; still held: 10.0.5.10 by keeper",
+            ),
         ],
     )
     .await;
@@ -388,7 +403,10 @@ async fn a_retained_address_shows_its_expiry() {
                 "is Releasing: it holds 1 address (10.0.0.10); 1 ordinal is retained until 1970-01-08T",
             ),
             ("10.0.0.10", "the ordinal is retained until 1970-01-08T"),
-            ("default/scaled", "and is not waiting for anything; 1 ordinal is not wanted: retained"),
+            (
+                "default/scaled",
+                "and is not waiting for anything; 1 ordinal is not wanted: retained",
+            ),
             ("10.0.0.11", "the ordinal is not wanted: retained"),
         ],
     )
@@ -426,8 +444,14 @@ async fn previous_addresses_and_many_blocks_are_counted() {
         &served,
         &[
             ("default/wide", "it holds 12 addresses (10.0.1.2, "),
-            ("default/wide", "10.0.1.20 and 2 more blocks), and is not waiting for anything"),
-            ("default/moves", "it holds 1 address (10.0.2.10) and 1 previous address, and is not waiting for anything"),
+            (
+                "default/wide",
+                "10.0.1.20 and 2 more blocks), and is not waiting for anything",
+            ),
+            (
+                "default/moves",
+                "it holds 1 address (10.0.2.10) and 1 previous address, and is not waiting for anything",
+            ),
         ],
     )
     .await;

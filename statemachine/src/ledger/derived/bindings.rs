@@ -103,8 +103,8 @@ impl Bindings {
     }
 }
 
-/// Ordinals by the hash of a string, which takes less memory than the string. Collisions are sorted, and resolved by
-/// reading the rows.
+/// Ordinals by the hash of a string, which takes less memory than the string. Collisions are
+/// sorted, and resolved by reading the rows.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct HashIndex(PackedMap<u64, Vec<Ordinal>>);
 

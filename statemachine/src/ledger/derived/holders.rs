@@ -40,7 +40,8 @@ impl OwnerKey {
     }
 }
 
-/// Addresses by owner. Most owners have one address, for which a set of their own would take ten times the memory.
+/// Addresses by owner. Most owners have one address, for which a set of their own would take ten
+/// times the memory.
 type ByOwner = PackedSet<(OwnerKey, IpAddr)>;
 
 /// The address that sorts before all others.
@@ -56,8 +57,8 @@ fn addresses_of(all: &ByOwner, owner: OwnerKey) -> impl Iterator<Item = IpAddr> 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Holders {
     reservations: BTreeMap<StatefulSetId, Holdings>,
-    /// The addresses of named owners and of Pods outside reservations. An Egress has its addresses in its row, and
-    /// observed ones are found by pool.
+    /// The addresses of named owners and of Pods outside reservations. An Egress has its addresses
+    /// in its row, and observed ones are found by pool.
     owners: ByOwner,
     cooling: ByOwner,
 }
@@ -84,13 +85,14 @@ impl Holders {
         self.owners.iter_from(&(first, LOWEST))
     }
 
-    /// The namespaces of the Pods that hold addresses outside reservations, ascending. It looks up one Pod for each
-    /// namespace and does not read the others.
+    /// The namespaces of the Pods that hold addresses outside reservations, ascending. It looks up
+    /// one Pod for each namespace and does not read the others.
     pub(in crate::ledger) fn namespaces_of_pods(&self) -> Vec<Name> {
         let mut namespaces: Vec<Name> = Vec::new();
         let mut from = OwnerKey::Pod(Name::default(), Name::default());
         while let Some((OwnerKey::Pod(namespace, _), _)) = self.owner_addresses_from(from).next() {
-            // No name has a control character, so no namespace lies between this one and the same with one behind it.
+            // No name has a control character, so no namespace lies between this one and the same
+            // with one behind it.
             from = OwnerKey::Pod(format!("{namespace}\0").into(), Name::default());
             namespaces.push(namespace);
         }
@@ -244,7 +246,8 @@ impl Holdings {
                 .insert(address);
             return;
         }
-        // While a command runs, an ordinal may have two current addresses for a moment. The later one counts.
+        // While a command runs, an ordinal may have two current addresses for a moment. The later
+        // one counts.
         self.current[family].insert(ordinal, address);
     }
 

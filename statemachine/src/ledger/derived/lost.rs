@@ -1,4 +1,5 @@
-//! Index of when lost Pods count as terminated, given the current state of their Nodes (R19.6, R19.7).
+//! Index of when lost Pods count as terminated, given the current state of their Nodes (R19.6,
+//! R19.7).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

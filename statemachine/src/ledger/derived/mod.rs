@@ -1,8 +1,9 @@
 //! In-memory indexes. They are a pure function of the rows, and are never stored.
 //!
-//! Each index maintains its own invariant. [`Derive`] feeds it row changes one at a time, and is the only place that
-//! maps rows to indexes. Nothing else writes to an index, with two exceptions: the scheduler decides first and sees the
-//! resulting rows afterwards, and the retry hints in [`waiters`] never affect a result.
+//! Each index maintains its own invariant. [`Derive`] feeds it row changes one at a time, and is
+//! the only place that maps rows to indexes. Nothing else writes to an index, with two exceptions:
+//! the scheduler decides first and sees the resulting rows afterwards, and the retry hints in
+//! [`waiters`] never affect a result.
 
 pub(super) mod bindings;
 pub(super) mod holders;
@@ -149,7 +150,8 @@ pub(super) trait Derive: Kind {
         new: Option<&Self>,
     );
 
-    /// Saves memory for an unpacked row that is about to be put, by reusing equal names of other rows.
+    /// Saves memory for an unpacked row that is about to be put, by reusing equal names of other
+    /// rows.
     fn intern_names(&mut self, _key: &mut Self::Key, _: &Tables) {}
 }
 
@@ -341,7 +343,8 @@ impl Derive for GrantRow {
             derived.holders.insert(&row.holder, *address);
         }
 
-        // Headroom is never stored, so it must follow the addresses that a reservation holds: R4.11.
+        // Headroom is never stored, so it must follow the addresses that a reservation holds:
+        // R4.11.
         let before = old.and_then(reservation_of);
         let now = new.and_then(reservation_of);
         let family = [Family::of(*address)];
@@ -403,7 +406,8 @@ impl Derive for CoolingRow {
                 Holder::Named { .. } | Holder::Pod { .. } | Holder::Observed { .. } => {}
             }
         }
-        // Nobody else gets a closed address, so it counts against its previous holder's quota: R20.4.
+        // Nobody else gets a closed address, so it counts against its previous holder's quota:
+        // R20.4.
         let share = |row: Option<&CoolingRow>| {
             row.and_then(|row| Some((row.pool.clone(), row.former.namespace()?.clone())))
         };
@@ -619,7 +623,8 @@ impl Derive for EgressRow {
                 .update_waiter(None, since(item), || Waiter::Item(name.clone(), position));
         }
 
-        // A requested address blocks a pool's range change, but an automatically chosen one does not.
+        // A requested address blocks a pool's range change, but an automatically chosen one does
+        // not.
         for address in now.iter().filter_map(|item| item.chosen) {
             if before.iter().any(|item| item.asked == Some(address)) {
                 derived.waiters.on_address_stops_blocking(address);
@@ -732,7 +737,8 @@ impl Derive for AdoptionRow {
         if old.map(|row| row.mode) != new.map(|row| row.mode) {
             derived.update_all_withheld(tables);
         }
-        // No address is chosen while an adoption is in progress, so what waiters wait for may be different now.
+        // No address is chosen while an adoption is in progress, so what waiters wait for may be
+        // different now.
         if old.map(|row| row.complete) != new.map(|row| row.complete) {
             derived.waiters.requeue_all();
         }
@@ -746,7 +752,8 @@ impl Derived {
             .map(|(_, id)| id)
     }
 
-    /// Frees an address in the pool that it was granted from, and holds it in the pool that it is granted from now.
+    /// Frees an address in the pool that it was granted from, and holds it in the pool that it is
+    /// granted from now.
     fn update_pool_space(
         &mut self,
         tables: &Tables,
@@ -766,7 +773,8 @@ impl Derived {
         let Some(pool) = now else { return };
         self.spaces.hold(pool, address);
 
-        // A held leaving address blocks the pool's range change, so other pools may no longer have to wait for it.
+        // A held leaving address blocks the pool's range change, so other pools may no longer have
+        // to wait for it.
         if let Some((since, _)) = tables
             .pools()
             .get(pool)
@@ -844,7 +852,8 @@ impl Derived {
         }
     }
 
-    /// Where a reservation's headroom begins in a family, and how much it wants: R4.10, R4.11, R18.19.
+    /// Where a reservation's headroom begins in a family, and how much it wants: R4.10, R4.11,
+    /// R18.19.
     fn compute_headroom_tail(
         &self,
         tables: &Tables,
@@ -950,7 +959,8 @@ impl Derived {
     }
 }
 
-/// The scheduler's input for an address, without its placement. `None` unless an Egress holds it for one of its items.
+/// The scheduler's input for an address, without its placement. `None` unless an Egress holds it
+/// for one of its items.
 fn scheduler_input_for(tables: &Tables, address: IpAddr) -> Option<AddressInput> {
     let grant = tables.grants().get(&address)?;
     let Holder::Egress { name } = &grant.holder else {

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use crate::address::offset;
 
-/// Consecutive ordinals with consecutive addresses. The caller must check that these lie in one range.
+/// Consecutive ordinals with consecutive addresses. The caller must check that these lie in one
+/// range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::ledger) struct Block {
     pub(in crate::ledger) first: IpAddr,
@@ -140,7 +141,8 @@ mod tests {
     use crate::address::number;
 
     proptest! {
-        /// Ordinals and addresses are the lowest and the highest ones, where a block must not wrap around.
+        /// Ordinals and addresses are the lowest and the highest ones, where a block must not wrap
+        /// around.
         #[test]
         fn runs_behave_like_a_map(steps in prop::collection::vec((-3..4i32, proptest::option::of(0..2i32)), 1..40)) {
             let mut runs = Runs::default();

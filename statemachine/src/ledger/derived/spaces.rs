@@ -9,7 +9,8 @@ use crate::object::{PoolId, StatefulSetId};
 use crate::row::CoolingRow;
 use crate::{Family, Range, Tables};
 
-/// The free space of all pools. Effective and retired ranges never overlap, because overlapping ones never take effect.
+/// The free space of all pools. Effective and retired ranges never overlap, because overlapping
+/// ones never take effect.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Spaces {
     /// The space of each pool that has ranges in effect.
@@ -200,8 +201,8 @@ impl Spaces {
         self.retired.replace(before, now, pool);
     }
 
-    /// Rebuilds a pool's free space from its held and cooling addresses. The caller must set the tails of its blocks
-    /// again.
+    /// Rebuilds a pool's free space from its held and cooling addresses. The caller must set the
+    /// tails of its blocks again.
     pub(super) fn set_ranges(
         &mut self,
         tables: &Tables,

@@ -1,8 +1,9 @@
-//! The wait queue: pending requests in order, and which of them to retry when an address is released.
+//! The wait queue: pending requests in order, and which of them to retry when an address is
+//! released.
 //!
-//! A pending request needs a list of conditions to hold, each of which is cheap to test. It is indexed under any one
-//! unmet condition, because it cannot proceed until that one holds. A released address therefore wakes only the
-//! requests that it may help.
+//! A pending request needs a list of conditions to hold, each of which is cheap to test. It is
+//! indexed under any one unmet condition, because it cannot proceed until that one holds. A
+//! released address therefore wakes only the requests that it may help.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -27,7 +28,8 @@ pub(in crate::ledger) enum Waiter {
 pub(in crate::ledger) enum Condition {
     /// It cannot be met until a spec changes.
     Never,
-    /// One of these pools has `count` free addresses, contiguous if `in_one_run` is set, within the Namespace's quota.
+    /// One of these pools has `count` free addresses, contiguous if `in_one_run` is set, within the
+    /// Namespace's quota.
     Room {
         pools: Vec<PoolId>,
         count: u128,
@@ -115,8 +117,8 @@ impl Condition {
                 };
                 pools.iter().map(watch).collect()
             }
-            // If none of these pools has the address, one gets it only when its ranges change, which requeues all its
-            // users anyway.
+            // If none of these pools has the address, one gets it only when its ranges change,
+            // which requeues all its users anyway.
             Condition::Address { pools, address } => {
                 let theirs = pools
                     .iter()
@@ -270,8 +272,8 @@ impl Waiters {
         self.pools = true;
     }
 
-    /// An address that blocks a pool's range change was allocated. Other pools may no longer have to wait for that
-    /// pool, unless another address already blocked it.
+    /// An address that blocks a pool's range change was allocated. Other pools may no longer have
+    /// to wait for that pool, unless another address already blocked it.
     pub(super) fn on_blocking_address_held(&mut self, since: Revision) {
         self.pools |= self
             .order
@@ -295,7 +297,8 @@ impl Waiters {
         self.pools || self.freed.iter().any(watched)
     }
 
-    /// Records a check of the waiting pools. Each watches the address that blocks it, if there is one.
+    /// Records a check of the waiting pools. Each watches the address that blocks it, if there is
+    /// one.
     pub(in crate::ledger) fn watch_pools(&mut self, kept_by: Vec<(Revision, Option<IpAddr>)>) {
         for (since, address) in kept_by {
             self.checked.push(since);
@@ -386,7 +389,8 @@ impl Waiters {
         self.checked.clear();
     }
 
-    /// Requeues the waiters that the current command checked, because the results may not hold for the restored rows.
+    /// Requeues the waiters that the current command checked, because the results may not hold for
+    /// the restored rows.
     pub(in crate::ledger) fn roll_back(&mut self) {
         for since in std::mem::take(&mut self.checked) {
             self.requeue(since);

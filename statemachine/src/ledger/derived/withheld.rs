@@ -1,4 +1,5 @@
-//! Indexes of the addresses that Nodes have and that other objects name, and what each pool withholds (R25.1).
+//! Indexes of the addresses that Nodes have and that other objects name, and what each pool
+//! withholds (R25.1).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -87,7 +88,8 @@ impl Derive for NamedAddresses {
 }
 
 impl Derived {
-    /// Whether a waiter can have a named address depends on more than the free space, which is all that waiters watch.
+    /// Whether a waiter can have a named address depends on more than the free space, which is all
+    /// that waiters watch.
     pub(super) fn requeue_if_named(&mut self, address: IpAddr) {
         if self.users_by_address.contains_key(&address) {
             self.waiters.requeue_all();
@@ -122,8 +124,9 @@ impl Derived {
             .map(|(_, why)| why)
     }
 
-    /// The ranges that a pool withholds and why, in the order of R25.1. They may overlap, or be outside the pool. The
-    /// addresses of Nodes and other objects are listed only `within` these ranges.
+    /// The ranges that a pool withholds and why, in the order of R25.1. They may overlap, or be
+    /// outside the pool. The addresses of Nodes and other objects are listed only `within` these
+    /// ranges.
     fn list_withheld(
         &self,
         tables: &Tables,
@@ -133,7 +136,8 @@ impl Derived {
         let Some(row) = tables.pools().get(pool) else {
             return Vec::new();
         };
-        // Below cluster version 2, a replica of an earlier release may allocate these addresses, and all must agree.
+        // Below cluster version 2, a replica of an earlier release may allocate these addresses,
+        // and all must agree.
         if !rules::avoids_conflicts(tables.clock().rules) {
             return Vec::new();
         }

@@ -1,11 +1,13 @@
 //! The audit trail: the history beyond the change feed.
 //!
-//! The feed is one sequence without gaps, so it can only drop its oldest changes, whoever made them, and it cannot span
-//! a restore. When it drops a change that is not old yet, the trail keeps the beginnings and ends of intervals that the
-//! change has. They go into one queue for each tenant and Node. A full trail drops the oldest record of the tenant or
-//! Node that has the most, so churn costs only those that cause it.
+//! The feed is one sequence without gaps, so it can only drop its oldest changes, whoever made
+//! them, and it cannot span a restore. When it drops a change that is not old yet, the trail keeps
+//! the beginnings and ends of intervals that the change has. They go into one queue for each tenant
+//! and Node. A full trail drops the oldest record of the tenant or Node that has the most, so churn
+//! costs only those that cause it.
 //!
-//! Both ends of an interval are in one queue. So an end may outlive its beginning, but never the reverse.
+//! Both ends of an interval are in one queue. So an end may outlive its beginning, but never the
+//! reverse.
 //!
 //! | file | has |
 //! |---|---|
@@ -63,7 +65,8 @@ impl Trail {
         Ok(trail)
     }
 
-    /// Takes over a change that the feed drops. `since` is the earliest time of a change that is kept.
+    /// Takes over a change that the feed drops. `since` is the earliest time of a change that is
+    /// kept.
     pub(super) fn append_change(
         &mut self,
         staged: &mut StagedBatch<'_>,
@@ -110,8 +113,9 @@ impl Trail {
         Ok(())
     }
 
-    /// Drops what is older than `since`, then what exceeds `most` records, in at most `steps` steps. Returns how many
-    /// records were dropped for their number. This reads the records, so it has to precede the entry's [`Trail::append_change`].
+    /// Drops what is older than `since`, then what exceeds `most` records, in at most `steps`
+    /// steps. Returns how many records were dropped for their number. This reads the records, so it
+    /// has to precede the entry's [`Trail::append_change`].
     pub(super) fn trim(
         &mut self,
         staged: &mut StagedBatch<'_>,

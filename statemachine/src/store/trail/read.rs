@@ -12,21 +12,25 @@ use crate::store::error::StoreError;
 use crate::store::interval::SearchKey;
 use crate::{Millis, Revision};
 
-/// The period that the history covers for an address or an owner: from `since` on, except for the gaps and the cuts.
+/// The period that the history covers for an address or an owner: from `since` on, except for the
+/// gaps and the cuts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Coverage {
-    /// The revision at which the history begins. It is 1 if no change was dropped from its beginning.
+    /// The revision at which the history begins. It is 1 if no change was dropped from its
+    /// beginning.
     pub revision: Revision,
     /// The time at which it begins.
     pub since: Millis,
     /// The periods lost in restores, ascending.
     pub gaps: Vec<Gap>,
-    /// The tenants whose oldest records were dropped because the trail was full, and the time of the last such record.
+    /// The tenants whose oldest records were dropped because the trail was full, and the time of
+    /// the last such record.
     pub cuts: BTreeMap<Tenant, Millis>,
 }
 
 impl Store {
-    /// The history's coverage of an address or an owner. Any tenant may have held an address, so all cuts apply to it.
+    /// The history's coverage of an address or an owner. Any tenant may have held an address, so
+    /// all cuts apply to it.
     pub fn history_coverage(&self, search_key: SearchKey<'_>) -> Result<Coverage, StoreError> {
         let Head {
             revision,
@@ -80,7 +84,8 @@ impl Store {
         }
     }
 
-    /// Calls `each` with the trail's records of an address or an owner that precede a revision, the latest first.
+    /// Calls `each` with the trail's records of an address or an owner that precede a revision, the
+    /// latest first.
     pub(in crate::store) fn walk_trail(
         &self,
         disk: &Disk,

@@ -59,7 +59,8 @@ pub struct Gap {
 pub enum Tenant {
     /// The StatefulSets and Pods of a Namespace.
     Namespace(Name),
-    /// The attachments and egress IPs on a Node. Each of these records also counts for a Namespace or an Egress.
+    /// The attachments and egress IPs on a Node. Each of these records also counts for a Namespace
+    /// or an Egress.
     Node(Name),
     /// An Egress.
     Egress(Name),
@@ -68,7 +69,8 @@ pub enum Tenant {
 }
 
 impl Tenant {
-    /// The tenant that has all records of an owner, which is named as in [`owner_text`](crate::store::owner_text).
+    /// The tenant that has all records of an owner, which is named as in
+    /// [`owner_text`](crate::store::owner_text).
     pub(super) fn from_owner(text: &str) -> Tenant {
         match text.split_once('/') {
             Some(("statefulset" | "pod", rest)) => {
@@ -97,7 +99,8 @@ impl fmt::Display for Tenant {
 pub(super) struct Group {
     tenant: Tenant,
     node: Option<Name>,
-    /// A Node can cause allocations for Pods, which do not name it. So those are apart from the StatefulSets' records.
+    /// A Node can cause allocations for Pods, which do not name it. So those are apart from the
+    /// StatefulSets' records.
     is_held_by_pod: bool,
 }
 
@@ -138,7 +141,8 @@ pub(super) struct Queue {
     pub(super) next: u64,
     /// No record is older than this, and the cut is not newer.
     pub(super) oldest: Millis,
-    /// The time of the last record that was dropped because the trail was full, and the tenant that had the most then.
+    /// The time of the last record that was dropped because the trail was full, and the tenant that
+    /// had the most then.
     pub(super) cut: Option<(Millis, Tenant)>,
 }
 

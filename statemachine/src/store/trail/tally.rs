@@ -9,7 +9,8 @@ use crate::store::disk::decode_value;
 use crate::store::error::StoreError;
 use crate::store::key::{TRAIL_INDEX, TRAIL_QUEUES, TRAIL_RECORDS};
 
-/// Sums of the hashes of keys. A queue demands the keys of its records, and a record its key in the index.
+/// Sums of the hashes of keys. A queue demands the keys of its records, and a record its key in the
+/// index.
 #[derive(Default)]
 pub(crate) struct Tally {
     expected: u128,

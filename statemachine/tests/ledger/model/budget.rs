@@ -20,7 +20,8 @@ enum Passed {
 }
 
 impl Model {
-    /// Whether the entry applied last spent its budget (R18.1), and so may have left something to do.
+    /// Whether the entry applied last spent its budget (R18.1), and so may have left something to
+    /// do.
     pub fn is_spent(&self) -> bool {
         self.spent >= u64::from(self.settings().entry_changes)
     }
@@ -112,7 +113,8 @@ impl Model {
             .any(|(_, object, _)| matches!(object, ObjectId::Pool(id) if self.pool_goes_on(&id)))
     }
 
-    /// Whether anything could go on without a command. After an entry that did not spend its budget, nothing can.
+    /// Whether anything could go on without a command. After an entry that did not spend its
+    /// budget, nothing can.
     pub fn could_go_on(&self) -> bool {
         // The trial may make changes, which need a cause.
         let mut trial = Model {
@@ -204,7 +206,8 @@ impl Model {
         goes
     }
 
-    /// Begins work with or without planning: R18.12, R18.13, R18.14, R18.15. `left` is the rule of a takeover.
+    /// Begins work with or without planning: R18.12, R18.13, R18.14, R18.15. `left` is the rule of
+    /// a takeover.
     pub(super) fn begin_work(&mut self, id: &StatefulSetId, plan: bool, left: Option<Retention>) {
         let revision = self.clock.revision;
         let row = self.reservations.get_mut(id).expect("it is there");

@@ -127,9 +127,9 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// Declares an Egress: R10.2 to R10.5, R10.9, R10.10, R10.21. `chosen` has addresses that are named but not asked
-    /// for (R16.27). If `queued`, no item is served yet. Returns the addresses that were named and not granted, and
-    /// what their items wait for.
+    /// Declares an Egress: R10.2 to R10.5, R10.9, R10.10, R10.21. `chosen` has addresses that are
+    /// named but not asked for (R16.27). If `queued`, no item is served yet. Returns the addresses
+    /// that were named and not granted, and what their items wait for.
     pub(super) fn declare_egress(
         &mut self,
         source: &Source,
@@ -262,8 +262,8 @@ impl Model {
         self.serve_named(name, item, None);
     }
 
-    /// Does the same. `was_chosen` is an address that was chosen for the item before, and that it gets if it can be
-    /// had: R16.27, R16.29. Returns why the item was not served.
+    /// Does the same. `was_chosen` is an address that was chosen for the item before, and that it
+    /// gets if it can be had: R16.27, R16.29. Returns why the item was not served.
     fn serve_named(
         &mut self,
         name: &Name,

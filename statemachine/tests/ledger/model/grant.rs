@@ -528,7 +528,8 @@ impl Model {
             && (self.clock.revision > before || left_to_do)
     }
 
-    /// An address of this pool for an item of an Egress, or what the item waits for: R10.13, R10.14, R16.7.
+    /// An address of this pool for an item of an Egress, or what the item waits for: R10.13,
+    /// R10.14, R16.7.
     pub(super) fn one_for_egress(
         &self,
         name: &Name,

@@ -1,8 +1,8 @@
-//! A naive ledger: rows in plain maps and no index, written from `spec/` rule by rule. Its functions cite the rules
-//! that they implement.
+//! A naive ledger: rows in plain maps and no index, written from `spec/` rule by rule. Its
+//! functions cite the rules that they implement.
 //!
-//! It is slow on purpose, and pools are small here. It shares with the crate only the types of its rows, the arithmetic
-//! of ranges, fingerprints, and `Selector::matches`.
+//! It is slow on purpose, and pools are small here. It shares with the crate only the types of its
+//! rows, the arithmetic of ranges, fingerprints, and `Selector::matches`.
 
 mod adopt;
 mod attachment;
@@ -271,7 +271,8 @@ impl Machine for Model {
     }
 }
 
-/// Whether a placement pass comes right after a command that changed anything: R11.19. `put_settings` makes its own.
+/// Whether a placement pass comes right after a command that changed anything: R11.19.
+/// `put_settings` makes its own.
 fn is_placed_after(action: &Action) -> bool {
     matches!(
         action,

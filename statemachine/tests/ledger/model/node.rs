@@ -1,4 +1,5 @@
-//! Nodes, settings and operator commands, which every source may issue (R1.13): pages 11 to 13 of `spec/`.
+//! Nodes, settings and operator commands, which every source may issue (R1.13): pages 11 to 13 of
+//! `spec/`.
 
 use std::net::IpAddr;
 

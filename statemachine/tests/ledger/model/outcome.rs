@@ -1,4 +1,5 @@
-//! Causes, rejections, and the outcome fields that are filled in after a command's consequences are applied.
+//! Causes, rejections, and the outcome fields that are filled in after a command's consequences are
+//! applied.
 
 use holdfast_statemachine::command::{Extended, ObjectId, Owner, OwnerRef, PodOwner};
 use holdfast_statemachine::outcome::{Granted, Move, Note};
@@ -11,7 +12,8 @@ use holdfast_statemachine::{
 use super::Model;
 use super::search::same_owner;
 
-/// A rejection that names this field: R2.15. The texts are left empty, since only the field is compared.
+/// A rejection that names this field: R2.15. The texts are left empty, since only the field is
+/// compared.
 pub fn malformed(field: &str) -> Rejection {
     Rejection::Malformed {
         field: field.into(),

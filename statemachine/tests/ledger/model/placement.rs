@@ -112,7 +112,8 @@ impl Model {
         self.impossible(node, pool).or_else(full)
     }
 
-    /// The Nodes of the pool's ring, in the order in which the address meets them: R11.6 to R11.8, R11.27.
+    /// The Nodes of the pool's ring, in the order in which the address meets them: R11.6 to R11.8,
+    /// R11.27.
     fn walk(&self, address: IpAddr, pool: &PoolId) -> Vec<Name> {
         let mut points: BTreeMap<u32, &Name> = BTreeMap::new();
         for node in self
@@ -137,7 +138,8 @@ impl Model {
         met
     }
 
-    /// The Nodes that an address skips at first, and those that it still skips if no other is eligible: R11.43, R11.45.
+    /// The Nodes that an address skips at first, and those that it still skips if no other is
+    /// eligible: R11.43, R11.45.
     pub(super) fn list_skipped(
         &self,
         at: &BTreeMap<IpAddr, Name>,
@@ -259,7 +261,8 @@ impl Model {
         });
     }
 
-    /// Whether the placements of a pool's addresses stay on Nodes that are not live: R11.24, R11.25, R11.28.
+    /// Whether the placements of a pool's addresses stay on Nodes that are not live: R11.24,
+    /// R11.25, R11.28.
     fn stay_where_not_live(&self, pool: &PoolId) -> bool {
         if self.settings().policy == Policy::ConsistentHash {
             return false;
@@ -359,8 +362,8 @@ impl Model {
         trial.changes.is_empty()
     }
 
-    /// One placement pass: R11.11, R11.12, R11.20, R11.21, R11.26. `latest` is the cause of changes that no command on
-    /// a Node caused. It is `None` if all changes have the cause of the command.
+    /// One placement pass: R11.11, R11.12, R11.20, R11.21, R11.26. `latest` is the cause of changes
+    /// that no command on a Node caused. It is `None` if all changes have the cause of the command.
     fn place_of(&mut self, latest: Option<&Cause>, most: usize) {
         if self.settings().policy == Policy::ConsistentHash {
             return;
@@ -429,8 +432,8 @@ impl Model {
         });
     }
 
-    /// Makes the changes that lead to these placements: R11.15, R11.23, R11.42. `why` gives the reason for an address that had
-    /// a Node.
+    /// Makes the changes that lead to these placements: R11.15, R11.23, R11.42. `why` gives the
+    /// reason for an address that had a Node.
     fn change_to(
         &mut self,
         at: &BTreeMap<IpAddr, Name>,

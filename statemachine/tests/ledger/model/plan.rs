@@ -15,7 +15,8 @@ use super::search::{Wanted, ip_pool};
 pub(super) struct Served {
     /// How many addresses the reservation needed and can have.
     count: usize,
-    /// What is to be recorded. Nothing but `FixedAddressMissing` if the reservation can have all that it needs.
+    /// What is to be recorded. Nothing but `FixedAddressMissing` if the reservation can have all
+    /// that it needs.
     pub waiting: Vec<Waiting>,
     /// Whether the budget was spent before the last grant.
     pub stopped: bool,
@@ -216,7 +217,8 @@ impl Model {
         }
     }
 
-    /// How many grants the entry still makes: up to the one that spends the last of the budget (R18.17).
+    /// How many grants the entry still makes: up to the one that spends the last of the budget
+    /// (R18.17).
     fn within_budget(&self, id: &StatefulSetId, plan: &[(u32, (PoolId, IpAddr))]) -> usize {
         let mut left = u64::from(self.settings().entry_changes).saturating_sub(self.spent);
         let mut grants = 0;
@@ -440,7 +442,8 @@ impl Model {
         }
     }
 
-    /// Looks at one ordinal: R6.4 to R6.6, R6.8, R6.9, R6.16, R6.19 to R6.21, R6.27. `left` is the rule of a takeover.
+    /// Looks at one ordinal: R6.4 to R6.6, R6.8, R6.9, R6.16, R6.19 to R6.21, R6.27. `left` is the
+    /// rule of a takeover.
     pub(super) fn look_at(&mut self, id: &StatefulSetId, ordinal: u32, left: Option<Retention>) {
         let row = self.reservations[id].clone();
         let wants_nothing = row.spec.as_ref().is_some_and(|spec| spec.pools.is_empty());

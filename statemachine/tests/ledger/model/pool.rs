@@ -247,7 +247,8 @@ impl Model {
         }
     }
 
-    /// Activates these ranges, and retires what is held outside: R3.15, R3.16, R3.18. Returns whether anything is.
+    /// Activates these ranges, and retires what is held outside: R3.15, R3.16, R3.18. Returns
+    /// whether anything is.
     fn set_ranges(&mut self, id: &PoolId, ranges: &[Range], cool_down: Millis) -> bool {
         let former = std::mem::replace(
             &mut self.pools.get_mut(id).expect("it is there").ranges,
@@ -320,8 +321,8 @@ impl Model {
             .unwrap_or_default()
     }
 
-    /// Changes the ranges of a retired row, makes it or removes it: R3.17, R3.27, R15.2. `cool_down` is that of a pool
-    /// whose addresses are added.
+    /// Changes the ranges of a retired row, makes it or removes it: R3.17, R3.27, R15.2.
+    /// `cool_down` is that of a pool whose addresses are added.
     fn set_retired(
         &mut self,
         id: &PoolId,

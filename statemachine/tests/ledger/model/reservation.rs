@@ -30,7 +30,8 @@ fn twice<T: PartialEq>(items: &[T]) -> bool {
         .any(|(i, item)| items[..i].contains(item))
 }
 
-/// The rule of an ordinal that is neither wanted nor bound, and that no previous StatefulSet left: R6.7, R17.7.
+/// The rule of an ordinal that is neither wanted nor bound, and that no previous StatefulSet left:
+/// R6.7, R17.7.
 pub fn rule(mode: Mode, row: &ReservationRow) -> Retention {
     let when_deleted = if mode == Mode::Antrea {
         Retention::Release

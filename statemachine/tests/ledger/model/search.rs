@@ -199,7 +199,8 @@ impl Model {
             .is_some_and(|row| !same_owner(&row.former, owner))
     }
 
-    /// The addresses in the headroom of reservations other than the owner's, and whose headroom it is: R4.11.
+    /// The addresses in the headroom of reservations other than the owner's, and whose headroom it
+    /// is: R4.11.
     pub(super) fn others_headroom(&self, owner: &Holder) -> BTreeMap<IpAddr, StatefulSetId> {
         let mut all = BTreeMap::new();
         for id in self.reservations.keys() {

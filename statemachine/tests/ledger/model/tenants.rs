@@ -1,4 +1,5 @@
-//! Namespace access to pools, and manual release of retained IPs: `spec/20-tenants.md`, and R6.22 to R6.26.
+//! Namespace access to pools, and manual release of retained IPs: `spec/20-tenants.md`, and R6.22
+//! to R6.26.
 
 use holdfast_statemachine::command::{Labels, ReleaseRetained, StatefulSetId};
 use holdfast_statemachine::outcome::Need;

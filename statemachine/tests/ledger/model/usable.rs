@@ -72,7 +72,8 @@ pub fn parsed_subnet(subnet: &Subnet) -> Result<Range, Rejection> {
     Ok(network(gateway, prefix))
 }
 
-/// The ranges that a pool gives, in order, or what is wrong with its spec: R2.1 to R2.8, R17.3 to R17.6.
+/// The ranges that a pool gives, in order, or what is wrong with its spec: R2.1 to R2.8, R17.3 to
+/// R17.6.
 pub fn usable(mode: Mode, put: &PutPool) -> Result<Vec<Range>, Rejection> {
     if put.pool.kind == PoolKind::IpPool && put.subnet.is_none() {
         return Err(malformed("spec.subnetInfo"));

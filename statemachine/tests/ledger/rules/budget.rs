@@ -361,7 +361,8 @@ fn marks_of_a_takeover_count<M: Machine>() {
     );
 }
 
-/// R6.12. Deadlines come before work that was left, so this one ends before the new spec is looked at.
+/// R6.12. Deadlines come before work that was left, so this one ends before the new spec is looked
+/// at.
 fn what_is_wanted_again_is_not_freed_by_a_deadline<M: Machine>() {
     let mut fixture = fixture::<M>(0);
     let of = |replicas| ReserveSpec {

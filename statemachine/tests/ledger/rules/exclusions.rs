@@ -24,7 +24,8 @@ on_both!(
     consistent_hash_returns_an_address_when_the_exclusion_ends,
 );
 
-/// The Nodes `a` and `b` have active sessions. 1.1.1.1 of pool `x` and 2.2.2.1 of pool `y` are on `a`.
+/// The Nodes `a` and `b` have active sessions. 1.1.1.1 of pool `x` and 2.2.2.1 of pool `y` are on
+/// `a`.
 fn fixture<M: Machine>(liveness: Liveness) -> Fixture<M> {
     let mut fixture = Fixture::new();
     fixture.act(raise_rules(2));

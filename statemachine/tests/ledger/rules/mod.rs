@@ -1,4 +1,5 @@
-//! Scenarios of `spec/`, each run on the ledger and on the model. Each scenario cites the rules that it tests.
+//! Scenarios of `spec/`, each run on the ledger and on the model. Each scenario cites the rules
+//! that it tests.
 
 mod adoption;
 mod antrea;

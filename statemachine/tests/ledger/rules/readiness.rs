@@ -1,4 +1,5 @@
-//! Failover from Nodes that are not live: when their egress IPs move or stay, and the recorded cause of each move.
+//! Failover from Nodes that are not live: when their egress IPs move or stay, and the recorded
+//! cause of each move.
 
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::{Drain, Pin, PutNode, PutSettings};

@@ -27,7 +27,8 @@ fn release<M: Machine>(
     )
 }
 
-/// `s` with this many ordinals, which all had a Pod. They are kept for a hundred years once `s` is deleted.
+/// `s` with this many ordinals, which all had a Pod. They are kept for a hundred years once `s` is
+/// deleted.
 fn used<M: Machine>(replicas: u32) -> (Fixture<M>, ReserveSpec) {
     let mut fixture = Fixture::<M>::new();
     fixture.pool(pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.10-10.0.0.19"]));

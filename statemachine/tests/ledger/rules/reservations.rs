@@ -1,4 +1,5 @@
-//! Allocation for reservations: families, preference, headroom, growth, fixed addresses, and the order of waiting.
+//! Allocation for reservations: families, preference, headroom, growth, fixed addresses, and the
+//! order of waiting.
 
 use holdfast_statemachine::command::{Contiguity, PutSettings, ReserveSpec};
 use holdfast_statemachine::outcome::Note;

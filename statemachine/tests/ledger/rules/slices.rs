@@ -79,7 +79,8 @@ fn held_retired<M: Machine>(fixture: &Fixture<M>) -> Vec<u64> {
 fn egresses_lose_a_deleted_pool_one_after_the_other<M: Machine>() {
     let mut fixture = three::<M>();
     fixture.egress(put_egress("z", 0, vec![asked_of("x", "10.9.9.9")]));
-    // The deletion and what is retired: 2; the first has nothing, and is reported: 2; the next loses its address: 5.
+    // The deletion and what is retired: 2; the first has nothing, and is reported: 2; the next
+    // loses its address: 5.
     fixture.budget(5);
     fixture.delete_pool(external("x"));
     assert_eq!(

@@ -1,4 +1,5 @@
-//! Source isolation: a Grant ends only what its own source reported. Also covers releases by revision.
+//! Source isolation: a Grant ends only what its own source reported. Also covers releases by
+//! revision.
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Mode};
 use holdfast_statemachine::command::{Grant, Owner, OwnerRef, PodOwner, ReleaseGrant};
@@ -64,7 +65,8 @@ fn alone(pod: PodOwner) -> Action {
     )
 }
 
-/// Checks that a command is refused to manifests, changes nothing, and is accepted through the API: R1.14.
+/// Checks that a command is refused to manifests, changes nothing, and is accepted through the API:
+/// R1.14.
 fn refused<M: Machine>(fixture: &mut Fixture<M>, action: &Action, kind: &str, name: &str) {
     let rejection = fixture
         .attempt_from(manifests(), action.clone())

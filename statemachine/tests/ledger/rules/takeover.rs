@@ -1,5 +1,5 @@
-//! A StatefulSet that is deleted and recreated under the same name. Ordinals that the new one does not want follow the
-//! retention rule of the previous one.
+//! A StatefulSet that is deleted and recreated under the same name. Ordinals that the new one does
+//! not want follow the retention rule of the previous one.
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Mode};
 use holdfast_statemachine::command::{Gone, ObjectId, ReserveSpec, Retention, Sweep};
@@ -51,8 +51,8 @@ fn former<M: Machine>(when_deleted: Retention) -> Fixture<M> {
     fixture
 }
 
-/// A new StatefulSet that wants only the first of three ordinals. Pod `p2` was gone before that, and `p1` is still
-/// there.
+/// A new StatefulSet that wants only the first of three ordinals. Pod `p2` was gone before that,
+/// and `p1` is still there.
 fn taken_over<M: Machine>(when_deleted: Retention) -> Fixture<M> {
     let mut fixture = former::<M>(when_deleted);
     fixture.unbind("s", 2, "p2");
@@ -88,8 +88,8 @@ fn retained<M: Machine>(fixture: &Fixture<M>, ordinal: u32) -> Option<u64> {
         .map(|retained| retained.until)
 }
 
-/// R6.16, R6.17. It does not matter whether the Pods end before the new StatefulSet is seen or after it, nor what its
-/// own rule is.
+/// R6.16, R6.17. It does not matter whether the Pods end before the new StatefulSet is seen or
+/// after it, nor what its own rule is.
 fn what_is_not_wanted_is_freed<M: Machine>() {
     for release in [Retention::Release, Retention::After(0)] {
         for when_scaled in [Retention::Retain, Retention::Release, AFTER] {
@@ -404,8 +404,8 @@ fn adopted<M: Machine>(uid: &str) -> Fixture<M> {
     fixture
 }
 
-/// R6.21, R7.8, R14.6. The row keeps its stamp, by which the ledger determines what the Pod started with, and whether a
-/// Sweep is older than the binding.
+/// R6.21, R7.8, R14.6. The row keeps its stamp, by which the ledger determines what the Pod started
+/// with, and whether a Sweep is older than the binding.
 fn a_pod_goes_on_with_what_it_has<M: Machine>() {
     let mut fixture = begun(Fixture::<M>::new());
     fixture.pool(pool(ip_pool("q"), "10.0.0.1/24", &["10.0.0.20-10.0.0.23"]));

@@ -1,5 +1,5 @@
-//! Waiters that resume when IPs are freed, and how the outcome reports that. A ledger rebuilt from its rows behaves the
-//! same.
+//! Waiters that resume when IPs are freed, and how the outcome reports that. A ledger rebuilt from
+//! its rows behaves the same.
 
 use holdfast_statemachine::Ledger;
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Mode};
@@ -82,8 +82,8 @@ fn an_adopted_address_makes_the_need_smaller<M: Machine>() {
     assert!(fixture.waiting("s").is_empty());
 }
 
-/// R4.18, R8.7. The first plan fails. Then an address is freed that the reservation needs, and the second plan succeeds
-/// with addresses that cool for others.
+/// R4.18, R8.7. The first plan fails. Then an address is freed that the reservation needs, and the
+/// second plan succeeds with addresses that cool for others.
 fn what_its_own_frees_grant_is_told_ascending<M: Machine>() {
     let mut fixture = Fixture::<M>::new();
     let mut put = pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.10-10.0.0.13"]);
@@ -226,8 +226,8 @@ fn a_pool_of_all_addresses_is_counted() {
     assert!(fixture.machine.check().is_empty());
 }
 
-/// R3.11. Three pools want ranges of each other. The first cannot give up its own any more, so the others need not wait
-/// for it.
+/// R3.11. Three pools want ranges of each other. The first cannot give up its own any more, so the
+/// others need not wait for it.
 fn a_pool_that_must_keep_its_ranges_lets_others_have_theirs<M: Machine>() {
     let mut fixture = Fixture::<M>::new();
     let put = |name: &str, texts: &[&str]| pool(ip_pool(name), "10.0.0.1/24", texts);

@@ -1,6 +1,7 @@
 //! Strategies for agents and the sandboxes that they report.
 //!
-//! Agents run on `node3` and `node4` alone. Pods are mostly lost on the other Nodes, where R19.13 does not apply.
+//! Agents run on `node3` and `node4` alone. Pods are mostly lost on the other Nodes, where R19.13
+//! does not apply.
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy};
 use holdfast_statemachine::attachment::{Attach, AttachClaim, DeleteAgent, PutAgent};
@@ -147,7 +148,8 @@ fn scale(replicas: u32, pools: Vec<Name>) -> Action {
     })
 }
 
-/// The Pod `s-N` starts and goes through some of what can happen to it. `s-0` and `s-1` are bound, and others are not.
+/// The Pod `s-N` starts and goes through some of what can happen to it. `s-0` and `s-1` are bound,
+/// and others are not.
 pub fn life(n: u32, generation: u32) -> BoxedStrategy<Vec<Action>> {
     let start = move |generation: u32, sandbox: &Attach| -> Vec<Action> {
         let bound = (n < 2).then(|| bind(set("s"), n, generation, sandbox.pools.clone()));
@@ -183,7 +185,8 @@ pub fn life(n: u32, generation: u32) -> BoxedStrategy<Vec<Action>> {
         .boxed()
 }
 
-/// The Pod `s-N` joins a network, perhaps with an address that it has already, and in any order with the rest.
+/// The Pod `s-N` joins a network, perhaps with an address that it has already, and in any order
+/// with the rest.
 fn joins(n: u32, generation: u32) -> BoxedStrategy<Vec<Action>> {
     let network = (
         select(&["s", "s@x", "s@y"][..]),
@@ -313,7 +316,8 @@ pub fn virtual_machine() -> BoxedStrategy<Vec<Action>> {
         .boxed()
 }
 
-/// Pods come and go on two Nodes with agents, while their StatefulSet, their pools and the Nodes change.
+/// Pods come and go on two Nodes with agents, while their StatefulSet, their pools and the Nodes
+/// change.
 pub fn sandboxes(batch: usize) -> BoxedStrategy<Vec<Step>> {
     let episode = prop_oneof![
         9 => (0..4_u32, 1..3_u32).prop_flat_map(|(n, generation)| life(n, generation)),

@@ -1,5 +1,5 @@
-//! Strategies for IP conflicts: exclusions, Node IPs inside pools, Pods that report their IPs, and hosts that answer
-//! probes.
+//! Strategies for IP conflicts: exclusions, Node IPs inside pools, Pods that report their IPs, and
+//! hosts that answer probes.
 
 use holdfast_statemachine::attachment::Decline;
 use holdfast_statemachine::command::{DeleteNode, PutPool, Reserve, ReserveSpec};
@@ -93,7 +93,8 @@ fn decline() -> BoxedStrategy<Action> {
         .boxed()
 }
 
-/// A StatefulSet with headroom and Pods, mostly at cluster version 2, while what its pool withholds changes.
+/// A StatefulSet with headroom and Pods, mostly at cluster version 2, while what its pool withholds
+/// changes.
 pub fn conflicts(batch: usize) -> BoxedStrategy<Vec<Step>> {
     let change = prop_oneof![
         8 => extended(),

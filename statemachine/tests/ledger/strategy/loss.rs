@@ -41,7 +41,8 @@ pub fn lost(set: &str, ordinal: u32, generation: u32, node: Option<Name>, grace:
     })
 }
 
-/// Pods of a StatefulSet are lost on Nodes that fall silent, what they had is freed, and others want it.
+/// Pods of a StatefulSet are lost on Nodes that fall silent, what they had is freed, and others
+/// want it.
 pub fn loss(batch: usize) -> BoxedStrategy<Vec<Step>> {
     let of = |id: StatefulSetId| {
         let rules = (

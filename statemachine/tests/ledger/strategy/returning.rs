@@ -1,4 +1,5 @@
-//! Strategies for owners that leave and return at cluster version 4, and for objects that name their addresses.
+//! Strategies for owners that leave and return at cluster version 4, and for objects that name
+//! their addresses.
 
 use std::collections::BTreeMap;
 
@@ -180,7 +181,8 @@ fn retained_pod() -> BoxedStrategy<Vec<Action>> {
         .boxed()
 }
 
-/// Addresses are set aside, released and named, while owners of every kind and their pools come and go.
+/// Addresses are set aside, released and named, while owners of every kind and their pools come and
+/// go.
 pub fn returning_owners(batch: usize) -> BoxedStrategy<Vec<Step>> {
     let delete_pool = select(vec![ip_pool("a"), external("x")]).prop_map(|pool| {
         Action::DeletePool(DeletePool {

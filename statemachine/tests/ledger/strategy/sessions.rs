@@ -63,8 +63,8 @@ pub fn put_witnesses() -> BoxedStrategy<Action> {
         .boxed()
 }
 
-/// All Nodes have agents and there are addresses to host, mostly at cluster version 2. Then sessions, exclusions,
-/// witnesses, Nodes and settings change, and the pool may be deleted.
+/// All Nodes have agents and there are addresses to host, mostly at cluster version 2. Then
+/// sessions, exclusions, witnesses, Nodes and settings change, and the pool may be deleted.
 pub fn gateway(batch: usize) -> BoxedStrategy<Vec<Step>> {
     let change = prop_oneof![
         10 => put_sessions(),

@@ -147,8 +147,9 @@ pub fn adoption() -> BoxedStrategy<Vec<Step>> {
         .boxed()
 }
 
-/// A StatefulSet with Pods, those that come after it under its name, and the ends of its Pods before and behind them:
-/// what a history of single commands seldom comes to. `batch`: the most commands an entry has.
+/// A StatefulSet with Pods, those that come after it under its name, and the ends of its Pods
+/// before and behind them: what a history of single commands seldom comes to. `batch`: the most
+/// commands an entry has.
 pub fn succession(batch: usize) -> BoxedStrategy<Vec<Step>> {
     let of = |id: StatefulSetId| {
         let pods = || {

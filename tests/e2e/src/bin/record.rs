@@ -1,5 +1,5 @@
-//! `cargo xtask record`: makes a build store every kind of state, and writes `stored.tar.gz` and `answers.json` in
-//! `tests/compat/releases`.
+//! `cargo xtask record`: makes a build store every kind of state, and writes `stored.tar.gz` and
+//! `answers.json` in `tests/compat/releases`.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};

@@ -94,7 +94,8 @@ impl Cluster {
         }
     }
 
-    /// Starts Nodes that have no Pod network yet, so they are not Ready. The default class has a volume on each.
+    /// Starts Nodes that have no Pod network yet, so they are not Ready. The default class has a
+    /// volume on each.
     #[must_use]
     pub fn with_nodes(mut self) -> Cluster {
         self.add_storage_class();
@@ -116,8 +117,8 @@ impl Cluster {
         }
     }
 
-    /// Starts Nodes with a default network, Debian's CNI plugins and kube-proxy in iptables mode. There is no
-    /// `StorageClass`. As on Talos, their kubelets do not see the Node's `/var/lib`.
+    /// Starts Nodes with a default network, Debian's CNI plugins and kube-proxy in iptables mode.
+    /// There is no `StorageClass`. As on Talos, their kubelets do not see the Node's `/var/lib`.
     #[must_use]
     pub fn with_ordinary_nodes(mut self) -> Cluster {
         std::fs::write(self.directory.join("ordinary"), "").expect("writes");

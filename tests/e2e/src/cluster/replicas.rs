@@ -39,8 +39,8 @@ impl Replicas {
         .await
     }
 
-    /// Runs the commands of a section, checks their exit codes and the output that it shows, and waits until replicas
-    /// and agents are ready.
+    /// Runs the commands of a section, checks their exit codes and the output that it shows, and
+    /// waits until replicas and agents are ready.
     async fn install(cluster: Cluster, page: &str, heading: &str, checkout: &TempDir) -> Replicas {
         let section = Page::read(page).section(heading);
         assert!(
@@ -176,7 +176,8 @@ impl Fixture for Replicas {
     }
 }
 
-/// A directory with a copy of `deploy`, in which the replicas have the election timeouts of the tests.
+/// A directory with a copy of `deploy`, in which the replicas have the election timeouts of the
+/// tests.
 pub fn checkout() -> TempDir {
     let root = tempfile::tempdir().expect("a temporary directory");
     run(Command::new("cp")
@@ -204,8 +205,9 @@ pub fn manifests() -> TempDir {
     root
 }
 
-/// That copy for Helm. Three Nodes share this machine, so an agent may not run for seconds, and needs a longer lease.
-/// A test may create the Secret `archive` with the address and the credentials of its own S3 server.
+/// That copy for Helm. Three Nodes share this machine, so an agent may not run for seconds, and
+/// needs a longer lease. A test may create the Secret `archive` with the address and the
+/// credentials of its own S3 server.
 pub fn chart() -> TempDir {
     let root = checkout();
     for (default, value) in [

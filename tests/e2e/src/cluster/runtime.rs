@@ -1,4 +1,5 @@
-//! Calls the real CNI bridge plugin as a container runtime does, in orders that a kubelet cannot be made to produce.
+//! Calls the real CNI bridge plugin as a container runtime does, in orders that a kubelet cannot be
+//! made to produce.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -224,7 +225,8 @@ impl Runtime {
         self.uids[pod] = create(&self.pods, pod, annotations).await;
     }
 
-    /// Kills the replica, and starts one of a build on its data. Without options, it has no Kubernetes bridge.
+    /// Kills the replica, and starts one of a build on its data. Without options, it has no
+    /// Kubernetes bridge.
     pub fn restart_replica(&mut self, binary: &Path, options: &[&str]) {
         self.replica.kill();
         self.replica.end();
@@ -233,7 +235,8 @@ impl Runtime {
         self.replica.line(|line| line.contains("\"ready\""));
     }
 
-    /// Kills the agent, starts one of a build, and waits until that takes calls. It may not be ready yet.
+    /// Kills the agent, starts one of a build, and waits until that takes calls. It may not be
+    /// ready yet.
     pub async fn restart_agent(&mut self, binary: &Path, options: &[&str]) {
         self.kill_agent();
         self.agent = start_agent(binary, self.files.path(), GROUP, options);
@@ -248,7 +251,8 @@ impl Runtime {
         self.agent.end();
     }
 
-    /// Waits until the spool is empty and the ledger has exactly these containers, each with its address.
+    /// Waits until the spool is empty and the ledger has exactly these containers, each with its
+    /// address.
     pub async fn settles_at(&self, expected: &[(&str, &str)]) {
         let client = Client::new([GROUP]).expect("an endpoint");
         let expected = expected.iter().copied().collect::<BTreeMap<_, _>>();

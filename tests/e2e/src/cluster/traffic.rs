@@ -24,7 +24,8 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Returns once each of these Pods leaves from the egress IP. The server ignores every other source.
+    /// Returns once each of these Pods leaves from the egress IP. The server ignores every other
+    /// source.
     pub fn start(cluster: &Cluster, pods: &[IpAddr], egress_ip: IpAddr) -> Traffic {
         let stop = Arc::new(AtomicBool::new(false));
         let start_flow = |pod: &IpAddr| {

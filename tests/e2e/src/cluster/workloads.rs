@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 
 use super::nodes::Cluster;
 
-/// Whether a host of the LAN has this address. Nothing listens in the Pods, so they refuse connections.
+/// Whether a host of the LAN has this address. Nothing listens in the Pods, so they refuse
+/// connections.
 pub fn is_reachable(address: &str) -> bool {
     let to = SocketAddr::new(address.parse().expect("an address"), 9);
     TcpStream::connect_timeout(&to, Duration::from_secs(1))
@@ -101,7 +102,8 @@ impl Cluster {
         pod
     }
 
-    /// Installs the stand-ins for Multus and whereabouts, and the CRDs. The controller has started without them.
+    /// Installs the stand-ins for Multus and whereabouts, and the CRDs. The controller has started
+    /// without them.
     pub fn install_multus(&self) {
         for node in self.powered() {
             self.on(

@@ -173,7 +173,8 @@ impl Fixture {
             .collect()
     }
 
-    /// Lets another Raft cluster watch this API server at once, as if the previous one had been gone for long.
+    /// Lets another Raft cluster watch this API server at once, as if the previous one had been
+    /// gone for long.
     pub async fn forget_groups(&self) {
         forget_groups(&self.api).await;
     }
@@ -205,9 +206,9 @@ impl Fixture {
         self.asked().into_iter().filter(write).collect()
     }
 
-    /// Creates one object of each kind that is followed, and waits until the bridge has reacted to each. Then the
-    /// bridge has also seen all earlier changes to objects of these kinds. The objects are deleted again. (In mode
-    /// `antrea` nothing shows that a Pod was seen.)
+    /// Creates one object of each kind that is followed, and waits until the bridge has reacted to
+    /// each. Then the bridge has also seen all earlier changes to objects of these kinds. The
+    /// objects are deleted again. (In mode `antrea` nothing shows that a Pod was seen.)
     pub async fn sync_watches(&self) {
         static SYNCS: AtomicUsize = AtomicUsize::new(0);
         let name = format!("sync-{}", SYNCS.fetch_add(1, Ordering::Relaxed));
@@ -323,8 +324,8 @@ pub fn namespace_of(object: &Value) -> &str {
 fn is_left(object: &Value) -> bool {
     match object["kind"].as_str() {
         Some("Namespace") => name_of(object).starts_with("harness-"),
-        // Events about cluster-scoped objects are in the default namespace, and would be taken for Events about an
-        // object of the same name.
+        // Events about cluster-scoped objects are in the default namespace, and would be taken for
+        // Events about an object of the same name.
         Some("Event") => true,
         _ => namespace_of(object).is_empty() || namespace_of(object).starts_with("harness-"),
     }

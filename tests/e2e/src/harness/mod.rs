@@ -172,7 +172,8 @@ impl Harness {
         }
     }
 
-    /// Waits until the bridge has seen all changes to objects up to now, and its proposals are decided.
+    /// Waits until the bridge has seen all changes to objects up to now, and its proposals are
+    /// decided.
     pub async fn seen(&self) {
         self.fixture.sync_watches().await;
     }
@@ -216,8 +217,8 @@ impl Harness {
         }
     }
 
-    /// How many leader sessions the running replicas have begun. The counters of a bridge, its memory of objects and
-    /// its unwritten Events end with the session.
+    /// How many leader sessions the running replicas have begun. The counters of a bridge, its
+    /// memory of objects and its unwritten Events end with the session.
     pub fn leader_sessions(&mut self) -> usize {
         self.log()
             .iter()
@@ -276,11 +277,12 @@ impl Harness {
         }
     }
 
-    /// Checks what must hold at the end of every test: nothing was forbidden to the bridge, and all replicas have the
-    /// same, whole ledger.
+    /// Checks what must hold at the end of every test: nothing was forbidden to the bridge, and all
+    /// replicas have the same, whole ledger.
     pub async fn end(self) {
-        // (A namespace that is being deleted refuses new objects, which is no question of rights. An API server that
-        // has just started may not have read the roles yet, and allows the same request a moment later.)
+        // (A namespace that is being deleted refuses new objects, which is no question of rights.
+        // An API server that has just started may not have read the roles yet, and allows the same
+        // request a moment later.)
         let asked = self.asked();
         let what = |event: &Value| {
             let object = &event["objectRef"];

@@ -25,7 +25,8 @@ pub fn external_pool(name: &str, ranges: &[Value]) -> Value {
     json!({"metadata": {"name": name}, "spec": {"ipRanges": ranges, "nodeSelector": {}}})
 }
 
-/// A StatefulSet whose Pods draw from these pools. If `pools` is empty, they draw from those of their Namespace.
+/// A StatefulSet whose Pods draw from these pools. If `pools` is empty, they draw from those of
+/// their Namespace.
 pub fn set(namespace: &str, name: &str, replicas: u32, pools: &str) -> Value {
     let mut set = json!({
         "metadata": {"namespace": namespace, "name": name},

@@ -41,8 +41,8 @@ pub fn run_of(start: &str, count: u32) -> Vec<String> {
 }
 
 impl Harness {
-    /// Waits until the status of an IPPool shows exactly these addresses for a StatefulSet, one for each ordinal from
-    /// `first` on.
+    /// Waits until the status of an IPPool shows exactly these addresses for a StatefulSet, one for
+    /// each ordinal from `first` on.
     #[track_caller]
     pub fn holds<'a>(
         &'a self,
@@ -98,7 +98,8 @@ impl Harness {
             .await;
     }
 
-    /// Waits until an object has this condition. That of a pool must be for the pool's newest generation.
+    /// Waits until an object has this condition. That of a pool must be for the pool's newest
+    /// generation.
     pub async fn condition(
         &self,
         kind: Kind,

@@ -25,8 +25,8 @@ struct Proxy {
 }
 
 impl Fixture {
-    /// Routes the bridge through such a proxy. `intercept` gets each request, and returns an answer in the API server's
-    /// place or `None` to let the request pass.
+    /// Routes the bridge through such a proxy. `intercept` gets each request, and returns an answer
+    /// in the API server's place or `None` to let the request pass.
     pub async fn route_through(
         &self,
         intercept: impl Fn(&Parts) -> BoxFuture<'static, Option<Response>> + Send + Sync + 'static,
@@ -72,7 +72,8 @@ async fn pass(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
     }
 }
 
-/// The headers that describe the body, or the wanted answer. Other headers are for one connection only.
+/// The headers that describe the body, or the wanted answer. Other headers are for one connection
+/// only.
 fn of_content(headers: &HeaderMap) -> HeaderMap {
     let kept = [ACCEPT, CONTENT_TYPE].into_iter();
     kept.filter_map(|name| headers.get(&name).cloned().map(|value| (name, value)))

@@ -86,8 +86,8 @@ impl Recorder {
         of.flat_map(|(_, versions)| versions.clone()).collect()
     }
 
-    /// Fails if the status of an object has ever gone back to an older state of the ledger. Returns how many versions
-    /// were seen.
+    /// Fails if the status of an object has ever gone back to an older state of the ledger. Returns
+    /// how many versions were seen.
     pub fn never_fell(&mut self) -> usize {
         // A recording task ends only by a panic.
         if let Some(Err(lost)) = self.tasks.try_join_next() {

@@ -39,8 +39,8 @@ fn by_ordinal(reservation: &Value) -> BTreeMap<u32, Vec<IpAddr>> {
 }
 
 impl Harness {
-    /// Waits until the Reservation of each StatefulSet shows what the ledger holds for it. Reservations are written a
-    /// little after everything else.
+    /// Waits until the Reservation of each StatefulSet shows what the ledger holds for it.
+    /// Reservations are written a little after everything else.
     pub async fn reservations_are_shown(&self) {
         let deadline = Instant::now() + PATIENCE;
         loop {

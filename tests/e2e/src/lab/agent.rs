@@ -191,7 +191,8 @@ impl Agent {
         );
     }
 
-    /// Waits until a leader has renewed its lease this many more times. At rest that happens twice a second.
+    /// Waits until a leader has renewed its lease this many more times. At rest that happens twice
+    /// a second.
     #[track_caller]
     pub fn expect_renewals(&self, count: u64) {
         let renewals = || self.metric("lease_renewals_total", "");

@@ -1,5 +1,5 @@
-//! A stand-in for Cilium's agents. It chooses each policy's gateway as `pkg/egressgateway` of Cilium 1.20 does, and
-//! forwards nothing.
+//! A stand-in for Cilium's agents. It chooses each policy's gateway as `pkg/egressgateway` of
+//! Cilium 1.20 does, and forwards nothing.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -103,7 +103,8 @@ impl Cilium {
         .expect("it has")
     }
 
-    /// Waits until a Node other than `not` SNATs the policy's traffic to this IP, and returns that Node.
+    /// Waits until a Node other than `not` SNATs the policy's traffic to this IP, and returns that
+    /// Node.
     #[track_caller]
     pub fn expect_gateway(&self, policy: &str, address: IpAddr, not: u8) -> u8 {
         match self

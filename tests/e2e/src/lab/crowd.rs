@@ -1,6 +1,7 @@
 //! Tens of thousands of UDP flows from one Pod to the outside, most of them on shared ports.
 //!
-//! A flow needs no socket of its own, and a datagram from the server passes only if every Node has the right entry.
+//! A flow needs no socket of its own, and a datagram from the server passes only if every Node has
+//! the right entry.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
@@ -55,7 +56,8 @@ impl Crowd {
         Crowd { clients, servers }
     }
 
-    /// Lets the server send a number on each flow, and counts those on which the Pod does not get it.
+    /// Lets the server send a number on each flow, and counts those on which the Pod does not get
+    /// it.
     pub fn count_broken(&self) -> usize {
         // The Pod's Node may still be converting its entries.
         let deadline = Instant::now() + PATIENCE;

@@ -9,8 +9,8 @@ use super::route::Route;
 use super::ticker::Ticker;
 use super::wait::until;
 
-/// Sends numbered datagrams there and back. Each route has one flow that lasts, and begins a new one now and then,
-/// because NAT treats the two differently.
+/// Sends numbered datagrams there and back. Each route has one flow that lasts, and begins a new
+/// one now and then, because NAT treats the two differently.
 pub struct Flows(Ticker<State>);
 
 struct State {

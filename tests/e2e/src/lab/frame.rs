@@ -1,4 +1,5 @@
-//! The Ethernet frames that the observer sends and reads. They are parsed by offset, which is cheap in a debug build.
+//! The Ethernet frames that the observer sends and reads. They are parsed by offset, which is cheap
+//! in a debug build.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::SystemTime;

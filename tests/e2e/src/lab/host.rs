@@ -170,7 +170,8 @@ impl Host {
         .out
     }
 
-    /// Does `add` or `delete` for addresses of `eth0`. The host never chooses them as its own source.
+    /// Does `add` or `delete` for addresses of `eth0`. The host never chooses them as its own
+    /// source.
     #[track_caller]
     pub fn change_addresses(self, verb: &str, [four, six]: Dual) {
         self.shell(&format!("ip address {verb} {four}/32 dev eth0"));

@@ -1,4 +1,5 @@
-//! The lab: an API server, three replicas, four Nodes with agents and Pods, and an observer on their LAN.
+//! The lab: an API server, three replicas, four Nodes with agents and Pods, and an observer on
+//! their LAN.
 
 pub mod agent;
 pub mod cilium;
@@ -74,7 +75,8 @@ impl Fixture for Lab {
         };
         let control_plane = ControlPlane::start(setup).expect("a control plane");
         control_plane.install_crds();
-        // Replicas, agents and the observer inherit this, so that the load of other tests cannot either.
+        // Replicas, agents and the observer inherit this, so that the load of other tests cannot
+        // either.
         if let Err(error) = rustix::process::setpriority_process(None, -5) {
             println!("the lab runs at the usual priority: {error}");
         }
@@ -162,7 +164,8 @@ impl Lab {
 
     /// Runs something between two cases of the other labs.
     ///
-    /// Whoever waits for the commit mutex of one namespace holds the lock of nfnetlink, which all namespaces share.
+    /// Whoever waits for the commit mutex of one namespace holds the lock of nfnetlink, which all
+    /// namespaces share.
     pub fn alone<T>(&mut self, work: impl FnOnce(&mut Lab) -> T) -> T {
         self.kernel.lock().expect("locks");
         let result = work(self);
@@ -243,7 +246,8 @@ impl Lab {
         self.agent(1).expect_renewals(2);
     }
 
-    /// Waits until no Node is reported for its link or its tunnel, so that no address is about to move for that.
+    /// Waits until no Node is reported for its link or its tunnel, so that no address is about to
+    /// move for that.
     #[track_caller]
     pub fn expect_working_links(&mut self) {
         self.agent(1).expect_renewals(2);
@@ -278,7 +282,8 @@ impl Lab {
         }
     }
 
-    /// Ends the agents and removes what they have made, so that a case that has failed takes no other with it.
+    /// Ends the agents and removes what they have made, so that a case that has failed takes no
+    /// other with it.
     pub fn reset_nodes(&mut self) {
         for agent in &mut self.agents {
             agent.kill();
@@ -286,7 +291,8 @@ impl Lab {
         }
     }
 
-    /// Creates the Egress `main` for the first Pod of each Node, and waits until their traffic leaves by this Node.
+    /// Creates the Egress `main` for the first Pod of each Node, and waits until their traffic
+    /// leaves by this Node.
     #[track_caller]
     pub fn main_egress_on(&self, node: u8) {
         self.objects.create_egress("main", &SELECTED, MAIN);
@@ -294,8 +300,8 @@ impl Lab {
         expect_sources(&SELECTED, MAIN);
     }
 
-    /// Waits until the leader has given a Node up, and other Nodes host `main`. Returns when the first of these was
-    /// seen.
+    /// Waits until the leader has given a Node up, and other Nodes host `main`. Returns when the
+    /// first of these was seen.
     #[track_caller]
     pub fn expect_takeover(&self, from: u8) -> SystemTime {
         self.replicas.expect_session(from, "none");

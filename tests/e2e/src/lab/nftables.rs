@@ -41,12 +41,13 @@ pub fn generation(node: u8) -> u32 {
     u32::from_be_bytes(*answer[24..].first_chunk().expect("it is long enough"))
 }
 
-/// Flushes the ruleset, as a firewall does when it reloads. The same transaction restores the CNI's table.
+/// Flushes the ruleset, as a firewall does when it reloads. The same transaction restores the CNI's
+/// table.
 pub const FLUSH: &str =
     r#"cni=$(nft list table inet cni); printf 'flush ruleset\n%s\n' "$cni" | nft --file -"#;
 
-/// Commits ever larger batches like those of a full sync of kube-proxy, until one holds the commit mutex this long.
-/// Returns how long that one held it.
+/// Commits ever larger batches like those of a full sync of kube-proxy, until one holds the commit
+/// mutex this long. Returns how long that one held it.
 pub fn hold_commit_mutex(node: u8, least: Duration) -> Duration {
     /// The size that was enough the last time.
     static TABLES: AtomicU32 = AtomicU32::new(4);
@@ -92,13 +93,16 @@ pub fn hold_commit_mutex(node: u8, least: Duration) -> Duration {
     }
 }
 
-/// Each Service has an anonymous map, for which the kernel searches all earlier ones of its table. So the time grows
-/// steeply with the size of a table, and evenly with the number of tables.
+/// Each Service has an anonymous map, for which the kernel searches all earlier ones of its table.
+/// So the time grows steeply with the size of a table, and evenly with the number of tables.
 fn table_of_services(table: u32) -> String {
     let mut batch = format!("table ip proxy-{table} {{\nchain endpoint {{ }}\n");
     for service in 0..2_000 {
-        writeln!(batch, "chain service-{service} {{ numgen random mod 2 vmap {{ 0 : goto endpoint, 1 : drop }}; }}")
-            .expect("writing to a string cannot fail");
+        writeln!(
+            batch,
+            "chain service-{service} {{ numgen random mod 2 vmap {{ 0 : goto endpoint, 1 : drop }}; }}"
+        )
+        .expect("writing to a string cannot fail");
     }
     batch + "}\n"
 }

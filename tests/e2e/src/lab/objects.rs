@@ -33,7 +33,8 @@ pub fn applied_to<P: ToString>(pods: &[P]) -> Value {
 }
 
 impl Objects {
-    /// Declares the Nodes and the pools. Routed Pods are in the CIDRs of their Nodes, and bridged ones in IPPools.
+    /// Declares the Nodes and the pools. Routed Pods are in the CIDRs of their Nodes, and bridged
+    /// ones in IPPools.
     pub fn declare_lan(&self) {
         for number in NODES {
             self.create_node(number);
@@ -282,7 +283,8 @@ impl Objects {
         );
     }
 
-    /// Waits until the condition `IPAssigned` of an Egress is false, with one of these texts. It may name a Node.
+    /// Waits until the condition `IPAssigned` of an Egress is false, with one of these texts. It
+    /// may name a Node.
     #[track_caller]
     pub fn expect_denied(&self, egress: &str, texts: &[&str]) {
         let fits = |it: &(String, Value)| texts.iter().any(|text| denies(&it.1, text));
@@ -293,7 +295,8 @@ impl Objects {
         );
     }
 
-    /// Waits until the condition `TrafficPasses` of an Egress has this reason, and returns its message.
+    /// Waits until the condition `TrafficPasses` of an Egress has this reason, and returns its
+    /// message.
     #[track_caller]
     pub fn expect_fault(&self, egress: &str, reason: &str) -> String {
         let look = || condition(&self.get(Kind::Egress, egress), "TrafficPasses");

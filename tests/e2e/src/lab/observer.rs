@@ -1,4 +1,5 @@
-//! Probes the LAN for the IPs of the Egress `main` every 5 ms, and records which hosts use any egress IP.
+//! Probes the LAN for the IPs of the Egress `main` every 5 ms, and records which hosts use any
+//! egress IP.
 
 use std::io::IoSliceMut;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -14,7 +15,8 @@ use super::host::{MAIN, is_of_pools, mac};
 use super::ticker::Ticker;
 use super::wait::{as_soon_as, until};
 
-/// It listens at the router's port with one socket, so the frames are in the order of their arrival.
+/// It listens at the router's port with one socket, so the frames are in the order of their
+/// arrival.
 pub struct Observer(Ticker<State>);
 
 struct State {
@@ -101,8 +103,8 @@ impl Observer {
             .collect()
     }
 
-    /// Waits until other Nodes send UDP from both IPs of `main`, which this Node has used after a moment. Returns the
-    /// longer of the two gaps since its last frame.
+    /// Waits until other Nodes send UDP from both IPs of `main`, which this Node has used after a
+    /// moment. Returns the longer of the two gaps since its last frame.
     #[track_caller]
     pub fn expect_gap(&self, node: u8, since: SystemTime) -> Duration {
         let gaps = || {

@@ -1,6 +1,8 @@
-//! Two routed racks with FRR and BIRD, into which `tests/e2e/lan/racks` turns the LAN until the next case.
+//! Two routed racks with FRR and BIRD, into which `tests/e2e/lan/racks` turns the LAN until the
+//! next case.
 //!
-//! The pools are then in no Node's subnet. node1 and node2 share a router, and so do node3 and node4.
+//! The pools are then in no Node's subnet. node1 and node2 share a router, and so do node3 and
+//! node4.
 
 use std::net::IpAddr;
 
@@ -32,8 +34,8 @@ pub fn build(lab: &mut Lab) {
     lab.change(Host::Router, "./racks build", "./racks remove");
 }
 
-/// Builds the racks, and waits until the agents' speakers have their sessions: eBGP from a 4-byte ASN to FRR, and iBGP
-/// to BIRD, all with TCP MD5.
+/// Builds the racks, and waits until the agents' speakers have their sessions: eBGP from a 4-byte
+/// ASN to FRR, and iBGP to BIRD, all with TCP MD5.
 #[track_caller]
 pub fn build_with_speakers(lab: &mut Lab) {
     build(lab);
@@ -76,7 +78,8 @@ pub fn expect_peers(count: usize) {
     );
 }
 
-/// For each family: whether the router of a Node's rack has a route by that Node, be it the best or not.
+/// For each family: whether the router of a Node's rack has a route by that Node, be it the best or
+/// not.
 pub fn has_routes(node: u8, addresses: Dual) -> [bool; 2] {
     [0, 1].map(|family: usize| {
         let hops = Host::Router.shell(&format!(
@@ -88,7 +91,8 @@ pub fn has_routes(node: u8, addresses: Dual) -> [bool; 2] {
     })
 }
 
-/// The egress IPs to which the spine has a route. Unlike a question to a router, this wakes no daemon up.
+/// The egress IPs to which the spine has a route. Unlike a question to a router, this wakes no
+/// daemon up.
 pub fn routed() -> Vec<IpAddr> {
     let routes = Host::Router.shell("ip -4 route show proto bird; ip -6 route show proto bird");
     routes

@@ -114,8 +114,8 @@ impl Replicas {
         }
     }
 
-    /// Restarts all, if needed, so that they let agents idle as in a large cluster, or no longer do. It takes a debug
-    /// build.
+    /// Restarts all, if needed, so that they let agents idle as in a large cluster, or no longer
+    /// do. It takes a debug build.
     pub fn set_idling(&mut self, lets_idle: bool) {
         let variable = ("FAILPOINT_LARGE_CLUSTER".to_owned(), String::new());
         if self.group.environment.contains(&variable) != lets_idle {
@@ -271,7 +271,8 @@ impl Replicas {
             .collect()
     }
 
-    /// Waits until each of these addresses is realised where the ledger has placed it, on a Node that fits.
+    /// Waits until each of these addresses is realised where the ledger has placed it, on a Node
+    /// that fits.
     #[track_caller]
     pub fn expect_realised(&self, addresses: &[IpAddr], fits: impl Fn(u8) -> bool) {
         let missing = || {
@@ -342,7 +343,8 @@ impl Replicas {
             .revision
     }
 
-    /// The Nodes on which the ledger has had an address at a revision and later, the earliest first.
+    /// The Nodes on which the ledger has had an address at a revision and later, the earliest
+    /// first.
     pub fn history(&self, address: IpAddr, revision: u64) -> Vec<u8> {
         let request = v1::HistoryRequest {
             read: None,

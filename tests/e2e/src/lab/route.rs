@@ -13,7 +13,8 @@ use super::wait::{PATIENCE, until};
 
 /// The port of the servers.
 pub const PORT: u16 = 7;
-/// How long one attempt waits. The kernel usually delivers a packet before the call that sends it returns.
+/// How long one attempt waits. The kernel usually delivers a packet before the call that sends it
+/// returns.
 const ATTEMPT: Duration = Duration::from_millis(100);
 
 /// The way from a client to a server.

@@ -6,9 +6,11 @@ use std::net::IpAddr;
 use super::frame::Frame;
 use super::host::{is_of_pools, mac};
 
-/// Checks that no frame has a foreign source, and that Nodes took turns with each address in the ledger's order.
+/// Checks that no frame has a foreign source, and that Nodes took turns with each address in the
+/// ledger's order.
 ///
-/// `placed` gives that order. A Node may miss its turn, but it may not come back after its successor has begun.
+/// `placed` gives that order. A Node may miss its turn, but it may not come back after its
+/// successor has begun.
 pub fn verdict(frames: &[Frame], placed: impl Fn(IpAddr) -> Vec<u8>) -> Result<(), String> {
     let mut turns = BTreeMap::<IpAddr, Vec<&Frame>>::new();
     for frame in frames {

@@ -3,8 +3,8 @@
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
-/// How long anything may take. It is shorter than the lifetime of an address and than the lease of a restart, so that
-/// no case passes because one of those has run out.
+/// How long anything may take. It is shorter than the lifetime of an address and than the lease of
+/// a restart, so that no case passes because one of those has run out.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause between two looks that make work for a server.
 const PAUSE: Duration = Duration::from_millis(40);

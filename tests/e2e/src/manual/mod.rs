@@ -1,4 +1,5 @@
-//! Runs the pages of the manual as a reader would: each code block in order, in the root of a checkout.
+//! Runs the pages of the manual as a reader would: each code block in order, in the root of a
+//! checkout.
 //!
 //! | in a page | the test |
 //! |---|---|

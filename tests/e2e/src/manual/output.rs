@@ -1,8 +1,8 @@
 //! Compares the output that a page shows with the real one.
 //!
-//! Both must have the same lines with the same words. Only these may differ, because they change from run to run: the
-//! widths of columns, ages, times, revisions, IDs, which Node or replica was chosen, and the counters in a table of
-//! replicas. A shown line `...` stands for any lines.
+//! Both must have the same lines with the same words. Only these may differ, because they change
+//! from run to run: the widths of columns, ages, times, revisions, IDs, which Node or replica was
+//! chosen, and the counters in a table of replicas. A shown line `...` stands for any lines.
 
 const NODE: &str = "<node>";
 const REPLICA: &str = "<replica>";

@@ -11,7 +11,8 @@ use crate::control_plane::ControlPlane;
 
 /// Some commands, such as `kubectl rollout status`, would wait forever.
 const COMMAND_TIMEOUT: &str = "5m";
-/// A reader takes a moment between two commands, and repeats one whose output lags. Longer waits must be in the page.
+/// A reader takes a moment between two commands, and repeats one whose output lags. Longer waits
+/// must be in the page.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A reader has none of the tests' variables, such as a longer timeout.
@@ -84,7 +85,8 @@ impl<'a> Terminal<'a> {
         }
     }
 
-    /// As in a terminal, errors are part of the output, and a pipeline has the exit code of its last command.
+    /// As in a terminal, errors are part of the output, and a pipeline has the exit code of its
+    /// last command.
     fn run(&self, command: &str) -> Ran {
         let quoted = command.replace('\'', r"'\''");
         let script =

@@ -63,7 +63,8 @@ fn holder<'a>(rows: &'a Rows, address: &str) -> Option<&'a Held> {
         .map(|grant| &grant.held)
 }
 
-/// A Service keeps its address until it has none or is gone, also without the annotation that named the pool.
+/// A Service keeps its address until it has none or is gone, also without the annotation that named
+/// the pool.
 async fn services_keep_their_addresses(harness: &Harness, space: &str) {
     let without = json!({"metadata": {"annotations": {POOL: null}}});
     harness
@@ -84,8 +85,8 @@ async fn services_keep_their_addresses(harness: &Harness, space: &str) {
     );
 }
 
-/// Somebody deletes the object that shows a static Pod. The kubelet makes another one, and the Pod runs all the time.
-/// A leader that is elected in between has never seen the object.
+/// Somebody deletes the object that shows a static Pod. The kubelet makes another one, and the Pod
+/// runs all the time. A leader that is elected in between has never seen the object.
 async fn a_static_pod_keeps_its_address(harness: &Harness, space: &str) {
     let pod = Held::Other(format!("{space}/dns-node1"));
     harness.api.delete_now(Kind::Pod, space, "dns-node1").await;

@@ -1,4 +1,5 @@
-//! promtool checks the rules and the panels' expressions, and shows that each alert fires and clears.
+//! promtool checks the rules and the panels' expressions, and shows that each alert fires and
+//! clears.
 
 use std::process::Command;
 

@@ -1,4 +1,5 @@
-//! Mode `antrea`: other writers update `status.ipAddresses` concurrently, as Antrea's controller and agents do.
+//! Mode `antrea`: other writers update `status.ipAddresses` concurrently, as Antrea's controller
+//! and agents do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -43,7 +44,8 @@ fn take_down(entry: &mut Value) {
         .remove("pod");
 }
 
-/// Reads a pool, changes its list and writes it over that version. Does so again if another writer was faster.
+/// Reads a pool, changes its list and writes it over that version. Does so again if another writer
+/// was faster.
 async fn change(api: &Api, name: &str, mut change: impl FnMut(&mut Vec<Value>)) {
     let pools = api.of(Kind::IpPool, "");
     loop {
@@ -171,7 +173,8 @@ impl Writer {
         }
     }
 
-    /// Sets up a Pod of no StatefulSet. It gets the lowest free address, as from Antrea's allocator, or any free one.
+    /// Sets up a Pod of no StatefulSet. It gets the lowest free address, as from Antrea's
+    /// allocator, or any free one.
     fn allocate(&mut self, list: &mut Vec<Value>, mine: &mut BTreeMap<String, Value>) {
         let taken: BTreeSet<&str> = list.iter().map(address).collect();
         let free: Vec<String> = all_addresses()
@@ -328,8 +331,8 @@ async fn busy_writers_of_one_list_lose_no_entries() {
     harness.end().await;
 }
 
-/// Waits until the list has exactly the entries of the other writers and those that the ledger holds for these
-/// StatefulSets.
+/// Waits until the list has exactly the entries of the other writers and those that the ledger
+/// holds for these StatefulSets.
 async fn at_rest(
     harness: &Harness,
     space: &str,
@@ -470,7 +473,8 @@ async fn dropped_entries_of_running_pods_are_restored() {
         back,
     )
     .await;
-    // A Pod is deleted, and its agent takes it down. Its StatefulSet is gone, so the entry is removed.
+    // A Pod is deleted, and its agent takes it down. Its StatefulSet is gone, so the entry is
+    // removed.
     api.delete(Kind::Pod, &space, "web-0").await;
     api.until(Kind::Pod, &space, "web-0", "an end", |it| it.is_none())
         .await;
@@ -596,8 +600,8 @@ fn of_pod(address: &str, number: usize) -> Value {
     entry
 }
 
-/// A StatefulSet whose entries do not fit into the list has no address that Antrea's agents know, whatever the ledger
-/// holds. Its Reservation says so, and so does an Event.
+/// A StatefulSet whose entries do not fit into the list has no address that Antrea's agents know,
+/// whatever the ledger holds. Its Reservation says so, and so does an Event.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reservation_is_granted_only_once_the_list_has_it() {
     let (harness, _kubelet) = harness().await;

@@ -1,4 +1,5 @@
-//! A fake antrea-controller: its heartbeats, Pod and configuration as API objects, without a process.
+//! A fake antrea-controller: its heartbeats, Pod and configuration as API objects, without a
+//! process.
 
 use std::time::Instant;
 
@@ -62,8 +63,8 @@ pub impl Fixture {
             .await;
     }
 
-    /// Creates Antrea's configuration with these features in it, which are the same for controller and agents. It is
-    /// deleted when the test is over.
+    /// Creates Antrea's configuration with these features in it, which are the same for controller
+    /// and agents. It is deleted when the test is over.
     async fn configure_antrea(&self, features: &Value) {
         // JSON is YAML, too.
         let text = json!({"featureGates": features}).to_string();
@@ -88,7 +89,8 @@ pub impl Fixture {
         self.antrea_controller_beats(pod, &now()).await;
     }
 
-    /// Starts a component of Antrea in a Pod of this name. The Pod is deleted when the test is over.
+    /// Starts a component of Antrea in a Pod of this name. The Pod is deleted when the test is
+    /// over.
     async fn start_of_antrea(&self, pod: &str, component: &str) {
         let labels = json!({"app": "antrea", "component": component});
         let object = json!({

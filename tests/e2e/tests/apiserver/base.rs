@@ -1,4 +1,5 @@
-//! `deploy/`: what an operator applies, and that it works. The CRDs are a kustomize base of their own.
+//! `deploy/`: what an operator applies, and that it works. The CRDs are a kustomize base of their
+//! own.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -121,8 +122,8 @@ async fn certificates_job(fixture: &Fixture, places: &Places, directory: &Path) 
     job
 }
 
-/// Makes the Secrets that the Pods wait for. The daily job may run at the same time as the first: whoever is late fails,
-/// and finds all well when it tries again.
+/// Makes the Secrets that the Pods wait for. The daily job may run at the same time as the first:
+/// whoever is late fails, and finds all well when it tries again.
 async fn make_secrets(fixture: &Fixture, places: &Places, directory: &Path) {
     let mut jobs = Vec::new();
     for _ in 0..3 {
@@ -160,7 +161,8 @@ async fn make_secrets(fixture: &Fixture, places: &Places, directory: &Path) {
     assert_eq!(secrets(), before);
 }
 
-/// Starts a process with the arguments, the environment and the files of a replica's Pod. Returns also its container.
+/// Starts a process with the arguments, the environment and the files of a replica's Pod. Returns
+/// also its container.
 async fn start(
     fixture: &Fixture,
     places: &Places,

@@ -1,4 +1,5 @@
-//! The validation and the status of BGPPolicies, with exactly the RBAC permissions that `deploy/gateway` grants.
+//! The validation and the status of BGPPolicies, with exactly the RBAC permissions that
+//! `deploy/gateway` grants.
 
 use holdfast_e2e::harness::{Fixture, Harness, Kind, node};
 use holdfast_test_support::ROOT;

@@ -18,7 +18,8 @@ const CRDS: &str =
 /// Prints the size and the StorageClass of the claim template.
 const CLAIM: &str = "kubectl -n holdfast get statefulset/holdfast \
     --output=jsonpath={..volumeClaimTemplates[0]..storage}/{..storageClassName}";
-/// Does the work of the Job controller and the kubelet for the hook, with its arguments and its ServiceAccount.
+/// Does the work of the Job controller and the kubelet for the hook, with its arguments and its
+/// ServiceAccount.
 const RUN_HOOK: &str = r#"
     job() { kubectl -n holdfast "$1" job/holdfast-crds "${@:2}"; }
     job wait --for=create --timeout=1m
@@ -109,7 +110,8 @@ impl Operator<'_> {
         ));
     }
 
-    /// Leaves what deleting the Namespace leaves of a release. No controller removes the finalizer of a PVC here.
+    /// Leaves what deleting the Namespace leaves of a release. No controller removes the finalizer
+    /// of a PVC here.
     fn delete_namespace(&self) {
         self.run(
             "kubectl -n holdfast delete statefulset/holdfast --cascade=foreground
@@ -291,10 +293,9 @@ fn the_template_applies_and_again_with_another_image(operator: &Operator) {
         );
         format!("{template} | kubectl apply --server-side --field-manager=holdfast -f -")
     };
-    // kubectl's default field manager would silently take over what a client-side apply has created.
-    operator.run(
-        "sed 's/description: Source IP/description: Antrea IP/' deploy/crds/crd.antrea.io.yaml | kubectl apply -f -",
-    );
+    // kubectl's default field manager would silently take over what a client-side apply has
+    // created.
+    operator.run("sed 's/description: Source IP/description: Antrea IP/' deploy/crds/crd.antrea.io.yaml | kubectl apply -f -");
     operator.refuses(&apply("holdfast:1"), "conflict");
     assert!(
         operator

@@ -8,8 +8,8 @@ use holdfast_test_support::command;
 use k8s_openapi::api::core::v1::{ConfigMap, EnvVar, Pod, Secret, Volume};
 use kube::{Api, Client};
 
-/// A process with the arguments, the environment and the files of a Pod's only container. `places` maps names of the
-/// Pod to names on this machine. The volumes become directories in `directory`.
+/// A process with the arguments, the environment and the files of a Pod's only container. `places`
+/// maps names of the Pod to names on this machine. The volumes become directories in `directory`.
 pub async fn process(
     client: &Client,
     pod: &Pod,
@@ -59,7 +59,8 @@ pub async fn process(
     process
 }
 
-/// The files of a volume. One that is claimed begins empty, and the token of the ServiceAccount is left out.
+/// The files of a volume. One that is claimed begins empty, and the token of the ServiceAccount is
+/// left out.
 async fn files(client: &Client, pod: &Pod, volume: &Volume) -> BTreeMap<String, Vec<u8>> {
     if let Some(source) = &volume.secret {
         secret(client, pod, source.secret_name.as_deref().expect("a name")).await

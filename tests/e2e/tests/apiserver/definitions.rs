@@ -98,7 +98,8 @@ async fn valid_pools_are_accepted() {
                 "10.2.2.1",
                 24,
             ),
-            // An address need not be in canonical form, and bits behind the prefix are allowed, as in Antrea's formats.
+            // An address need not be in canonical form, and bits behind the prefix are allowed, as
+            // in Antrea's formats.
             pool(
                 &json!([{"start": longest, "end": longest}]),
                 "2001:DB8::2",

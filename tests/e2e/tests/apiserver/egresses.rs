@@ -33,7 +33,8 @@ impl Harness {
         }
     }
 
-    /// Changes a Node, and waits until the ledger knows the change. `change` is a merge patch of its metadata.
+    /// Changes a Node, and waits until the ledger knows the change. `change` is a merge patch of
+    /// its metadata.
     async fn change_node(&self, name: &str, mut change: Value) {
         let version = self.rows().await.revision.to_string();
         change["labels"]["changed"] = version.as_str().into();
@@ -441,7 +442,8 @@ async fn addresses_of_egresses() {
     harness.address("second", "1.1.1.2").await;
     harness.placed(&[("second", ""), ("fourth", "")]).await;
     harness.quiescent().await;
-    // The pool returns with other ranges. New addresses are chosen in the order in which the Egresses began to wait.
+    // The pool returns with other ranges. New addresses are chosen in the order in which the
+    // Egresses began to wait.
     api.create(
         Kind::ExternalIpPool,
         &external_pool("external", &[range("1.1.3.1", "1.1.3.9")]),
@@ -639,7 +641,8 @@ async fn losing_a_node_moves_only_its_own_addresses() {
     let deleted = harness.emptied("node3").await;
     assert_eq!(moved(&cut, &deleted), carried(&cut, "node3"));
     assert_eq!(carried(&deleted, "node1").len(), 20);
-    // A capacity that is too large is clamped, and an Event says so, even if that changes nothing in the ledger.
+    // A capacity that is too large is clamped, and an Event says so, even if that changes nothing
+    // in the ledger.
     harness.capacity("node1", "255").await;
     harness
         .ledger("its capacity", |rows| {

@@ -21,7 +21,8 @@ const LEASE_VERSION: [&str; 4] = [
     "-o=jsonpath={.metadata.resourceVersion}",
 ];
 
-/// A cluster with a backup of etcd that has the StatefulSet `old`, but neither `young` nor the Egress.
+/// A cluster with a backup of etcd that has the StatefulSet `old`, but neither `young` nor the
+/// Egress.
 struct Scenario {
     harness: Harness,
     namespace: String,

@@ -1,5 +1,5 @@
-//! Leader failover while hundreds of objects are being created. The new leader continues, and no object reverts to an
-//! older state.
+//! Leader failover while hundreds of objects are being created. The new leader continues, and no
+//! object reverts to an older state.
 
 use std::collections::BTreeMap;
 

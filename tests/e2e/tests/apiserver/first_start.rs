@@ -99,8 +99,8 @@ pub impl Fixture {
         self.runs_with(namespace, name, address).await;
     }
 
-    /// Creates an Egress with an address that this writer wrote. If `node` is not empty, an agent says that this Node
-    /// hosts it.
+    /// Creates an Egress with an address that this writer wrote. If `node` is not empty, an agent
+    /// says that this Node hosts it.
     async fn egress(&self, name: &str, writer: &str, address: &str, node: &str) {
         self.api
             .create(
@@ -158,8 +158,9 @@ pub impl Fixture {
     }
 }
 
-/// Leaves StatefulSets and Pods behind: a whole StatefulSet, one that was scaled down, one whose Pods have addresses of
-/// no reservation, one without anything, and a Pod of no StatefulSet. Returns the entries.
+/// Leaves StatefulSets and Pods behind: a whole StatefulSet, one that was scaled down, one whose
+/// Pods have addresses of no reservation, one without anything, and a Pod of no StatefulSet.
+/// Returns the entries.
 async fn leave_pods(fixture: &Fixture, space: &str) -> Vec<Value> {
     let mut list = each("10.9.0.20", 0..3, (space, "web"), reserved);
     list.extend(each("10.9.0.30", 0..3, (space, "scaled"), reserved));
@@ -208,7 +209,8 @@ const PLACED: [(&str, &str, &str); 3] = [
 ];
 
 async fn leave_egresses(fixture: &Fixture, space: &str) {
-    // This Egress comes first in every order, and has no address. It must not get one of the others.
+    // This Egress comes first in every order, and has no address. It must not get one of the
+    // others.
     fixture
         .api
         .create(
@@ -227,7 +229,8 @@ async fn leave_egresses(fixture: &Fixture, space: &str) {
     fixture.service(space, "balanced", "1.1.1.2").await;
 }
 
-/// The Pod that an entry is for. An ordinal takes over what its Pod holds, so both count as the same owner.
+/// The Pod that an entry is for. An ordinal takes over what its Pod holds, so both count as the
+/// same owner.
 fn owner(entry: &Value) -> String {
     let set = &entry["owner"]["statefulSet"];
     let pod = &entry["owner"]["pod"];
@@ -486,7 +489,8 @@ async fn everything_that_antrea_left_is_adopted() {
     harness.end().await;
 }
 
-/// Work continues where Antrea left it: new Pods get free addresses, and existing reservations are used.
+/// Work continues where Antrea left it: new Pods get free addresses, and existing reservations are
+/// used.
 async fn goes_on(harness: &Harness, space: &str) {
     harness
         .api
@@ -567,8 +571,8 @@ async fn same_under_others(harness: &mut Harness, space: &str) {
     assert_eq!(after.egresses["chosen"]["status"]["egressNode"], "node2");
 }
 
-/// The external pool is deleted. The chosen addresses disappear, a user's stays in its spec, and a Service's is still
-/// held.
+/// The external pool is deleted. The chosen addresses disappear, a user's stays in its spec, and a
+/// Service's is still held.
 async fn external_pool_goes(harness: &Harness, space: &str) {
     harness
         .api
@@ -600,7 +604,8 @@ async fn external_pool_goes(harness: &Harness, space: &str) {
     );
 }
 
-/// Leaves objects behind that contradict each other. Of each pair the claim that must fail is listed first.
+/// Leaves objects behind that contradict each other. Of each pair the claim that must fail is
+/// listed first.
 async fn leave_contradictions(fixture: &Fixture, space: &str) {
     let kubelet = Kubelet::of_harnesses(fixture.api.client.clone(), Addresses::Reserved);
     fixture
@@ -775,8 +780,8 @@ async fn conflicting_claims_are_reported_and_take_nothing_from_running_pods() {
     harness.end().await;
 }
 
-/// `holdfast status` lists the skipped claims beside the conflicts. Only the replica that adopted knows the skipped
-/// claims, until its process exits. All replicas know the conflicts permanently.
+/// `holdfast status` lists the skipped claims beside the conflicts. Only the replica that adopted
+/// knows the skipped claims, until its process exits. All replicas know the conflicts permanently.
 async fn tells_what_nobody_has(
     harness: &mut Harness,
     addresses: [&str; 3],
@@ -832,8 +837,8 @@ async fn tells_what_nobody_has(
     assert_eq!(passed_over, vec![json!([]); 3]);
 }
 
-/// Checks that each running Pod has the address that it ran with, and that the Egresses have the addresses that nobody
-/// had before them.
+/// Checks that each running Pod has the address that it ran with, and that the Egresses have the
+/// addresses that nobody had before them.
 fn keeps_what_runs(world: &World, space: &str) {
     let rows = &world.rows;
     let ordinal = |ordinal| Held::Ordinal {

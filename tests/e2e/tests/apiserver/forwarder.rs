@@ -1,4 +1,5 @@
-//! A fake kubelet port-forward endpoint, to which the API server sends requests for the Node's Pods.
+//! A fake kubelet port-forward endpoint, to which the API server sends requests for the Node's
+//! Pods.
 
 use std::sync::Arc;
 
@@ -117,7 +118,8 @@ async fn forward(tls: &TlsAcceptor, stream: TcpStream, replicas: &[String]) -> R
                 ))
                 .await?;
             socket.close(None).await?;
-            // Closing a connection with unread data resets it, and the client could lose the message.
+            // Closing a connection with unread data resets it, and the client could lose the
+            // message.
             while let Some(Ok(_)) = socket.next().await {}
         }
     }

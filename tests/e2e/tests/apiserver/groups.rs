@@ -63,7 +63,8 @@ async fn a_second_group_waits_until_the_first_one_is_gone() {
         .out;
     assert!(!rows.contains("10.80.0."), "it has read nothing: {rows}");
 
-    // Another leader of the first Raft cluster goes on at once, and the second Raft cluster still waits.
+    // Another leader of the first Raft cluster goes on at once, and the second Raft cluster still
+    // waits.
     let former = harness.leader().await;
     harness.group.holdfast(&["leader", "transfer"]).expect(0);
     harness.leader_but(Some(former)).await;

@@ -1,5 +1,5 @@
-//! Random sequences of object changes. Once quiescent, the ledger and all statuses match a naive reading of the
-//! objects.
+//! Random sequences of object changes. Once quiescent, the ledger and all statuses match a naive
+//! reading of the objects.
 
 use std::time::Instant;
 

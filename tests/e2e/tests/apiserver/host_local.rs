@@ -1,4 +1,5 @@
-//! The real host-local beside `holdfast-ipam` on the imported network, for generated configurations.
+//! The real host-local beside `holdfast-ipam` on the imported network, for generated
+//! configurations.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
@@ -100,7 +101,8 @@ fn describe(result: &Value) -> Vec<String> {
         .collect()
 }
 
-/// All addresses of host-local. It stops when one of its range sets is exhausted, so each is also run alone.
+/// All addresses of host-local. It stops when one of its range sets is exhausted, so each is also
+/// run alone.
 fn exhaust_host_local(config: &Value, directory: &Path) -> BTreeSet<String> {
     let mut alone = vec![config.clone()];
     for set in config["ipam"]["ranges"].as_array().into_iter().flatten() {
@@ -129,7 +131,8 @@ fn exhaust_host_local(config: &Value, directory: &Path) -> BTreeSet<String> {
         .collect()
 }
 
-/// All addresses of the imported pools, as the plugin returns them when the agent answers with one of each family.
+/// All addresses of the imported pools, as the plugin returns them when the agent answers with one
+/// of each family.
 fn exhaust_import(plan: &Plan, directory: &Path) -> BTreeSet<String> {
     let cluster = LocalCluster::start(1, &[]);
     let files =

@@ -160,8 +160,9 @@ async fn tables_show_what_is_free_and_whether_all_is_well() {
     harness.end().await;
 }
 
-/// Kills the leader, and waits until the next one has rediscovered this many Events about objects in this namespace.
-/// The API server has these Events, and refuses them. Returns the number of the previous leader.
+/// Kills the leader, and waits until the next one has rediscovered this many Events about objects
+/// in this namespace. The API server has these Events, and refuses them. Returns the number of the
+/// previous leader.
 pub async fn another_leader_finds_again(harness: &mut Harness, space: &str, count: usize) -> usize {
     let first = harness.leader().await;
     harness.group.kill(first);
@@ -298,7 +299,8 @@ async fn a_warning_is_repeated_until_the_stateful_set_has_its_addresses() {
             .await;
         warned(&harness, name, 1).await;
     }
-    // A wait counts from the last change of its reservation, so all changes come before the clock is set.
+    // A wait counts from the last change of its reservation, so all changes come before the clock
+    // is set.
     harness
         .ledger("all Pods", |rows| rows.ordinals.len() == 4)
         .await;

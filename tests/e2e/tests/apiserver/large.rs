@@ -11,7 +11,8 @@ const REPLICAS: u32 = 20_000;
 /// The largest status that is written, in bytes of JSON.
 const LARGEST: usize = 1 << 20;
 
-/// A StatefulSet of the pool `large`. Only its first Pod is created, because that never becomes Ready.
+/// A StatefulSet of the pool `large`. Only its first Pod is created, because that never becomes
+/// Ready.
 fn set_with_one_pod(space: &str, name: &str, replicas: u32) -> Value {
     let mut large = set(space, name, replicas, "large");
     large["spec"]["podManagementPolicy"] = "OrderedReady".into();
@@ -19,8 +20,8 @@ fn set_with_one_pod(space: &str, name: &str, replicas: u32) -> Value {
     large
 }
 
-/// The list is cut to size, the addresses of running Pods go first, and a condition says so. The ledger has all
-/// addresses, in one block.
+/// The list is cut to size, the addresses of running Pods go first, and a condition says so. The
+/// ledger has all addresses, in one block.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pool_of_20_000_held_addresses() {
     let harness = Harness::start().await;
@@ -116,7 +117,8 @@ async fn a_pool_of_20_000_held_addresses() {
             &[IpAddr::from(std::net::Ipv4Addr::from(first + ordinal))]
         );
     }
-    // Once few addresses are held, the list is complete again, and the condition says nothing about it.
+    // Once few addresses are held, the list is complete again, and the condition says nothing about
+    // it.
     harness.scale(&space, "large", 10).await;
     let whole = |pool: Option<&Value>| pool.is_some_and(|pool| entries(pool).len() == 10);
     let shown = harness
@@ -135,8 +137,9 @@ async fn a_pool_of_20_000_held_addresses() {
     harness.end().await;
 }
 
-/// All replicas are lost. Listed ordinals keep their addresses, and so does a Pod that runs with one that is left out.
-/// The other ordinals get addresses again, and an Event says how many were missing.
+/// All replicas are lost. Listed ordinals keep their addresses, and so does a Pod that runs with
+/// one that is left out. The other ordinals get addresses again, and an Event says how many were
+/// missing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_group_recovers_from_a_list_that_was_cut() {
     const ORDINALS: u32 = 5_000;
@@ -186,7 +189,8 @@ async fn a_new_group_recovers_from_a_list_that_was_cut() {
         .api
         .patch_status(Kind::Pod, &space, "runs", "kubelet", &status)
         .await;
-    // After this change, the API server refuses a write of the previous leader that is still on its way.
+    // After this change, the API server refuses a write of the previous leader that is still on its
+    // way.
     let shown = harness
         .api
         .patch(

@@ -11,7 +11,8 @@ use holdfast_e2e::harness::{
 use holdfast_test_support::{free_addresses, http_get};
 use serde_json::{Value, json};
 
-/// Changes the condition Ready of the Node to which all Pods are given, and waits until the ledger knows.
+/// Changes the condition Ready of the Node to which all Pods are given, and waits until the ledger
+/// knows.
 async fn answers(harness: &Harness, status: &str) {
     let patch = json!({"status": {"conditions": [ready(status)]}});
     harness
@@ -52,8 +53,8 @@ async fn metrics_count(at: &str, addresses: u32) {
     }
 }
 
-/// The StatefulSet `first` runs with all addresses of the pool `lost`, and its Node stops answering. Returns its
-/// Namespace.
+/// The StatefulSet `first` runs with all addresses of the pool `lost`, and its Node stops
+/// answering. Returns its Namespace.
 async fn four_pods_on_a_silent_node(harness: &Harness) -> String {
     let space = harness.namespace("lost").await;
     harness.api.create(Kind::Node, &node("node")).await;
@@ -104,8 +105,8 @@ async fn give_up(harness: &Harness, space: &str, ordinal: u32, next: &str) {
     assert!(note.contains("1 needed, 0 free"), "{note}");
 }
 
-/// A Pod is deleted by force on a Node that does not answer. Another StatefulSet gets its address only when an operator
-/// fences the Node, taints it as out of service, or deletes it.
+/// A Pod is deleted by force on a Node that does not answer. Another StatefulSet gets its address
+/// only when an operator fences the Node, taints it as out of service, or deletes it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_address_of_a_pod_that_may_still_run_is_kept() {
     let mut harness = Harness::start().await;
@@ -201,8 +202,8 @@ async fn the_address_of_a_pod_that_may_still_run_is_kept() {
     harness.end().await;
 }
 
-/// A kubelet that answers again ends the containers of a Pod that was deleted meanwhile. It gets a minute beyond the Pod's
-/// grace period for that (R19.6).
+/// A kubelet that answers again ends the containers of a Pod that was deleted meanwhile. It gets a
+/// minute beyond the Pod's grace period for that (R19.6).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_address_is_free_when_the_node_has_been_ready_for_the_grace_period() {
     let harness = Harness::start().await;
@@ -232,8 +233,8 @@ async fn the_address_is_free_when_the_node_has_been_ready_for_the_grace_period()
     harness.end().await;
 }
 
-/// The clock is set ten years ahead and back. A hold of a second ends after that second, and one of a day does not end
-/// (R19.6).
+/// The clock is set ten years ahead and back. A hold of a second ends after that second, and one of
+/// a day does not end (R19.6).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_ten_years_off_ends_no_hold_early_and_hangs_none() {
     let clock = Clock::real();

@@ -21,7 +21,8 @@ use crate::collector::Collector;
 
 /// The span of the client that the test plays.
 const CLIENT: [u8; 8] = [0x11; 8];
-/// How long the spans of one request are waited for, before another is made. Replicas send theirs every 5 s.
+/// How long the spans of one request are waited for, before another is made. Replicas send theirs
+/// every 5 s.
 const EXPORT: Duration = Duration::from_secs(8);
 
 /// Where a replica serves its metrics, by its log.
@@ -61,7 +62,8 @@ fn scrape_until(listeners: &[String], amiss: impl Fn(&str) -> Vec<String>) {
     }
 }
 
-/// Makes a pool that is full, a StatefulSet that waits for it, an Egress on a Node, and one for which no Node fits.
+/// Makes a pool that is full, a StatefulSet that waits for it, an Egress on a Node, and one for
+/// which no Node fits.
 async fn declare(harness: &Harness) {
     let api = &harness.api;
     let namespace = harness.namespace("observe").await;
@@ -175,7 +177,8 @@ fn an_agent_has_the_listed_metrics(group: &LocalCluster) {
     scrape_until(&at, |answer| mismatches(answer, &[Source::Agent]));
 }
 
-/// Whether one trace leads from the client over a follower to the leader, and there to the write of the status.
+/// Whether one trace leads from the client over a follower to the leader, and there to the write of
+/// the status.
 fn has_whole_trace(spans: &[Span]) -> bool {
     let child = |parent: &Span, name: &str| {
         let is_child =

@@ -1,5 +1,5 @@
-//! Mode prerequisites, and the options for Node readiness. If a prerequisite is not met, a new replica exits. After
-//! adoption it keeps serving, and only the Kubernetes bridge pauses.
+//! Mode prerequisites, and the options for Node readiness. If a prerequisite is not met, a new
+//! replica exits. After adoption it keeps serving, and only the Kubernetes bridge pauses.
 
 use holdfast_e2e::harness::{
     Fixture, Harness, Kind, Rows, egress, external_pool, node, pool, range, set,
@@ -67,7 +67,8 @@ impl Alone {
         Process::start(&mut serve)
     }
 
-    /// Starts the replica, which must end with an error by itself. Returns its last line on standard error.
+    /// Starts the replica, which must end with an error by itself. Returns its last line on
+    /// standard error.
     #[track_caller]
     fn refuses(&self, fixture: &Fixture, mode: &str) -> String {
         let mut process = self.serve(fixture, mode);
@@ -80,7 +81,8 @@ impl Alone {
             .clone()
     }
 
-    /// Starts the replica of a Raft cluster that has adopted. Its bridge must wait, and say why; the ledger must serve.
+    /// Starts the replica of a Raft cluster that has adopted. Its bridge must wait, and say why;
+    /// the ledger must serve.
     #[track_caller]
     fn waits(&self, fixture: &Fixture, mode: &str) -> (Process, String) {
         let mut process = self.serve(fixture, mode);
@@ -112,7 +114,8 @@ impl Alone {
         assert_eq!(process.end(), 0);
     }
 
-    /// Starts the replica in the mode in which the controller was initialized, and waits until it watches the API.
+    /// Starts the replica in the mode in which the controller was initialized, and waits until it
+    /// watches the API.
     #[track_caller]
     fn works_on(&self, fixture: &Fixture) {
         let mut process = self.serve(fixture, "--kubernetes");
@@ -336,7 +339,8 @@ async fn a_working_bridge_stops_while_the_api_is_unfit_and_goes_on_by_itself() {
 
 #[easy_ext::ext(ModesSteps)]
 impl Harness {
-    /// Sets the condition Ready of a Node and its time, and waits until the ledger knows the change.
+    /// Sets the condition Ready of a Node and its time, and waits until the ledger knows the
+    /// change.
     async fn says(&self, name: &str, status: &str, since: &str) -> Rows {
         let mut ready = holdfast_e2e::harness::ready(status);
         ready["lastTransitionTime"] = since.into();

@@ -17,7 +17,8 @@ const ANTREA: &str = include_str!("moving/antrea.yml");
 const PAGE: &str = "docs/antrea.md";
 const ROOT: &str = holdfast_test_support::ROOT;
 
-/// The commands of each numbered step of a section. What the section has outside of the steps is the last item.
+/// The commands of each numbered step of a section. What the section has outside of the steps is
+/// the last item.
 fn steps(section: &str) -> Vec<String> {
     let text = std::fs::read_to_string(format!("{ROOT}/{PAGE}")).expect("is there");
     let (_, from) = text
@@ -67,7 +68,8 @@ impl Checkout {
         self.run(fixture, "kubectl apply --server-side -f object.json")
     }
 
-    /// What is to do before the cluster is fit for this mode. Nothing may be left exactly if the exit code is 0.
+    /// What is to do before the cluster is fit for this mode. Nothing may be left exactly if the
+    /// exit code is 0.
     #[track_caller]
     fn todo(&self, fixture: &Fixture, mode: &str) -> BTreeSet<String> {
         let ran = self.run(
@@ -123,7 +125,8 @@ const COMPONENTS: [&str; 2] = ["antrea-agent", "antrea-controller"];
 
 #[easy_ext::ext(MovingSteps)]
 impl Fixture {
-    /// Installs what Antrea installs, in the place of Holdfast's definitions. All is undone when the test is over.
+    /// Installs what Antrea installs, in the place of Holdfast's definitions. All is undone when
+    /// the test is over.
     fn install_antrea(&self, checkout: &Checkout) {
         let own = format!("{ROOT}/deploy");
         let definitions = format!("{own}/crds/crd.antrea.io.yaml");
@@ -158,7 +161,8 @@ impl Fixture {
         self.control_plane().kubectl(&patch(stored)).expect(0);
     }
 
-    /// Gives the cluster what preflight asks for the replicas: schedulable Nodes and a default StorageClass.
+    /// Gives the cluster what preflight asks for the replicas: schedulable Nodes and a default
+    /// StorageClass.
     fn make_installable(&self, checkout: &Checkout) {
         self.at_end(&["delete", "storageclass", "standard", "--ignore-not-found"]);
         let class = json!({

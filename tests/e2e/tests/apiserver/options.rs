@@ -1,4 +1,5 @@
-//! `deploy/options` and `deploy/chart`: every option applies with every mode, and the chart makes the same objects.
+//! `deploy/options` and `deploy/chart`: every option applies with every mode, and the chart makes
+//! the same objects.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,7 +23,8 @@ const DEFINITIONS: &str = concat!(
     "/tests/apiserver/option-definitions.yaml"
 );
 
-/// An operator's own kustomization, beside a checkout: a mode with an option, in a Namespace of its own.
+/// An operator's own kustomization, beside a checkout: a mode with an option, in a Namespace of its
+/// own.
 fn kustomization(mode: &str, option: &str, namespace: &str) -> TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     std::os::unix::fs::symlink(ROOT, directory.path().join("holdfast")).expect("a link");
@@ -122,7 +124,8 @@ fn objects(manifest: &str) -> BTreeMap<(String, String), Value> {
     for set in objects.iter_mut().filter(|it| it["kind"] == "StatefulSet") {
         set["metadata"]["annotations"] = Value::Null;
     }
-    // Older versions of kustomize do not know that these have no Namespace. The API server ignores it.
+    // Older versions of kustomize do not know that these have no Namespace. The API server ignores
+    // it.
     for policy in objects
         .iter_mut()
         .filter(|it| it["apiVersion"] == "admissionregistration.k8s.io/v1")

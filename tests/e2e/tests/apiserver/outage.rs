@@ -17,7 +17,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 
-/// How long the API server is unreachable. It is the longest backoff between two attempts of the bridge.
+/// How long the API server is unreachable. It is the longest backoff between two attempts of the
+/// bridge.
 const AWAY: Duration = Duration::from_secs(30);
 
 /// How many lists of the kinds that are followed the bridge has asked for.
@@ -57,8 +58,9 @@ const FOLLOWED: [&str; 7] = [
 
 #[easy_ext::ext(OutageSteps)]
 impl Harness {
-    /// Waits until the watches of all kinds are up, or all are down. Each has been so since a time after this one, and
-    /// gives a reason if it is down. `holdfast status` names only those that are down. Returns its text.
+    /// Waits until the watches of all kinds are up, or all are down. Each has been so since a time
+    /// after this one, and gives a reason if it is down. `holdfast status` names only those that
+    /// are down. Returns its text.
     async fn watches(&self, up: bool, after: Timestamp) -> String {
         let all = |bridge: &Value| {
             bridge["watches"]
@@ -204,7 +206,8 @@ async fn the_bridge_catches_up_with_an_api_server_that_was_away() {
         .await;
     harness.control_plane().compact_etcd();
     let _kubelet = Kubelet::of_harnesses(harness.api.client.clone(), Addresses::Others);
-    // The longest pause of the bridge may have just begun, and so may the random part that is added to it.
+    // The longest pause of the bridge may have just begun, and so may the random part that is added
+    // to it.
     let outage = (Kind::IpPool, "", "outage");
     harness
         .api
@@ -427,8 +430,8 @@ impl Connection {
     }
 }
 
-/// A watch resumes where it ended if the API server never stopped. Without a change it shows nothing, so it must count
-/// as up as soon as the API server accepts it.
+/// A watch resumes where it ended if the API server never stopped. Without a change it shows
+/// nothing, so it must count as up as soon as the API server accepts it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resumed_watch_is_up_before_anything_changes() {
     let fixture = Fixture::empty().await;

@@ -1,4 +1,5 @@
-//! Replicas are partitioned from each other while all reach the API server. Its audit log shows which one writes.
+//! Replicas are partitioned from each other while all reach the API server. Its audit log shows
+//! which one writes.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -71,7 +72,8 @@ impl Partitioned {
         }
     }
 
-    /// Waits until a replica no longer leads, which is when its lease has ended. Returns a time right after that.
+    /// Waits until a replica no longer leads, which is when its lease has ended. Returns a time
+    /// right after that.
     async fn end_of_term(&self, replica: usize) -> Timestamp {
         eventually("its term ends", async || {
             let status = self.group.status(replica).await.ok()?;
@@ -80,7 +82,8 @@ impl Partitioned {
         .await
     }
 
-    /// The writes of a replica that the API server received within this time. Each begins with the answer's code.
+    /// The writes of a replica that the API server received within this time. Each begins with the
+    /// answer's code.
     fn writes(&self, replica: usize, time: Range<Timestamp>) -> Vec<String> {
         let is_its_own =
             |event: &Value| event["user"]["extra"][CREDENTIAL][0] == *self.credentials[replica];
@@ -105,8 +108,8 @@ impl Partitioned {
         writes.map(line).collect()
     }
 
-    /// Waits until the objects, their status and the ledger agree as they must. A replica that cannot answer is not
-    /// asked.
+    /// Waits until the objects, their status and the ledger agree as they must. A replica that
+    /// cannot answer is not asked.
     async fn quiescent(&self, without: Option<usize>) {
         let asked = ALL
             .filter(|replica| Some(*replica) != without)
@@ -177,8 +180,9 @@ impl Partitioned {
         self.quiescent(None).await;
     }
 
-    /// Moves every Egress to another pool and the StatefulSets to other sizes, and deletes what is not needed then. A
-    /// leader that does not know of it has something to write about each of them.
+    /// Moves every Egress to another pool and the StatefulSets to other sizes, and deletes what is
+    /// not needed then. A leader that does not know of it has something to write about each of
+    /// them.
     async fn move_everything(&self, space: &str) {
         let api = &self.fixture.api;
         for number in 0..8 {
@@ -217,7 +221,8 @@ async fn credential(fixture: &Fixture, token: &str) -> String {
         .to_owned()
 }
 
-/// The leader is cut off from its peers and still reaches the API server. Then no replica reaches another.
+/// The leader is cut off from its peers and still reaches the API server. Then no replica reaches
+/// another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_quorum_writes_nothing() {
     let fixture = Fixture::empty().await;
@@ -266,7 +271,8 @@ async fn a_leader_without_a_quorum_writes_nothing() {
     cluster.agree().await;
 }
 
-/// The leader is paused in the middle of its writes. When it goes on, another has long been elected.
+/// The leader is paused in the middle of its writes. When it goes on, another has long been
+/// elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_was_paused_changes_no_object_when_it_goes_on() {
     let fixture = Fixture::empty().await;
@@ -290,8 +296,8 @@ async fn a_leader_that_was_paused_changes_no_object_when_it_goes_on() {
     cluster.group.signal(former, Signal::CONT);
     cluster.agree().await;
     cluster.quiescent(None).await;
-    // A request that its connection had at the pause is still sent. An Event reports what was true then, and the API
-    // server refuses any other write because of its version.
+    // A request that its connection had at the pause is still sent. An Event reports what was true
+    // then, and the API server refuses any other write because of its version.
     let mut accepted = cluster.writes(former, resumed..Timestamp::MAX);
     accepted.retain(|write| write.starts_with('2') && !write.contains("events.k8s.io"));
     assert_eq!(accepted, [""; 0]);
@@ -350,7 +356,8 @@ async fn a_leader_without_a_quorum_leaves_the_shared_list_alone() {
     cluster.network.isolate(&[former]);
     let ended = cluster.end_of_term(former).await;
     assert_ne!(cluster.group.leader().await, former);
-    // The previous leader's ledger would put back the entries of the one, and knows nothing of the other.
+    // The previous leader's ledger would put back the entries of the one, and knows nothing of the
+    // other.
     api.delete(Kind::StatefulSet, &space, "goes").await;
     api.create(Kind::StatefulSet, &set(&space, "comes", 5, "pods"))
         .await;

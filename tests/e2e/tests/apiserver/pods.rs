@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use crate::kubectl::another_leader_finds_again;
 use crate::writers::WritersSteps;
 
-/// Each Pod that runs without its address gets one Event, however often the Pod is seen, and by how many leaders. So
-/// does one that ran before it had an address.
+/// Each Pod that runs without its address gets one Event, however often the Pod is seen, and by how
+/// many leaders. So does one that ran before it had an address.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_that_runs_without_its_address_gets_one_event() {
     let mut harness = Harness::start().await;
@@ -50,8 +50,8 @@ async fn a_pod_that_runs_without_its_address_gets_one_event() {
         let label = json!({"metadata": {"annotations": {"step": step.to_string()}}});
         harness.api.patch(Kind::Pod, &space, "late-0", &label).await;
     }
-    // The count of a repeated Event is written a while later. Once there is one for later Events, there would be one
-    // for these, too.
+    // The count of a repeated Event is written a while later. Once there is one for later Events,
+    // there would be one for these, too.
     harness.quiescent().await;
     for times in 1..=2 {
         harness

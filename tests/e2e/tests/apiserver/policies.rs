@@ -15,7 +15,8 @@ const BASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/policies")
 /// The policies, until this is dropped.
 struct Policies<'a>(&'a ControlPlane);
 
-/// Runs kubectl until its result is as expected. The API server needs a moment to follow its policies.
+/// Runs kubectl until its result is as expected. The API server needs a moment to follow its
+/// policies.
 #[track_caller]
 fn until(control_plane: &ControlPlane, args: &[&str], expected: impl Fn(&Ran) -> bool) -> Ran {
     let deadline = Instant::now() + PATIENCE;
@@ -97,7 +98,8 @@ async fn refused(api: &Api, patch: &Value) -> String {
     }
 }
 
-/// Tries Pods in the Namespace `limited`, which allows the pool `blue`. Its Pod `web-0` names `pods` already.
+/// Tries Pods in the Namespace `limited`, which allows the pool `blue`. Its Pod `web-0` names
+/// `pods` already.
 fn pods_name_only_blue(control_plane: &ControlPlane) {
     let tried = |args: &[&str]| {
         control_plane.kubectl(&[args, &["--dry-run=server", "--namespace=limited"]].concat())

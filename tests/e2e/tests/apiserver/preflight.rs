@@ -57,7 +57,8 @@ async fn the_lease_of_the_installation_that_would_be_upgraded_passes() {
     let check =
         |flags: &str| run_check(&control_plane, flags, "Lease kube-system/holdfast")["fit"] == true;
 
-    // There is no kubelet, so a replica runs here, with the Namespace that it would have in its Pod.
+    // There is no kubelet, so a replica runs here, with the Namespace that it would have in its
+    // Pod.
     let directory = tempfile::tempdir().expect("a directory");
     let kubeconfig = directory.path().join("kubeconfig");
     let copy = format!(

@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-/// Which requests for the Pods of a Namespace a proxy answers by itself. It says that there is no such page.
+/// Which requests for the Pods of a Namespace a proxy answers by itself. It says that there is no
+/// such page.
 type Refuses = fn(&Parts) -> bool;
 
 /// A proxy before the API server. No watch shows any Pod.
@@ -159,8 +160,8 @@ async fn a_proxy_that_finds_no_pod_frees_no_address() {
     harness.end().await;
 }
 
-/// More than 20 Pods are asked for by one list of their Namespace. Its pages are of one state of etcd, and after an
-/// error the list goes on with the page that failed.
+/// More than 20 Pods are asked for by one list of their Namespace. Its pages are of one state of
+/// etcd, and after an error the list goes on with the page that failed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_pods_are_asked_for_by_one_list_that_goes_on_after_errors() {
     let fixture = Fixture::empty().await;
@@ -236,8 +237,8 @@ async fn many_pods_are_asked_for_by_one_list_that_goes_on_after_errors() {
     harness.end().await;
 }
 
-/// Pods that draw from the pools of their Namespace keep their addresses when the Namespace names none any more, also
-/// those that are about to start.
+/// Pods that draw from the pools of their Namespace keep their addresses when the Namespace names
+/// none any more, also those that are about to start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_that_start_keep_the_pools_that_their_namespace_no_longer_names() {
     let fixture = Fixture::empty().await;

@@ -48,7 +48,8 @@ impl Policy {
         probe["apiVersion"] = "crd.antrea.io/v1beta1".into();
         probe["kind"] = "Egress".into();
         let probe = policy.file("probe", &probe);
-        // The API server reads policies after a moment. There is no pause, because each try starts a process.
+        // The API server reads policies after a moment. There is no pause, because each try starts
+        // a process.
         let tried = || {
             fixture
                 .control_plane()
@@ -157,7 +158,8 @@ async fn an_egress_whose_spec_a_policy_protects_has_a_status_that_says_so() {
     harness.end().await;
 }
 
-/// A refused object is looked at again and again, because its reason may be gone. That must not fill the log.
+/// A refused object is looked at again and again, because its reason may be gone. That must not
+/// fill the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pool_that_stays_refused_makes_no_entries_of_the_log() {
     const LOOKS: u64 = 20;

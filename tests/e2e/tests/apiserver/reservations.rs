@@ -188,7 +188,8 @@ async fn scaling() {
     harness.end().await;
 }
 
-/// With `when-scaled: release`, an ordinal's address is freed when its Pod is gone, and not earlier.
+/// With `when-scaled: release`, an ordinal's address is freed when its Pod is gone, and not
+/// earlier.
 async fn released_when_the_pod_is_gone(harness: &Harness, space: &str) {
     let mut released = set(space, "released", 3, "scale");
     released["metadata"]["annotations"] = json!({"holdfast.dev/when-scaled": "release"});
@@ -238,8 +239,8 @@ async fn released_when_the_pod_is_gone(harness: &Harness, space: &str) {
     harness.quiescent().await;
 }
 
-/// The first ordinal has the lowest address, whatever its number is. Ordinals behind the last get the addresses behind
-/// the block.
+/// The first ordinal has the lowest address, whatever its number is. Ordinals behind the last get
+/// the addresses behind the block.
 async fn from_another_first_ordinal(harness: &Harness, space: &str) {
     let mut numbered = set(space, "numbered", 2, "scale");
     numbered["spec"]["ordinals"] = json!({"start": 7});
@@ -335,8 +336,8 @@ async fn a_stateful_set_that_is_deleted_and_created_again() {
     for replica in 0..3 {
         harness.group.start_replica(replica);
     }
-    // The new StatefulSet takes over the addresses that it wants. The others are released, which is the default after a
-    // deletion.
+    // The new StatefulSet takes over the addresses that it wants. The others are released, which is
+    // the default after a deletion.
     harness
         .holds("again", (&space, "web"), 0, &addresses[..2])
         .await;
@@ -389,7 +390,8 @@ async fn pools_changed_under_a_partition_and_rolled_back() {
         .await;
     harness.holds("new", (&space, "web"), 0, &new).await;
     address(2, "10.2.3.102").await;
-    // Without both revisions in its status, the controller would create every Pod from the newest template.
+    // Without both revisions in its status, the controller would create every Pod from the newest
+    // template.
     let two_revisions = |set: Option<&Value>| {
         set.is_some_and(|set| {
             let of = |which: &str| set["status"][which].as_str().map(str::to_owned);

@@ -40,7 +40,8 @@ async fn running_pods_keep_addresses_of_which_the_snapshot_does_not_know() {
         .holdfast(&["snapshot", "save", backup.to_str().expect("text")])
         .expect(0);
 
-    // The snapshot has the first of these addresses as free, the second for another, and the third in no pool.
+    // The snapshot has the first of these addresses as free, the second for another, and the third
+    // in no pool.
     harness.group.holdfast(&["release", "vm-gone"]).expect(0);
     harness
         .api
@@ -69,7 +70,8 @@ async fn running_pods_keep_addresses_of_which_the_snapshot_does_not_know() {
         .arg(harness.group.data(0)))
     .expect(0);
     harness.group.start_replica(0);
-    // The bridge waits for the Lease of the previous Raft cluster, and the ledger waits for the bridge.
+    // The bridge waits for the Lease of the previous Raft cluster, and the ledger waits for the
+    // bridge.
     harness
         .group
         .holdfast(&["grant", "early", "--pool", "pods", "--address", "10.9.0.12"])

@@ -1,4 +1,5 @@
-//! The RBAC permissions in `deploy/standalone` and `deploy/antrea` are all used, and are sufficient.
+//! The RBAC permissions in `deploy/standalone` and `deploy/antrea` are all used, and are
+//! sufficient.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -19,7 +20,8 @@ use serde_json::{Value, json};
 use crate::antrea_controller::AntreaControllerSteps;
 use crate::ipam_claims::{CLAIM_CRD, NETWORK_CRD, claim, expect_status, network, ours};
 
-/// A request: verb, group, `resource` or `resource/subresource`, and the object's name if there is one.
+/// A request: verb, group, `resource` or `resource/subresource`, and the object's name if there is
+/// one.
 type Asked<'a> = (&'a str, &'a str, &'a str, Option<&'a str>);
 
 async fn may(client: &Client, (verb, group, resource, name): Asked<'_>) -> bool {
@@ -131,7 +133,8 @@ async fn a_token_of_the_service_account_has_exactly_the_rights_of_its_role() {
     assert!(asked > granted, "each question is in the record: {asked}");
 }
 
-/// A right: group, resource with subresource, verb, and the object's name if the right is limited to it.
+/// A right: group, resource with subresource, verb, and the object's name if the right is limited
+/// to it.
 type Right = (String, String, String, String);
 
 /// The rights that a manifest grants.
@@ -174,7 +177,8 @@ fn granted(manifest: &str) -> BTreeSet<Right> {
     rights
 }
 
-/// The rights that a request used. An update that created an object needed the right to create it, too.
+/// The rights that a request used. An update that created an object needed the right to create it,
+/// too.
 fn used(asked: &Value, granted: &BTreeSet<Right>) -> Vec<Right> {
     let right = right(asked, granted);
     let created = asked["verb"] == "update" && asked["responseStatus"]["code"] == 201;
@@ -210,8 +214,8 @@ fn right(asked: &Value, granted: &BTreeSet<Right>) -> Right {
     }
 }
 
-/// Creates one object of each kind that the mode follows, all named `gone`, so that the ledger holds something for
-/// each. Without a kubelet Pods are deleted at once.
+/// Creates one object of each kind that the mode follows, all named `gone`, so that the ledger
+/// holds something for each. Without a kubelet Pods are deleted at once.
 async fn one_of_each(harness: &Harness, space: &str) {
     harness
         .api
@@ -286,8 +290,8 @@ async fn one_of_each(harness: &Harness, space: &str) {
     }
 }
 
-/// Gives the StatefulSet `gone` another UID, so that its Reservation gets another owner. A Reservation without a
-/// StatefulSet is deleted.
+/// Gives the StatefulSet `gone` another UID, so that its Reservation gets another owner. A
+/// Reservation without a StatefulSet is deleted.
 async fn changes_reservations(harness: &Harness, space: &str) {
     let owned_by = |uid: &Value| {
         let uid = uid.clone();
@@ -335,8 +339,8 @@ async fn changes_reservations(harness: &Harness, space: &str) {
         .await;
 }
 
-/// Repeats an Event about the StatefulSet `gone` until it is counted. Only the leader session that recorded it first
-/// can do so.
+/// Repeats an Event about the StatefulSet `gone` until it is counted. Only the leader session that
+/// recorded it first can do so.
 async fn repeats_an_event(harness: &mut Harness, space: &str) {
     let is_refused = |bridge: &Value| {
         bridge["refused"]
@@ -376,7 +380,8 @@ async fn repeats_an_event(harness: &mut Harness, space: &str) {
     panic!("no leader session lasts");
 }
 
-/// Makes the bridge do everything that the mode does. Each right of the manifest must be used, and no other.
+/// Makes the bridge do everything that the mode does. Each right of the manifest must be used, and
+/// no other.
 async fn uses_what_is_granted(mut harness: Harness, manifest: &str) {
     let space = harness.namespace("rights").await;
     one_of_each(&harness, &space).await;

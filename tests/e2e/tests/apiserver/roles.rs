@@ -166,7 +166,8 @@ async fn each_role_reaches_what_it_needs_and_no_agent_or_other_key() {
         .kubectl(&[&["delete", "rolebinding", "-n=holdfast"][..], &ROLES].concat())
         .expect(0);
 
-    // `deploy/gateway` has all objects of the other bases. A new Role needs rows above; `bgp_policies` tests its own.
+    // `deploy/gateway` has all objects of the other bases. A new Role needs rows above;
+    // `bgp_policies` tests its own.
     let manifest = control_plane
         .kubectl(&["kustomize", &format!("{ROOT}/deploy/gateway")])
         .expect(0)

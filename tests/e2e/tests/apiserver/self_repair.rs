@@ -1,4 +1,5 @@
-//! The admission policy confines what self-repair may do to volumes. The kubelet tier has the repairs themselves.
+//! The admission policy confines what self-repair may do to volumes. The kubelet tier has the
+//! repairs themselves.
 
 use std::path::Path;
 

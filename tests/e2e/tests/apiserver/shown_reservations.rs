@@ -138,7 +138,8 @@ async fn a_stateful_set_waits_is_met_grows_and_is_kept_for_an_hour() {
     harness.end().await;
 }
 
-/// Another replica comes to lead. The Reservation stays as it is, though the new leader writes others.
+/// Another replica comes to lead. The Reservation stays as it is, though the new leader writes
+/// others.
 async fn another_leader_writes_nothing(harness: &mut Harness, space: &str, before: &Value) {
     harness.reservations_are_shown().await;
     let name = before["metadata"]["name"].as_str().expect("a name");

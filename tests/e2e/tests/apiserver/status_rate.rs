@@ -4,8 +4,8 @@ use holdfast_e2e::harness::{Fixture, Harness, Kind, pool, range, set};
 use holdfast_test_support::{free_addresses, http_get};
 use serde_json::{Value, json};
 
-/// The status of a pool with so many held addresses has some 700 KiB. With 64 KiB a second it may be written every 90 s,
-/// which is longer than a test waits for anything.
+/// The status of a pool with so many held addresses has some 700 KiB. With 64 KiB a second it may
+/// be written every 90 s, which is longer than a test waits for anything.
 const REPLICAS: u32 = 5_000;
 
 /// A StatefulSet of which only the first Pod is created, because it never becomes Ready.

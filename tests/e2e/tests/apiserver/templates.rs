@@ -1,4 +1,5 @@
-//! In a rolling update, Pods get the addresses of the newest template, and the previous addresses are released.
+//! In a rolling update, Pods get the addresses of the newest template, and the previous addresses
+//! are released.
 
 use holdfast_e2e::fake_kubelet::{Addresses, Kubelet};
 use holdfast_e2e::harness::{Harness, Kind, Rows, pool, range, run_of, set};
@@ -64,7 +65,8 @@ async fn former_addresses_are_freed_when_the_last_pod_was_replaced_by_hand() {
 /// The fixed address of a template is changed, and its Pod is made again, while no replica runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fixed_address_that_changed_while_nobody_looked_is_freed() {
-    // A kubelet of reserved addresses would give the new Pod what the status of the pool still shows.
+    // A kubelet of reserved addresses would give the new Pod what the status of the pool still
+    // shows.
     let (mut harness, _kubelet, space) = harness(Addresses::Others).await;
     let fixed = |address: &str| {
         let metadata = json!({"annotations": {"ipam.antrea.io/pod-ips": address}});
@@ -107,8 +109,8 @@ async fn a_fixed_address_that_changed_while_nobody_looked_is_freed() {
     harness.end().await;
 }
 
-/// Two fixed addresses are exchanged. While Pods run, each keeps the address that it has. After a scaling to zero, the
-/// addresses have changed places.
+/// Two fixed addresses are exchanged. While Pods run, each keeps the address that it has. After a
+/// scaling to zero, the addresses have changed places.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fixed_addresses_change_places_over_a_scaling_to_zero() {
     let (harness, _kubelet, space) = harness(Addresses::Reserved).await;

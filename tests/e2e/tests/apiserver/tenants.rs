@@ -1,4 +1,5 @@
-//! Multi-tenancy: Namespace selectors on pools, quotas, and addresses that are retained for too long.
+//! Multi-tenancy: Namespace selectors on pools, quotas, and addresses that are retained for too
+//! long.
 
 use holdfast_e2e::harness::{Harness, Kind, pool, range, run_of, set};
 use serde_json::{Value, json};

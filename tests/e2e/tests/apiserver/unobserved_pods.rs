@@ -1,4 +1,5 @@
-//! Running Pods that no watch has reported, because the Pod watch lags behind the StatefulSet watch.
+//! Running Pods that no watch has reported, because the Pod watch lags behind the StatefulSet
+//! watch.
 
 use axum::http::request::Parts;
 use futures::FutureExt;
@@ -133,7 +134,8 @@ async fn pods_that_no_watch_has_shown_keep_their_addresses() {
     harness.end().await;
 }
 
-/// The previous leader had seen the StatefulSet and not its Pods. The next one finds the StatefulSet gone.
+/// The previous leader had seen the StatefulSet and not its Pods. The next one finds the
+/// StatefulSet gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_that_no_leader_has_observed_keep_their_addresses() {
     let fixture = Fixture::empty().await;
@@ -191,8 +193,8 @@ async fn pods_that_no_leader_has_observed_keep_their_addresses() {
     harness.end().await;
 }
 
-/// A Pod that was observed is deleted, its successor runs, and their StatefulSet is deleted. Only the last of these is
-/// shown.
+/// A Pod that was observed is deleted, its successor runs, and their StatefulSet is deleted. Only
+/// the last of these is shown.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_successor_of_an_observed_pod_keeps_its_address() {
     let fixture = Fixture::empty().await;

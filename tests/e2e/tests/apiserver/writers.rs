@@ -1,4 +1,5 @@
-//! Other writers of the same objects. The Kubernetes bridge repairs its own fields, and makes no redundant writes.
+//! Other writers of the same objects. The Kubernetes bridge repairs its own fields, and makes no
+//! redundant writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +23,8 @@ const INTRUDER: &str = "intruder";
 
 #[easy_ext::ext(WritersSteps)]
 pub impl Harness {
-    /// Changes the status of an IPPool as another writer, and waits until the bridge has repaired it.
+    /// Changes the status of an IPPool as another writer, and waits until the bridge has repaired
+    /// it.
     async fn edited_and_repaired(&self, name: &str, edit: &Value, times: u64) {
         let right = self
             .api
@@ -43,8 +45,8 @@ pub impl Harness {
         .await;
     }
 
-    /// Creates and deletes a StatefulSet with a pool of its own. Once there is an Event about it, all earlier Events
-    /// are written.
+    /// Creates and deletes a StatefulSet with a pool of its own. Once there is an Event about it,
+    /// all earlier Events are written.
     async fn marker(&self, space: &str, name: &str) {
         self.api
             .create(
@@ -169,7 +171,8 @@ async fn edits_by_hand_are_repaired_and_requests_of_users_are_not() {
         "{note}"
     );
 
-    // An address that a user writes is asked for, whoever the user is, and whether it is free or not.
+    // An address that a user writes is asked for, whoever the user is, and whether it is free or
+    // not.
     for address in [json!("192.0.2.21"), chosen.clone()] {
         api.patch_as(
             Kind::Egress,
@@ -286,7 +289,8 @@ async fn a_write_conflict_is_reported_and_repaired_once_a_minute() {
     harness.end().await;
 }
 
-/// The writes of the bridge after the first so many, without those about markers and `sync_watches`.
+/// The writes of the bridge after the first so many, without those about markers and
+/// `sync_watches`.
 fn writes_since(harness: &Harness, first: usize) -> Vec<String> {
     let later = harness.writes().into_iter().skip(first);
     let brief = |it: &Value| {
@@ -305,8 +309,8 @@ fn writes_since(harness: &Harness, first: usize) -> Vec<String> {
     later.filter(of_others).map(|it| brief(&it)).collect()
 }
 
-/// Creates pools, StatefulSets, Egresses and Nodes, and waits until everything is quiescent. Some objects wait for
-/// addresses that do not exist.
+/// Creates pools, StatefulSets, Egresses and Nodes, and waits until everything is quiescent. Some
+/// objects wait for addresses that do not exist.
 async fn at_rest(harness: &Harness, space: &str) {
     let api = &harness.api;
     for number in 0..3 {
@@ -362,7 +366,8 @@ async fn listing_everything_again_leads_to_no_write() {
     harness.reservations_are_shown().await;
     let before = harness.writes().len();
     assert!(before > 20, "{before}");
-    // The last change is of a kind that is not followed. So all watches are older than what etcd still knows.
+    // The last change is of a kind that is not followed. So all watches are older than what etcd
+    // still knows.
     harness
         .api
         .create(
@@ -609,7 +614,8 @@ async fn a_status_has_the_index_the_generation_and_the_time_of_each_transition()
     harness.end().await;
 }
 
-/// Routes the bridge through a proxy that refuses every third write for now. Returns the number of writes.
+/// Routes the bridge through a proxy that refuses every third write for now. Returns the number of
+/// writes.
 async fn busy(fixture: &Fixture) -> Arc<AtomicUsize> {
     let writes = Arc::new(AtomicUsize::new(0));
     let counted = writes.clone();

@@ -82,7 +82,8 @@ pub fn a_power_cut_costs_little_more_than_on_l2(lab: &mut Lab) {
     }
 }
 
-/// The time from a power cut just after a heartbeat, until a Pod gets answers again in both families.
+/// The time from a power cut just after a heartbeat, until a Pod gets answers again in both
+/// families.
 fn power_cut(lab: &mut Lab, from: u8, to: u8) -> Duration {
     let (cut, took) = with_only(lab, from, to, |lab, flows| {
         lab.agent(from).expect_renewals(1);
@@ -119,7 +120,8 @@ fn with_only<T>(lab: &mut Lab, from: u8, to: u8, fault: impl FnOnce(&mut Lab, &F
     outcome
 }
 
-/// A muted Node cannot withdraw its routes. Each move goes to the higher router ID, which would lose a tie.
+/// A muted Node cannot withdraw its routes. Each move goes to the higher router ID, which would
+/// lose a tie.
 pub fn the_newer_placement_wins_and_a_crash_leaves_no_route(lab: &mut Lab) {
     racks::build_with_speakers(lab);
     lab.main_egress_on(1);

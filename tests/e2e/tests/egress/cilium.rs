@@ -200,7 +200,8 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
             all == names
         });
     };
-    // With the manual's admission policy, a manifest leaves out the gateway. This API server has only its beta version.
+    // With the manual's admission policy, a manifest leaves out the gateway. This API server has
+    // only its beta version.
     let mut bare = policy("first", "six", None);
     bare["spec"]
         .as_object_mut()

@@ -1,4 +1,5 @@
-//! Fencing: faults at every step of an agent, while the observer probes and Pods on all Nodes send traffic.
+//! Fencing: faults at every step of an agent, while the observer probes and Pods on all Nodes send
+//! traffic.
 //!
 //! By default each fault comes once, in a random order and on a random Node.
 //! A soak makes 500, or as many as `HOLDFAST_FAULTS` says.
@@ -40,7 +41,8 @@ const LEASE: Duration = lab::LEASE.saturating_add(Duration::from_millis(20));
 enum Fault {
     /// The agent is stopped at a step, and continued after another Node has taken over.
     Stop(&'static str),
-    /// The agent is killed at a step. Its successor starts at once, or after another Node has taken over.
+    /// The agent is killed at a step. Its successor starts at once, or after another Node has taken
+    /// over.
     Kill(&'static str),
     /// The leader is killed while the agent is at a step.
     KillLeader(&'static str),
@@ -49,7 +51,8 @@ enum Fault {
     /// The Node comes back without its agent, so only the kernel keeps it silent.
     LoseNode,
     LoseNodeAndLeader,
-    /// All replicas are down for a random time. The partition begins before or in it, and ends in or after it.
+    /// All replicas are down for a random time. The partition begins before or in it, and ends in
+    /// or after it.
     Outage(Partition),
     /// Another program holds the commit mutex of nftables for longer than a lease.
     LongTransaction {
@@ -59,7 +62,8 @@ enum Fault {
     Flush {
         is_cut_off: bool,
     },
-    /// The uplink is deleted and made again. Then the agent is killed, so only the new link's fence keeps it silent.
+    /// The uplink is deleted and made again. Then the agent is killed, so only the new link's fence
+    /// keeps it silent.
     RecreateUplink,
 }
 
@@ -117,7 +121,8 @@ pub fn random_faults_never_give_an_address_two_nodes(lab: &mut Lab) {
     play_all(lab, all_faults());
 }
 
-/// No probe finds a Node in another rack, so only the fence keeps two Nodes apart. A soak makes all kinds of faults.
+/// No probe finds a Node in another rack, so only the fence keeps two Nodes apart. A soak makes all
+/// kinds of faults.
 pub fn faults_never_give_a_routed_address_two_nodes(lab: &mut Lab) {
     let mut faults = vec![
         Fault::Stop("answered"),
@@ -268,8 +273,8 @@ impl Run<'_> {
         let heads = self.random.random::<bool>();
         let cut = match fault {
             Fault::Stop(step) => {
-                // An agent that wakes up while the controller is unreachable has its stale answer, and no order that
-                // corrects it.
+                // An agent that wakes up while the controller is unreachable has its stale answer,
+                // and no order that corrects it.
                 let cut = (heads || matches!(step, "sent" | "answered"))
                     .then(|| Cut::off_the_group(victim));
                 let lost = lab.expect_takeover(victim);
@@ -435,7 +440,8 @@ impl Run<'_> {
         let flows_again = MAIN.into_iter().filter_map(first).max();
         let gone = old.last().filter(|_| stays_on_lan).map(|it| it.at);
         if let Some(gone) = gone.filter(|_| matches!(fault, Fault::Stop(_) | Fault::Kill(_))) {
-            // The agent was stopped before `began`, and the kernel has stamped the frame, so no load can delay this.
+            // The agent was stopped before `began`, and the kernel has stamped the frame, so no
+            // load can delay this.
             assert!(
                 gone <= began + LEASE,
                 "node{victim} sent a frame {:?} after it was lost",
@@ -467,11 +473,13 @@ fn long_transaction(lab: &mut Lab, victim: u8, is_cut_off: bool) -> Option<Syste
         );
         return None;
     }
-    // The agent gets its session back while it cannot commit the removal of the addresses that it has lost.
+    // The agent gets its session back while it cannot commit the removal of the addresses that it
+    // has lost.
     std::thread::scope(|scope| {
         scope.spawn(|| hold_commit_mutex(victim, 2 * LEASE));
         let cut = Cut::off_the_group(victim);
-        // The next Node cannot take over before the end, because all Nodes share this kernel's lock of nfnetlink.
+        // The next Node cannot take over before the end, because all Nodes share this kernel's lock
+        // of nfnetlink.
         lab.replicas.expect_session(victim, "none");
         let lost = SystemTime::now();
         cut.mend();

@@ -12,7 +12,8 @@ use holdfast_e2e::lab::route::{Connection, Route, expect_sources};
 use holdfast_e2e::lab::wait::until;
 use serde_json::json;
 
-/// An agent whose egress IP has no carrier also withdraws after two seconds. The condition then only counts its Node.
+/// An agent whose egress IP has no carrier also withdraws after two seconds. The condition then
+/// only counts its Node.
 const NO_CARRIER: &[&str] = &["carrier", "NoAgent"];
 
 /// Something that keeps a Node from serving a pool.
@@ -137,8 +138,9 @@ pub fn a_node_that_passes_no_traffic_is_not_eligible(lab: &mut Lab) {
     lab.expect_event("Moved", "cannot serve the pool: forwarding is off");
 }
 
-/// Gives node1 and node2 a second uplink, to the network 172.29.0.0/24. That of node2 is a bridge with another port.
-/// A macvlan link stands for its network card, because the agent takes a veth in a bridge for a Pod's.
+/// Gives node1 and node2 a second uplink, to the network 172.29.0.0/24. That of node2 is a bridge
+/// with another port. A macvlan link stands for its network card, because the agent takes a veth in
+/// a bridge for a Pod's.
 fn add_second_network(lab: &mut Lab) {
     // Otherwise the router would answer for the gateway on the first LAN, too.
     lab.set_sysctl(Router, "ipv4/conf/lan/arp_ignore", 1);

@@ -1,4 +1,5 @@
-//! What happens to a Node's network in ordinary operation: smaller MTUs, reloads, and addresses that come and go.
+//! What happens to a Node's network in ordinary operation: smaller MTUs, reloads, and addresses
+//! that come and go.
 
 use std::io::{ErrorKind, Write};
 use std::time::Duration;

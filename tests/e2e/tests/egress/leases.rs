@@ -189,8 +189,9 @@ pub fn wrong_clocks_lengthen_no_lease(lab: &mut Lab) {
 
 /// The `FAKETIME` of clocks that run at this pace.
 ///
-/// libfaketime 0.9.10 gives the monotonic clock the wall clock's value. Rust passes deadlines of that clock to
-/// futex(2), where they would never come, so both clocks start at the kernel's uptime.
+/// libfaketime 0.9.10 gives the monotonic clock the wall clock's value. Rust passes deadlines of
+/// that clock to futex(2), where they would never come, so both clocks start at the kernel's
+/// uptime.
 fn at_pace(pace: &str) -> String {
     let uptime = std::fs::read_to_string("/proc/uptime").expect("Linux has it");
     let uptime: f64 = uptime

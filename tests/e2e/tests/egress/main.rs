@@ -1,6 +1,8 @@
-//! The Egress gateway on a LAN of network namespaces (`lan/hosts`), checked by the packets on that LAN.
+//! The Egress gateway on a LAN of network namespaces (`lan/hosts`), checked by the packets on that
+//! LAN.
 //!
-//! The cases assert the order of events. They assert a time only if the manual promises it, and then with slack.
+//! The cases assert the order of events. They assert a time only if the manual promises it, and
+//! then with slack.
 
 mod addresses;
 mod bgp;
@@ -150,8 +152,8 @@ const NETWORKS: &[Case<Lab>] = &[
     case!(cilium::a_policy_names_only_the_node_that_hosts_its_ip),
 ];
 
-/// These bound the time of a move, with all the agents' work. Beside another suite on two cores, a data plane waits
-/// four times as long for a core as it runs.
+/// These bound the time of a move, with all the agents' work. Beside another suite on two cores, a
+/// data plane waits four times as long for a core as it runs.
 const TIMED: &[Case<Lab>] = &[
     case!(links::a_short_lease_fails_over_soon_and_empties_the_route_link),
     case!(routers::a_routers_graceful_restart_moves_nothing_and_without_a_helper_an_upgrade_does),

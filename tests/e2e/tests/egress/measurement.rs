@@ -20,8 +20,8 @@ const DETECTION: Duration = Duration::from_secs(15);
 /// A host with an nftables hook and rule. A rule without a hook is a route.
 type Fault = (Host, &'static str, &'static str);
 
-/// A Pod with an Egress of its own, its family and Egress Node, a fault, its reason, and the Node that it names.
-/// The last three need the reports of two Nodes, which takes longer.
+/// A Pod with an Egress of its own, its family and Egress Node, a fault, its reason, and the Node
+/// that it names. The last three need the reports of two Nodes, which takes longer.
 const PATHS: [(Host, usize, u8, Fault, &str, u8); 8] = [
     // Node 2 forwards another Pod's connections, so its firewall may deny these on purpose.
     (
@@ -297,7 +297,8 @@ pub fn only_tcp_needs_an_answer_and_no_other_answer_counts_for_it(lab: &mut Lab)
         .expect("a time");
     assert!(since.as_second() >= began, "{fault}");
 
-    // Now the Egress Node denies the port. It sees UDP leave, and the Pod's Node sees TCP go unanswered.
+    // Now the Egress Node denies the port. It sees UDP leave, and the Pod's Node sees TCP go
+    // unanswered.
     let table = "nft 'table inet wall { chain c { type filter hook forward priority 0; tcp dport 443 drop; }; }'";
     lab.agent(2).terminate();
     lab.change(Node(2), table, "nft delete table inet wall");

@@ -1,4 +1,5 @@
-//! Planned moves of busy IPs, what survives a restart of everything, and what the logs say about a move.
+//! Planned moves of busy IPs, what survives a restart of everything, and what the logs say about a
+//! move.
 
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::crowd::Crowd;

@@ -1,4 +1,5 @@
-//! A new Pod's first connections under another CNI plugin, and open connections when its selection changes.
+//! A new Pod's first connections under another CNI plugin, and open connections when its selection
+//! changes.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
@@ -45,7 +46,8 @@ pub fn no_short_job_has_a_wrong_source(lab: &mut Lab) {
         for job in jobs {
             lab.objects.schedule_pod(&name(*job), MANY);
         }
-        // This stands for the time in which a kubelet makes a sandbox. Known Pods are not held back.
+        // This stands for the time in which a kubelet makes a sandbox. Known Pods are not held
+        // back.
         let scheduled = Instant::now();
         to_outside(stranger).expect_dropped();
         expect_usual_sources(&[MANY]);
@@ -185,7 +187,8 @@ fn assert_none_hangs(waiting: &[Connection]) {
     );
 }
 
-/// The server answers, and the client sends its next request. An error is the one that the client sees.
+/// The server answers, and the client sends its next request. An error is the one that the client
+/// sees.
 fn finish(connection: &Connection, deadline: Instant) -> io::Result<()> {
     const LOOK: Duration = Duration::from_millis(50);
     let mut client = &connection.client;

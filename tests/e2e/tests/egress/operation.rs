@@ -149,8 +149,8 @@ pub fn cleanup_and_uninstall_leave_a_node_as_it_was(lab: &mut Lab) {
 fn changes(node: u8, before: &str) -> Vec<String> {
     // Listing a table fails if the agent deletes it meanwhile.
     let now = Node(node).shell("./show || true");
-    // A link that another case has re-created has a peer with another index, as in `eth0@if7`. A table that it has
-    // reloaded lacks the braces around single elements.
+    // A link that another case has re-created has a peer with another index, as in `eth0@if7`. A
+    // table that it has reloaded lacks the braces around single elements.
     let plain = |text: &str| -> String {
         let words = |line: &str| {
             let words = line

@@ -55,7 +55,8 @@ pub fn no_packet_is_lost_without_the_controller(lab: &mut Lab) {
     assert_eq!(lab.replicas.placements(), placed);
 }
 
-/// Waits until a Node has removed its addresses, and asserts that it used them for no longer than a lease after `cut`.
+/// Waits until a Node has removed its addresses, and asserts that it used them for no longer than a
+/// lease after `cut`.
 #[track_caller]
 fn expect_lapse(lab: &Lab, node: u8, cut: SystemTime) {
     until(
@@ -82,7 +83,8 @@ pub fn a_node_that_is_cut_off_during_an_outage_loses_its_addresses(lab: &mut Lab
     let began = SystemTime::now();
     expect_lapse(lab, 2, began);
 
-    // Witnesses cannot bring a lapsed lease back, because a leader may have moved the addresses meanwhile.
+    // Witnesses cannot bring a lapsed lease back, because a leader may have moved the addresses
+    // meanwhile.
     tunnel.mend();
     lab.observer.watch_for(LEASE / 2);
     lab.replicas.heal();

@@ -1,4 +1,5 @@
-//! Other parties on the LAN: a VIP, a duplicate of an egress IP, and a router that misses frames or a whole Node.
+//! Other parties on the LAN: a VIP, a duplicate of an egress IP, and a router that misses frames or
+//! a whole Node.
 
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -104,7 +105,8 @@ pub fn a_duplicate_is_reported_with_its_mac_address(lab: &mut Lab) {
 }
 
 pub fn a_router_that_misses_the_first_announcements_gets_more(lab: &mut Lab) {
-    // Like a hardware router, it trusts its ARP cache for minutes. Linux would probe the entry after 5 s, and drop it.
+    // Like a hardware router, it trusts its ARP cache for minutes. Linux would probe the entry
+    // after 5 s, and drop it.
     lab.set_sysctl(Router, "ipv4/neigh/lan/delay_first_probe_time", 240);
     Router.shell(&format!("ip neighbour flush to {}", MAIN[V4]));
 

@@ -62,7 +62,8 @@ fn lose_lease(lab: &mut Lab, node: u8, port: NewPort, fault: Fault) {
     if port == NewPort::BeforeTheFault {
         replace_port(lab, node);
     }
-    // The router goes on sending to this Node, as with a stale neighbour entry, so that it has something to answer.
+    // The router goes on sending to this Node, as with a stale neighbour entry, so that it has
+    // something to answer.
     for family in [V4, V6] {
         let route = format!("{} via {}", MAIN[family], Node(node).addresses()[family]);
         lab.change(
@@ -114,7 +115,8 @@ fn routes_from(pod: Host) -> Vec<Route> {
     .concat()
 }
 
-/// Keeps the Node answering echo requests, and the Pod answering datagrams to ports that it has closed.
+/// Keeps the Node answering echo requests, and the Pod answering datagrams to ports that it has
+/// closed.
 fn provoke_replies(lab: &mut Lab, routes: &[Route]) -> Ticker<Vec<(UdpSocket, Vec<u8>)>> {
     for name in ["ipv4/icmp_ratelimit", "ipv6/icmp/ratelimit"] {
         lab.set_sysctl(routes[0].client, name, 0);

@@ -73,7 +73,8 @@ impl Flow<'_> {
     }
 }
 
-/// The Pods speak in the opposite order after the failover, so a port for whoever comes first would change hands.
+/// The Pods speak in the opposite order after the failover, so a port for whoever comes first would
+/// change hands.
 pub fn no_pod_receives_the_traffic_of_another_after_a_failover(lab: &mut Lab) {
     lab.main_egress_on(2);
     let servers = PARTNER.map(|address| {
@@ -188,7 +189,8 @@ fn bind_server(family: usize) -> UdpSocket {
     server
 }
 
-/// Sends one datagram from each port, until one is lost. Returns the ports that the server has seen for them.
+/// Sends one datagram from each port, until one is lost. Returns the ports that the server has seen
+/// for them.
 fn send_from_ports(
     pod: Host,
     server: &UdpSocket,
@@ -209,14 +211,16 @@ fn send_from_ports(
     pod.enter(|| ports.map_while(send).collect())
 }
 
-/// On a busy machine, thousands of flows take longer than the 30 s for which conntrack keeps the first.
+/// On a busy machine, thousands of flows take longer than the 30 s for which conntrack keeps the
+/// first.
 fn keep_udp_flows(lab: &mut Lab) {
     for node in NODES {
         lab.set_sysctl(Host::Node(node), "netfilter/nf_conntrack_udp_timeout", 180);
     }
 }
 
-/// Gives the Egress `main` 66 idle Pods besides, which shrinks the IPv4 blocks to 504 ports or fewer.
+/// Gives the Egress `main` 66 idle Pods besides, which shrinks the IPv4 blocks to 504 ports or
+/// fewer.
 fn add_idle_pods(lab: &Lab) {
     let mut names: Vec<String> = SELECTED.iter().map(ToString::to_string).collect();
     for number in 1..=66 {

@@ -1,4 +1,5 @@
-//! Restores with the gateway on. The witnesses keep traffic going before, and the restore must not make that worse.
+//! Restores with the gateway on. The witnesses keep traffic going before, and the restore must not
+//! make that worse.
 
 use std::fs;
 use std::time::Duration;
@@ -57,7 +58,8 @@ pub fn an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover(lab:
     lab.replicas.lose_data();
     lab.agent(1).expect_extensions(2);
     lab.replicas.restore(&backup);
-    // The import waits for the Lease of the lost cluster. The agents must not be served from the backup meanwhile.
+    // The import waits for the Lease of the lost cluster. The agents must not be served from the
+    // backup meanwhile.
     lab.observer.watch_for(LEASE + Duration::from_secs(2));
     lab.free_controller_lease();
     expect_recovery(lab, &flows);

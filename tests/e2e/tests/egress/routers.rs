@@ -1,4 +1,5 @@
-//! The manual's own FRR and BIRD snippets, and what the speaker does beside other daemons and through restarts.
+//! The manual's own FRR and BIRD snippets, and what the speaker does beside other daemons and
+//! through restarts.
 //!
 //! The neighbour is the router of node1 and node2.
 

@@ -36,7 +36,8 @@ impl Pair {
 }
 
 pub fn many_egresses_rest_and_fail_over(lab: &mut Lab) {
-    // No Node hosts more than 255 addresses (R11.2), so four Nodes have room for all and three have not.
+    // No Node hosts more than 255 addresses (R11.2), so four Nodes have room for all and three have
+    // not.
     let (count, capacity) = if soak() { (1000, 255) } else { (40, 11) };
     lab.objects.set_capacities(Some(capacity));
     let pairs: Vec<Pair> = (1..=count).map(Pair::new).collect();
@@ -96,7 +97,8 @@ pub fn many_egresses_rest_and_fail_over(lab: &mut Lab) {
     );
 }
 
-/// Among the Nodes without these Pods, the one that hosts most. Also returns its pairs, and the others.
+/// Among the Nodes without these Pods, the one that hosts most. Also returns its pairs, and the
+/// others.
 fn fullest_node<'a>(lab: &Lab, pairs: &'a [Pair]) -> (u8, Vec<&'a Pair>, Vec<&'a Pair>) {
     let carriers = until(
         "all are realised",
@@ -112,8 +114,8 @@ fn fullest_node<'a>(lab: &Lab, pairs: &'a [Pair]) -> (u8, Vec<&'a Pair>, Vec<&'a
     (node, its, others)
 }
 
-/// Loses a Node, and returns how long it takes until `moving` of its addresses flow again. The rest have no room, and
-/// wait until the Node is back.
+/// Loses a Node, and returns how long it takes until `moving` of its addresses flow again. The rest
+/// have no room, and wait until the Node is back.
 fn fail_over(lab: &mut Lab, victim: u8, lost: &[&Pair], moving: usize) -> Duration {
     let route = Route::to(MANY, Host::Outside, PARTNER[V4]);
     let routes: Vec<Route> = lost

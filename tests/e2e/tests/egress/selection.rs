@@ -67,7 +67,8 @@ pub fn the_next_pod_with_an_address_inherits_nothing(lab: &mut Lab) {
     for pod in [Pod(1, 'a'), Pod(3, 'a')] {
         let flows = flows_to_outside(pod);
         expect_all_from(pod, &flows, MAIN);
-        // The heir comes first, so that the flows have no moment without an Egress in which to be masqueraded.
+        // The heir comes first, so that the flows have no moment without an Egress in which to be
+        // masqueraded.
         lab.objects.create_pod("heir", pod, &pod.addresses());
         lab.objects.delete(Kind::Pod, &pod.to_string());
         expect_all_from(pod, &flows, SECOND);

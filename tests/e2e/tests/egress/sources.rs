@@ -63,7 +63,8 @@ pub fn traffic_within_and_into_the_cluster_is_untouched(lab: &mut Lab) {
             routes.push(Route::new(Outside, pod, family));
             routes.push(Route::new(Outside, pod, family).dialling(of_node, 8007));
             routes.push(Route::new(Node(node), Outside, family));
-            // The bridge of node4 would have to send a translated packet back through the port that it came from.
+            // The bridge of node4 would have to send a translated packet back through the port that
+            // it came from.
             if node != 4 {
                 routes.push(Route::new(Outside, Pod(2, 'b'), family).dialling(of_node, 30007));
             }
@@ -160,7 +161,8 @@ pub fn bandwidth_limits_what_pods_send(lab: &mut Lab) {
     lab.objects.create_egress_with("main", &SELECTED, fields);
     lab.replicas.move_to("main", &MAIN, 2);
     expect_sources(&SELECTED, MAIN);
-    // Each address has a limit of its own. One Pod sends through the tunnel, and the other is on the Egress Node.
+    // Each address has a limit of its own. One Pod sends through the tunnel, and the other is on
+    // the Egress Node.
     std::thread::scope(|scope| {
         for route in [
             Route::new(Pod(1, 'a'), Outside, V4),
@@ -177,7 +179,8 @@ pub fn bandwidth_limits_what_pods_send(lab: &mut Lab) {
                     route.client,
                     16.0 / emptied.elapsed().as_secs_f64()
                 );
-                // The bucket of nftables holds the burst and one second of the rate. A slow machine only allows more.
+                // The bucket of nftables holds the burst and one second of the rate. A slow machine
+                // only allows more.
                 let allowed = 2.0 + 8.0 * (1.0 + began.elapsed().as_secs_f64());
                 assert!(
                     allowed >= 28.0,

@@ -44,7 +44,8 @@ fn expect_at_partner(sources: Dual) {
     }
 }
 
-/// After the case, the lab also checks that no packet to the partner had a source other than an egress IP.
+/// After the case, the lab also checks that no packet to the partner had a source other than an
+/// egress IP.
 pub fn each_destination_has_the_egress_with_the_longest_prefix(lab: &mut Lab) {
     let status = |name: &str, kind: &str| condition(&lab.objects.get(Kind::Egress, name), kind);
     create(lab, "main", &POOLS, &MAIN, json!({DESTINATIONS: BOTH}));

@@ -13,7 +13,8 @@ use holdfast_e2e::lab::route::{Route, expect_sources};
 use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::lab::{LEASE, Lab};
 
-/// Waits until the transactions of the last change are over, and returns the generation of each Node.
+/// Waits until the transactions of the last change are over, and returns the generation of each
+/// Node.
 fn settled_generations(lab: &mut Lab) -> [u32; 4] {
     let around_renewals = || {
         let before = NODES.map(generation);

@@ -47,7 +47,8 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// The state after a reply names this holder and revision; `None` if the reply contradicts the state.
+    /// The state after a reply names this holder and revision; `None` if the reply contradicts the
+    /// state.
     fn seen(&self, owner: u32, revision: u64) -> Option<State> {
         match self.holder {
             Some((holder, Some(since))) if holder == owner && since == revision => {
@@ -254,7 +255,8 @@ fn histories_without_an_order_are_refused() {
             (0, Release(1), 2, Some((Reply::Released, 3))),
             (1, Read, 4, Some((Reply::Holder(Some((1, 1))), 5))),
         ],
-        // A grant with an unknown outcome takes effect twice. The second time would need another call.
+        // A grant with an unknown outcome takes effect twice. The second time would need another
+        // call.
         &[
             (0, Grant(1), 0, None),
             (1, Read, 1, Some((Reply::Holder(Some((1, 1))), 2))),

@@ -168,7 +168,8 @@ async fn a_group_is_restored_from_a_directory() {
     };
     archive.outlives_a_group_of(3).await;
 
-    // The snapshot before a damaged one leads to the same entry. Nothing is left out unless the operator says so.
+    // The snapshot before a damaged one leads to the same entry. Nothing is left out unless the
+    // operator says so.
     let newest = |suffix| {
         archived(&archive.directory, suffix)
             .pop()

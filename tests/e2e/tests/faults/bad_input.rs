@@ -1,4 +1,5 @@
-//! Sends what no correct client sends. The replicas answer with errors, change nothing, and keep serving.
+//! Sends what no correct client sends. The replicas answer with errors, change nothing, and keep
+//! serving.
 
 use holdfast_api::v1::command::Action;
 use holdfast_api::v1::{self, ProposeRequest};
@@ -177,8 +178,8 @@ async fn random_messages_change_nothing() {
         .expect("a URL")
         .connect_lazy();
     let honest = propose([grant("owner", "pods", None)]).encode_to_vec();
-    // The messages are random bytes, a first field that claims to be far too long, and a correct grant with one byte
-    // changed.
+    // The messages are random bytes, a first field that claims to be far too long, and a correct
+    // grant with one byte changed.
     let bytes = prop_oneof![
         proptest::collection::vec(any::<u8>(), 0..200),
         proptest::collection::vec(any::<u8>(), 0..20).prop_map(|tail| [

@@ -118,8 +118,9 @@ fn drain(node: &str) -> Action {
     })
 }
 
-/// As disks fill, the leader first refuses new grants, then every command. No replica stops, and the others can still
-/// elect a new leader. Once there is room, the cluster accepts commands again by itself.
+/// As disks fill, the leader first refuses new grants, then every command. No replica stops, and
+/// the others can still elect a new leader. Once there is room, the cluster accepts commands again
+/// by itself.
 #[tokio::test]
 async fn full_disks_refuse_grants_first_and_stop_no_replica() {
     let options = ["--disk-watermark", &WATERMARK.to_string()];
@@ -187,15 +188,15 @@ async fn full_disks_refuse_grants_first_and_stop_no_replica() {
         .expect("what reads goes on");
     assert_eq!(read.items, []);
 
-    // Below a quarter of the watermark every command is refused. On a full disk, a replica removes its disk reserve, so
-    // that votes can still be written.
+    // Below a quarter of the watermark every command is refused. On a full disk, a replica removes
+    // its disk reserve, so that votes can still be written.
     (0..3).for_each(|number| disks[number].leave(WATERMARK / 4 - 1));
     eventually("nothing is taken at all", async || {
         client.propose(propose([release("e")])).await.err()
     })
     .await;
-    // The last release may not be flushed yet, and a write that fails is fatal. So leave a little, and take it away once
-    // the reserves are gone.
+    // The last release may not be flushed yet, and a write that fails is fatal. So leave a little,
+    // and take it away once the reserves are gone.
     (0..3).for_each(|number| disks[number].leave(RESERVE / 4));
     eventually("each removes its disk reserve", async || {
         (!(0..3).any(reserve)).then_some(())
@@ -297,8 +298,8 @@ async fn hold_open(from: Ipv4Addr, to: &str, count: usize) -> Vec<TcpStream> {
     open
 }
 
-/// Clients cannot use up a replica's open files. It can still open its own files, and serves those who are connected
-/// and those who come later.
+/// Clients cannot use up a replica's open files. It can still open its own files, and serves those
+/// who are connected and those who come later.
 #[tokio::test]
 async fn connections_do_not_use_up_the_open_files() {
     let dir = tempfile::tempdir().expect("a temporary directory");

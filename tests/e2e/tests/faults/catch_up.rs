@@ -12,11 +12,13 @@ use crate::load::Load;
 /// The number of clients that fill the log.
 const CLIENTS: usize = 16;
 
-/// A replica was down for longer than the log reaches back. It gets a snapshot and the entries after it.
+/// A replica was down for longer than the log reaches back. It gets a snapshot and the entries
+/// after it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_was_away_for_long_catches_up_by_snapshot() {
     let entries = if soak() { 50_000 } else { 2_500 };
-    // One command an entry gives many entries. Snapshots are frequent, and few entries are kept behind them.
+    // One command an entry gives many entries. Snapshots are frequent, and few entries are kept
+    // behind them.
     let options = [
         "--entry-commands",
         "1",
@@ -64,7 +66,8 @@ async fn a_replica_that_was_away_for_long_catches_up_by_snapshot() {
         status.purged_index > Some(gone_at),
         "what it missed is purged: {status:?}"
     );
-    // Kill it while it receives or checks a snapshot, purges its log or installs. It starts again from any of these.
+    // Kill it while it receives or checks a snapshot, purges its log or installs. It starts again
+    // from any of these.
     for millis in [40, 90, 150, 220, 300, 400, 550] {
         group.start(away);
         tokio::time::sleep(Duration::from_millis(millis)).await;
@@ -73,8 +76,9 @@ async fn a_replica_that_was_away_for_long_catches_up_by_snapshot() {
     group.start(away);
     let statuses = group.assert_equal_digests().await;
     assert_eq!(statuses.len(), 3);
-    // It installed the snapshot as it arrived, or at the next start if it was killed before that. Both lines are logged
-    // before the install, because a kill can come between its last write and a later line.
+    // It installed the snapshot as it arrived, or at the next start if it was killed before that.
+    // Both lines are logged before the install, because a kill can come between its last write and
+    // a later line.
     let log = group.log(away);
     assert!(
         log.contains("installing a snapshot") || log.contains("behind the newest snapshot"),

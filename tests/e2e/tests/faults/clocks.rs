@@ -99,7 +99,8 @@ async fn retain(client: &Client, pool: &str, when_deleted: &str) {
     }
 }
 
-/// Asserts that time passes as it should: a short cool-down and a short retention end, and long ones do not.
+/// Asserts that time passes as it should: a short cool-down and a short retention end, and long
+/// ones do not.
 async fn time_goes_on(client: &Client, round: &str) {
     retain(client, "retained", "300ms").await;
     for action in [grant(round, "short", None), release(round)] {
@@ -124,8 +125,8 @@ async fn time_goes_on(client: &Client, round: &str) {
     );
 }
 
-/// Clocks are set ten years ahead and back, while a replica leads and before one is elected. Nothing ends early, and
-/// nothing hangs.
+/// Clocks are set ten years ahead and back, while a replica leads and before one is elected.
+/// Nothing ends early, and nothing hangs.
 #[tokio::test]
 async fn a_clock_ten_years_off_ends_nothing_early_and_hangs_nothing() {
     let clocks: Vec<_> = (0..3).map(|_| Clock::real()).collect();
@@ -173,7 +174,8 @@ async fn a_clock_ten_years_off_ends_nothing_early_and_hangs_nothing() {
     group.assert_equal_digests().await;
 }
 
-/// All replicas are stopped for 400 days. A majority of them starts again, and dates its first change correctly.
+/// All replicas are stopped for 400 days. A majority of them starts again, and dates its first
+/// change correctly.
 #[tokio::test]
 async fn times_are_true_after_a_long_downtime() {
     let clock = Clock::real();
@@ -198,7 +200,8 @@ async fn times_are_true_after_a_long_downtime() {
             .await
             .expect("a group that is formed");
     }
-    // Two replicas cannot raise the cluster version, and version 1 catches up by one log entry for each hour.
+    // Two replicas cannot raise the cluster version, and version 1 catches up by one log entry for
+    // each hour.
     until_raised(&group).await;
     (0..3).for_each(|number| group.kill(number));
     clock.set("+0");

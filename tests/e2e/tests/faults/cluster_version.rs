@@ -4,7 +4,8 @@ use holdfast_e2e::fault_cluster::FaultCluster;
 use holdfast_statemachine::rules::NEWEST;
 use holdfast_test_support::eventually;
 
-/// Waits for that entry, after which an idle cluster's log and revision no longer change. All members must run.
+/// Waits for that entry, after which an idle cluster's log and revision no longer change. All
+/// members must run.
 pub(crate) async fn until_raised(group: &FaultCluster) {
     eventually("the cluster version is raised", async || {
         let all = group.quiescent().await;

@@ -121,7 +121,8 @@ async fn a_log_with_a_byte_flipped_is_refused() {
     println!("{times} flipped bytes of the log were refused");
 }
 
-/// A replica rebuilds its store from the snapshot and the log, because sled holds nothing that is not in them.
+/// A replica rebuilds its store from the snapshot and the log, because sled holds nothing that is
+/// not in them.
 #[tokio::test]
 async fn a_store_that_is_lost_or_noise_is_rebuilt() {
     let mut random = StdRng::seed_from_u64(seed());
@@ -163,8 +164,8 @@ async fn a_store_that_is_lost_or_noise_is_rebuilt() {
     }
 }
 
-/// A replica whose disk loses a row notices while it runs, though it answers from memory. It ends and says which kind of
-/// row is damaged. The others go on, and the next start rebuilds its ledger.
+/// A replica whose disk loses a row notices while it runs, though it answers from memory. It ends
+/// and says which kind of row is damaged. The others go on, and the next start rebuilds its ledger.
 #[tokio::test]
 async fn a_row_that_is_flipped_on_disk_stops_its_replica() {
     let mut group = FaultCluster::formed(3, &["--file-check", "200ms"]).await;

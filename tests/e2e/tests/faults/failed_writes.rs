@@ -1,4 +1,5 @@
-//! Real write errors on each kind of file. There is only one replica, so lost data cannot be recovered from a peer.
+//! Real write errors on each kind of file. There is only one replica, so lost data cannot be
+//! recovered from a peer.
 
 use std::fs;
 use std::time::Duration;

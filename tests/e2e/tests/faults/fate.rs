@@ -84,8 +84,8 @@ async fn a_write_whose_reply_is_lost_is_unknown_and_safe_to_repeat() {
     group.assert_equal_digests().await;
 }
 
-/// The leader dies before any follower acknowledges a write. The client gets `FateUnknown`, and a retry applies it
-/// once.
+/// The leader dies before any follower acknowledges a write. The client gets `FateUnknown`, and a
+/// retry applies it once.
 #[tokio::test]
 async fn a_write_in_flight_when_the_leader_dies_is_unknown_and_safe_to_repeat() {
     let mut group = formed_with_pool().await;
@@ -131,7 +131,8 @@ async fn a_write_in_flight_when_the_leader_dies_is_unknown_and_safe_to_repeat() 
     }
 }
 
-/// A leader that is asked to stop hands over first. It exits with code 0, and no client gets `FateUnknown`.
+/// A leader that is asked to stop hands over first. It exits with code 0, and no client gets
+/// `FateUnknown`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_told_to_stop_loses_nothing() {
     let mut group = FaultCluster::formed(3, &[]).await;

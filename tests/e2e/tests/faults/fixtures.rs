@@ -52,8 +52,8 @@ async fn a_server_ends_with_its_owner() {
     .await;
 }
 
-/// Linux gives one local port to connections with different servers. A replica's connection that is taken for somebody
-/// else's is not cut, and its leader keeps its quorum.
+/// Linux gives one local port to connections with different servers. A replica's connection that is
+/// taken for somebody else's is not cut, and its leader keeps its quorum.
 #[tokio::test]
 async fn connections_from_one_port_are_told_apart() {
     let mut client = SocketAddr::from(([127, 0, 0, 1], 0));

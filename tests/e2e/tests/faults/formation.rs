@@ -19,7 +19,8 @@ async fn a_crash_at_each_step_of_formation_is_harmless() {
         for all in [false, true] {
             let mut group = FaultCluster::new(3, &[]);
             (0..3).for_each(|number| group.start(number));
-            // In steps 0 to 2, that replica's record is on disk. In step 3, the cluster has a leader.
+            // In steps 0 to 2, that replica's record is on disk. In step 3, the cluster has a
+            // leader.
             if step < 3 {
                 let record = record(&group.replicas[step].data);
                 while !record.exists() {
@@ -51,7 +52,8 @@ async fn a_crash_at_each_step_of_formation_is_harmless() {
     }
 }
 
-/// Replicas that restart with the same flags continue the same cluster, in whatever order they start.
+/// Replicas that restart with the same flags continue the same cluster, in whatever order they
+/// start.
 #[tokio::test]
 async fn starting_again_is_harmless() {
     let mut group = FaultCluster::new(3, &[]);

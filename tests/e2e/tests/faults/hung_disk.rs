@@ -19,8 +19,8 @@ fn resident(pid: u32) -> u64 {
     pages * rustix::param::page_size() as u64
 }
 
-/// A follower's disk hangs. The cluster keeps serving, and the follower's memory stays bounded. The follower catches up
-/// once the disk works again.
+/// A follower's disk hangs. The cluster keeps serving, and the follower's memory stays bounded. The
+/// follower catches up once the disk works again.
 #[tokio::test]
 async fn a_follower_with_a_hung_disk_stays_small() {
     let mut group = FaultCluster::new(3, &[]);
@@ -44,8 +44,8 @@ async fn a_follower_with_a_hung_disk_stays_small() {
     disk.hang();
     let before = resident(group.pid(2));
     let mut largest = before;
-    // These entries have about 60 MB. Without a bound, the follower could hold them many times, once for each append
-    // that is sent again.
+    // These entries have about 60 MB. Without a bound, the follower could hold them many times,
+    // once for each append that is sent again.
     for batch in 0..100 {
         let nodes: Vec<_> = (0..100)
             .map(|number| large_node(batch * 100 + number))

@@ -64,8 +64,8 @@ async fn nothing_is_lost_when_the_leader_is_killed() {
     );
 }
 
-/// Two of three replicas are killed at once. Without a quorum nothing is acknowledged, and nothing is lost when it is
-/// back.
+/// Two of three replicas are killed at once. Without a quorum nothing is acknowledged, and nothing
+/// is lost when it is back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_nothing_is_acknowledged_or_lost() {
     let rounds = if soak() { 50 } else { 3 };

@@ -1,11 +1,12 @@
 //! A linearizability checker for histories of calls and replies.
 //!
-//! It uses the Wing and Gong search with Lowe's memoization of visited configurations. It linearizes one call at a
-//! time, each between its invocation and its reply, and backtracks when stuck. A call with an unknown outcome has no
-//! reply, and may take effect at any time after its invocation, or never.
+//! It uses the Wing and Gong search with Lowe's memoization of visited configurations. It
+//! linearizes one call at a time, each between its invocation and its reply, and backtracks when
+//! stuck. A call with an unknown outcome has no reply, and may take effect at any time after its
+//! invocation, or never.
 //!
-//! Linearizability is local: if no call touches two objects, each object's calls can be checked separately. That keeps
-//! the search small.
+//! Linearizability is local: if no call touches two objects, each object's calls can be checked
+//! separately. That keeps the search small.
 
 use std::collections::HashSet;
 use std::fmt::{self, Debug};
@@ -24,7 +25,8 @@ pub(crate) trait Model {
     /// The object before the first call.
     fn start() -> Self::State;
 
-    /// The object after the call; `None` if it cannot give this reply. Without a reply, any answer will do.
+    /// The object after the call; `None` if it cannot give this reply. Without a reply, any answer
+    /// will do.
     fn step(
         state: &Self::State,
         call: &Self::Call,
@@ -65,7 +67,8 @@ pub(crate) struct NotLinearizable {
     pub(crate) of: usize,
     /// The object after that part.
     pub(crate) state: String,
-    /// The calls that may follow by their times. The object can answer none of them as it was answered.
+    /// The calls that may follow by their times. The object can answer none of them as it was
+    /// answered.
     pub(crate) stuck: Vec<String>,
 }
 
@@ -94,7 +97,8 @@ pub(crate) fn check<M: Model>(
 /// Marks both ends of the list.
 const END: usize = usize::MAX;
 
-/// Finds an order by taking calls out of a list of all events, and putting them back when it is stuck.
+/// Finds an order by taking calls out of a list of all events, and putting them back when it is
+/// stuck.
 struct Search<'a, M: Model> {
     history: &'a [Operation<M::Call, M::Reply>],
     /// The events by time: a call's index, and whether this is its reply.

@@ -140,7 +140,8 @@ impl Load {
         }
     }
 
-    /// Checks everything that was seen against the cluster as it is now. Call [`stop`](Load::stop) first.
+    /// Checks everything that was seen against the cluster as it is now. Call [`stop`](Load::stop)
+    /// first.
     pub(crate) async fn check(&self, group: &FaultCluster) -> Counts {
         let shared = &self.shared;
         let mut answered = 0;
@@ -234,7 +235,8 @@ fn check_revisions(answers: &mut [(u64, u64, u64)]) {
     }
 }
 
-/// One client. Half of its calls are about contended addresses, and half ask for an address to keep.
+/// One client. Half of its calls are about contended addresses, and half ask for an address to
+/// keep.
 struct Writer {
     shared: Arc<Shared>,
     client: Client,
@@ -255,7 +257,8 @@ impl Writer {
         }
     }
 
-    /// Asks for any address to keep. If the outcome of the call is unknown, retries it half of the time.
+    /// Asks for any address to keep. If the outcome of the call is unknown, retries it half of the
+    /// time.
     async fn keep_one(&mut self) {
         self.asked += 1;
         let owner = format!("c{}-{}", self.number, self.asked);
@@ -382,8 +385,8 @@ impl Writer {
     }
 }
 
-/// The name under which a client owns a contended address. A client has one name for each of them, because an owner
-/// holds only one address.
+/// The name under which a client owns a contended address. A client has one name for each of them,
+/// because an owner holds only one address.
 fn name(client: u32, address: usize) -> String {
     format!("{client}/{address}")
 }
@@ -394,8 +397,8 @@ fn owner_in(name: &str) -> u32 {
         .expect("a name that we made")
 }
 
-/// These errors promise that nothing was done, so the call is left out of the history. A broken promise then shows as a
-/// violation.
+/// These errors promise that nothing was done, so the call is left out of the history. A broken
+/// promise then shows as a violation.
 fn not_done(error: &ClientError) {
     assert!(
         matches!(

@@ -1,6 +1,7 @@
 //! Faults injected into real processes, files, disks and clocks.
 //!
-//! `HOLDFAST_SEED=n` repeats the random choices of a run that printed `n`. It does not repeat the machine's timing.
+//! `HOLDFAST_SEED=n` repeats the random choices of a run that printed `n`. It does not repeat the
+//! machine's timing.
 
 mod address_model;
 mod archive;

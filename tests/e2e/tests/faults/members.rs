@@ -1,4 +1,5 @@
-//! Membership changes: from three replicas to five and back, invalid changes, and crashes in the middle.
+//! Membership changes: from three replicas to five and back, invalid changes, and crashes in the
+//! middle.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -224,7 +225,8 @@ async fn a_change_that_would_stop_the_group_is_refused() {
     let refused = group.holdfast(&["member", "promote", "r3"]).await.expect(1);
     assert!(refused.err.contains("r3 is unreachable"), "{refused:#?}");
     group.signal(3, Signal::CONT);
-    // A learner does not count for the quorum, so anybody may remove it. The one that is down may go as well.
+    // A learner does not count for the quorum, so anybody may remove it. The one that is down may
+    // go as well.
     group.holdfast(&["member", "remove", "r3"]).await.expect(0);
     group.holdfast(&["member", "remove", &down]).await.expect(0);
     group
@@ -236,7 +238,8 @@ async fn a_change_that_would_stop_the_group_is_refused() {
     voters(&group, [last]).await;
 }
 
-/// Nobody sends a removed replica its removal, so it has to ask. One of the two is a founder, and one was added.
+/// Nobody sends a removed replica its removal, so it has to ask. One of the two is a founder, and
+/// one was added.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_removed_while_it_is_down_ends_when_it_starts() {
     let mut group = FaultCluster::founded(3, 4, &QUICK).await;
@@ -326,8 +329,8 @@ async fn a_member_keeps_its_data_at_another_address() {
     );
 }
 
-/// Only the replica that has moved reaches a quorum. The other one could forward nothing to it, not even the change of
-/// its address.
+/// Only the replica that has moved reaches a quorum. The other one could forward nothing to it, not
+/// even the change of its address.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_elected_at_another_address_tells_the_group() {
     let mut group = FaultCluster::founded(3, 4, &QUICK).await;

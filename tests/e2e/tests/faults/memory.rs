@@ -16,7 +16,8 @@ const GROWTH_MAX: u64 = 300 << 10;
 /// A debug build needs half a minute of CPU for one list, and shares the machine with other tests.
 const LIST_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(10);
 
-/// A replica lists fifty thousand Pods of 8 KiB twice. Its peak resident size grows by at most 300 MiB.
+/// A replica lists fifty thousand Pods of 8 KiB twice. Its peak resident size grows by at most 300
+/// MiB.
 #[tokio::test(flavor = "multi_thread")]
 async fn fifty_thousand_pods_cost_at_most_300_mib() {
     let addresses = free_addresses(3);

@@ -60,8 +60,9 @@ fn client(endpoints: &[String], credentials: Arc<Credentials>) -> Client {
         .with_timeout(Duration::from_mins(1))
 }
 
-/// Waits until every replica accepts, or refuses, the certificates in a directory. It takes a call to find out, because
-/// in TLS 1.3 a client's handshake ends before the server has checked its certificate.
+/// Waits until every replica accepts, or refuses, the certificates in a directory. It takes a call
+/// to find out, because in TLS 1.3 a client's handshake ends before the server has checked its
+/// certificate.
 async fn until(endpoints: &[String], directory: &Path, is_accepted: bool) {
     for endpoint in endpoints.chunks(1) {
         eventually("the replica reads its files again", async || {
@@ -74,8 +75,8 @@ async fn until(endpoints: &[String], directory: &Path, is_accepted: bool) {
     }
 }
 
-/// Writes until the sender of the credentials is gone. Each write has a new connection, to each replica in turn, and is
-/// not repeated.
+/// Writes until the sender of the credentials is gone. Each write has a new connection, to each
+/// replica in turn, and is not repeated.
 async fn load(
     endpoints: Vec<String>,
     credentials: watch::Receiver<Arc<Credentials>>,

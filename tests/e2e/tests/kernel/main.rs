@@ -1,4 +1,5 @@
-//! The Egress gateway on a distribution's kernel: VLANs, bonds, and modules that load on demand or not at all.
+//! The Egress gateway on a distribution's kernel: VLANs, bonds, and modules that load on demand or
+//! not at all.
 //!
 //! The control plane and most Pods stay outside the VM, in a lab of the Egress tier.
 
@@ -28,7 +29,8 @@ fn main() -> ExitCode {
     lan::main(vec![Suite::new("kernel", cases)])
 }
 
-/// Waits until the outside host sees the guest's Pod under this source. `None` stands for no packet in half a second.
+/// Waits until the outside host sees the guest's Pod under this source. `None` stands for no packet
+/// in half a second.
 #[track_caller]
 fn expect_source_of_guest_pod(guest: &mut Guest, source: Option<IpAddr>) {
     let server = Outside

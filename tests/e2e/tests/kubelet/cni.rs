@@ -333,8 +333,8 @@ async fn a_network_that_cannot_be_written_is_a_problem_of_the_node(runtime: &mut
     runtime.agent = ready_agent(&binary(), &files);
 }
 
-/// Each Pod is deleted by force after its ADD, so only its attachment keeps its address from others.
-/// The pool has one address for each Pod, so one that leaks is missed.
+/// Each Pod is deleted by force after its ADD, so only its attachment keeps its address from
+/// others. The pool has one address for each Pod, so one that leaks is missed.
 async fn kills_at_random_points(runtime: &mut Runtime) {
     let mut random = StdRng::seed_from_u64(seed());
     let began = Instant::now();
@@ -361,7 +361,8 @@ async fn kills_at_random_points(runtime: &mut Runtime) {
             runtime.kill_agent();
         }
         let answered = answer(call);
-        // The machine's load changes how long a call takes. This keeps about half of the kills within their call.
+        // The machine's load changes how long a call takes. This keeps about half of the kills
+        // within their call.
         usual = usual
             .mul_f64(if answered.is_ok() { 0.9 } else { 1.1 })
             .min(Duration::from_secs(1));

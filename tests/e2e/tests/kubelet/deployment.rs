@@ -1,5 +1,5 @@
-//! The manual's commands bring up three replicas, and Pods with static and egress IPs, on an ordinary cluster. They
-//! survive what happens to Pods, Nodes and volumes.
+//! The manual's commands bring up three replicas, and Pods with static and egress IPs, on an
+//! ordinary cluster. They survive what happens to Pods, Nodes and volumes.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -264,7 +264,8 @@ async fn a_rolling_restart_loses_no_write(replicas: &Replicas) {
     for logs in &mut former {
         logs.end();
     }
-    // A busy machine may cause further elections, so the terms are not counted here. The simulation counts them.
+    // A busy machine may cause further elections, so the terms are not counted here. The simulation
+    // counts them.
     let is_said = |words: &str| {
         former
             .iter()
@@ -381,7 +382,8 @@ async fn holdfast_is_uninstalled_and_helm_4_installs_it_again(replicas: &Replica
     );
 }
 
-/// Goes back to the Nodes' own network. The Pod `db-0` outlives the network that gave it its address.
+/// Goes back to the Nodes' own network. The Pod `db-0` outlives the network that gave it its
+/// address.
 async fn agents_take_away_what_they_installed(cluster: &Cluster) {
     let nodes = cluster.powered();
     let have = |file: &str| {

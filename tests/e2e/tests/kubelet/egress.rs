@@ -1,4 +1,5 @@
-//! The Egress gateway as an operator deploys it. A host behind the LAN's router sees the Pods of a Deployment.
+//! The Egress gateway as an operator deploys it. A host behind the LAN's router sees the Pods of a
+//! Deployment.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -20,7 +21,8 @@ const OUTSIDE: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 const PORT: u16 = 7000;
 const PATIENCE: Duration = Duration::from_mins(2);
 const PAUSE: Duration = Duration::from_millis(500);
-/// By how much two failovers may differ, because a Node may take the leader with it. A restart lease lasts 60 s.
+/// By how much two failovers may differ, because a Node may take the leader with it. A restart
+/// lease lasts 60 s.
 const SLACK: Duration = Duration::from_secs(15);
 
 pub async fn an_egress_address_outlasts_a_drain_a_power_cut_and_a_reboot(replicas: &mut Replicas) {
@@ -54,7 +56,8 @@ pub async fn an_egress_address_outlasts_a_drain_a_power_cut_and_a_reboot(replica
     kube_proxy_serves_a_new_service(replicas, "iptables").await;
     outside.hears_from(NODES).await;
 
-    // Without a graceful node shutdown, the agent gets SIGTERM while the API still has its Pod running.
+    // Without a graceful node shutdown, the agent gets SIGTERM while the API still has its Pod
+    // running.
     let third = carrier(&replicas.cluster, None).await;
     let terminate = "agent=$(pgrep -f '^[^ ]*holdfast agent'); kill $agent; tail --pid=$agent -s 0.02 -f /dev/null";
     replicas.cluster.on(third, terminate).expect(0);
@@ -72,7 +75,8 @@ pub async fn an_egress_address_outlasts_a_drain_a_power_cut_and_a_reboot(replica
     replicas.all_ready();
 }
 
-/// A Node reboots while there is no replica. `Outside` fails the test if a selected Pod leaves with another source.
+/// A Node reboots while there is no replica. `Outside` fails the test if a selected Pod leaves with
+/// another source.
 pub async fn known_pods_restart_with_the_gateway_alone(replicas: &mut Replicas) {
     turn_the_gateway_on(replicas);
     let mut outside = Outside::listen().await;
@@ -159,7 +163,8 @@ async fn a_pod_that_was_deleted_by_force_keeps_its_source(
     sender_on(&replicas.cluster, node).await;
 }
 
-/// Cuts the power of the Egress Node, and returns how long it takes until the other Nodes' Pods are heard again.
+/// Cuts the power of the Egress Node, and returns how long it takes until the other Nodes' Pods are
+/// heard again.
 async fn lose(replicas: &mut Replicas, outside: &mut Outside, node: usize) -> Duration {
     replicas.cluster.cut_power(node);
     let began = Instant::now();
@@ -170,7 +175,8 @@ async fn lose(replicas: &mut Replicas, outside: &mut Outside, node: usize) -> Du
     began.elapsed()
 }
 
-/// Creates another Service for the replicas, and waits until each Node has its rules in this mode, and reaches it.
+/// Creates another Service for the replicas, and waits until each Node has its rules in this mode,
+/// and reaches it.
 async fn kube_proxy_serves_a_new_service(replicas: &Replicas, mode: &str) {
     let expose = [
         "expose",
@@ -243,8 +249,8 @@ fn pool_and_egress() -> [Value; 2] {
     })
 }
 
-/// A Deployment with a Pod on each Node. Each Pod sends a datagram at once, opens a connection, which takes an answer,
-/// and from then on sends the name of its Node five times a second.
+/// A Deployment with a Pod on each Node. Each Pod sends a datagram at once, opens a connection,
+/// which takes an answer, and from then on sends the name of its Node five times a second.
 fn senders() -> Value {
     let to = format!("{OUTSIDE}/{PORT}");
     // The image has no `sleep`, so the script waits for data that never comes.
@@ -268,8 +274,8 @@ fn senders() -> Value {
     json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "sender"}, "spec": spec})
 }
 
-/// The IP of the sender on a Node. A Pod sends before the kubelet reports its IP, and an earlier case's sender may
-/// still be terminating.
+/// The IP of the sender on a Node. A Pod sends before the kubelet reports its IP, and an earlier
+/// case's sender may still be terminating.
 async fn sender_on(cluster: &Cluster, node: usize) -> String {
     let list = format!(
         "get pods --selector=app=sender --field-selector=spec.nodeName=node{node} --output=json"
@@ -285,7 +291,8 @@ async fn sender_on(cluster: &Cluster, node: usize) -> String {
     .await
 }
 
-/// Waits until the status names another Node than `former`, and the router finds the address on that Node.
+/// Waits until the status names another Node than `former`, and the router finds the address on
+/// that Node.
 async fn carrier(cluster: &Cluster, former: Option<usize>) -> usize {
     let router = std::net::UdpSocket::bind("0.0.0.0:0").expect("a socket");
     eventually_within(
@@ -309,7 +316,8 @@ async fn carrier(cluster: &Cluster, former: Option<usize>) -> usize {
     .await
 }
 
-/// The source and the text of every datagram and connection. A Pod would reach this host with its own address, too.
+/// The source and the text of every datagram and connection. A Pod would reach this host with its
+/// own address, too.
 struct Outside(UnboundedReceiver<(IpAddr, String)>);
 
 impl Outside {
@@ -343,7 +351,8 @@ impl Outside {
         Outside(recorded)
     }
 
-    /// Waits for a new datagram of the Pod on each of these Nodes. Everything until then must have the egress IP.
+    /// Waits for a new datagram of the Pod on each of these Nodes. Everything until then must have
+    /// the egress IP.
     async fn hears_from(&mut self, nodes: impl IntoIterator<Item = usize>) {
         for _ in 0..self.0.len() {
             self.next_text().await;

@@ -1,4 +1,5 @@
-//! A rollback or an uninstall that removes agents, or one of their features, leaves a working network.
+//! A rollback or an uninstall that removes agents, or one of their features, leaves a working
+//! network.
 
 use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
@@ -51,7 +52,8 @@ fn helm(cluster: &Cluster, words: &str) {
         .expect(0);
 }
 
-/// Turns on both features, and returns the IPs of the example's Pods once they leave from their egress IP.
+/// Turns on both features, and returns the IPs of the example's Pods once they leave from their
+/// egress IP.
 async fn start_agents(cluster: &Cluster, more_values: &str) -> Vec<IpAddr> {
     let values = format!("--set storage.local.enabled=true {BOTH_FEATURES} {more_values}");
     helm(

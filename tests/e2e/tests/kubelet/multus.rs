@@ -1,4 +1,5 @@
-//! The networks of the manual's page on Multus, beyond the page's own steps, with the stand-ins of `cluster/multus`.
+//! The networks of the manual's page on Multus, beyond the page's own steps, with the stand-ins of
+//! `cluster/multus`.
 
 use holdfast_e2e::cluster::nodes::{Cluster, NODES};
 use holdfast_e2e::cluster::replicas::Replicas;

@@ -1,4 +1,5 @@
-//! Pods get their reserved addresses through a real kubelet, containerd and the CNI reference plugins.
+//! Pods get their reserved addresses through a real kubelet, containerd and the CNI reference
+//! plugins.
 
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
@@ -120,7 +121,8 @@ impl Pods {
             .collect()
     }
 
-    /// Waits until a Pod has only one attachment, which is not `former`, and which has the same addresses.
+    /// Waits until a Pod has only one attachment, which is not `former`, and which has the same
+    /// addresses.
     async fn made_anew(&self, name: &str, former: &Attachment) -> Attachment {
         let is_new = |all: &[Attachment]| matches!(all, [one] if one.container != former.container);
         until("the Pod has a new sandbox", async || {
@@ -291,7 +293,8 @@ async fn a_pod_that_moves_is_announced(replicas: &mut Pods) {
             .expect("the neighbour is known")
             .to_owned()
     };
-    // The usual network has `holdfast-announce` behind the bridge plugin. That of macvlan does without.
+    // The usual network has `holdfast-announce` behind the bridge plugin. That of macvlan does
+    // without.
     for (set, networks) in [("mover", None), ("alone", Some("macvlan"))] {
         let on = |node| {
             let pod = pod(set, "lan,six", node);
@@ -501,7 +504,8 @@ async fn a_token_counts_for_its_own_node(replicas: &mut Pods) {
     }
 }
 
-/// Runs a Pod on node3, lets `keep_alive` see to it that nobody ends it, and deletes it by force. The next one waits.
+/// Runs a Pod on node3, lets `keep_alive` see to it that nobody ends it, and deletes it by force.
+/// The next one waits.
 async fn forced(replicas: &Pods, set: &str, keep_alive: &str) -> Attachment {
     let cluster = &replicas.cluster;
     let name = &format!("{set}-0");
@@ -599,7 +603,8 @@ async fn a_lost_node_keeps_addresses_until_it_is_fenced_or_tainted(replicas: &mu
     }
 }
 
-/// Two Nodes restart meanwhile. The second has lost containerd's state, so no DEL comes for its previous sandboxes.
+/// Two Nodes restart meanwhile. The second has lost containerd's state, so no DEL comes for its
+/// previous sandboxes.
 async fn known_pods_come_back_while_the_group_is_away(replicas: &mut Pods) {
     let pods = [("kept", "node2"), ("wiped", "node3"), ("leaver", "node1")];
     replicas

@@ -1,4 +1,5 @@
-//! The manual's page on VMs. The test does what KubeVirt's controllers would: it makes the claim and the launcher Pods.
+//! The manual's page on VMs. The test does what KubeVirt's controllers would: it makes the claim
+//! and the launcher Pods.
 
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -56,7 +57,8 @@ impl ArpCapture {
     }
 }
 
-/// Makes a launcher Pod of the VirtualMachineInstance with this UID. A migration's target is named after the migration.
+/// Makes a launcher Pod of the VirtualMachineInstance with this UID. A migration's target is named
+/// after the migration.
 fn launch(cluster: &Cluster, name: &str, node: &str, instance: &str) {
     let mut launcher = cluster.in_networks("multus", pod(name, "", node));
     let claim = (name != "vm-unclaimed").then_some(CLAIM);

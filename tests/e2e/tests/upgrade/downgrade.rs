@@ -24,8 +24,8 @@ async fn at_next_rules() -> Mixed {
     mixed
 }
 
-/// The names in a replica's directory and in `snapshots/`. The log and sled may begin new files, so theirs are left
-/// out.
+/// The names in a replica's directory and in `snapshots/`. The log and sled may begin new files, so
+/// theirs are left out.
 fn names(data: &Path) -> Vec<String> {
     let list = |dir: &Path| -> Vec<String> {
         let items = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
@@ -39,8 +39,8 @@ fn names(data: &Path) -> Vec<String> {
     names
 }
 
-/// Waits until a replica has ended by itself, and asserts that it gave the reason. `before` is the length of its
-/// earlier log.
+/// Waits until a replica has ended by itself, and asserts that it gave the reason. `before` is the
+/// length of its earlier log.
 async fn assert_refused(mixed: &mut Mixed, number: usize, before: usize) -> String {
     let ended = mixed.group.ended(number).await;
     let said = mixed.group.log(number)[before..].to_owned();
@@ -57,7 +57,8 @@ async fn assert_refused(mixed: &mut Mixed, number: usize, before: usize) -> Stri
     said
 }
 
-/// Starts this build on the data of a replica that is down. It refuses, and the next build goes on with the data.
+/// Starts this build on the data of a replica that is down. It refuses, and the next build goes on
+/// with the data.
 async fn refused(mixed: &mut Mixed, number: usize, place: &str) {
     let data = mixed.group.replicas[number].data.clone();
     let before = names(&data);
@@ -101,13 +102,14 @@ async fn an_old_build_stops_at_an_entry_that_raises_the_rules() {
     let mut mixed = Mixed::formed().await;
     mixed.give(PRESENT).await;
     mixed.assert_equal(PRESENT).await;
-    // No leader proposes a cluster version that a member does not support. Here the members act as if they were
-    // downgraded right after they had reported their supported versions.
+    // No leader proposes a cluster version that a member does not support. Here the members act as
+    // if they were downgraded right after they had reported their supported versions.
     let leader = mixed
         .end_leader_by(Action::RaiseRules(RaiseRules { to: NEXT }))
         .await;
     assert_refused(&mut mixed, leader, 0).await;
-    // The next leader has the entry, too, and ends when it applies it. The last replica cannot lead alone.
+    // The next leader has the entry, too, and ends when it applies it. The last replica cannot lead
+    // alone.
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     let next_leader = eventually("another ends", async || {
         others.into_iter().find(|one| !mixed.group.runs(*one))

@@ -30,7 +30,8 @@ pub(crate) fn next_build() -> PathBuf {
     holdfast_e2e::tools::built("holdfast-next")
 }
 
-/// A cluster of this build with two pools. It takes a snapshot every few entries and keeps little log behind it.
+/// A cluster of this build with two pools. It takes a snapshot every few entries and keeps little
+/// log behind it.
 pub(crate) struct Mixed {
     pub(crate) group: FaultCluster,
     /// How many owners were given an address so far.
@@ -104,7 +105,8 @@ impl Mixed {
         .await;
     }
 
-    /// Gives some owners an address each, from either of two pools. The cluster version decides which pool that is.
+    /// Gives some owners an address each, from either of two pools. The cluster version decides
+    /// which pool that is.
     pub(crate) async fn give(&mut self, in_force: Rules) {
         for _ in 0..10 {
             self.owners += 1;
@@ -129,7 +131,8 @@ impl Mixed {
         }
     }
 
-    /// Waits until all replicas that run are equal, and asserts that this cluster version is in effect on each.
+    /// Waits until all replicas that run are equal, and asserts that this cluster version is in
+    /// effect on each.
     pub(crate) async fn assert_equal(&self, in_force: Rules) {
         for status in self.group.assert_equal_digests().await {
             let rules = status.rules.expect("each says so");
@@ -153,8 +156,8 @@ impl Mixed {
         .await;
     }
 
-    /// Waits until the leader has asked all members, and names exactly these reasons why a newer cluster version is not
-    /// in effect.
+    /// Waits until the leader has asked all members, and names exactly these reasons why a newer
+    /// cluster version is not in effect.
     pub(crate) async fn held_back_by(&self, expected: &[String]) {
         let what = format!("held back by {expected:?}");
         let down = |name: &str| {
@@ -185,8 +188,8 @@ impl Mixed {
 
     /// Proposes the command that only the next build knows.
     pub(crate) async fn remark(&self) -> Result<Outcome, Rejection> {
-        // This build has no such command, but it can write its bytes. Variants are numbered, and this one has the first
-        // number that this build does not know.
+        // This build has no such command, but it can write its bytes. Variants are numbered, and
+        // this one has the first number that this build does not know.
         let is_unknown = |number: &u32| {
             let read = Action::deserialize(value::U32Deserializer::<value::Error>::new(*number));
             read.is_err_and(|error| error.to_string().contains("variant index"))
@@ -220,7 +223,8 @@ impl Mixed {
         assert!(outcome.expect("a good setting").changed);
     }
 
-    /// Proposes raw bytes until the leader applies them. They are laid out like a list of one command.
+    /// Proposes raw bytes until the leader applies them. They are laid out like a list of one
+    /// command.
     async fn send_bytes(&self, commands: &impl Serialize) -> Result<Outcome, Rejection> {
         let applied = eventually("the leader takes it", async || {
             let leader = self.group.leader().await;

@@ -23,7 +23,8 @@ fn both_clients_work(mixed: &Mixed, release: Release) {
     }
 }
 
-/// Replaces one replica after the other. In each mix, each build leads once, and sends the other a snapshot.
+/// Replaces one replica after the other. In each mix, each build leads once, and sends the other a
+/// snapshot.
 async fn roll(mixed: &mut Mixed, release: Release, to: &Path, ends_at: Rules) {
     mixed.give(release.version).await;
     for replaced in 0..2 {
@@ -91,7 +92,8 @@ async fn upgrade_from(release: Release) {
     roll(&mut mixed, release, &present_build(), PRESENT).await;
 }
 
-/// A cluster that this build founds raises its version at once, so only an upgraded one can be held.
+/// A cluster that this build founds raises its version at once, so only an upgraded one can be
+/// held.
 async fn roll_back_to(release: Release) {
     let mut mixed = Mixed::of_build(3, &release.binary()).await;
     mixed.raised(release.version).await;

@@ -39,7 +39,8 @@ async fn upgrade(leader_first: bool) {
             }
         }
     }
-    // The last replica is down while it is upgraded. Its new build counts once it has said what it knows, not before.
+    // The last replica is down while it is upgraded. Its new build counts once it has said what it
+    // knows, not before.
     let last = order[2];
     mixed.stop(last).await;
     mixed.give(PRESENT).await;
@@ -52,7 +53,8 @@ async fn upgrade(leader_first: bool) {
     mixed.give(NEXT).await;
     mixed.remark().await.expect("it is there");
     mixed.assert_equal(NEXT).await;
-    // The next build reads what was written under the previous cluster version, whichever build led.
+    // The next build reads what was written under the previous cluster version, whichever build
+    // led.
     for number in 0..3 {
         mixed.restart(number, next.clone()).await;
     }
@@ -98,8 +100,8 @@ async fn a_learner_holds_the_rules_back() {
     mixed.assert_equal(NEXT).await;
 }
 
-/// While an operator holds the cluster version, replicas of the next build stay at the previous version. They may then
-/// be rolled back to the previous build.
+/// While an operator holds the cluster version, replicas of the next build stay at the previous
+/// version. They may then be rolled back to the previous build.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_holds_the_rules() {
     let next = next_build();
@@ -132,7 +134,8 @@ async fn an_operator_holds_the_rules() {
     mixed.held_back_by(&[]).await;
 }
 
-/// Within the window the previous build can return. The version rises at its end, or when an operator asks.
+/// Within the window the previous build can return. The version rises at its end, or when an
+/// operator asks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_rollback_window_delays_the_cluster_version() {
     async fn restart_all(mixed: &mut Mixed, window: &str) {

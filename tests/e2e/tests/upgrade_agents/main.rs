@@ -45,13 +45,14 @@ fn main() -> ExitCode {
     ])
 }
 
-/// The command that keeps the cluster at the version of a release, so that its replicas can be rolled back.
+/// The command that keeps the cluster at the version of a release, so that its replicas can be
+/// rolled back.
 fn hold(release: Release) -> String {
     format!("settings set --rules-hold {}", release.version)
 }
 
-/// The builds of the replicas and of the agents. These are an upgrade with the replicas first, and the way back. Then
-/// comes an upgrade with the agents first.
+/// The builds of the replicas and of the agents. These are an upgrade with the replicas first, and
+/// the way back. Then comes an upgrade with the agents first.
 fn mixes(release: Release) -> impl Iterator<Item = (PathBuf, PathBuf)> {
     let build = move |is_new| if is_new { binary() } else { release.binary() };
     let old = false;
@@ -98,8 +99,8 @@ async fn start_pods_in_every_mix(runtime: &mut Runtime, release: Release) {
     .expect(0);
     let mut sandboxes: Vec<(String, String)> = Vec::new();
     for (pod, (replica, agent)) in mixes(release).enumerate() {
-        // While the replica is down, the agent answers from the journal of its predecessor. So far, the plugin is also
-        // the predecessor's.
+        // While the replica is down, the agent answers from the journal of its predecessor. So far,
+        // the plugin is also the predecessor's.
         runtime.replica.stop();
         runtime.restart_agent(&agent, &[]).await;
         if let Some((container, address)) = sandboxes.last_mut() {
@@ -159,7 +160,8 @@ fn keep_and_fail_over_in_every_mix(lab: &mut Lab, release: Release) {
         let flows = Flows::to_partner(&SELECTED);
         let placed = lab.replicas.placements();
         replace_replicas(lab, &replicas);
-        // Each agent takes over the fence and the lease that its predecessor has left in the kernel.
+        // Each agent takes over the fence and the lease that its predecessor has left in the
+        // kernel.
         for node in NODES {
             replace_agent(lab, node, &agents);
             // New connections pass between agents of both builds.
@@ -191,7 +193,8 @@ fn agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab: &mut Lab, rele
     lab.observer.watch_for(2 * LEASE);
     flows.expect_no_loss();
 
-    // An agent of 0.2.0 cannot say that its lease is valid, so its IPs wait until the witnesses have cleared it.
+    // An agent of 0.2.0 cannot say that its lease is valid, so its IPs wait until the witnesses
+    // have cleared it.
     lab.free_controller_lease();
     lab.replicas.restore(&backup);
     lab.expect_sessions();
@@ -229,8 +232,8 @@ fn an_old_agent_drops_the_traffic_of_pods_with_destinations(lab: &mut Lab) {
     lab.objects.expect_assigned("main", 1);
 }
 
-/// Ends the hold after the last mix, and rolls one agent back. That one knows no witnesses, so its lease ends with the
-/// controller.
+/// Ends the hold after the last mix, and rolls one agent back. That one knows no witnesses, so its
+/// lease ends with the controller.
 fn only_new_agents_are_witnesses(lab: &mut Lab) {
     let flows = Flows::to_partner(&SELECTED);
     lab.replicas.holdfast("settings set --rules-hold 0");

@@ -1,4 +1,5 @@
-//! Generates the Grafana dashboards: a row for each section of the list, and a panel for each metric that names one.
+//! Generates the Grafana dashboards: a row for each section of the list, and a panel for each
+//! metric that names one.
 
 use serde_json::{Value, json};
 

@@ -6,7 +6,8 @@ use super::list::{self, LIST, Metric};
 /// The labels that the Prometheus Operator gives to every series.
 const OF_TARGET: [&str; 2] = ["namespace", "pod"];
 
-/// A name with labels and their values, as in `name{label="value"}`: a selector, or a line of `/metrics`.
+/// A name with labels and their values, as in `name{label="value"}`: a selector, or a line of
+/// `/metrics`.
 #[derive(Debug)]
 pub struct Series<'a> {
     pub name: &'a str,
@@ -78,7 +79,8 @@ pub fn all() -> impl Iterator<Item = String> {
     )
 }
 
-/// Whether the list has every metric of an expression, and every label in its selectors, groupings and templates.
+/// Whether the list has every metric of an expression, and every label in its selectors, groupings
+/// and templates.
 #[cfg(test)]
 fn is_listed(expression: &str) -> bool {
     let groups = expression

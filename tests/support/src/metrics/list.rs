@@ -16,7 +16,8 @@ pub struct Section {
     pub title: String,
     pub source: Source,
     pub dashboard: String,
-    /// Whether panels have a line for each Pod. If not, all Pods report the same value, or only the leader reports.
+    /// Whether panels have a line for each Pod. If not, all Pods report the same value, or only the
+    /// leader reports.
     pub per_pod: bool,
     pub metrics: Vec<Metric>,
     pub alerts: Vec<Alert>,

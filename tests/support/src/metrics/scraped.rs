@@ -5,8 +5,8 @@ use super::list::{self, LIST, Metric, Source};
 
 /// The mismatches in one `/metrics` response, or in several concatenated.
 ///
-/// It must have nothing that the list lacks. It must have every metric of these sources with its type, unit and labels,
-/// and a series for each selector of an expression that reads one of them.
+/// It must have nothing that the list lacks. It must have every metric of these sources with its
+/// type, unit and labels, and a series for each selector of an expression that reads one of them.
 pub fn mismatches(answer: &str, sources: &[Source]) -> Vec<String> {
     let live: Vec<Series> = answer
         .lines()

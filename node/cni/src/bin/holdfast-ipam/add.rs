@@ -9,7 +9,8 @@ use holdfast_cni::{Add, Address, Call, Code, Directory, Error, Ipam, MESSAGE_MAX
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-/// The timeout for an agent that hangs. It is above the agent's longest `--add-wait`, and below the kubelet's 4 min.
+/// The timeout for an agent that hangs. It is above the agent's longest `--add-wait`, and below the
+/// kubelet's 4 min.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(200);
 
 /// Returns the CNI result.
@@ -29,7 +30,8 @@ pub fn handle_add(call: &Call, mut ipam: Ipam, directory: &Directory) -> Result<
                 socket.display()
             ))
         })??;
-    // Pods of one network can have different families, and a main plugin fails at a route without a next hop.
+    // Pods of one network can have different families, and a main plugin fails at a route without a
+    // next hop.
     ipam.routes.retain(|route| {
         addresses
             .iter()
@@ -107,7 +109,8 @@ fn parse_address(code: Code, field: &str, text: &str) -> Result<IpAddr, Error> {
     })
 }
 
-/// The socket stays open until the answer. The agent stops waiting for the controller when it closes.
+/// The socket stays open until the answer. The agent stops waiting for the controller when it
+/// closes.
 fn call_agent(directory: &Directory, add: &Add) -> io::Result<Result<Vec<Address>, Error>> {
     let mut agent = UnixStream::connect(directory.socket())?;
     agent.set_read_timeout(Some(AGENT_TIMEOUT))?;

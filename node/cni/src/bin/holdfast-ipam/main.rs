@@ -1,5 +1,5 @@
-//! `holdfast-ipam`: the CNI IPAM plugin. It forwards ADD to the node agent, and serves the other commands from the
-//! agent's state directory.
+//! `holdfast-ipam`: the CNI IPAM plugin. It forwards ADD to the node agent, and serves the other
+//! commands from the agent's state directory.
 
 mod add;
 
@@ -22,7 +22,8 @@ fn main() -> ExitCode {
             named => named?,
         };
         let directory = &Directory(named.unwrap_or_else(|| Directory::DEFAULT.into()));
-        // DEL, GC and STATUS do not read the section. A mistake in it must not keep Pods from ending, or a Node NotReady.
+        // DEL, GC and STATUS do not read the section. A mistake in it must not keep Pods from
+        // ending, or a Node NotReady.
         let ipam = || Ipam::read(&call.config["ipam"]);
         match call.command {
             Command::Add => return add::handle_add(call, ipam()?, directory).map(Some),
@@ -72,10 +73,11 @@ fn handle_check(call: &Call, directory: &Directory) -> Result<(), Error> {
     }
 }
 
-/// Ends the attachments of this network that are not listed, began before the call, and have lost their namespace.
+/// Ends the attachments of this network that are not listed, began before the call, and have lost
+/// their namespace.
 ///
-/// The list alone proves nothing. CRI-O sends `null` to each network that it has not attached a Pod to itself, and the
-/// delegates of Multus are such networks. libcni may also send no list.
+/// The list alone proves nothing. CRI-O sends `null` to each network that it has not attached a Pod
+/// to itself, and the delegates of Multus are such networks. libcni may also send no list.
 fn handle_gc(call: &Call, directory: &Directory, called: SystemTime) -> Result<(), Error> {
     #[derive(Deserialize)]
     struct Valid {
@@ -106,8 +108,8 @@ fn handle_gc(call: &Call, directory: &Directory, called: SystemTime) -> Result<(
     result.map_err(directory_error(directory))
 }
 
-/// Never checks the agent or the controller. containerd makes a Node `NotReady` for an error here, so one outage of the
-/// controller would have the Pods of all Nodes evicted.
+/// Never checks the agent or the controller. containerd makes a Node `NotReady` for an error here,
+/// so one outage of the controller would have the Pods of all Nodes evicted.
 fn handle_status(directory: &Directory) -> Result<(), Error> {
     if directory.accepted().exists() {
         return Ok(());

@@ -198,8 +198,8 @@ fn eligible(world: &World, node: &Value, pool: &str) -> bool {
     is_ready(node) && belongs(world, node, pool)
 }
 
-/// Whether an address stays on a Node that is not ready. It does if none of the pool's Nodes is ready, or if too many
-/// are not.
+/// Whether an address stays on a Node that is not ready. It does if none of the pool's Nodes is
+/// ready, or if too many are not.
 fn stays(world: &World, node: &Value, pool: &str) -> bool {
     let of_pool: Vec<&Value> = world
         .nodes

@@ -86,8 +86,8 @@ impl World {
             .collect()
     }
 
-    /// The addresses of a pool's effective ranges. If the current spec is not in effect, they are those of an older
-    /// one.
+    /// The addresses of a pool's effective ranges. If the current spec is not in effect, they are
+    /// those of an older one.
     fn in_force(&self, external: bool, name: &str) -> Vec<IpAddr> {
         let pool = if external {
             &self.externals[name]

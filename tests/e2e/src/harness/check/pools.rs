@@ -1,4 +1,5 @@
-//! Pool invariants: every status entry is a grant, and the usage counts match the entries and kept addresses.
+//! Pool invariants: every status entry is a grant, and the usage counts match the entries and kept
+//! addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -160,8 +161,8 @@ fn numbers(world: &World, (external, name): (bool, &str), pool: &Value, findings
     });
 }
 
-/// Whether a pool's spec can be in effect: no other pool has one of its addresses, and it has all addresses that are
-/// held. (Pools overlap in tests only if one of them was changed later.)
+/// Whether a pool's spec can be in effect: no other pool has one of its addresses, and it has all
+/// addresses that are held. (Pools overlap in tests only if one of them was changed later.)
 fn fits(
     world: &World,
     (external, name): (bool, &str),
@@ -187,7 +188,8 @@ fn fits(
         let items = world.rows.egresses.values().flat_map(|row| &row.items);
         !external || items.into_iter().any(|item| item.asked == Some(*address))
     };
-    // Addresses outside of the ranges in effect belong to a deleted pool of the same name, and do not count.
+    // Addresses outside of the ranges in effect belong to a deleted pool of the same name, and do
+    // not count.
     let in_force = world.rows.in_force(external, name);
     let own_still = |address: &IpAddr| !retired || in_force.contains(address);
     let left_out = granted
@@ -199,8 +201,9 @@ fn fits(
 /// An ordinal: the namespace and the name of its StatefulSet, and its number.
 type Ordinal = (String, String, u32);
 
-/// Checks that Pods are bound while they live, and that each uses one address of each family, of those that its ordinal
-/// holds. No status shows that address if its pool is deleted, or has other ranges now.
+/// Checks that Pods are bound while they live, and that each uses one address of each family, of
+/// those that its ordinal holds. No status shows that address if its pool is deleted, or has other
+/// ranges now.
 fn allocated_once(world: &World, findings: &mut Findings) {
     let mut of_ordinals = BTreeMap::<(Ordinal, bool), Vec<(IpAddr, &Value)>>::new();
     for (address, entry) in world.pools.values().flat_map(entries_of) {
@@ -265,8 +268,8 @@ fn allocated_once(world: &World, findings: &mut Findings) {
     }
 }
 
-/// The address of a family that a bound Pod uses: R7.8. The objects alone do not say which it is, because it depends on
-/// whether the Pod was bound before or after an address was replaced.
+/// The address of a family that a bound Pod uses: R7.8. The objects alone do not say which it is,
+/// because it depends on whether the Pod was bound before or after an address was replaced.
 fn used_by_pod(world: &World, of: &Ordinal, row: &OrdinalRow, v4: bool) -> Option<IpAddr> {
     let pools = &row.pod.as_ref()?.pools;
     let is_named = |grant: &GrantRow| pools.iter().any(|pool| **pool == *grant.pool);

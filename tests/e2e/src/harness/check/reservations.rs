@@ -132,8 +132,8 @@ fn justified(world: &World, (namespace, name): (&str, &str), ordinal: u32) -> bo
     if row.left.is_some() {
         return for_a_time;
     }
-    // A StatefulSet that was never changed has never been scaled down. An ordinal that it does not want belongs to an
-    // earlier one of its name, and its row says so.
+    // A StatefulSet that was never changed has never been scaled down. An ordinal that it does not
+    // want belongs to an earlier one of its name, and its row says so.
     let as_made = set["metadata"]["generation"] == 1;
     let when_scaled = set
         .pointer("/metadata/annotations/holdfast.dev~1when-scaled")

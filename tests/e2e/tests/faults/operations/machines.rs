@@ -100,7 +100,8 @@ impl Machines {
         run(&mut self.shell(script))
     }
 
-    /// A shell with the variables that the page exports. Loops of the page that never end are ended.
+    /// A shell with the variables that the page exports. Loops of the page that never end are
+    /// ended.
     fn shell(&self, script: &str) -> Command {
         let lines = PAGES.into_iter().flat_map(str::lines);
         let exports: Vec<&str> = lines.filter(|line| line.starts_with("export ")).collect();

@@ -35,7 +35,8 @@ fn grants(machines: &Machines) -> Value {
     machines.run("holdfast grant list -o json").expect(0).json()
 }
 
-/// Flips one bit of a row of replica `c`, with checksums and a digest that fit, as a fault of its memory would.
+/// Flips one bit of a row of replica `c`, with checksums and a digest that fit, as a fault of its
+/// memory would.
 async fn a_flipped_row_is_found(machines: &mut Machines) {
     machines
         .run("holdfast node get flipped --endpoints 10.0.0.3:7601; systemctl stop holdfast@c")

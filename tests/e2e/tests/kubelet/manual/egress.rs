@@ -1,4 +1,5 @@
-//! The pages on egress IPs. The cases supply only what a page lists as a prerequisite, such as a router.
+//! The pages on egress IPs. The cases supply only what a page lists as a prerequisite, such as a
+//! router.
 
 use std::process::Command;
 
@@ -41,7 +42,8 @@ pub fn the_pages_on_the_gateway(reader: &Reader) {
     );
 }
 
-/// Makes the mistakes whose symptoms the troubleshooting page shows, and runs the commands that show them.
+/// Makes the mistakes whose symptoms the troubleshooting page shows, and runs the commands that
+/// show them.
 fn troubleshoot_mistakes(reader: &Reader, terminal: &mut Terminal<'_>) {
     let mistakes = concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -81,7 +83,8 @@ pub fn the_page_on_bgp(reader: &Reader) {
     terminal.finish();
 }
 
-/// Adds or deletes the addresses that the page on BGP gives to the router, the web server and the rack's Nodes.
+/// Adds or deletes the addresses that the page on BGP gives to the router, the web server and the
+/// rack's Nodes.
 fn change_rack_addresses(reader: &Reader, verb: &str) {
     for address in [
         "10.51.0.254/24 dev lan",

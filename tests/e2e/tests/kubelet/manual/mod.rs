@@ -1,4 +1,5 @@
-//! The README and the task pages, run as written on one cluster, in the order in which the README leads through them.
+//! The README and the task pages, run as written on one cluster, in the order in which the README
+//! leads through them.
 //!
 //! Each case begins with an installed controller, and the pages turn on what they need.
 
@@ -130,7 +131,8 @@ fn the_quick_start(reader: &Reader) {
 }
 
 fn the_pages_on_multus_networks(reader: &Reader) {
-    // The pages' prerequisites: Multus as the Nodes' first network, and a second interface on the LAN.
+    // The pages' prerequisites: Multus as the Nodes' first network, and a second interface on the
+    // LAN.
     reader.cluster.install_multus();
     reader.run_on_all_nodes(&format!(
         "cp /run/networks/multus/pods.conflist {MULTUS_NETWORK}"
