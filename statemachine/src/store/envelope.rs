@@ -15,12 +15,12 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::error::StoreError;
 use super::records::put_record;
-use super::snapshot::{self, BLOCK_BYTES, HEADER, MAGIC, RECORDS, TRAILER, Trailer, block_header};
+use super::snapshot_file::{
+    self, BLOCK_BYTES, ENVELOPE_VERSION, HEADER, MAGIC, RECORDS, TRAILER, Trailer, block_header,
+};
 use crate::Rules;
 use crate::codec::{self, Kind};
 
-/// The cluster version in an envelope's header. No ledger has it.
-pub(super) const ENVELOPE_VERSION: Rules = 0;
 /// The first cluster version that no release before 0.4.0 supports. An earlier snapshot is never
 /// wrapped, because a rollback may need it.
 const FIRST_WRAPPED_VERSION: Rules = 4;
@@ -42,7 +42,7 @@ pub struct Envelope {
 impl Envelope {
     /// Wraps a snapshot file. `None` if its cluster version is too low to need that.
     pub fn wrap(path: &Path) -> Result<Option<Envelope>, StoreError> {
-        let mut info = snapshot::info(path)?;
+        let mut info = snapshot_file::info(path)?;
         if info.meta.rules < FIRST_WRAPPED_VERSION {
             return Ok(None);
         }

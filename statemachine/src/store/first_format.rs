@@ -21,7 +21,7 @@ use super::index::RUN_CHANGES;
 use super::key::{CHANGES, INDEX, META, ROWS, ROWS_END, part_key};
 use super::meta::{Extent, Meta};
 use super::scrub::copy_files;
-use super::snapshot::{self, SnapshotInfo};
+use super::snapshot_file::{self, SnapshotInfo};
 use crate::codec::{self, Kind};
 use crate::command::{Contiguity, Kubelet, RangeSpec, Retention, Selector, Subnet};
 use crate::row::{CreationKey, Holder, PodRef, Policy, Settings, Stamp};
@@ -130,7 +130,9 @@ pub fn is_snapshot(path: &Path) -> bool {
     let mut start = Vec::new();
     let read = File::open(path)
         .and_then(|file| file.take(RECORD_BYTES_MAX as u64).read_to_end(&mut start));
-    let header = start.get(snapshot::HEADER_AT..).filter(|_| read.is_ok());
+    let header = start
+        .get(snapshot_file::HEADER_AT..)
+        .filter(|_| read.is_ok());
     header
         .is_some_and(|header| starts_with_frame::<(Record, Revision)>(Kind::SnapshotHeader, header))
 }
@@ -193,7 +195,7 @@ pub fn convert(
             .iter()
             .flat_map(|(key, row)| split_into_parts(key, row))
             .map(Ok);
-        snapshot::write_all(
+        snapshot_file::write_all(
             snapshot,
             &info,
             rows.chain(tree.range([CHANGES]..[INDEX]).map(|item| Ok(item?))),

@@ -42,6 +42,7 @@ mod scan;
 mod scrub;
 mod search_keys;
 pub mod snapshot;
+mod snapshot_file;
 mod trail;
 mod view;
 mod writer;

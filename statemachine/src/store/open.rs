@@ -13,7 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use super::Store;
 use super::disk::{Disk, Loaded, catch_sled_panic, retry_while_in_use, sync_path};
 use super::error::StoreError;
-use super::snapshot::{self, SnapshotInfo};
+use super::snapshot_file::{self, SnapshotInfo};
 use super::trail::Trail;
 use super::writer::Writer;
 
@@ -110,13 +110,13 @@ impl Store {
     /// Replaces what is stored by a snapshot, which is verified first. The last step is one rename:
     /// a crash before it leaves the previous store, and a crash after it the new one.
     pub fn install(&self, path: &Path) -> Result<SnapshotInfo, StoreError> {
-        let info = snapshot::verify(path)?;
+        let info = snapshot_file::verify(path)?;
         let mut writer = self.writer.lock();
         let number = database_number(self.disk.read().path()).unwrap_or(0) + 1;
         let fresh = self.dir.join(format!("rows-{number}"));
         remove_path(&fresh)?;
         let disk = Disk::open(&fresh, self.options.cache_bytes)?;
-        snapshot::load_into(path, &disk)?;
+        snapshot_file::load_into(path, &disk)?;
         let Loaded {
             ledger,
             meta,

@@ -10,7 +10,7 @@ use super::error::StoreError;
 use super::index::RUN_CHANGES;
 use super::key::{ROWS, TRAIL, TRAIL_QUEUES, encode_key};
 use super::meta::{Extent, Meta};
-use super::snapshot::{self, SnapshotInfo};
+use super::snapshot_file::{self, SnapshotInfo};
 use super::trail::{self, Gap};
 use crate::row::{AdoptionRow, Clock, PlacementRow, Stamp};
 use crate::{Key, Millis, Revision, Row, Tables};
@@ -86,7 +86,7 @@ impl Store {
             .map(Ok)
             .chain(disk.tree.range([TRAIL_QUEUES]..[ROWS])?);
         let info = SnapshotInfo { meta, revision };
-        snapshot::write_all(path, &info, trail.chain(records.into_iter().map(Ok)))?;
+        snapshot_file::write_all(path, &info, trail.chain(records.into_iter().map(Ok)))?;
         Ok(info)
     }
 }

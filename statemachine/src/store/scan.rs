@@ -9,7 +9,7 @@ use sled::IVec;
 use super::Store;
 use super::error::StoreError;
 use super::meta::Meta;
-use super::snapshot::{self, SnapshotInfo};
+use super::snapshot_file::{self, SnapshotInfo};
 use super::view::View;
 use crate::Revision;
 
@@ -52,7 +52,7 @@ impl SnapshotScan {
             meta: self.meta.clone(),
             revision: self.revision,
         };
-        snapshot::write(path, &info, |items| self.read_batch(items))?;
+        snapshot_file::write(path, &info, |items| self.read_batch(items))?;
         Ok(info)
     }
 
