@@ -2,16 +2,21 @@
 //!
 //! Each of those crates uses the others as any program of that time would. So an error is a change
 //! that breaks such programs. The only exception is a wire or stored format that has grown, if the
-//! changelog lists its type.
+//! changelog lists its type. A trait, a request and a struct of options are never an exception.
 
+mod compiler;
+mod definitions;
+
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use serde::Deserialize;
 use toml::Table;
-use xshell::{Shell, cmd};
+use xshell::Shell;
 
 use crate::{build, releases};
+use compiler::{RELEASED_VERSION, refers_to};
+use definitions::{API, Definitions};
 
 /// The heading of the list of exceptions, in the changelog's section for the next release.
 const HEADING: &str = "### Extended Rust types";
@@ -24,32 +29,105 @@ const FORMAT_MODULES: [&str; 6] = [
     "holdfast_raft::types::",
     "holdfast_statemachine::",
 ];
+/// The requests that only our own agent sends.
+const AGENT_REQUESTS: [&str; 5] = [
+    "AttachRequest",
+    "DetachRequest",
+    "HeartbeatRequest",
+    "LeaveRequest",
+    "SessionRequest",
+];
 
 pub fn check(sh: &Shell, commit: &str) -> Result<()> {
     let changelog = sh.read_file("CHANGELOG.md")?;
     let extended_types = parse_extended_types(&changelog)?;
+    let recorded = commit.get(..releases::LAST.len()).unwrap_or(commit);
+    let public_paths = sh
+        .read_file(format!("tests/compat/releases/{recorded}/paths.rs"))
+        .with_context(|| {
+            format!(
+                "{commit} is no release: expected one of {} {}",
+                releases::LAST,
+                releases::OLDER
+            )
+        })?;
 
     let release = releases::unpack(sh, commit, &build::target_dir().join("released-crates"))?;
-    redirect_dependencies(&release, &sh.current_dir())?;
-    let errors = collect_errors(&release)?;
-
-    let (listed, breaks): (Vec<_>, Vec<_>) = errors
-        .iter()
-        .partition(|error| error.is_allowed(&extended_types));
-    for error in &breaks {
-        eprintln!("{}", error.rendered);
-    }
+    let breaks = find_breaks(sh, &release, &public_paths, &extended_types)?;
     ensure!(
         breaks.is_empty(),
-        "the crates of {commit} no longer compile (errors: {}). Add a method or a type instead of changing one. If a \
-         wire or stored format needs a new field, variant or RPC, list its type under `{HEADING}` in CHANGELOG.md",
-        breaks.len()
+        "programs for {commit} no longer compile:\n\n{}\n\nAdd a type, a message, a service or a \
+         default method instead of changing one. If another wire or stored format than a request \
+         needs a new field, or any needs a variant, list its type under `{HEADING}` in CHANGELOG.md",
+        breaks.join("\n")
     );
+
     println!(
-        "the crates of {commit} compile, except for {} uses of types that CHANGELOG.md lists",
-        listed.len()
+        "the crates of {commit} compile, and CHANGELOG.md lists {} extended types",
+        extended_types.len()
     );
     Ok(())
+}
+
+/// Describes each change that no exception covers. `public_paths` is the release's `paths.rs`.
+fn find_breaks(
+    checkout: &Shell,
+    release: &Shell,
+    public_paths: &str,
+    extended_types: &[&str],
+) -> Result<Vec<String>> {
+    let mut released = Definitions::read_workspace(release)?;
+    let mut current = Definitions::read_workspace(checkout)?;
+    released.retain_public(public_paths);
+
+    redirect_dependencies(release, &checkout.current_dir())?;
+    let checked = compiler::check_crates(release)?;
+    released.read_generated(&checked.released_generated)?;
+    current.read_generated(&checked.current_generated)?;
+
+    let mut breaks: Vec<String> = checked
+        .errors
+        .into_iter()
+        .filter(|error| !error.is_allowed(extended_types))
+        .map(|error| error.rendered)
+        .collect();
+
+    // The compiler misses a new field if the release builds that struct from its default, or never.
+    let requests = released.collect_contents(is_user_request);
+    for (path, field) in released.list_added_fields(&current) {
+        if !may_gain_fields(path, &requests) {
+            breaks.push(format!(
+                "`{path}` has the new field `{field}`, but programs build this struct"
+            ));
+        } else if !extended_types.iter().any(|listed| refers_to(path, listed)) {
+            breaks.push(format!(
+                "`{path}` has the new field `{field}`, and is not listed"
+            ));
+        }
+    }
+    Ok(breaks)
+}
+
+fn is_user_request(path: &str) -> bool {
+    path.strip_prefix("holdfast_api::v1::")
+        .is_some_and(|name| name.ends_with("Request") && !AGENT_REQUESTS.contains(&name))
+}
+
+/// Whether a struct is a format that programs only read. docs/reference/rust-crates.md has this
+/// rule as a table.
+fn may_gain_fields(path: &str, requests: &BTreeSet<&str>) -> bool {
+    match path.split_once("::") {
+        Some((API, name)) => {
+            (name.starts_with("v1::") || name.starts_with("raft::")) && !requests.contains(path)
+        }
+        Some(("holdfast_statemachine", name)) => name.ends_with("Row"),
+        Some(
+            ("holdfast_k8s_objects", _)
+            | ("holdfast_raft", "Member" | "Proposal")
+            | ("holdfast_cni", "Record"),
+        ) => true,
+        _ => false,
+    }
 }
 
 /// Returns the path with which each item of the list begins.
@@ -96,172 +174,10 @@ fn redirect_dependencies(release: &Shell, checkout: &Path) -> Result<()> {
             .with_context(|| format!("the released crate {name} is no longer in Cargo.toml"))?;
         *path = checkout.join(folder).display().to_string().into();
     }
-    // A lock file cannot hold two packages with one name and version.
-    manifest["workspace"]["package"]["version"] = "0.0.0".into();
+    manifest["workspace"]["package"]["version"] = RELEASED_VERSION.into();
 
     release.write_file("Cargo.toml", manifest.to_string())?;
     Ok(release.copy_file(checkout.join("Cargo.lock"), "Cargo.lock")?)
-}
-
-fn collect_errors(release: &Shell) -> Result<Vec<Diagnostic>> {
-    let check = cmd!(
-        release,
-        "cargo check --workspace --lib --keep-going --message-format=json"
-    );
-    eprintln!("$ {check}");
-    let output = check.ignore_status().output()?;
-    let log = String::from_utf8_lossy(&output.stderr);
-
-    let mut errors = Vec::new();
-    for line in String::from_utf8(output.stdout)?.lines() {
-        let Line {
-            manifest_path,
-            message,
-        } = serde_json::from_str(line)?;
-        let Some(mut error) = message.filter(|message| message.level.starts_with("error")) else {
-            continue;
-        };
-        let is_released = Path::new(&manifest_path).starts_with(release.current_dir());
-        ensure!(
-            is_released,
-            "{manifest_path} does not compile:\n{}",
-            error.rendered
-        );
-
-        for span in error.spans.iter_mut().filter(|span| span.is_primary) {
-            let file = release.read_file(&span.file_name).unwrap_or_default();
-            for line in &mut span.text {
-                line.text = resolve_trait_alias(&file, &line.text);
-            }
-        }
-        errors.push(error);
-    }
-
-    // A build script that fails, or a compiler that is killed, leaves crates unchecked without any
-    // diagnostic.
-    let is_explained = log
-        .lines()
-        .filter(|line| line.starts_with("error"))
-        .all(|line| line.contains("previous error"));
-    ensure!(
-        output.status.success() || (is_explained && !errors.is_empty()),
-        "cargo check failed:\n{log}"
-    );
-    Ok(errors)
-}
-
-/// Replaces the trait in `impl Alias for Type` with the path that the file imports under that
-/// alias.
-fn resolve_trait_alias(file: &str, line: &str) -> String {
-    let aliases = file.lines().filter_map(|import| {
-        import
-            .strip_prefix("use ")?
-            .strip_suffix(';')?
-            .split_once(" as ")
-    });
-    aliases.fold(line.to_owned(), |line, (path, alias)| {
-        line.replace(&format!(" {alias} for "), &format!(" {path} for "))
-    })
-}
-
-/// A line of cargo's JSON output.
-#[derive(Deserialize)]
-struct Line {
-    #[serde(default)]
-    manifest_path: String,
-    message: Option<Diagnostic>,
-}
-
-#[derive(Deserialize)]
-struct Diagnostic {
-    level: String,
-    code: Option<Code>,
-    message: String,
-    rendered: String,
-    spans: Vec<Span>,
-}
-
-#[derive(Deserialize)]
-struct Code {
-    code: String,
-}
-
-#[derive(Deserialize)]
-struct Span {
-    file_name: String,
-    is_primary: bool,
-    text: Vec<SourceLine>,
-}
-
-#[derive(Deserialize)]
-struct SourceLine {
-    text: String,
-    /// In characters, from 1.
-    highlight_start: usize,
-}
-
-impl Diagnostic {
-    /// Whether only a new field, variant or RPC of one of these types causes the error.
-    fn is_allowed(&self, extended_types: &[&str]) -> bool {
-        let is_listed = |path: &str| extended_types.iter().any(|listed| refers_to(path, listed));
-        let quoted: Vec<&str> = self.message.split('`').skip(1).step_by(2).collect();
-        let source = self.read_source();
-
-        match self.code.as_ref().map(|code| code.code.as_str()) {
-            // missing field `b` in initializer of `Type`
-            Some("E0063") => quoted
-                .last()
-                .and_then(|name| split_paths(name).next())
-                .is_some_and(is_listed),
-            // non-exhaustive patterns: `Some(Type::B(_))` and `Some(Type::C)` not covered
-            Some("E0004") => {
-                !quoted.is_empty()
-                    && quoted
-                        .iter()
-                        .all(|it| split_paths(it).last().is_some_and(is_listed))
-            }
-            // The pattern `Type { a }` lacks a field.
-            Some("E0027") => split_paths(&source).next().is_some_and(is_listed),
-            // `impl Type for Service` lacks a method.
-            Some("E0046") => source
-                .split(" for ")
-                .next()
-                .and_then(|it| split_paths(it).last())
-                .is_some_and(is_listed),
-            _ => false,
-        }
-    }
-
-    /// The source from where the error begins to the end of that line.
-    fn read_source(&self) -> String {
-        let line = self
-            .spans
-            .iter()
-            .find(|span| span.is_primary)
-            .and_then(|span| span.text.first());
-        line.map(|line| line.text.chars().skip(line.highlight_start - 1).collect())
-            .unwrap_or_default()
-    }
-}
-
-/// The paths of types and variants in a piece of code, without `None`.
-fn split_paths(code: &str) -> impl Iterator<Item = &str> {
-    code.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':')
-        .filter(|word| word.contains(char::is_uppercase) && *word != "None")
-}
-
-/// Whether a path names the listed type or one of its variants. rustc prints the crate only if the
-/// name is ambiguous.
-fn refers_to(path: &str, listed: &str) -> bool {
-    let name = path
-        .split("::")
-        .find(|segment| segment.starts_with(char::is_uppercase));
-    // A path through a re-export names two crates.
-    let defining_crate = path
-        .rsplit("::")
-        .find(|segment| segment.starts_with("holdfast_"));
-    let is_other_crate = defining_crate.is_some() && defining_crate != listed.split("::").next();
-    !is_other_crate && name == listed.rsplit("::").next()
 }
 
 #[cfg(test)]

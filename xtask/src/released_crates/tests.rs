@@ -5,7 +5,27 @@ const LIBRARY: &str = "
     pub enum Action { A(Option<Reason>) }
     pub enum Reason { A }
     pub trait Service { fn a(&self); }
+    pub struct Options { pub size: u8 }
+    #[non_exhaustive] pub struct Limits { pub size: u8 }
+    pub struct Store { size: u8 }
+    mod private { pub struct Cache { pub size: u8 } }
     pub fn open(_: u8) {}";
+
+const PUBLIC_PATHS: &str =
+    "{ use holdfast_statemachine::{Action, Limits, Options, Reason, Row, Store}; }";
+
+/// As prost generates them. The program uses none of these.
+const MESSAGES: &str = "
+    pub struct ProposeRequest { pub commands: ::prost::alloc::vec::Vec<Command> }
+    pub struct Command { pub action: ::core::option::Option<command::Kind> }
+    pub mod command { pub enum Kind { Grant(super::Grant) } }
+    pub struct Grant { }
+    pub struct ProposeResponse { pub grant: ::core::option::Option<Grant> }
+    pub struct SessionRequest { }";
+
+const BUILD_SCRIPT: &str = r#"fn main() {
+    std::fs::copy("messages", std::env::var("OUT_DIR").unwrap() + "/holdfast.v1.rs").unwrap();
+}"#;
 
 const PROGRAM: &str = "
     use holdfast_statemachine::*;
@@ -17,16 +37,20 @@ const PROGRAM: &str = "
 
 const WORKSPACE: &str = "
     [workspace]
-    members = ['statemachine', 'server']
+    members = ['api', 'statemachine', 'server']
     resolver = '3'
     package.version = '1.0.0'
+    dependencies.holdfast-api.path = 'api'
     dependencies.holdfast-statemachine.path = 'statemachine'";
 
-fn write_workspace(sh: &Shell, library: &str) {
+fn write_workspace(sh: &Shell, library: &str, messages: &str) {
+    sh.write_file("api/build.rs", BUILD_SCRIPT).unwrap();
+    sh.write_file("api/messages", messages).unwrap();
     sh.write_file("Cargo.toml", WORKSPACE).unwrap();
     sh.write_file("Cargo.lock", "version = 4").unwrap();
     for (name, source, dependency) in [
-        ("statemachine", library, ""),
+        ("api", "", ""),
+        ("statemachine", library, "holdfast-api.workspace = true"),
         ("server", PROGRAM, "holdfast-statemachine.workspace = true"),
     ] {
         let package = format!(
@@ -41,81 +65,136 @@ fn write_workspace(sh: &Shell, library: &str) {
     }
 }
 
-/// Runs the real compiler on the program, after one change of the library.
-fn check_after(before: &str, after: &str) -> Result<Vec<Diagnostic>> {
-    let sh = Shell::new().unwrap();
-    let directory = sh.create_temp_dir().unwrap();
-    let checkout = directory.path().canonicalize().unwrap();
-    sh.set_var("CARGO_TARGET_DIR", checkout.join("target"));
-    sh.change_dir(&checkout);
-    write_workspace(&sh, &LIBRARY.replace(before, after));
-
-    sh.change_dir("release");
-    write_workspace(&sh, LIBRARY);
-    redirect_dependencies(&sh, &checkout)?;
-    collect_errors(&sh)
+/// A release, and a checkout with changes. The real compiler checks them.
+struct Changed {
+    checkout: Shell,
+    release: Shell,
+    _directory: xshell::TempDir,
 }
 
-const TYPES: [&str; 4] = [
-    "holdfast_statemachine::Row",
+impl Changed {
+    fn new(changes: &[(&str, &str)]) -> Changed {
+        let checkout = Shell::new().unwrap();
+        let directory = checkout.create_temp_dir().unwrap();
+        let root = directory.path().canonicalize().unwrap();
+        checkout.set_var("CARGO_TARGET_DIR", root.join("target"));
+        checkout.change_dir(&root);
+
+        let change = |source: &str| {
+            changes
+                .iter()
+                .fold(source.to_owned(), |source, (before, after)| {
+                    source.replace(before, after)
+                })
+        };
+        write_workspace(&checkout, &change(LIBRARY), &change(MESSAGES));
+
+        let release = checkout.clone();
+        release.change_dir("release");
+        write_workspace(&release, LIBRARY, MESSAGES);
+        Changed {
+            checkout,
+            release,
+            _directory: directory,
+        }
+    }
+
+    fn find_breaks(&self, listed: &[&str]) -> Result<Vec<String>> {
+        self.release.write_file("Cargo.toml", WORKSPACE).unwrap();
+        find_breaks(&self.checkout, &self.release, PUBLIC_PATHS, listed)
+    }
+}
+
+const TYPES: [&str; 9] = [
+    "holdfast_api::v1::Grant",
+    "holdfast_api::v1::ProposeRequest",
+    "holdfast_api::v1::ProposeResponse",
+    "holdfast_api::v1::SessionRequest",
     "holdfast_statemachine::Action",
+    "holdfast_statemachine::Options",
     "holdfast_statemachine::Reason",
+    "holdfast_statemachine::Row",
     "holdfast_statemachine::Service",
 ];
 
 #[test]
-fn a_new_function_breaks_nothing() {
-    assert!(
-        check_after("pub fn open", "pub fn close() {} pub fn open")
-            .unwrap()
-            .is_empty()
-    );
+fn additions_that_no_program_notices_need_no_list() {
+    let changed = Changed::new(&[
+        ("pub fn open", "pub fn close() {} pub fn open"),
+        ("Service {", "Service { fn b() {}"),
+        ("Limits {", "Limits { pub b: u8,"),
+        ("Store {", "Store { pub b: u8,"),
+        ("Cache {", "Cache { pub b: u8,"),
+    ]);
+
+    assert_eq!(changed.find_breaks(&[]).unwrap(), [""; 0]);
 }
 
 #[test]
-fn a_type_may_grow_only_if_it_is_listed_itself() {
-    for (name, addition, count) in [
-        ("Row", "pub b: u8,", 2),
-        ("Action", "B { b: u8 }, C,", 1),
-        ("Reason", "B,", 1),
-        ("Service", "fn b();", 1),
+fn a_format_may_grow_only_if_it_is_listed_itself() {
+    let changed = Changed::new(&[
+        ("Row {", "Row { pub b: u8,"),
+        ("Action {", "Action { B { b: u8 }, C,"),
+        ("ProposeResponse {", "ProposeResponse { pub b: u8,"),
+        ("SessionRequest {", "SessionRequest { pub b: u8,"),
+    ]);
+    let nested = Changed::new(&[("Reason {", "Reason { B,")]);
+
+    for (changed, name, count) in [
+        (&changed, "Row", 3),
+        (&changed, "Action", 1),
+        (&changed, "ProposeResponse", 1),
+        (&changed, "SessionRequest", 1),
+        (&nested, "Reason", 1),
     ] {
-        let errors = check_after(&format!("{name} {{"), &format!("{name} {{ {addition}")).unwrap();
-        let (own, others): (Vec<&str>, Vec<&str>) =
-            TYPES.iter().partition(|path| path.ends_with(name));
-        assert_eq!(errors.len(), count, "{name}");
-        for error in errors {
-            assert!(
-                error.is_allowed(&own) && !error.is_allowed(&others),
-                "{}",
-                error.rendered
-            );
-        }
+        let others: Vec<&str> = TYPES
+            .into_iter()
+            .filter(|path| !path.ends_with(name))
+            .collect();
+        assert_eq!(changed.find_breaks(&others).unwrap().len(), count, "{name}");
+    }
+    assert_eq!(changed.find_breaks(&TYPES).unwrap(), [""; 0]);
+    assert_eq!(nested.find_breaks(&TYPES).unwrap(), [""; 0]);
+}
+
+#[test]
+fn no_list_allows_a_required_method_or_a_field_in_a_request_or_in_options() {
+    let changed = Changed::new(&[
+        ("Service {", "Service { fn b();"),
+        ("Options {", "Options { b: u8,"),
+        ("ProposeRequest {", "ProposeRequest { pub b: u8,"),
+        ("Grant {", "Grant { pub b: u8,"),
+    ]);
+
+    let breaks = changed.find_breaks(&TYPES).unwrap();
+    assert_eq!(breaks.len(), 4, "{breaks:#?}");
+    for (found, name) in breaks
+        .iter()
+        .zip(["Service", "Options", "ProposeRequest", "Grant"])
+    {
+        assert!(found.contains(name), "{found}");
     }
 }
 
 #[test]
 fn no_list_allows_another_change() {
-    for (before, after) in [
+    for change in [
         ("pub a: u8", "pub a: u16"),
         ("pub a: u8", "pub b: u8"),
         ("_: u8", "_: u8, _: u8"),
         ("pub fn open", "fn open"),
         ("pub enum Reason", "#[non_exhaustive] pub enum Reason"),
     ] {
-        let errors = check_after(before, after).unwrap();
-        assert!(
-            errors.iter().any(|error| !error.is_allowed(&TYPES)),
-            "{after}"
-        );
+        let breaks = Changed::new(&[change]).find_breaks(&TYPES).unwrap();
+        assert!(!breaks.is_empty(), "{change:?}");
     }
 }
 
 #[test]
 fn an_error_in_todays_library_is_not_taken_for_a_listed_one() {
-    let error = check_after("open(_: u8) {}", "open(_: u8) { Row {}; }")
-        .err()
-        .unwrap();
+    let error = Changed::new(&[("open(_: u8) {}", "open(_: u8) { Row {}; }")])
+        .find_breaks(&TYPES)
+        .unwrap_err();
     assert!(
         error
             .to_string()
@@ -162,16 +241,5 @@ fn only_formats_of_the_next_release_are_listed() {
             .to_string()
             .contains("`holdfast_node::Options` is no wire or stored format"),
         "{error}"
-    );
-}
-
-#[test]
-fn a_trait_is_recognised_under_an_alias() {
-    let file =
-        "use holdfast_api::v1::ledger_server::Ledger as Service;\nuse std::fmt::Write as _;\n";
-    let resolved = super::resolve_trait_alias(file, "impl<R> Service for LedgerService<R> {");
-    assert_eq!(
-        resolved,
-        "impl<R> holdfast_api::v1::ledger_server::Ledger for LedgerService<R> {"
     );
 }
