@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use xshell::{Shell, cmd};
+use xshell::{Cmd, Shell};
 
 use crate::tools::{self, Tool};
-use crate::{build, prerequisites, tiers};
+use crate::{build, dist, prerequisites, tiers};
 
 /// The benchmarks of the table, in its order. Each takes `--rows FILE` and `--quick`.
 const TABLE: [&str; 3] = ["fleet", "gateway", "cluster"];
@@ -80,13 +80,12 @@ impl Bench {
         } else if !has("fleet") {
             return Ok(());
         }
-        let binary = if let Some(other) = &self.binary {
-            build::build_release(sh, &[], names)?;
-            std::path::absolute(other)?
-        } else {
-            build::build_release(sh, &["holdfast"], names)?;
-            build::profile_dir("release").join("holdfast")
+
+        let binary = match &self.binary {
+            Some(other) => std::path::absolute(other)?,
+            None => dist::build_static(sh)?.join("holdfast"),
         };
+        select_benchmarks(sh, names)?.arg("--no-run").run()?;
         if has("pods") {
             build::build_image(sh, &binary)?;
         }
@@ -96,10 +95,16 @@ impl Bench {
 
     fn measure(&self, sh: &Shell, name: &str, args: &[String]) -> Result<()> {
         let quick = self.quick.then_some("--quick");
-        Ok(cmd!(
-            sh,
-            "cargo bench --workspace --locked --bench {name} -- {quick...} {args...}"
-        )
-        .run()?)
+        let bench = select_benchmarks(sh, &[name])?;
+        Ok(bench.arg("--").args(quick).args(args).run()?)
     }
+}
+
+/// Returns `cargo bench` for these benchmarks. They have the profile of the released binaries,
+/// because some measure the libraries in their own process, and all then share one build of them.
+fn select_benchmarks<'a>(sh: &'a Shell, names: &[&str]) -> Result<Cmd<'a>> {
+    let selection = names.iter().flat_map(|name| ["--bench", *name]);
+    Ok(dist::configure_cargo(sh, "bench")?
+        .arg("--workspace")
+        .args(selection))
 }

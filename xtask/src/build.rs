@@ -1,7 +1,7 @@
 //! Builds the binaries and the image that the test tiers run.
 //!
 //! Every build here but the static one names the whole workspace. So dependencies have the features
-//! of `cargo test --workspace`, and are compiled once for each profile.
+//! of `cargo test --workspace`, and are compiled once.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::process::CommandExt;
@@ -80,16 +80,6 @@ pub fn build_next_release(sh: &Shell) -> Result<()> {
     .run()?)
 }
 
-/// Builds these binaries and benchmarks with the release profile. `cargo bench --workspace` then
-/// compiles nothing.
-pub fn build_release(sh: &Shell, binaries: &[&str], benchmarks: &[&str]) -> Result<()> {
-    let binaries = binaries.iter().flat_map(|name| ["--bin", *name]);
-    let benchmarks = benchmarks.iter().flat_map(|name| ["--bench", *name]);
-    Ok(cmd!(sh, "cargo build --release --workspace --locked")
-        .args(binaries.chain(benchmarks))
-        .run()?)
-}
-
 /// Builds the image of a binary, as `holdfast.tar` beside it.
 pub fn build_image(sh: &Shell, binary: &Path) -> Result<()> {
     Ok(cmd!(sh, "deploy/image {binary}")
@@ -112,7 +102,7 @@ pub fn build_test_image(sh: &Shell) -> Result<()> {
 /// cargo's `target_dir`.
 pub fn build_static_plugins(sh: &Shell, target_dir: &Path) -> Result<PathBuf> {
     // With `--target`, the flags do not apply to procedural macros, which cannot be static.
-    let host = cmd!(sh, "rustc --print host-tuple").read()?;
+    let host = read_host_tuple(sh)?;
     cmd!(
         sh,
         "cargo build --locked --target {host} --package holdfast-cni --package holdfast-announce"
@@ -123,6 +113,10 @@ pub fn build_static_plugins(sh: &Shell, target_dir: &Path) -> Result<PathBuf> {
     )
     .run()?;
     Ok(target_dir.join(host).join("debug"))
+}
+
+pub fn read_host_tuple(sh: &Shell) -> Result<String> {
+    Ok(cmd!(sh, "rustc --print host-tuple").read()?)
 }
 
 /// Whether `cargo run` sets this variable to describe the package that it runs.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use xshell::{Shell, cmd};
+use xshell::{Cmd, Shell, cmd};
 
 use crate::build;
 use crate::prerequisites::{self, READELF};
@@ -119,18 +119,25 @@ fn read_architecture(sh: &Shell, binary: &Path) -> Result<&'static str> {
 
 /// Builds the stripped, statically linked binaries, and returns their directory.
 pub fn build_static(sh: &Shell) -> Result<PathBuf> {
-    let target = cmd!(sh, "rustc --print host-tuple").read()?;
-    // With `--target`, the flags do not apply to build scripts and procedural macros, which cannot
-    // be static.
     let packages =
         ["holdfast", "holdfast-cni", "holdfast-announce"].map(|name| format!("--package={name}"));
-    cmd!(
+    configure_cargo(sh, "build")?.args(packages).run()?;
+
+    Ok(build::target_dir()
+        .join(build::read_host_tuple(sh)?)
+        .join("dist"))
+}
+
+/// Returns a cargo subcommand with the profile and the flags of the released binaries.
+pub fn configure_cargo<'a>(sh: &'a Shell, subcommand: &str) -> Result<Cmd<'a>> {
+    // With `--target`, the flags do not apply to build scripts and procedural macros, which cannot
+    // be static.
+    let host = build::read_host_tuple(sh)?;
+    let cargo = cmd!(
         sh,
-        "cargo build --profile dist --locked --target {target} {packages...}"
-    )
-    .env("CARGO_ENCODED_RUSTFLAGS", "-Ctarget-feature=+crt-static")
-    .run()?;
-    Ok(build::target_dir().join(target).join("dist"))
+        "cargo {subcommand} --profile dist --locked --target {host}"
+    );
+    Ok(cargo.env("CARGO_ENCODED_RUSTFLAGS", "-Ctarget-feature=+crt-static"))
 }
 
 fn require_static(sh: &Shell, binary: &Path) -> Result<()> {

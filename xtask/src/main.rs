@@ -112,7 +112,7 @@ enum Task {
         /// The image's NAME:TAG [default: the one in deploy/]
         name: Option<String>,
     },
-    /// Measure a release build and print the table of docs/performance.md, or run one benchmark
+    /// Measure the binary of `dist` and print the table of docs/performance.md, or run one benchmark
     Bench(bench::Bench),
     /// Start a local three-Node cluster with Holdfast, for experiments
     Cluster,
