@@ -6,6 +6,7 @@ mod chart;
 mod ci;
 mod dist;
 mod fuzz;
+mod image;
 mod links;
 mod lint;
 mod prerequisites;
@@ -105,13 +106,8 @@ enum Task {
     },
     /// Build the release artifacts: static binaries, an OCI image, the chart and their checksums
     Dist(dist::Dist),
-    /// Build the release image, as an archive that containerd, podman and docker can load
-    Image {
-        /// The archive to write [default: holdfast.tar in cargo's target directory]
-        archive: Option<PathBuf>,
-        /// The image's NAME:TAG [default: the one in deploy/]
-        name: Option<String>,
-    },
+    /// Build the image, as an archive that containerd, podman and docker can load
+    Image(image::Image),
     /// Measure the binary of `dist` and print the table of docs/performance.md, or run one benchmark
     Bench(bench::Bench),
     /// Start a local three-Node cluster with Holdfast, for experiments
@@ -184,17 +180,7 @@ fn run() -> Result<()> {
         Task::Screenshot => screenshot::run(sh),
         Task::Record { directory } => record_release(sh, &directory),
         Task::Dist(it) => it.run(sh),
-        Task::Image { archive, name } => {
-            prerequisites::check(&[prerequisites::READELF])?;
-            let archive = std::path::absolute(
-                archive.unwrap_or_else(|| build::target_dir().join("holdfast.tar")),
-            )?;
-            Ok(cmd!(sh, "deploy/image")
-                .arg(dist::build_static(sh)?.join("holdfast"))
-                .arg(archive)
-                .args(name)
-                .run()?)
-        }
+        Task::Image(it) => it.run(sh),
         Task::Bench(it) => it.run(sh),
         Task::Cluster => {
             tiers::KUBELET.prepare(sh)?;

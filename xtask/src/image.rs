@@ -1,0 +1,45 @@
+//! `cargo xtask image`: packs Holdfast into an image archive.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use xshell::{Shell, cmd};
+
+use crate::prerequisites::{self, READELF};
+use crate::{build, dist};
+
+#[derive(Args)]
+pub struct Image {
+    /// The archive to write [default: holdfast.tar in cargo's target directory]
+    archive: Option<PathBuf>,
+    /// The image's NAME:TAG [default: the one in deploy/]
+    name: Option<String>,
+    /// Pack the binary that `cargo run` has built. It is not optimised, so use it in a test cluster
+    #[arg(long)]
+    debug: bool,
+}
+
+impl Image {
+    pub fn run(self, sh: &Shell) -> Result<()> {
+        prerequisites::check(&[READELF])?;
+        let archive = self
+            .archive
+            .unwrap_or_else(|| build::target_dir().join("holdfast.tar"));
+        let archive = std::path::absolute(archive)?;
+
+        let directory = if self.debug {
+            // This selects what `cargo run` does, so it compiles only what has changed since.
+            cmd!(sh, "cargo build --locked").run()?;
+            let plugins = build::build_static_plugins(sh, &build::target_dir())?;
+            sh.set_var("HOLDFAST_PLUGINS", plugins);
+            build::profile_dir("debug")
+        } else {
+            dist::build_static(sh)?
+        };
+
+        Ok(cmd!(sh, "deploy/image {directory}/holdfast {archive}")
+            .args(self.name)
+            .run()?)
+    }
+}
