@@ -460,32 +460,3 @@ fn a_file_without_permission_is_not_called_damaged() {
     }
     assert!(!list_files().contains(".bad"));
 }
-
-#[test]
-fn a_restore_by_root_keeps_the_owner_of_the_data_directory() {
-    let mut group = LocalCluster::start(1, &[]);
-    let data = group.data(0);
-    let backup = data.with_file_name("backup");
-    group
-        .holdfast(&["snapshot", "save", backup.to_str().expect("text")])
-        .expect(0);
-    group.kill(0);
-    let Some(user) = give_to_replica_user(&data) else {
-        return;
-    };
-    let list_foreign = || {
-        run(Command::new("find")
-            .arg(&data)
-            .args(["!", "-uid", &user.to_string()]))
-        .expect(0)
-        .out
-    };
-
-    run(command()
-        .args(["recover", "--force-new-group", "--data-dir"])
-        .arg(&data))
-    .expect(0);
-    assert_eq!(list_foreign(), "");
-    restore(&backup, &data, "a").expect(0);
-    assert_eq!(list_foreign(), "");
-}

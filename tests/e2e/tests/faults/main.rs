@@ -23,6 +23,7 @@ mod lost_majority;
 mod members;
 mod memory;
 mod operations;
+mod ownership;
 mod proxy;
 mod reads;
 mod rotation;
