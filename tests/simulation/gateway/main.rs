@@ -13,6 +13,7 @@
 //! | `history` | a random history of operations and faults |
 //! | `scenarios` | scripted cases: timing, remedies, and agents that lie |
 //! | `moves` | scripted planned moves |
+//! | `old_agents` | the one case in which `ports` excuses an agent of 0.3.0 |
 //!
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORIES` their number. `HOLDFAST_TRACE=1`
 //! prints every message.
@@ -24,6 +25,7 @@ mod history;
 mod machine;
 mod moves;
 mod network;
+mod old_agents;
 mod ports;
 mod scenarios;
 mod world;

@@ -119,7 +119,7 @@ fn after_a_partial_hand_over_the_next_node_uses_the_other_shared_ports() {
 }
 
 #[test]
-fn a_holder_of_the_last_release_hands_its_connections_over() {
+fn a_holder_of_the_third_release_hands_its_connections_over() {
     let (mut world, block) = start_with_connections(3);
     world.machines[HOLDER].release = Release::Third;
     world.machines[HOLDER].terminate_agent(true, &mut world.network);

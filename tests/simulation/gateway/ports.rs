@@ -21,6 +21,10 @@ pub struct PortUsage {
     opened: u32,
     /// The connections that a host has lacked.
     pub broken: usize,
+    /// The ports of the connections that `uses_both_sets` has exempted from the check.
+    pub exempted: Vec<SocketAddr>,
+    /// How often another Pod has got one of those ports.
+    pub exempted_reuses: usize,
 }
 
 struct Connection {
@@ -36,7 +40,11 @@ impl PortUsage {
         let conntrack = &machine.boot.conntrack;
         let block = conntrack.shared_block(ip).filter(|block| *block != 0)?;
         if uses_both_sets(machine, ip, block) {
-            self.connections.clear();
+            let sources = self
+                .connections
+                .drain(..)
+                .map(|connection| connection.source);
+            self.exempted.extend(sources);
             return None;
         }
 
@@ -69,6 +77,7 @@ impl PortUsage {
         let pod = IpAddr::from(Ipv4Addr::from_bits(self.opened));
         let source = machine.boot.conntrack.open_connection(pod, ip)?;
 
+        self.exempted_reuses += usize::from(self.exempted.contains(&source));
         let is_taken = self.connections.iter().any(|it| it.source == source);
         self.connections.push(Connection {
             source,
@@ -91,7 +100,7 @@ impl PortUsage {
 
 /// Whether an agent of 0.3.0 or earlier is routed to the other set than that of its connections, as
 /// after a lapsed lease. It cannot report that it has kept them. So no set is free for its
-/// successor, which the manual lists as a limit.
+/// successor, which the manual lists as a limit. `old_agents` pins when this applies.
 fn uses_both_sets(machine: &Machine, ip: IpAddr, block: u32) -> bool {
     let is_earlier = machine
         .running_release()

@@ -60,7 +60,7 @@ impl World {
         self.network.heartbeats
     }
 
-    fn impair_controller(&mut self, fault: ControllerFault, millis: u64) {
+    pub fn impair_controller(&mut self, fault: ControllerFault, millis: u64) {
         self.controller
             .faults
             .insert(fault, self.network.now + Duration::from_millis(millis));
