@@ -251,23 +251,14 @@ fn generate(sh: &Shell) -> Result<()> {
     // With this variable, the tests that compare a generated file write it first. Golden bytes are
     // only ever added.
     let _bless = sh.push_env("HOLDFAST_BLESS", "1");
-    // A filter applies to all targets of a command, and the tests of the target `golden` have other
-    // names.
-    cmd!(
-        sh,
-        "cargo test --workspace --locked --no-fail-fast --test golden"
-    )
-    .run()?;
-    cmd!(
-        sh,
-        "cargo test --workspace --locked --no-fail-fast --lib -- generated golden"
-    )
-    .run()?;
-    cmd!(
-        sh,
-        "cargo test --workspace --locked --no-fail-fast --test cli -- reference::"
-    )
-    .run()?;
+    for selection in [
+        "--lib --test store -- generated golden",
+        "--test cli -- reference::",
+    ] {
+        cmd!(sh, "cargo test --workspace --locked --no-fail-fast")
+            .args(selection.split(' '))
+            .run()?;
+    }
     chart::copy_manifests(sh)
 }
 

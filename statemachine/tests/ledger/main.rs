@@ -1,6 +1,7 @@
 //! Tests the ledger against `spec/`: differential tests with a naive model written from the rules,
 //! and scenarios that both must pass.
 
+mod citations;
 mod conformance;
 mod dry_run;
 mod fixture;
@@ -10,4 +11,5 @@ mod model;
 mod observation;
 mod properties;
 mod rules;
+mod scheduler;
 mod strategy;

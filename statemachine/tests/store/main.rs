@@ -5,6 +5,7 @@ mod crash;
 mod damage;
 mod files;
 mod fixture;
+mod golden;
 mod history;
 mod ledger;
 mod newer;

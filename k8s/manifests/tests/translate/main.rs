@@ -2,6 +2,7 @@
 
 mod commands;
 mod egress;
+mod examples;
 mod order;
 mod problems;
 mod tenants;

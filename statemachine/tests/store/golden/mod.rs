@@ -6,7 +6,6 @@
 //! New values get lines by `cargo xtask generate`, which adds those
 //! missing and leaves the others as they are.
 
-#[path = "golden/samples.rs"]
 mod samples;
 
 use std::collections::BTreeSet;

@@ -117,7 +117,7 @@ fn every_cited_rule_exists() {
     }
     for (path, text) in texts
         .iter()
-        .filter(|(path, _)| !path.ends_with("tests/rules.rs"))
+        .filter(|(path, _)| !path.ends_with("citations.rs"))
     {
         let unknown: Vec<Rule> = cited(text).difference(&defined).copied().collect();
         assert!(unknown.is_empty(), "{} cites {unknown:?}", path.display());
