@@ -1,5 +1,6 @@
 //! Parses every `holdfast` command that a page, a help text or a message shows.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ErrorKind};
@@ -8,6 +9,13 @@ use holdfast_test_support::ROOT;
 
 /// Prose names these without the flags that they need.
 const NAMED_ALONE: &str = "agent, apply, certs, history, init-volume, migrate, preflight, recover, serve, settings set, snapshot set-aside";
+
+thread_local! {
+    // Building a parser takes much longer than parsing a command.
+    static PARSER: RefCell<Command> = RefCell::new(holdfast_cli::command());
+    static LENIENT_PARSER: RefCell<Command> =
+        RefCell::new(accept_any_value(holdfast_cli::command()));
+}
 
 fn list_files(directory: &Path, files: &mut Vec<PathBuf>) {
     for path in directory
@@ -103,13 +111,13 @@ fn check(text: &str, is_in_sentence: bool) -> Result<(), String> {
     {
         return Ok(());
     }
-    let command = holdfast_cli::command();
-    let command = if words.iter().any(is_placeholder) {
-        accept_any_value(command)
+    let parser = if words.iter().any(is_placeholder) {
+        &LENIENT_PARSER
     } else {
-        command
+        &PARSER
     };
-    let Err(error) = command.try_get_matches_from(["holdfast".to_owned()].into_iter().chain(words))
+    let args = ["holdfast".to_owned()].into_iter().chain(words);
+    let Err(error) = parser.with_borrow_mut(|command| command.try_get_matches_from_mut(args))
     else {
         return Ok(());
     };

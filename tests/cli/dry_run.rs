@@ -1,5 +1,6 @@
 //! `--dry-run` prints what the real command then does, and changes nothing.
 
+use holdfast_test_size::choose_size;
 use holdfast_test_support::{Dev, examples, manifests, requests};
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
@@ -164,7 +165,7 @@ fn a_dry_run_equals_the_real_run() {
     let dev = start();
     // Each case begins where the one before it ended, so none can be shrunk or replayed alone.
     let config = Config {
-        cases: 24,
+        cases: choose_size(3, 24),
         max_shrink_iters: 0,
         failure_persistence: None,
         ..Config::default()

@@ -75,6 +75,7 @@ fn acknowledged_writes_survive_a_killed_leader_and_a_lost_directory() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn with_self_repair_a_replica_rejoins_from_an_empty_disk_and_from_that_of_a_replaced_member() {
     let mut group = LocalCluster::start(3, &["--self-repair"]);
     group

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_k8s_translate::annotations::{DELETE_IN_USE, IMPORT, POOLS, ROUTER_ID};
+use holdfast_test_size::choose_size;
 use holdfast_test_support::{LocalCluster, manifests};
 use proptest::prelude::*;
 use proptest::{collection, option, sample};
@@ -352,7 +353,10 @@ fn check_claims(cluster: &LocalCluster, claims: &[Value]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 0, ..ProptestConfig::with_cases(12) })]
+    #![proptest_config(ProptestConfig {
+        max_shrink_iters: 0,
+        ..ProptestConfig::with_cases(choose_size(1, 12))
+    })]
 
     #[test]
     fn all_views_agree_and_an_export_reproduces_the_ledger(objects in any_exported(), others in any_others(), claims in any_claims()) {
@@ -379,6 +383,7 @@ proptest! {
 
 /// A generated object may lack an annotation, so each is also tried alone.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn every_annotation_reaches_the_ledger_and_its_views() {
     let cluster = LocalCluster::start(1, &[]);
     let subnet = json!({"gateway": "10.0.1.1", "prefixLength": 24});

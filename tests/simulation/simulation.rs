@@ -8,7 +8,7 @@
 //! The seed determines what goes wrong. It does not determine when blocking threads and sled's own
 //! threads run. So most seeds that fail will fail again, but not all.
 //!
-//! `HOLDFAST_SCHEDULES` is the number of seeds that are run, 3 by default, and `HOLDFAST_SEED` is
+//! `HOLDFAST_SCHEDULES` is the number of seeds that are run, and `HOLDFAST_SEED` is
 //! the first one. This runs a seed that failed again:
 //! `HOLDFAST_SEED=… cargo xtask simulation --seeds 1`.
 //!
@@ -43,6 +43,7 @@ mod workload;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use holdfast_test_size::choose_size;
 use parking_lot::Mutex;
 use schedule::{Report, Schedule};
 
@@ -131,7 +132,7 @@ fn self_repair_loses_no_write_while_disks_are_wiped_and_return() {
 
 fn run_seeds(run: fn(Schedule) -> Report) {
     let first = number("HOLDFAST_SEED", 1);
-    let count = number("HOLDFAST_SCHEDULES", 3);
+    let count = number("HOLDFAST_SCHEDULES", choose_size(1, 3));
     let next = AtomicU64::new(first);
     let done = AtomicUsize::new(0);
     let failed = Mutex::new(Vec::new());

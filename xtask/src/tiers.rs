@@ -14,7 +14,7 @@ use crate::{build, dist};
 /// boots.
 pub const LINUX_6_1: &str = "linux-image-amd64";
 pub const LINUX_6_12: &str = "linux-image-6.12-amd64";
-/// How many seeds of Raft's simulation its tier runs. The first tier runs three.
+/// How many seeds of Raft's simulation its tier runs. The main run has three.
 pub const SEEDS: u32 = 100;
 /// The prerequisites of the tiers that run real kubelets.
 pub const CLUSTER_PREREQUISITES: &[Prerequisite] = &[
@@ -199,6 +199,7 @@ pub const SIMULATION: Tier = Tier {
     prerequisites: &[],
     tools: &[],
     build: |sh| {
+        sh.set_var("HOLDFAST_FULL_SIZE", "1");
         for (name, default) in [
             ("HOLDFAST_SCHEDULES", SEEDS),
             ("HOLDFAST_HISTORIES", 1000),

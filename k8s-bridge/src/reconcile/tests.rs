@@ -304,7 +304,7 @@ async fn a_pod_that_no_list_shows_may_still_run() {
     assert_eq!(lost_on(&fixture), [None]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_list_of_pods_without_its_last_page_frees_nothing() {
     let fixture = Fixture::new();
     fixture.declare::<StatefulSets>(&set(30));

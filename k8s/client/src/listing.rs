@@ -91,7 +91,7 @@ mod tests {
         (count.map_err(|error| error.status_code()), codes)
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn errors_between_pages_lose_no_page() {
         assert_eq!(listed(&[]).await, (Ok(1_100), vec![200; 3]));
         let answers = [200, 500, 404, 200, 503, 200];
@@ -106,7 +106,7 @@ mod tests {
         );
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_list_without_its_last_page_fails() {
         let (count, codes) = listed(&[200, 200, 404, 404, 404, 404]).await;
         assert_eq!(count, Err(Some(404)));

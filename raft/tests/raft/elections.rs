@@ -178,6 +178,7 @@ pub async fn behind_a_slow_link() -> (Cluster, String, String) {
 
 /// An idle leader is not deposed while it sends a snapshot for longer than two election timeouts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_long_snapshot_does_not_depose_the_leader() {
     let (mut cluster, leader, follower) = behind_a_slow_link().await;
     let term = cluster.node(&leader).status().await.term;
@@ -246,6 +247,7 @@ async fn a_large_entry_arrives_over_slow_links() {
 /// A follower that is receiving a snapshot keeps getting heartbeats, and counts towards the
 /// leader's quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_follower_counts_for_the_quorum_while_it_is_sent_a_snapshot() {
     let (mut cluster, leader, follower) = behind_a_slow_link().await;
     let third = cluster

@@ -151,6 +151,7 @@ async fn a_member_moves_to_another_address() {
 
 /// A learner that catches up gets no vote yet, and the refusal says how far it is.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_learner_that_is_behind_is_not_promoted() {
     let (mut cluster, leader, name) = behind_a_slow_link().await;
     let node = cluster.node(&leader).clone();
@@ -272,6 +273,7 @@ async fn a_cluster_grows_and_shrinks() {
 
 /// A replacement may wait for long. It does not undo a change of the voters that is made meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_voter_that_is_added_during_a_replacement_stays() {
     let (mut cluster, leader, name) = behind_a_slow_link().await;
     let node = cluster.node(&leader).clone();

@@ -40,7 +40,7 @@ macro_rules! run_all {
 
 // These are all tests of the suite but `get_initial_state_membership_from_log_and_sm`. That one
 // appends an entry that it has just purged. Raft never does that, and raft-log refuses it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn both_stores_keep_openrafts_contract() {
     run_all!(
         last_membership_in_log_initial,

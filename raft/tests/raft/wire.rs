@@ -7,6 +7,7 @@ use holdfast_statemachine::codec::{self, Kind};
 use holdfast_statemachine::command::RaiseRules;
 use holdfast_statemachine::rules::NEWEST;
 use holdfast_statemachine::{Action, Command, Rejection, Source};
+use holdfast_test_size::choose_size;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -254,7 +255,7 @@ async fn a_snapshot_with_any_byte_flipped_is_refused() {
         size: bytes.len() as u64,
         ..Default::default()
     };
-    for at in 0..bytes.len() {
+    for at in (0..bytes.len()).step_by(choose_size(31, 1)) {
         let mut bad = bytes.clone();
         bad[at] ^= 0x40;
         let refused = peer

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use holdfast_test_size::choose_size;
 use proptest::prelude::*;
 
 use super::{FreeSpace, Own, Pass, Run};
@@ -377,7 +378,7 @@ fn compare(space: &FreeSpace, naive: &Naive) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(choose_size(24, 96)))]
 
     /// R4.14, R4.10, R3.37
     #[test]

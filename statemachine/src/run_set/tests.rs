@@ -1,5 +1,6 @@
 use std::collections::BTreeSet;
 
+use holdfast_test_size::choose_size;
 use proptest::prelude::*;
 
 use super::{NODE_CAPACITY, Node, RunSet};
@@ -77,7 +78,7 @@ fn naive_runs(naive: &BTreeSet<u128>) -> Vec<(u128, u128)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(150))]
+    #![proptest_config(ProptestConfig::with_cases(choose_size(16, 150)))]
 
     #[test]
     fn agrees_with_a_plain_set(base in prop_oneof![Just(0), Just(u128::MAX - WINDOW + 1), Just(1 << 64)],

@@ -26,6 +26,7 @@ on_both!(
     running_pods_keep_their_addresses,
     a_recreated_set_has_its_own_size,
     a_sweep_knows_pods_by_uid,
+    #[ignore = "slow on the model: .ci/run runs it"]
     one_pool_holds_thousands,
     three_addresses_on_three_nodes,
     nine_steps,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_statemachine::store::Options;
 use holdfast_statemachine::{Applied, Command, DryRun, Entry, Ledger, Millis, Store};
+use holdfast_test_size::choose_size;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
@@ -119,7 +120,7 @@ fn equals_the_real_run(steps: &[Step], split: usize) -> Result<(), TestCaseError
 
 proptest! {
     // `cargo xtask simulation` tries more.
-    #![proptest_config(ProptestConfig::with_cases(16))]
+    #![proptest_config(ProptestConfig::with_cases(choose_size(8, 32)))]
 
     #[test]
     fn a_dry_run_equals_the_real_run(steps in history(3), split in any::<usize>()) {

@@ -22,12 +22,16 @@ use crate::machine::Machine;
 
 /// Runs each scenario on the ledger and on the model.
 macro_rules! on_both {
-    ($($scenario:ident),* $(,)?) => {
+    ($($(#[$on_the_model:meta])? $scenario:ident),* $(,)?) => {
         mod on_the_ledger {
             $(#[test] fn $scenario() { super::$scenario::<holdfast_statemachine::Ledger>(); })*
         }
         mod on_the_model {
-            $(#[test] fn $scenario() { super::$scenario::<crate::model::Model>(); })*
+            $(
+                #[test]
+                $(#[$on_the_model])?
+                fn $scenario() { super::$scenario::<crate::model::Model>(); }
+            )*
         }
     };
 }

@@ -6,6 +6,7 @@ use holdfast_statemachine::codec::{Kind, encode};
 use holdfast_statemachine::command::{Observe, Observed};
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Command, Ledger, Source};
+use holdfast_test_size::choose_size;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
@@ -78,6 +79,8 @@ fn differences_are_enough(steps: &[Step]) -> Result<(), TestCaseError> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(choose_size(16, 256)))]
+
     /// R14.24, R14.25
     #[test]
     fn observing_the_diff_equals_observing_the_full_list(steps in history(3)) {

@@ -11,6 +11,7 @@ use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{
     Action, Cause, Change, Command, Entry, Event, Ledger, Outcome, Rejection, Revision,
 };
+use holdfast_test_size::choose_size;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -427,6 +428,7 @@ fn reached(steps: &[Step]) -> BTreeSet<&'static str> {
 
 /// Ledger and model would also agree on histories in which every Attach is refused.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn histories_reach_lost_pods_attachments_and_sessions() {
     let strategy = history(1);
     let mut runner = TestRunner::deterministic();
@@ -468,7 +470,12 @@ fn histories_reach_lost_pods_attachments_and_sessions() {
 
 proptest! {
     // `cargo xtask simulation` tries more.
-    #![proptest_config(ProptestConfig::with_cases(16))]
+    #![proptest_config(ProptestConfig {
+        cases: choose_size(8, 48),
+        // Each property replays all the saved failures of this file, which outnumber the sample.
+        failure_persistence: choose_size(None, ProptestConfig::default().failure_persistence),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn entries_of_one_command_agree_with_the_model(steps in history(1)) {

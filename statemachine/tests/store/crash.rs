@@ -27,11 +27,9 @@ fn entries() -> Vec<Entry> {
     all
 }
 
-#[test]
-#[ignore = "the child process of the test below"]
-fn crashing() {
-    let dir = env::var_os(DIR).expect("the parent test names the directory");
-    let store = open(Path::new(&dir));
+/// What the test's child process does.
+fn write_and_abort(dir: &Path) -> ! {
+    let store = open(dir);
     let all = entries();
     let (flushed, rest) = all.split_at(1_000);
     apply_all(&store, flushed);
@@ -42,11 +40,15 @@ fn crashing() {
 
 #[test]
 fn a_crashed_store_recovers_at_an_entry_boundary_and_resumes() {
+    if let Some(dir) = env::var_os(DIR) {
+        write_and_abort(Path::new(&dir));
+    }
+
     let root = tempfile::tempdir().unwrap();
     let clean = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     let crashed = Command::new(env::current_exe().unwrap())
-        .args(["--ignored", "--exact", "crash::crashing", "--nocapture"])
+        .args(["crash::a_crashed_store_recovers", "--nocapture"])
         .env(DIR, &dir)
         .output()
         .unwrap();

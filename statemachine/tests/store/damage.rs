@@ -221,6 +221,7 @@ fn a_change_missing_in_the_middle_is_found_by_a_check() {
 
 /// Pieces of the index of a history that is long enough for several runs, one of them being merged.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_piece_of_the_index_that_is_missing_or_elsewhere_is_found_by_a_check() {
     type Tamper = fn(&sled::Tree, Vec<sled::IVec>);
     let cases: [Tamper; 4] = [

@@ -359,6 +359,7 @@ fn long_entries_do_not_make_the_history_grow() {
 /// Runs of several levels, while they are merged and dropped: every owner finds its intervals, and
 /// nobody else's.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn every_history_query_matches_a_scan_of_the_changes() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = Arc::new(open(dir.path()));

@@ -3,6 +3,7 @@ use std::sync::Arc;
 use holdfast_statemachine::command::{PutPool, RangeSpec, Selector, Tenants};
 use holdfast_statemachine::store::KindDigests;
 use holdfast_statemachine::{Action, Ledger, PoolKind, Store, StoreError};
+use holdfast_test_size::choose_size;
 use proptest::prelude::*;
 
 use crate::fixture::{
@@ -14,7 +15,11 @@ fn rows(ledger: &Ledger) -> Vec<(holdfast_statemachine::Key, holdfast_statemachi
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: choose_size(6, 24),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn a_store_opened_again_is_the_same(entries in any_entries(60)) {
@@ -141,6 +146,7 @@ fn a_store_in_use_is_not_opened_again_and_not_set_aside() {
 
 /// Rows of more than one part: a pool of many ranges, which grows, shrinks and goes.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn long_rows_are_kept_whole() {
     let put = |ranges: u32| {
         let range = |n: u32| {

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_statemachine::store::Options;
 use holdfast_statemachine::{Entry, PoolKind, Store, StoreError, snapshot};
+use holdfast_test_size::choose_size;
 use proptest::prelude::*;
 
 use crate::fixture::{
@@ -78,6 +79,7 @@ fn a_snapshot_taken_while_entries_are_applied_is_of_the_entry_it_was_begun_at() 
 
 /// Merges move what a snapshot has yet to read, before it and behind it.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_snapshot_taken_while_the_index_is_merged_is_of_one_entry() {
     let dir = tempfile::tempdir().unwrap();
     let owner = |n: u64| format!("owner-{}", (n * 7_919) % 100);
@@ -229,7 +231,11 @@ fn leftovers_of_a_crash_are_removed() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 16, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: choose_size(4, 16),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn an_installed_snapshot_is_the_store_it_was_taken_of(entries in any_entries(40), at in 0..40usize) {

@@ -103,6 +103,7 @@ fn scale(namespace: &str, replicas: u32) -> Action {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_namespace_pushes_out_only_its_own_records() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = Log::new(&dir.path().join("ledger"), 2, ROWS);

@@ -34,6 +34,7 @@ use std::panic::catch_unwind;
 use std::thread;
 
 use history::run_history;
+use holdfast_test_size::choose_size;
 use parking_lot::Mutex;
 
 fn read_variable(name: &str, default: u64) -> u64 {
@@ -43,7 +44,7 @@ fn read_variable(name: &str, default: u64) -> u64 {
 #[test]
 fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
     let first = read_variable("HOLDFAST_SEED", 1);
-    let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", 48));
+    let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", choose_size(6, 48)));
     let take_seed = || seeds.lock().next();
     let find_failures = || {
         std::iter::from_fn(take_seed)

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::thread;
 
 use anyhow::{Result, ensure};
-use xshell::{Shell, cmd};
+use xshell::{Cmd, Shell, cmd};
 
 use super::changes::Inputs;
 use super::main_tests::{self, MAIN_TESTS};
@@ -40,6 +40,9 @@ impl Step {
 pub fn list(is_full: bool) -> Vec<Step> {
     let mut steps = list_main_steps();
     if is_full {
+        steps.push(Step::new("first tier, sampled", Inputs::AllFiles, |sh| {
+            Ok(configure_first_tier(sh).run()?)
+        }));
         steps.push(Step::new("rustdoc", Inputs::AllFiles, lint::run_rustdoc));
         steps.push(Step::new("released crates", Inputs::AllFiles, |sh| {
             released_crates::check(sh, releases::LAST)
@@ -104,12 +107,21 @@ fn list_remaining_steps(tier: &'static Tier) -> Vec<Step> {
     }
 }
 
-fn run_first_tier(sh: &Shell) -> Result<()> {
-    // The README's command must work without these variables.
-    let test = cmd!(sh, "cargo test --workspace --locked")
+/// Returns the README's test command, which must work without xtask's variables.
+fn configure_first_tier(sh: &Shell) -> Cmd<'_> {
+    cmd!(sh, "cargo test --workspace --locked")
         .env_remove("HOLDFAST_TOOLS")
-        .env_remove("HOLDFAST_TEST_BINARY");
-    while_installing(sh, &[Tool::Etcd, Tool::Containerd], || Ok(test.run()?))
+        .env_remove("HOLDFAST_TEST_BINARY")
+        .env_remove("HOLDFAST_FULL_SIZE")
+}
+
+/// Runs the first tier with all cases of each test, and then its slow tests.
+fn run_first_tier(sh: &Shell) -> Result<()> {
+    let test = || configure_first_tier(sh).env("HOLDFAST_FULL_SIZE", "1");
+    while_installing(sh, &[Tool::Etcd, Tool::Containerd], || {
+        test().run()?;
+        Ok(test().args(["--", "--ignored"]).run()?)
+    })
 }
 
 /// Runs tests, and builds tools for later steps in the CPU time that the tests leave idle.

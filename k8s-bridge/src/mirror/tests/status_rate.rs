@@ -135,6 +135,7 @@ async fn the_use_of_addresses_is_held_back_and_a_reservation_is_not() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
 async fn all_statuses_keep_to_the_rate_limit_and_small_ones_pass_large_ones() {
     const POOLS: usize = 12;
     let mut fixture = reserved(POOLS).await;
@@ -247,6 +248,7 @@ async fn time_to_show(fixture: &mut Fixture, namespace: &str, name: &str) -> Dur
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_first_reservation_is_never_held_back() {
     let mut fixture = reserved(1).await;
     let written_bytes = make_sets_in_a_loop(&fixture, 60).await;
@@ -261,6 +263,7 @@ async fn a_first_reservation_is_never_held_back() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_rate_limited_tenant_cannot_fill_etcd_and_delays_only_itself() {
     const SECONDS: u64 = 150;
     let mut fixture = Fixture::new();

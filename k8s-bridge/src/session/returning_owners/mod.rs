@@ -12,6 +12,7 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::command::RaiseRules;
 use holdfast_statemachine::{Action, Command, Source, rules};
+use holdfast_test_size::choose_size;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -453,7 +454,7 @@ fn list_seeds() -> std::ops::Range<u64> {
         std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
     };
     let first = read("HOLDFAST_SEED", 1);
-    first..first + read("HOLDFAST_HISTORIES", 10)
+    first..first + read("HOLDFAST_HISTORIES", choose_size(1, 10))
 }
 
 /// Each history has this operation, and then a random one.

@@ -112,6 +112,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn every_change_is_found_while_runs_are_merged_and_dropped() {
     let mut fixture = Fixture::new();
     let mut bound = u64::MAX;
@@ -142,6 +143,7 @@ fn every_change_is_found_while_runs_are_merged_and_dropped() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn there_are_few_runs_and_short_pieces_however_long_the_history() {
     let mut fixture = Fixture::new();
     let mut most = 0;

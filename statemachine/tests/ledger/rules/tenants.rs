@@ -326,6 +326,7 @@ fn lists_are_bounded<M: Machine>() {
 
 /// R5.31
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_namespace_has_a_bounded_number_of_reservations() {
     let mut fixture = Fixture::<Ledger>::new();
     let reserve = |namespace: &str, n: usize| {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_statemachine::command::{Operator, Requirement};
+use holdfast_test_size::choose_size;
 use proptest::prelude::*;
 
 use super::naive::{Address, Naive};
@@ -366,7 +367,7 @@ fn run(policy: Policy, default_capacity: u32, operations: &[Operation]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(choose_size(16, 64)))]
 
     #[test]
     fn sticky_matches_model(default_capacity in 0..5_u32, operations in prop::collection::vec(operations(), 1..50)) {
@@ -389,6 +390,7 @@ proptest! {
 
 /// Enough Nodes for long walks, full stretches and levels with a few Nodes among many.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn many_nodes_match_the_naive_model() {
     for policy in [Policy::Sticky, Policy::Spread, Policy::ConsistentHash] {
         let mut pair = Pair::new(policy, 3);
