@@ -75,9 +75,9 @@ impl Bench {
             .is_some_and(|due| due <= self.time)
         {
             let (took, _) = self.apply(Vec::new());
-            entries = entries + 1;
+            entries += 1;
             longest = longest.max(took);
-            all = all + took;
+            all += took;
         }
         (entries, longest, all)
     }
@@ -552,7 +552,7 @@ fn many_of_one_pool() {
     let mut longest = Duration::ZERO;
     loop {
         let (took, applied) = bench.apply(vec![observe.clone()]);
-        entries = entries + 1;
+        entries += 1;
         longest = longest.max(took);
         if applied.changes.is_empty() {
             break;

@@ -142,13 +142,13 @@ fn main() {
             PODS as usize
         );
         let pod = median(&mut selection, |selection, n| {
-            put_pod(selection, shape, n, n + 1)
+            put_pod(selection, shape, n, n + 1);
         });
         let egress = median(&mut selection, |selection, n| {
-            put_egress(selection, shape, n, n + EGRESSES / 2)
+            put_egress(selection, shape, n, n + EGRESSES / 2);
         });
         let namespace = median(&mut selection, |selection, n| {
-            put_namespace(selection, n, 1)
+            put_namespace(selection, n, 1);
         });
         println!(
             "{shape:?}: {mib} MiB; whole {whole:.1?}, one Pod {pod:.1?}, one Egress {egress:.1?}, one Namespace \

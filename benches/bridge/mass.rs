@@ -89,7 +89,7 @@ async fn delete(harness: &Harness, namespace: &str) {
         harness
             .api
             .delete(Kind::StatefulSet, namespace, &small_set(at))
-            .await
+            .await;
     };
     stream::iter(0..SMALL)
         .for_each_concurrent(AT_ONCE, delete)

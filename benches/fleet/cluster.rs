@@ -153,7 +153,7 @@ impl Cluster {
             cluster
                 .api
                 .store
-                .put(objects::EGRESSES, objects::egress(number))
+                .put(objects::EGRESSES, objects::egress(number));
         });
         cluster.settle()?;
         Ok(cluster)

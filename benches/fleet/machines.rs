@@ -290,7 +290,7 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
             },
             run_dir,
             send: Box::new(move |to: &str, message: &PeerMessage| {
-                tunnel.send(&own_inbox, to, message)
+                tunnel.send(&own_inbox, to, message);
             }),
             received,
             adds: Shape {

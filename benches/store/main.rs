@@ -190,10 +190,10 @@ fn whole(criterion: &mut Criterion) {
         bencher.iter(|| granting.store.begin_snapshot().write_to(&file).unwrap());
     });
     group.bench_function("install", |bencher| {
-        bencher.iter(|| granting.store.install(&file).unwrap())
+        bencher.iter(|| granting.store.install(&file).unwrap());
     });
     group.bench_function("check", |bencher| {
-        bencher.iter(|| granting.store.check().unwrap())
+        bencher.iter(|| granting.store.check().unwrap());
     });
     granting.store.flush().unwrap();
     drop(granting);

@@ -115,7 +115,7 @@ fn select_excluded_nodes<'a>(
             (true, _) => faulty.push(node),
             (false, true) => cordoned.push(node),
             (false, false) if agent.accepts_new_ips() && !is_gateway_unreachable => {
-                others.push((node, host.capacity))
+                others.push((node, host.capacity));
             }
             (false, false) => {}
         }

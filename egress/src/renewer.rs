@@ -60,10 +60,10 @@ impl Renewer {
                 _ = self
                     .delegations
                     .entry(stream)
-                    .and_modify(|it| it.number = order.number)
+                    .and_modify(|it| it.number = order.number);
             }
             StreamOutput::RevokeDelegation | StreamOutput::Close => {
-                _ = self.delegations.remove(&stream)
+                _ = self.delegations.remove(&stream);
             }
             StreamOutput::Welcome(_) | StreamOutput::Refuse(_) => {}
         }

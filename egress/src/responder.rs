@@ -70,7 +70,7 @@ impl Responder {
     pub fn handle_output(&mut self, stream: u64, output: StreamOutput, now: Instant) {
         match output {
             StreamOutput::Welcome(welcome) => {
-                self.send_response(stream, Ok(Response::Welcome(welcome)))
+                self.send_response(stream, Ok(Response::Welcome(welcome)));
             }
             StreamOutput::Order(order) => self.handle_order(stream, *order, now),
             StreamOutput::Refuse(why) => {

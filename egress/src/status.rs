@@ -328,19 +328,19 @@ fn log_transition(item: &Item, before: Option<&AddressStatus>, state: &AddressSt
     match state {
         AddressState::Unplaced => info!(egress, %address, from, "the egress IP has no Node"),
         AddressState::Waiting(to, why) => {
-            info!(egress, %address, from, %to, why, after_ms, "the egress IP waits")
+            info!(egress, %address, from, %to, why, after_ms, "the egress IP waits");
         }
         AddressState::Configuring(to) => {
-            info!(egress, %address, from, %to, after_ms, "assigned the egress IP")
+            info!(egress, %address, from, %to, after_ms, "assigned the egress IP");
         }
         AddressState::Hosted(to) => {
-            info!(egress, %address, from, %to, after_ms, down_ms, "the egress IP is hosted")
+            info!(egress, %address, from, %to, after_ms, down_ms, "the egress IP is hosted");
         }
         AddressState::Blocked(why) => {
-            warn!(egress, %address, from, why, "the egress IP cannot be hosted")
+            warn!(egress, %address, from, why, "the egress IP cannot be hosted");
         }
         AddressState::Impaired(node, why) => {
-            warn!(egress, %address, %node, why, "the egress IP may pass no traffic")
+            warn!(egress, %address, %node, why, "the egress IP may pass no traffic");
         }
     }
 }

@@ -119,10 +119,10 @@ fn each_mistake_with_tls_is_named() {
             .current_dir(directory))
     };
     issue(directory, "old", |params| {
-        params.not_after = rcgen::date_time_ymd(2000, 1, 1)
+        params.not_after = rcgen::date_time_ymd(2000, 1, 1);
     });
     issue(directory, "half", |params| {
-        params.extended_key_usages = vec![Usage::ServerAuth]
+        params.extended_key_usages = vec![Usage::ServerAuth];
     });
     holdfast("certs --dir foreign --replica a=127.0.0.1").expect(0);
     let metrics = free_addresses(1).remove(0);

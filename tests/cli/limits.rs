@@ -138,13 +138,13 @@ fn declare_sized(row: &str, size: usize) -> Vec<Declaration> {
             let days = format!("{size}d");
             return vec![
                 pool(&json!({"holdfast.dev/cool-down": days}), |_, it| {
-                    it.cool_down.clone_from(&days)
+                    it.cool_down.clone_from(&days);
                 }),
                 stateful_set(&json!({"holdfast.dev/when-scaled": days}), |_, it| {
-                    it.when_scaled.clone_from(&days)
+                    it.when_scaled.clone_from(&days);
                 }),
                 stateful_set(&json!({"holdfast.dev/when-deleted": days}), |_, it| {
-                    it.when_deleted.clone_from(&days)
+                    it.when_deleted.clone_from(&days);
                 }),
             ];
         }

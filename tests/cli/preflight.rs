@@ -137,7 +137,7 @@ impl Cluster {
             listener
                 .incoming()
                 .flatten()
-                .for_each(|stream| drop(cluster.serve(&stream)))
+                .for_each(|stream| drop(cluster.serve(&stream)));
         });
         let kubeconfig = json!({
             "clusters": [{"name": "test", "cluster": {"server": server}}],

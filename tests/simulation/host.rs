@@ -216,7 +216,7 @@ impl Host {
                     Ok(node) => node,
                     Err(error) => {
                         return set(&|view| {
-                            view.ended = Some(format!("the replica does not start: {error}"))
+                            view.ended = Some(format!("the replica does not start: {error}"));
                         });
                     }
                 };

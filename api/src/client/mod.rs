@@ -472,7 +472,7 @@ impl Client {
                         match repeat {
                             RetryPolicy::Write => return Err(ClientError::FateUnknown { why }),
                             RetryPolicy::Idempotent | RetryPolicy::Background => {
-                                maybe_done = Some(why.clone())
+                                maybe_done = Some(why.clone());
                             }
                             RetryPolicy::Never | RetryPolicy::Read => {}
                         }

@@ -173,7 +173,7 @@ impl PoolView {
                 (Ownership::Released, _) => drop(released.insert(entry.index)),
                 // Once the ledger knows this entry, the address may become the ordinal's own.
                 (Ownership::Others, Some((id, _))) if !self.is_observed => {
-                    drop(held_back.insert(id.clone()))
+                    held_back.insert(id.clone());
                 }
                 _ => {}
             }

@@ -70,10 +70,10 @@ pub fn from_changes(
             match id.owner() {
                 ReservationOwner::StatefulSet(_) => {}
                 ReservationOwner::Network { network, .. } => {
-                    event.note = format!("network {network}: {}", event.note)
+                    event.note = format!("network {network}: {}", event.note);
                 }
                 ReservationOwner::IpamClaim(_) => {
-                    event.note = event.note.replace(" for ordinal 0", "")
+                    event.note = event.note.replace(" for ordinal 0", "");
                 }
             }
         }
@@ -127,7 +127,7 @@ impl Changes {
                         .push((pool.clone(), *address, *ordinal));
                 }
                 Holder::Egress { name } => {
-                    drop(self.egress_changes_mut(name).released.insert(*address))
+                    self.egress_changes_mut(name).released.insert(*address);
                 }
                 _ => {}
             },

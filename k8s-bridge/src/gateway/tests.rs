@@ -342,7 +342,7 @@ async fn the_cluster_is_sent_when_it_changes_even_if_service_cidrs_cannot_be_lis
     };
     let mut fixture = Fixture::new();
     fixture.api.put(SERVICE_CIDR, |it| {
-        *it = json!({"spec": {"cidrs": ["10.96.0.0/12"]}})
+        *it = json!({"spec": {"cidrs": ["10.96.0.0/12"]}});
     });
     fixture.api.answer_lists(&[403, 200, 500]);
     fixture.show::<Nodes>(node(false, ""));

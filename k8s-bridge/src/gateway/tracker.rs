@@ -341,7 +341,7 @@ impl Tracker {
                 }
                 Ok(Object::Pod(pod)) => self.handle_pod(&live.uid, pod, labels),
                 Ok(Object::Egress(egress)) => {
-                    self.handle_egress(&egress.metadata.name, Some(egress))
+                    self.handle_egress(&egress.metadata.name, Some(egress));
                 }
                 _ => {}
             },

@@ -112,7 +112,7 @@ impl GatewayView {
     pub fn notify(&self, notice: Notice) {
         match notice {
             Notice::Exclusion(node, why) => {
-                drop(self.subscription.lock().exclusion_reasons.insert(node, why))
+                drop(self.subscription.lock().exclusion_reasons.insert(node, why));
             }
             Notice::Warning(node, text) => {
                 drop(

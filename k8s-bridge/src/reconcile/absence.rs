@@ -356,7 +356,7 @@ impl Reconciler {
             Ok(_) => {}
             Err(Unproposed::NotLeader) => return Err(Deposed),
             Err(Unproposed::Again(why) | Unproposed::TooLarge(why)) => {
-                self.feedback.report.failed(&why)
+                self.feedback.report.failed(&why);
             }
         }
 

@@ -90,7 +90,7 @@ impl Reconciler {
                     for (pod, outcome) in keys.zip(outcomes) {
                         match outcome {
                             Ok(_) => {
-                                info!(object = %pod, "Pod deleted, but its containers may still be running")
+                                info!(object = %pod, "Pod deleted, but its containers may still be running");
                             }
                             Err(rejection) => {
                                 self.feedback

@@ -373,7 +373,7 @@ mod tests {
             (json!({POOL_ANNOTATION: "e"}), &json!([]), 0),
         ] {
             api.put("/api/v1/services/web", |it| {
-                *it = service(annotations.clone(), ingress.clone())
+                *it = service(annotations.clone(), ingress.clone());
             });
             services.release_deleted().await;
             assert_eq!(held(), expected, "{annotations} {ingress}");

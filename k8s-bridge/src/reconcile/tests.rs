@@ -316,7 +316,7 @@ async fn a_list_of_pods_without_its_last_page_frees_nothing() {
         fixture
             .api
             .put(&format!("/api/v1/namespaces/db/pods/{name}"), |it| {
-                *it = object
+                *it = object;
             });
     }
     fixture

@@ -102,7 +102,7 @@ impl Reconciler {
                         match outcome {
                             Ok(_) => self.mark_unobserved(found),
                             Err(rejection) => {
-                                drop(unknown.insert(found.id.clone(), rejection.to_string()))
+                                drop(unknown.insert(found.id.clone(), rejection.to_string()));
                             }
                         }
                     }

@@ -105,7 +105,7 @@ impl VolumeRepair {
             match self.objects.read_pod(member).await {
                 Ok(Some(pod)) => {
                     self.record_event(&pod, EventReason::MemberReplaced, &note)
-                        .await
+                        .await;
                 }
                 Ok(None) => {}
                 Err(error) => warn!(%error, note, "failed to record an Event"),

@@ -67,7 +67,7 @@ impl Informer {
         match kind {
             _ if !has_changed => {}
             Kind::Network if matches!(state, SyncState::Synced | SyncState::Denied) => {
-                self.queue_network_users("")
+                self.queue_network_users("");
             }
             Kind::CiliumPolicy => self.queues.cilium.notify_one(),
             _ => {}

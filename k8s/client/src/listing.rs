@@ -71,7 +71,7 @@ mod tests {
         for n in 0..1_100 {
             let name = format!("pg-{n}");
             server.put(&format!("{PODS}/{name}"), |pod| {
-                *pod = json!({"metadata": {"name": name}})
+                *pod = json!({"metadata": {"name": name}});
             });
         }
         server.answer_lists(answers);

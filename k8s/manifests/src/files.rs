@@ -62,7 +62,7 @@ pub(super) fn expand_paths(paths: &[PathBuf]) -> (Vec<Input>, Vec<Problem>) {
         } else {
             match fs::metadata(path) {
                 Ok(metadata) if metadata.is_dir() => {
-                    walk_directory(path, 0, &mut found, &mut problems)
+                    walk_directory(path, 0, &mut found, &mut problems);
                 }
                 Ok(_) => found.push(Input::File(path.clone())),
                 Err(error) => problems.push(Problem::Unreadable {

@@ -145,7 +145,7 @@ impl<'a> Check<'a> {
                 schema.get("additionalProperties"),
             ) {
                 (Some(field), _) | (None, Some(field)) => {
-                    self.check_child(|path| push_field(path, name), value, field)
+                    self.check_child(|path| push_field(path, name), value, field);
                 }
                 (None, None) => {
                     // An object without properties holds anything, as `fieldsV1` does.

@@ -73,12 +73,12 @@ pub fn drop_replaced_choices(put: &mut PutEgress, chosen: bool, row: &EgressRow)
         let Some(pool) = &item.pool else { continue };
         match row.items.iter().find(|row| row.pool.as_ref() == Some(pool)) {
             Some(known) if known.asked != item.address && known.chosen != item.address => {
-                item.address = known.asked
+                item.address = known.asked;
             }
             // The spec names another pool now. In the plural form a user may have written one of
             // several addresses, so only an address that the row records as chosen is dropped.
             None if !put.plural || row.items.iter().any(|row| row.chosen == item.address) => {
-                item.address = None
+                item.address = None;
             }
             _ => {}
         }

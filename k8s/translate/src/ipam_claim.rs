@@ -126,7 +126,7 @@ fn parse_listed_addresses(claim: &IpamClaim, diagnostics: &mut Diagnostics) -> V
                     .iter()
                     .all(|other| Family::of(*other) != Family::of(address)) =>
             {
-                all.push(address)
+                all.push(address);
             }
             Ok(_) => diagnostics.reject_field(field, text, "at most one IP of each family"),
             Err(bad) => diagnostics.reject_field(field, text, bad.to_string()),

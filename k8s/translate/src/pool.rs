@@ -265,14 +265,14 @@ fn parse_ranges(written: &[IpRange], diagnostics: &mut Diagnostics) -> Vec<Range
                 ranges.push(RangeSpec::Cidr(cidr.clone()));
             }
             (None, Some(start), Some(end)) => {
-                ranges.push(RangeSpec::StartEnd(start.clone(), end.clone()))
+                ranges.push(RangeSpec::StartEnd(start.clone(), end.clone()));
             }
             (Some(cidr), ..) => {
-                diagnostics.reject_field(format!("{at}.cidr"), cidr, format!("{EITHER}, not both"))
+                diagnostics.reject_field(format!("{at}.cidr"), cidr, format!("{EITHER}, not both"));
             }
             (None, Some(_), None) => diagnostics.reject_missing_field(format!("{at}.end"), EITHER),
             (None, None, Some(_)) => {
-                diagnostics.reject_missing_field(format!("{at}.start"), EITHER)
+                diagnostics.reject_missing_field(format!("{at}.start"), EITHER);
             }
             (None, None, None) => diagnostics.reject_missing_field(at, EITHER),
         }

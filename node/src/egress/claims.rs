@@ -237,7 +237,7 @@ impl Claims {
             match (result, self.all.get_mut(&address)) {
                 (Err(error), Some(claim)) => claim.block(error.to_string(), Instant::now()),
                 (Ok(()), Some(claim)) if claim.is_hosted() && !present.contains_key(key) => {
-                    claim.start_announcing()
+                    claim.start_announcing();
                 }
                 _ => {}
             }

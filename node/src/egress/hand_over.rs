@@ -63,7 +63,7 @@ pub fn import_connections(
         match pod {
             None => import.skipped += 1,
             Some(pod) if pod.is_local => {
-                _ = of_local_pods.insert((it.protocol, it.client, it.server), *it)
+                _ = of_local_pods.insert((it.protocol, it.client, it.server), *it);
             }
             Some(_) => added.push(*it),
         }

@@ -146,7 +146,7 @@ fn an_address_outlasts_late_grants_with_few_renewals_and_follows_a_shorter_lease
             let renewal = Renewal::new(now, end);
             if renewal.should_replace(&last, now) {
                 last = renewal;
-                renewals = renewals + 1;
+                renewals += 1;
             }
         }
         assert!(

@@ -119,7 +119,7 @@ impl Runtime {
                 self.failpoints.stop_if_set("sent");
             }
             Output::StreamTimedOut => {
-                self.drop_stream(leader, "the leader is not responding".to_owned())
+                self.drop_stream(leader, "the leader is not responding".to_owned());
             }
             Output::Peer(node, message) => self.peers.send(&node, &message),
             Output::Commit(transaction) => drop(self.to_writer.send(transaction)),
@@ -133,7 +133,7 @@ impl Runtime {
             }
             Output::Discarded(it) => {
                 self.state
-                    .record_discarded(&it.address, it.connections, it.reason)
+                    .record_discarded(&it.address, it.connections, it.reason);
             }
             Output::Extended => _ = self.state.extensions.inc(),
             Output::Lapsed => {

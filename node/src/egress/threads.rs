@@ -71,7 +71,7 @@ pub async fn run(
     let peers_changed = to_plane.clone();
     let (advertiser, permits, advertising) =
         Advertiser::start(&options, &run_dir, &fence, move || {
-            drop(peers_changed.send(Event::KernelChanged))
+            drop(peers_changed.send(Event::KernelChanged));
         })?;
     let claims = Claims::inherit(
         fence.allowed_ips(),

@@ -82,7 +82,7 @@ impl JournalSync {
                 match &trouble {
                     None => info!("ready"),
                     Some(why) if is_outage => {
-                        warn!(why, "lost contact with the controller; staying ready")
+                        warn!(why, "lost contact with the controller; staying ready");
                     }
                     Some(why) => warn!(why, "not ready"),
                 }
@@ -251,7 +251,7 @@ impl JournalSync {
             // An agent stays accepted, or refused, while the controller is unreachable.
             Err(ControllerError::Unreachable(_)) if directory.accepted().exists() => {}
             Err(why) => {
-                files::write_atomically(&directory.refusal(), why.to_string().as_bytes(), 0o600)?
+                files::write_atomically(&directory.refusal(), why.to_string().as_bytes(), 0o600)?;
             }
         }
         Ok(answer?)

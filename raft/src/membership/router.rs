@@ -91,14 +91,14 @@ impl ChangeRouter {
         let changer = &self.changer;
         match change {
             MemberChange::Replace(name, address) => {
-                changer.replace(name, address.as_deref(), deadline).await?
+                changer.replace(name, address.as_deref(), deadline).await?;
             }
             MemberChange::AddLearner(name, address) => {
-                changer.add_learner(name, address, deadline).await?
+                changer.add_learner(name, address, deadline).await?;
             }
             MemberChange::Promote(name) => changer.promote(name, deadline).await?,
             MemberChange::Update(name, address) => {
-                changer.update_address(name, address, deadline).await?
+                changer.update_address(name, address, deadline).await?;
             }
             MemberChange::Remove(name) => return changer.remove(name, deadline).await,
             MemberChange::Transfer(to) => changer.transfer.run(to.as_deref(), deadline).await?,

@@ -489,10 +489,10 @@ async fn recheck_rejected_snapshot(file: SnapshotFile) {
     match tokio::task::spawn_blocking(move || set_aside_if_broken(&file)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
-            tracing::error!(%error, "cannot set aside a snapshot reported as corrupt")
+            tracing::error!(%error, "cannot set aside a snapshot reported as corrupt");
         }
         Err(panicked) => {
-            tracing::error!(%panicked, "failed to verify a snapshot reported as corrupt")
+            tracing::error!(%panicked, "failed to verify a snapshot reported as corrupt");
         }
     }
 }

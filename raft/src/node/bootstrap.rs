@@ -132,10 +132,10 @@ fn set_phase(replica: &Replica, phase: Phase) {
         if changes {
             match &phase {
                 Phase::Outside { why } => {
-                    tracing::error!(why, "this replica cannot join the Raft cluster")
+                    tracing::error!(why, "this replica cannot join the Raft cluster");
                 }
                 Phase::Forming { why } => {
-                    tracing::info!(why, "the Raft cluster is not bootstrapped yet")
+                    tracing::info!(why, "the Raft cluster is not bootstrapped yet");
                 }
                 Phase::Member => {}
             }

@@ -155,10 +155,10 @@ impl Proposer {
                 }
                 Err(ProposeError::Stopping) => {
                     self.wait_before_retry(retry_deadline, "the leader is stopping")
-                        .await?
+                        .await?;
                 }
                 Err(ProposeError::NotReady { why }) => {
-                    self.wait_before_retry(retry_deadline, &why).await?
+                    self.wait_before_retry(retry_deadline, &why).await?;
                 }
                 done => return done,
             }

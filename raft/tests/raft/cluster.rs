@@ -60,7 +60,7 @@ impl Replica {
                 match Node::start(config.clone()).await {
                     Ok(node) => break node,
                     Err(error) if Instant::now() < give_up && is_in_use(&error) => {
-                        tokio::task::yield_now().await
+                        tokio::task::yield_now().await;
                     }
                     Err(error) => return Err(error),
                 }

@@ -375,7 +375,7 @@ async fn rows_that_differ_without_a_majority_are_reported_and_stop_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_compares_the_rows_regularly() {
     let mut cluster = Cluster::formed_tuned(3, |config| {
-        config.timings.row_check = config.timings.election_max
+        config.timings.row_check = config.timings.election_max;
     })
     .await;
     let (_, node) = follower_that_differs(&mut cluster).await;

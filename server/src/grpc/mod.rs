@@ -131,9 +131,9 @@ async fn serve_node(
     // No other task may delay the renewal of leases.
     let leading = async {
         if let Some(threads) = &threads {
-            threads.run(leading).await
+            threads.run(leading).await;
         } else {
-            leading.await
+            leading.await;
         }
     };
 

@@ -345,7 +345,7 @@ impl Ledger {
                 self.remove_reservation_if_empty(id);
             }
             Holder::Named { .. } | Holder::Pod { .. } | Holder::Observed { .. } => {
-                self.release_address(address)
+                self.release_address(address);
             }
         }
     }

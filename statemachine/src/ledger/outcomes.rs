@@ -35,7 +35,7 @@ impl Ledger {
                 outcome.notes.extend(self.retired_pool_note(&delete.pool));
             }
             Action::Reserve(Reserve { id, .. }) => {
-                outcome.waiting.extend(self.recorded_waiting(id))
+                outcome.waiting.extend(self.recorded_waiting(id));
             }
             Action::Grant(Grant {
                 owner:

@@ -198,7 +198,7 @@ impl Disk {
         self.for_each_row(ROWS..ROWS_END, |key, value| {
             rows.push(decode_row(key, value)?);
             let of_row = row_digest(key, value, &mut buffer);
-            count = count + 1;
+            count += 1;
             digest = digest.wrapping_add(of_row);
             kinds.add(key, of_row);
             if rows.len() == LOAD_ROWS {

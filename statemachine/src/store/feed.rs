@@ -87,7 +87,7 @@ impl Feed {
                     )));
                 }
                 for_each_index_hash(change, &mut self.text, |hash| {
-                    self.index_pairs.push((hash, revision))
+                    self.index_pairs.push((hash, revision));
                 });
                 meta.history.next += 1;
             }

@@ -438,7 +438,7 @@ mod tests {
         for (key, value) in &new {
             match decode_row(key, value).unwrap().1 {
                 Row::Settings(row) => {
-                    assert_eq!((row.history_rows, row.history_age), (1_000, 60_000))
+                    assert_eq!((row.history_rows, row.history_age), (1_000, 60_000));
                 }
                 Row::Cooling(row) => assert_eq!(
                     (row.until, &*row.pool.name),

@@ -336,13 +336,13 @@ impl Store {
             return;
         }
         self.scan_table(Tables::grants, |address, row| {
-            add(held_subject(*address, row), row.stamp)
+            add(held_subject(*address, row), row.stamp);
         });
         self.scan_table(Tables::placements, |address, row| {
-            add(hosted_subject(*address, row), row.stamp)
+            add(hosted_subject(*address, row), row.stamp);
         });
         self.scan_table(Tables::attachments, |id, row| {
-            for_each_attached_subject(id, row, &mut add)
+            for_each_attached_subject(id, row, &mut add);
         });
         self.scan_table(Tables::ordinals, |(id, ordinal), row| {
             if let Some(bound) = &row.pod {

@@ -97,7 +97,7 @@ fn for_each_owner(event: &Event, text: &mut String, mut each: impl FnMut(&str)) 
     };
     match event {
         Event::Granted { holder, .. } | Event::Released { holder, .. } => {
-            one(&|text| push_holder(holder, text))
+            one(&|text| push_holder(holder, text));
         }
         Event::Conflict(conflict) => one(&|text| push_holder(&conflict.claimed_by, text)),
         Event::Transferred { from, to, .. } => {

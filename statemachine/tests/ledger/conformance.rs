@@ -267,7 +267,7 @@ fn malformed_pools<M: Machine>() {
         };
         match fixture.attempt(Action::PutPool(pool(id, subnet, texts))) {
             Err(Rejection::Malformed { field, .. }) => {
-                assert!(field.starts_with(expected), "{texts:?}: {field}")
+                assert!(field.starts_with(expected), "{texts:?}: {field}");
             }
             other => panic!("{texts:?}: {other:?}"),
         }

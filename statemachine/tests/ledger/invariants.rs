@@ -101,7 +101,7 @@ fn rows_go_together(rows: &Rows) -> Held {
                 prop_assert!(!rest.text.is_empty(), "Egress {name} has an empty rest");
             }
             (Key::PoolExclusions(id), _) => {
-                prop_assert!(rows.contains_key(&Key::Pool(id.clone())), "{id} is gone")
+                prop_assert!(rows.contains_key(&Key::Pool(id.clone())), "{id} is gone");
             }
             (Key::EgressSpread(name), _) => {
                 prop_assert!(

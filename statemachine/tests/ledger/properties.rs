@@ -239,7 +239,7 @@ fn tells_what_happens(
                 );
             }
             (preview, outcome) => {
-                prop_assert!(false, "{preview:#?}, but {outcome:#?} of {command:#?}")
+                prop_assert!(false, "{preview:#?}, but {outcome:#?} of {command:#?}");
             }
         }
     }

@@ -184,14 +184,14 @@ fn a_missing_row_an_old_row_and_a_row_too_many_are_found() {
                 tree.range([0x40u8]..[0x41])
                     .next_back()
                     .map(|item| tree.remove(item.unwrap().0).unwrap()),
-            )
+            );
         },
         |tree| {
             drop(
                 tree.range([0x40u8]..[0x41])
                     .next()
                     .map(|item| tree.remove(item.unwrap().0).unwrap()),
-            )
+            );
         },
     ];
     for tamper_with in cases {
@@ -212,7 +212,7 @@ fn a_change_missing_in_the_middle_is_found_by_a_check() {
             tree.range([0x40u8]..[0x41])
                 .nth(50)
                 .map(|item| tree.remove(item.unwrap().0).unwrap()),
-        )
+        );
     });
     let opened = Store::open(&dir, options()).unwrap();
     // What the index does not cover yet is read at once, and so is everything here.
@@ -264,7 +264,7 @@ fn a_piece_of_the_index_that_is_missing_or_elsewhere_is_found_by_a_check() {
                     .keys()
                     .map(Result::unwrap)
                     .collect(),
-            )
+            );
         });
         let store = Arc::new(open(&dir));
         assert!(

@@ -231,7 +231,7 @@ impl ControlPlane {
             drop(
                 self.kubectl(&["apply", "--server-side", "--validate=strict", "-k", base])
                     .expect(0),
-            )
+            );
         });
     }
 

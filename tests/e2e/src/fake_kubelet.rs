@@ -254,7 +254,7 @@ fn accept(done: Result<(), kube::Error>) {
         Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => {}
         // The API server is unreachable. Once it is back, the watcher shows the Pod again.
         Err(error @ (kube::Error::HyperError(_) | kube::Error::Service(_))) => {
-            eprintln!("kubelet: {error}")
+            eprintln!("kubelet: {error}");
         }
         done => done.expect("the API server takes it"),
     }

@@ -77,7 +77,7 @@ impl Suite {
                 let began = Instant::now();
                 let start = || F::start(directory().expect("cases run on a LAN"));
                 let outcome = catch_unwind(AssertUnwindSafe(|| {
-                    fixture.get_or_insert_with(start).run(case)
+                    fixture.get_or_insert_with(start).run(case);
                 }));
                 print!("({:.0?}) ", began.elapsed());
                 *failures += usize::from(outcome.is_err());

@@ -283,7 +283,7 @@ impl Api {
                 path: path.to_owned(),
                 body,
                 code: head.status.as_u16(),
-            })
+            });
         });
         Ok(Response::from_parts(
             head,

@@ -268,7 +268,7 @@ impl History {
                 }
             }
             Event::EndRollbackWindow => {
-                _ = world.operate(Action::RaiseRules(RaiseRules { to: NEWEST }))
+                _ = world.operate(Action::RaiseRules(RaiseRules { to: NEWEST }));
             }
             Event::TroubledMove(ip, node, millis) => self.trouble_move(ip, node, millis),
         }
@@ -304,7 +304,7 @@ impl History {
             | Event::TroubledMove(..)
             | Event::Node(_, NodeFault::ConntrackFull, _) => {}
             Event::Node(node, NodeFault::StalledDataPlane, _) => {
-                _ = damage.stalled_nodes.insert(node)
+                _ = damage.stalled_nodes.insert(node);
             }
             Event::Partition(nodes, _) => {
                 damage.has_lost_leader = true;

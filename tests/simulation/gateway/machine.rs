@@ -125,7 +125,7 @@ impl Machine {
             .values_mut()
             .filter(|it| it.machine == self.number)
             .for_each(|it| it.is_open_at_agent = false);
-        self.boots = self.boots + 1;
+        self.boots += 1;
         self.boot = Boot::default();
         self.boot.kernel.set_time(network.now);
         self.kill_agent(network);
@@ -325,7 +325,7 @@ impl Machine {
                     );
                 }
                 Effect::CloseStream => {
-                    network.send_request(self.stream.take().expect("it has one"), Request::Close)
+                    network.send_request(self.stream.take().expect("it has one"), Request::Close);
                 }
                 Effect::Peer(..)
                     if release == Release::First || self.has_fault(NodeFault::CutToPeers) => {}

@@ -157,7 +157,7 @@ fn the_late_report_of_a_release_still_counts() {
         report
             .carried
             .iter_mut()
-            .for_each(|it| it.is_released = false)
+            .for_each(|it| it.is_released = false);
     });
     world.checker.healthy = (0..3).collect();
 

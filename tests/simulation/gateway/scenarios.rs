@@ -263,7 +263,7 @@ fn a_reinstalled_leader_waits_for_the_witnesses_that_its_ledger_lacks() {
             node,
             NodeFault::CutToLeader,
             if node == 3 { FOREVER } else { 90_000 },
-        )
+        );
     });
     world.reinstall();
     world.run_for(89_000);
@@ -284,7 +284,7 @@ fn a_restored_leader_that_no_agent_reaches_stays_in_doubt() {
             node,
             NodeFault::CutToLeader,
             if node == 0 { 20_000 } else { 30_000 },
-        )
+        );
     });
     world.change_leader();
     world.controller.restore(Some(backup), &world.network);
@@ -483,7 +483,7 @@ fn a_witness_that_claims_to_vouch_is_reported_and_a_label_overrules_it() {
         report
             .witness
             .iter_mut()
-            .for_each(|it| it.vouches = report.lease.into())
+            .for_each(|it| it.vouches = report.lease.into());
     });
     world.power_off(2..3);
     world.run_for(20_000);

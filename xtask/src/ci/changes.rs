@@ -12,6 +12,7 @@ use crate::tiers::{self, SIMULATION, Tier};
 
 /// Only the lints and `cargo test --workspace` read these.
 const FIRST_TIER_ONLY: &[&str] = &[
+    ".git-blame-ignore-revs",
     ".github",
     "clippy.toml",
     "deny.toml",
@@ -22,7 +23,6 @@ const FIRST_TIER_ONLY: &[&str] = &[
     "node/announce/tests",
     "node/cni/tests",
     "raft/tests",
-    "rustfmt.toml",
     "tests/cli",
     "tests/compat",
 ];

@@ -43,7 +43,7 @@ impl CertificateInfo {
                     authority_key_id = id.key_identifier.as_ref().map(|id| id.0.to_vec());
                 }
                 x509_parser::prelude::ParsedExtension::SubjectKeyIdentifier(id) => {
-                    subject_key_id = Some(id.0.to_vec())
+                    subject_key_id = Some(id.0.to_vec());
                 }
                 _ => {}
             }

@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn an_unrelated_statefulset_is_rejected_with_the_reason() {
         let port = |spec: &mut Value| {
-            spec["template"]["spec"]["containers"][1]["ports"][1]["name"] = json!("http")
+            spec["template"]["spec"]["containers"][1]["ports"][1]["name"] = json!("http");
         };
         assert_eq!(found(port), Err(BadStatefulSet::PortMissing));
         assert_eq!(

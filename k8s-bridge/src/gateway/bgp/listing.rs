@@ -71,7 +71,7 @@ impl Watcher {
             match event {
                 Ok(Event::Init) => listed.clear(),
                 Ok(Event::InitApply(object)) => {
-                    _ = listed.insert(object.name_any(), Arc::new(object))
+                    _ = listed.insert(object.name_any(), Arc::new(object));
                 }
                 Ok(Event::InitDone) => {
                     listing.send_replace(Listing {

@@ -133,7 +133,7 @@ impl Reader {
         let read = translate::parse_selector(self.reference.clone(), at, &written);
         read.map_err(|problems| {
             self.problems
-                .extend(problems.iter().map(FieldProblem::message))
+                .extend(problems.iter().map(FieldProblem::message));
         })
         .ok()
     }

@@ -249,7 +249,7 @@ fn authenticated_condition(
         match passwords.for_peer(peer) {
             None => missing.push(format_secret_key(peer)),
             Some(password) if password.expose().len() > PASSWORD_MAX => {
-                too_long.push(format_secret_key(peer))
+                too_long.push(format_secret_key(peer));
             }
             Some(_) => {}
         }

@@ -59,7 +59,7 @@ async fn after_a_conflict_the_object_is_read_and_the_older_version_in_the_cache_
     let mut fixture = quiescent().await;
     // The object changes, and the informer does not show it yet.
     fixture.api.put("externalippools/p", |there| {
-        there["metadata"]["labels"] = json!({"a": "b"})
+        there["metadata"]["labels"] = json!({"a": "b"});
     });
     fixture.create("egresses/two", &egress("two"));
     let made = writes(&fixture.requests(|made| writes(made).len() >= 8).await);

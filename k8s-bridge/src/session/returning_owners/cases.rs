@@ -79,7 +79,7 @@ async fn a_record_does_not_override_a_selector_or_a_quota() {
     for (key, value) in [(NAMESPACES, "team=other"), (QUOTA, "1")] {
         let mut cluster = start_cluster().await;
         cluster.edit(&manifests::infrastructure(false)[0], |pool| {
-            pool["metadata"]["annotations"][key] = value.into()
+            pool["metadata"]["annotations"][key] = value.into();
         });
         cluster.run_for(2).await;
 
@@ -123,7 +123,7 @@ async fn a_claim_follows_its_status_and_its_pod_until_the_vm_runs() {
     );
 
     cluster.edit(&cluster.list("Pod")[0], |pod| {
-        pod["metadata"]["annotations"][FIXED] = "10.2.0.41".into()
+        pod["metadata"]["annotations"][FIXED] = "10.2.0.41".into();
     });
     cluster.create(manifests::node());
     cluster.run_for(5).await;
@@ -153,7 +153,7 @@ async fn a_running_pod_that_is_annotated_keeps_its_ip_and_its_successor_waits() 
     cluster.run_for(5).await;
 
     cluster.edit(&first, |pod| {
-        pod["metadata"]["annotations"][WHEN_DELETED] = "1h".into()
+        pod["metadata"]["annotations"][WHEN_DELETED] = "1h".into();
     });
     cluster.run_for(2).await;
     cluster.create(owner.manifest(1));

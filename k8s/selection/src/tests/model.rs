@@ -142,7 +142,7 @@ impl Model {
                 self.pods.insert(pod.uid.clone(), (pod, labels));
             }
             Step::Namespace(name, None) | Step::DeletePod(name) => {
-                drop(self.existing.remove(&name))
+                self.existing.remove(&name);
             }
             Step::Attachment(address, Some(uid)) => drop(self.attached.insert(address, uid)),
             Step::Attachment(address, None) => drop(self.attached.remove(&address)),

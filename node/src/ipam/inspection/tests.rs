@@ -317,7 +317,7 @@ async fn directories_that_the_runtime_does_not_use_are_reported() {
     let age = |path| {
         File::open(path)
             .and_then(|it| it.set_modified(SystemTime::UNIX_EPOCH))
-            .expect("it is ours")
+            .expect("it is ours");
     };
     age(node.path("netns/mine"));
     node.expect(&[]).await;

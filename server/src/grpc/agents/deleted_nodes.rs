@@ -62,10 +62,10 @@ pub async fn remove_silent_agents(node: Node, last_seen: Arc<LastSeen>) {
                 .await
             {
                 Ok(_) => {
-                    info!(node = %name, "the agent of a deleted Node is silent; ending its attachments")
+                    info!(node = %name, "the agent of a deleted Node is silent; ending its attachments");
                 }
                 Err(error) => {
-                    warn!(node = %name, %error, "failed to remove the agent of a deleted Node; retrying")
+                    warn!(node = %name, %error, "failed to remove the agent of a deleted Node; retrying");
                 }
             }
         }

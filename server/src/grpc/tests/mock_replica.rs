@@ -241,7 +241,7 @@ impl TestServer {
         let served = replica.clone();
         let done = tokio::spawn(async move {
             serve_replica(served, None, None, |routes| routes, listener, async {
-                drop(stopped.await)
+                drop(stopped.await);
             })
             .await
         });

@@ -303,13 +303,13 @@ impl Model {
                 (Key::Grant(key), Row::Grant(row)) => drop(model.grants.insert(key, row)),
                 (Key::Cooling(key), Row::Cooling(row)) => drop(model.cooling.insert(key, row)),
                 (Key::Reservation(key), Row::Reservation(row)) => {
-                    drop(model.reservations.insert(key, row))
+                    drop(model.reservations.insert(key, row));
                 }
                 (Key::Ordinal(key), Row::Ordinal(row)) => drop(model.ordinals.insert(key, row)),
                 (Key::Egress(key), Row::Egress(row)) => drop(model.egresses.insert(key, row)),
                 (Key::EgressRest(key), Row::EgressRest(row)) => drop(model.rests.insert(key, row)),
                 (Key::Placement(key), Row::Placement(row)) => {
-                    drop(model.placements.insert(key, row))
+                    drop(model.placements.insert(key, row));
                 }
                 (Key::Node(key), Row::Node(row)) => drop(model.nodes.insert(key, row)),
                 (Key::Adoption(()), Row::Adoption(row)) => model.adoption = Some(row),
@@ -317,27 +317,27 @@ impl Model {
                 (Key::Lost(key), Row::Lost(row)) => drop(model.lost.insert(key, row)),
                 (Key::Agent(key), Row::Agent(row)) => drop(model.agents.insert(key, row)),
                 (Key::Attachment(key), Row::Attachment(row)) => {
-                    drop(model.attachments.insert(key, row))
+                    drop(model.attachments.insert(key, row));
                 }
                 (Key::Liveness(()), Row::Liveness(row)) => model.liveness = Some(row),
                 (Key::Session(key), Row::Session(row)) => drop(model.sessions.insert(key, row)),
                 (Key::Witnesses(()), Row::Witnesses(row)) => model.witnesses = Some(row),
                 (Key::Exclusion(key), Row::Exclusion(row)) => {
-                    drop(model.exclusions.insert(key, row))
+                    drop(model.exclusions.insert(key, row));
                 }
                 (Key::PoolExclusions(key), Row::PoolExclusions(row)) => {
-                    drop(model.pool_exclusions.insert(key, row))
+                    drop(model.pool_exclusions.insert(key, row));
                 }
                 (Key::NodeAddresses(key), Row::NodeAddresses(row)) => {
-                    drop(model.node_addresses.insert(key, row))
+                    drop(model.node_addresses.insert(key, row));
                 }
                 (Key::Running(key), Row::Running(row)) => drop(model.running.insert(key, row)),
                 (Key::EgressSpread(key), Row::EgressSpread(EgressSpread::Zones)) => {
-                    _ = model.spreads.insert(key)
+                    _ = model.spreads.insert(key);
                 }
                 (Key::Identity(key), Row::Identity(row)) => drop(model.identities.insert(key, row)),
                 (Key::NamedAddresses(key), Row::NamedAddresses(row)) => {
-                    drop(model.named.insert(key, row))
+                    drop(model.named.insert(key, row));
                 }
                 (key, row) => panic!("{key:?} does not name {row:?}"),
             }
@@ -397,7 +397,7 @@ impl Model {
                 match &*action {
                     Action::PutPool(put) => outcome.notes.extend(self.note_retired(&put.pool)),
                     Action::DeletePool(delete) if changed => {
-                        outcome.notes.extend(self.note_retired(&delete.pool))
+                        outcome.notes.extend(self.note_retired(&delete.pool));
                     }
                     _ => {}
                 }
@@ -586,10 +586,10 @@ impl Model {
                 }
             }
             Event::AgentAccepted { node, .. } => {
-                self.agents.get_mut(node).expect("it is recorded").stamp = stamp
+                self.agents.get_mut(node).expect("it is recorded").stamp = stamp;
             }
             Event::Attached { id, .. } => {
-                self.attachments.get_mut(id).expect("it is recorded").stamp = stamp
+                self.attachments.get_mut(id).expect("it is recorded").stamp = stamp;
             }
             Event::Deleted(_)
             | Event::Settings

@@ -452,7 +452,7 @@ impl Model {
             match (from, at.get(&address)) {
                 (Some(from), Some(to)) if from == *to => {}
                 (Some(from), Some(to)) => {
-                    self.move_to(address, &egress, to, false, why(address, &from))
+                    self.move_to(address, &egress, to, false, why(address, &from));
                 }
                 (None, Some(to)) => self.move_to(address, &egress, to, false, MoveReason::Homeless),
                 (Some(from), None) => self.unplace(address, why(address, &from)),

@@ -222,7 +222,7 @@ impl Pair {
                 assert_eq!(real.rebalance(*max_moves), naive.rebalance(*max_moves));
             }
             Operation::SetPolicy(policy) => {
-                assert_eq!(real.set_policy(*policy), naive.set_policy(*policy))
+                assert_eq!(real.set_policy(*policy), naive.set_policy(*policy));
             }
             Operation::SetDefaultCapacity(capacity) => {
                 real.set_default_capacity(*capacity);

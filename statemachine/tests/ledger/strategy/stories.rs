@@ -22,7 +22,7 @@ pub fn batched(batch: usize, actions: impl IntoIterator<Item = (Millis, Action)>
     for (after, action) in actions {
         match steps.last_mut() {
             Some((_, commands)) if after == 0 && commands.len() < batch => {
-                commands.push(kubernetes(action))
+                commands.push(kubernetes(action));
             }
             _ => steps.push((after, vec![kubernetes(action)])),
         }

@@ -135,7 +135,7 @@ impl Rows {
                 );
             }
             (Key::Cooling(address), Row::Cooling(row)) if row.is_closed() => {
-                drop(self.kept.insert(address))
+                self.kept.insert(address);
             }
             (Key::Reservation(id), Row::Reservation(row)) => {
                 self.reservations
@@ -148,10 +148,10 @@ impl Rows {
                 );
             }
             (Key::Egress(name), Row::Egress(row)) => {
-                drop(self.egresses.insert(name.to_string(), row))
+                drop(self.egresses.insert(name.to_string(), row));
             }
             (Key::Placement(address), Row::Placement(row)) => {
-                drop(self.placements.insert(address, row))
+                drop(self.placements.insert(address, row));
             }
             (Key::Node(name), Row::Node(row)) => drop(self.nodes.insert(name.to_string(), row)),
             (_, Row::Settings(settings)) => self.default_capacity = settings.default_capacity,

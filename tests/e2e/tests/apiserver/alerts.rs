@@ -55,7 +55,7 @@ fn unit_test(alert: &Alert) -> Value {
 fn every_alert_fires_and_clears() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let write = |name: &str, it: &Value| {
-        std::fs::write(directory.path().join(name), it.to_string()).expect("writes")
+        std::fs::write(directory.path().join(name), it.to_string()).expect("writes");
     };
     let object: Value = serde_saphyr::from_str(&generated::rules()).expect("is YAML");
     write("rules", &object["spec"]);

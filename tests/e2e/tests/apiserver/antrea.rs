@@ -444,7 +444,7 @@ async fn dropped_entries_of_running_pods_are_restored() {
         .collect();
     assert_eq!(seen["status"], json!({"ipAddresses": expected}));
     change(api, "dropped", |list| {
-        set_up(&mut list[0], &space, "web-0", "c0")
+        set_up(&mut list[0], &space, "web-0", "c0");
     })
     .await;
     let bound = |rows: &Rows| {
@@ -635,7 +635,7 @@ async fn a_reservation_is_granted_only_once_the_list_has_it() {
     let count = theirs.iter().take_while(fits).count();
     assert!(count < 6_800, "{count}");
     change(&harness.api, "room", |list| {
-        *list = theirs[..count].to_vec()
+        *list = theirs[..count].to_vec();
     })
     .await;
     harness
@@ -738,7 +738,7 @@ async fn an_agent_that_gives_one_address_does_not_fill_the_log() {
         .map(|(number, address)| of_pod(address, number))
         .collect();
     change(&harness.api, "long", |list| {
-        *list = entries[..3_000].to_vec()
+        *list = entries[..3_000].to_vec();
     })
     .await;
     let held = |count: usize| move |rows: &Rows| rows.grants.len() == count;

@@ -191,7 +191,7 @@ impl Run<'_> {
         let leader = self.lab.replicas.group.leader();
         match fault {
             Fault::Stop(step) | Fault::Kill(step) | Fault::KillLeader(step) => {
-                self.lead_to(step, victim)
+                self.lead_to(step, victim);
             }
             _ => {
                 if matches!(fault, Fault::Outage(_)) {

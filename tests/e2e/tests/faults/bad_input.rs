@@ -291,7 +291,7 @@ fn wrong_grant() -> impl Strategy<Value = Option<Action>> {
                     grant.owner = Some(v1::Owner {
                         name,
                         ..v1::Owner::default()
-                    })
+                    });
                 }
                 2 => grant.kind = word,
                 3 => grant.pools = vec![name],
@@ -303,7 +303,7 @@ fn wrong_grant() -> impl Strategy<Value = Option<Action>> {
                         namespace: word.clone(),
                         name: word,
                         ..v1::Owner::default()
-                    })
+                    });
                 }
             }
         }))

@@ -68,7 +68,7 @@ async fn fifty_thousand_pods_cost_at_most_300_mib() {
         "message": "too old resource version", "reason": "Expired", "code": 410,
     });
     store.with("pods", |pods| {
-        pods.send_event("ERROR", &expired.to_string())
+        pods.send_event("ERROR", &expired.to_string());
     });
     tokio::task::block_in_place(|| {
         replica.line_within(LIST_TIMEOUT, |line| {

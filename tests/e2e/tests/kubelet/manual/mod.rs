@@ -92,7 +92,7 @@ fn start_web_server(address: &str) {
         server
             .incoming()
             .flatten()
-            .for_each(|client| drop(reply_with_source(&client)))
+            .for_each(|client| drop(reply_with_source(&client)));
     });
 }
 
