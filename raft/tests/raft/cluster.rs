@@ -5,12 +5,16 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::future::pending;
+use futures::{Stream, StreamExt, stream};
 use holdfast_raft::{Error, Node, NodeConfig, Phase, Role, Timings};
 use holdfast_statemachine::command::{Kubelet, PutNode};
 use holdfast_statemachine::rules::NEWEST;
 use holdfast_statemachine::{Action, Command, Source};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio_stream::wrappers::TcpListenerStream;
 
 use crate::link::Link;
@@ -42,6 +46,9 @@ pub fn put_node(name: &str) -> Command {
 pub struct Replica {
     pub node: Node,
     runtime: Runtime,
+    /// Dropping this makes the server drain its connections.
+    keep_serving: oneshot::Sender<()>,
+    server: JoinHandle<Result<(), tonic::transport::Error>>,
 }
 
 impl Replica {
@@ -53,6 +60,7 @@ impl Replica {
             .enable_all()
             .build()
             .expect("the runtime starts");
+        let (keep_serving, stop) = oneshot::channel();
         let started = runtime.spawn(async move {
             // A replica that was just stopped holds its files for a moment.
             let give_up = soon();
@@ -69,11 +77,18 @@ impl Replica {
             let server = tonic::transport::Server::builder()
                 .tcp_nodelay(true)
                 .add_service(node.peer_service());
-            tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-            Ok(node)
+            // tonic drains when the connections end, provided that it has a signal.
+            let serving =
+                server.serve_with_incoming_shutdown(accept_until(listener, stop), pending());
+            Ok((node, tokio::spawn(serving)))
         });
         match started.await.expect("no panic") {
-            Ok(node) => Ok(Replica { node, runtime }),
+            Ok((node, server)) => Ok(Replica {
+                node,
+                runtime,
+                keep_serving,
+                server,
+            }),
             Err(error) => {
                 runtime.shutdown_background();
                 Err(error)
@@ -91,14 +106,31 @@ impl Replica {
         self.runtime.shutdown_background();
     }
 
+    /// Ends the replica as `holdfast serve` does after SIGTERM: its server answers the calls that
+    /// have reached it, whose outcome would otherwise be unknown.
     pub async fn shutdown(self) {
         let node = self.node.clone();
         self.runtime
             .spawn(async move { node.shutdown(soon()).await })
             .await
             .expect("no panic");
+
+        drop(self.keep_serving);
+        // A connection over a cut link never ends.
+        tokio::time::timeout(Duration::from_secs(2), self.server)
+            .await
+            .ok();
         self.runtime.shutdown_background();
     }
+}
+
+/// Closes the listener at `stop`, so that a peer is refused and does not wait in the backlog.
+fn accept_until(
+    listener: TcpListener,
+    stop: oneshot::Receiver<()>,
+) -> impl Stream<Item = std::io::Result<TcpStream>> {
+    // `flatten` drops a stream that has ended, which `take_until` alone does not.
+    stream::iter([TcpListenerStream::new(listener).take_until(stop)]).flatten()
 }
 
 /// Removes a directory. A replica that was just stopped may still write there for a moment.
