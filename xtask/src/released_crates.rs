@@ -16,7 +16,7 @@ use xshell::Shell;
 
 use crate::{build, releases};
 use compiler::{RELEASED_VERSION, refers_to};
-use definitions::{API, Definitions};
+use definitions::{API, Addition, Definitions, Kind};
 
 /// The heading of the list of exceptions, in the changelog's section for the next release.
 const HEADING: &str = "### Extended Rust types";
@@ -92,18 +92,20 @@ fn find_breaks(
         .map(|error| error.rendered)
         .collect();
 
-    // The compiler misses a new field if the release builds that struct from its default, or never.
+    // The compiler misses an addition to a trait that no other released library implements, and to
+    // a struct that they build from its default, or never.
     let requests = released.collect_contents(is_user_request);
-    for (path, field) in released.list_added_fields(&current) {
-        if !may_gain_fields(path, &requests) {
-            breaks.push(format!(
-                "`{path}` has the new field `{field}`, but programs build this struct"
-            ));
+    for Addition { path, kind, member } in released.list_additions(&current) {
+        let problem = if kind == Kind::Trait {
+            "it has no default"
+        } else if !may_gain_fields(path, &requests) {
+            "programs build this type"
         } else if !extended_types.iter().any(|listed| refers_to(path, listed)) {
-            breaks.push(format!(
-                "`{path}` has the new field `{field}`, and is not listed"
-            ));
-        }
+            "the changelog does not list this type"
+        } else {
+            continue;
+        };
+        breaks.push(format!("`{path}` has gained `{member}`, but {problem}"));
     }
     Ok(breaks)
 }

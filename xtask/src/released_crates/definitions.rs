@@ -1,11 +1,14 @@
-//! The public structs and enums of a workspace, as its source defines them.
+//! The public structs, enums and traits of a workspace, as its source defines them.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use syn::{Field, GenericArgument, Item, PathArguments, Type, Visibility};
+use syn::{
+    Attribute, Field, Fields, GenericArgument, Item, ItemEnum, Member, PathArguments, TraitItem,
+    Type, Visibility,
+};
 use toml::Table;
 use xshell::Shell;
 
@@ -15,13 +18,28 @@ pub const API: &str = "holdfast_api";
 #[derive(Default)]
 pub struct Definitions(Vec<Definition>);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A struct or a variant that another crate can build by naming all its fields.
+    Constructible,
+    Trait,
+    Other,
+}
+
+/// A member that a program would now have to name.
+pub struct Addition<'a> {
+    pub path: &'a str,
+    pub kind: Kind,
+    pub member: &'a str,
+}
+
 struct Definition {
     /// The crate, any inline modules, and the name. A type keeps it when it moves to another file,
     /// so two types may have the same.
     path: String,
-    /// Whether it is a struct that another crate can build by naming all fields.
-    is_constructible: bool,
-    fields: BTreeSet<String>,
+    kind: Kind,
+    /// The fields, or a trait's items that have no default.
+    members: BTreeSet<String>,
     /// The paths of the types in its fields or variants. Imports are not resolved, because
     /// generated code has none.
     contents: Vec<String>,
@@ -72,7 +90,10 @@ impl Definitions {
         }
 
         self.0.retain(|Definition { path, .. }| {
-            public.contains(&(path.split("::").next(), path.rsplit("::").next()))
+            let mut segments = path.split("::");
+            let library = segments.next();
+            let name = segments.find(|segment| segment.starts_with(char::is_uppercase));
+            public.contains(&(library, name))
         });
     }
 
@@ -91,21 +112,25 @@ impl Definitions {
         found
     }
 
-    /// Each field that `later` adds to a constructible struct, after that struct's path.
-    pub fn list_added_fields<'a>(&'a self, later: &'a Definitions) -> Vec<(&'a str, &'a str)> {
-        let mut added = Vec::new();
-        for before in self.0.iter().filter(|before| before.is_constructible) {
-            // Of several types with its path, the most similar one is this struct.
+    /// Lists what `later` adds to the traits, and to the constructible structs and variants.
+    pub fn list_additions<'a>(&'a self, later: &'a Definitions) -> Vec<Addition<'a>> {
+        let mut additions = Vec::new();
+        for before in self.0.iter().filter(|before| before.kind != Kind::Other) {
+            // Of several types with its path, the most similar one is this type.
             let after = later
                 .find(&before.path)
-                .min_by_key(|after| (&after.fields ^ &before.fields).len());
+                .min_by_key(|after| (&after.members ^ &before.members).len());
+            let Some(after) = after else { continue };
 
-            let fields = after
-                .into_iter()
-                .flat_map(|after| after.fields.difference(&before.fields));
-            added.extend(fields.map(|field| (before.path.as_str(), field.as_str())));
+            for member in after.members.difference(&before.members) {
+                additions.push(Addition {
+                    path: &before.path,
+                    kind: before.kind,
+                    member,
+                });
+            }
         }
-        added
+        additions
     }
 
     fn find(&self, path: &str) -> impl Iterator<Item = &Definition> {
@@ -132,34 +157,25 @@ impl Definitions {
         for item in items {
             match item {
                 Item::Struct(item) if is_public(&item.vis) => {
-                    let is_exhaustive = !item
-                        .attrs
-                        .iter()
-                        .any(|attribute| attribute.path().is_ident("non_exhaustive"));
-                    let names = item.fields.iter().enumerate().map(|(index, field)| {
-                        field
-                            .ident
-                            .as_ref()
-                            .map_or_else(|| index.to_string(), ToString::to_string)
-                    });
-
+                    let has_public_fields = item.fields.iter().all(|field| is_public(&field.vis));
                     self.0.push(Definition {
                         path: format!("{module}::{}", item.ident),
-                        is_constructible: is_exhaustive
-                            && item.fields.iter().all(|field| is_public(&field.vis)),
-                        fields: names.collect(),
+                        kind: if has_public_fields {
+                            classify_by_attributes(&item.attrs)
+                        } else {
+                            Kind::Other
+                        },
+                        members: list_field_names(&item.fields),
                         contents: list_field_types(item.fields.iter(), module),
                     });
                 }
-                Item::Enum(item) if is_public(&item.vis) => {
-                    let fields = item.variants.iter().flat_map(|variant| &variant.fields);
-                    self.0.push(Definition {
-                        path: format!("{module}::{}", item.ident),
-                        is_constructible: false,
-                        fields: BTreeSet::new(),
-                        contents: list_field_types(fields, module),
-                    });
-                }
+                Item::Enum(item) if is_public(&item.vis) => self.add_enum(item, module),
+                Item::Trait(item) if is_public(&item.vis) => self.0.push(Definition {
+                    path: format!("{module}::{}", item.ident),
+                    kind: Kind::Trait,
+                    members: item.items.iter().filter_map(name_if_required).collect(),
+                    contents: Vec::new(),
+                }),
                 Item::Mod(item) => {
                     if let Some((_, items)) = &item.content {
                         self.add_items(items, &format!("{module}::{}", item.ident));
@@ -169,6 +185,54 @@ impl Definitions {
             }
         }
     }
+
+    fn add_enum(&mut self, item: &ItemEnum, module: &str) {
+        let path = format!("{module}::{}", item.ident);
+        for variant in &item.variants {
+            self.0.push(Definition {
+                path: format!("{path}::{}", variant.ident),
+                kind: classify_by_attributes(&variant.attrs),
+                members: list_field_names(&variant.fields),
+                contents: Vec::new(),
+            });
+        }
+
+        let fields = item.variants.iter().flat_map(|variant| &variant.fields);
+        self.0.push(Definition {
+            path,
+            kind: Kind::Other,
+            members: BTreeSet::new(),
+            contents: list_field_types(fields, module),
+        });
+    }
+}
+
+fn classify_by_attributes(attributes: &[Attribute]) -> Kind {
+    let is_non_exhaustive = attributes
+        .iter()
+        .any(|attribute| attribute.path().is_ident("non_exhaustive"));
+    if is_non_exhaustive {
+        Kind::Other
+    } else {
+        Kind::Constructible
+    }
+}
+
+fn name_if_required(item: &TraitItem) -> Option<String> {
+    match item {
+        TraitItem::Const(item) if item.default.is_none() => Some(item.ident.to_string()),
+        TraitItem::Fn(item) if item.default.is_none() => Some(item.sig.ident.to_string()),
+        TraitItem::Type(item) if item.default.is_none() => Some(item.ident.to_string()),
+        _ => None,
+    }
+}
+
+fn list_field_names(fields: &Fields) -> BTreeSet<String> {
+    let names = fields.members().map(|member| match member {
+        Member::Named(name) => name.to_string(),
+        Member::Unnamed(position) => position.index.to_string(),
+    });
+    names.collect()
 }
 
 fn is_public(visibility: &Visibility) -> bool {

@@ -5,6 +5,8 @@ const LIBRARY: &str = "
     pub enum Action { A(Option<Reason>) }
     pub enum Reason { A }
     pub trait Service { fn a(&self); }
+    pub trait Replica { }
+    pub enum Owner { Named { name: u8 } }
     pub struct Options { pub size: u8 }
     #[non_exhaustive] pub struct Limits { pub size: u8 }
     pub struct Store { size: u8 }
@@ -12,7 +14,7 @@ const LIBRARY: &str = "
     pub fn open(_: u8) {}";
 
 const PUBLIC_PATHS: &str =
-    "{ use holdfast_statemachine::{Action, Limits, Options, Reason, Row, Store}; }";
+    "{ use holdfast_statemachine::{Action, Limits, Options, Owner, Reason, Replica, Row, Store}; }";
 
 /// As prost generates them. The program uses none of these.
 const MESSAGES: &str = "
@@ -105,14 +107,16 @@ impl Changed {
     }
 }
 
-const TYPES: [&str; 9] = [
+const TYPES: [&str; 11] = [
     "holdfast_api::v1::Grant",
     "holdfast_api::v1::ProposeRequest",
     "holdfast_api::v1::ProposeResponse",
     "holdfast_api::v1::SessionRequest",
     "holdfast_statemachine::Action",
     "holdfast_statemachine::Options",
+    "holdfast_statemachine::Owner",
     "holdfast_statemachine::Reason",
+    "holdfast_statemachine::Replica",
     "holdfast_statemachine::Row",
     "holdfast_statemachine::Service",
 ];
@@ -122,6 +126,7 @@ fn additions_that_no_program_notices_need_no_list() {
     let changed = Changed::new(&[
         ("pub fn open", "pub fn close() {} pub fn open"),
         ("Service {", "Service { fn b() {}"),
+        ("Replica {", "Replica { fn b() {}"),
         ("Limits {", "Limits { pub b: u8,"),
         ("Store {", "Store { pub b: u8,"),
         ("Cache {", "Cache { pub b: u8,"),
@@ -161,22 +166,29 @@ fn a_format_may_grow_only_if_it_is_listed_itself() {
 fn no_list_allows_a_required_method_or_a_field_in_a_request_or_in_options() {
     let changed = Changed::new(&[
         ("Service {", "Service { fn b();"),
+        ("Replica {", "Replica { fn b();"),
+        ("Named {", "Named { b: u8,"),
         ("Options {", "Options { b: u8,"),
         ("ProposeRequest {", "ProposeRequest { pub b: u8,"),
         ("Grant {", "Grant { pub b: u8,"),
     ]);
 
     let breaks = changed.find_breaks(&TYPES).unwrap();
-    assert_eq!(breaks.len(), 4, "{breaks:#?}");
-    for (found, name) in breaks
-        .iter()
-        .zip(["Service", "Options", "ProposeRequest", "Grant"])
-    {
+    assert_eq!(breaks.len(), 6, "{breaks:#?}");
+    for (found, name) in breaks.iter().zip([
+        "Service",
+        "Replica",
+        "Owner",
+        "Options",
+        "ProposeRequest",
+        "Grant",
+    ]) {
         assert!(found.contains(name), "{found}");
     }
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn no_list_allows_another_change() {
     for change in [
         ("pub a: u8", "pub a: u16"),
