@@ -1,4 +1,4 @@
-//! Builds the binaries and the image that the test tiers run.
+//! Builds the binaries that the test tiers run.
 //!
 //! Every build here but the static one names the whole workspace. So dependencies have the features
 //! of `cargo test --workspace`, and are compiled once.
@@ -85,17 +85,6 @@ pub fn build_image(sh: &Shell, binary: &Path) -> Result<()> {
     Ok(cmd!(sh, "deploy/image {binary}")
         .arg(binary.with_file_name("holdfast.tar"))
         .run()?)
-}
-
-/// Builds the image of the binary under test. The debug build gets plugins that are not optimised
-/// either.
-pub fn build_test_image(sh: &Shell) -> Result<()> {
-    let sh = &sh.clone();
-    let binary = PathBuf::from(sh.var("HOLDFAST_TEST_BINARY")?);
-    if binary.starts_with(profile_dir("debug")) {
-        sh.set_var("HOLDFAST_PLUGINS", build_static_plugins(sh, &target_dir())?);
-    }
-    build_image(sh, &binary)
 }
 
 /// Builds statically linked CNI plugins with the dev profile, and returns their directory below

@@ -43,3 +43,19 @@ impl Image {
             .run()?)
     }
 }
+
+/// Builds the image of the binary under test, as `holdfast.tar` beside it.
+pub fn build_test_image(sh: &Shell) -> Result<()> {
+    let binary = PathBuf::from(sh.var("HOLDFAST_TEST_BINARY")?);
+    if !binary.starts_with(build::profile_dir("debug")) {
+        return build::build_image(sh, &binary);
+    }
+
+    // The tests install what the README's `cargo xtask image --debug` packs.
+    let image = Image {
+        archive: Some(binary.with_file_name("holdfast.tar")),
+        name: None,
+        debug: true,
+    };
+    image.run(&sh.clone())
+}

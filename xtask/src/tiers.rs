@@ -8,7 +8,7 @@ use crate::prerequisites::{
     self, BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ,
 };
 use crate::tools::{self, Tool};
-use crate::{build, dist};
+use crate::{build, dist, image};
 
 /// The packages of Debian's kernels. `HOLDFAST_KERNEL_PACKAGE` chooses the one that the kernel tier
 /// boots.
@@ -125,7 +125,7 @@ pub const KUBELET: Tier = Tier {
         Tool::DebianPlugins,
         Tool::Rclone,
     ],
-    build: build::build_test_image,
+    build: image::build_test_image,
 };
 
 /// Tests the release artifacts.
@@ -180,7 +180,7 @@ pub const UPGRADE: Tier = Tier {
         Tool::LastRelease,
         Tool::OlderReleases,
     ],
-    build: |sh| build::build_next_release(sh).and_then(|()| build::build_test_image(sh)),
+    build: |sh| build::build_next_release(sh).and_then(|()| image::build_test_image(sh)),
 };
 
 /// The part of the upgrade tier that needs only the last release's binary.
