@@ -46,7 +46,9 @@ impl<A: KeyBytes, B: KeyBytes> KeyBytes for (A, B) {
     }
 
     fn decode_from(rest: &mut &[u8]) -> Option<(A, B)> {
-        Some((A::decode_from(rest)?, B::decode_from(rest)?))
+        let first = A::decode_from(rest)?;
+        let second = B::decode_from(rest)?;
+        Some((first, second))
     }
 }
 

@@ -102,7 +102,12 @@ async fn a_new_leader_that_has_not_applied_everything_knows_that_it_is_behind() 
     let successor = cluster.node(&name).clone();
     let (holds, is_held) = tokio::sync::oneshot::channel();
     let (_release, released) = std::sync::mpsc::channel::<()>();
-    std::thread::spawn(move || successor.read(|_| (holds.send(()), released.recv())));
+    std::thread::spawn(move || {
+        successor.read(|_| {
+            holds.send(()).ok();
+            released.recv().ok();
+        });
+    });
     is_held.await.expect("the reader runs");
     leader
         .propose(vec![put_node("n")], soon())

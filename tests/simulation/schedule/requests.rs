@@ -75,9 +75,8 @@ impl Schedule {
     /// [`fate`](Schedule::fate) says what became of it.
     pub fn write_on(&mut self, host: usize, name: &str, bytes: usize, patience: Duration) {
         let client = self.hosts[host].view().client.clone();
-        let (Some(client), name) = (client, name.to_owned()) else {
-            return;
-        };
+        let Some(client) = client else { return };
+        let name = name.to_owned();
         self.hosts[host].request(Request::Other, move |_| async move {
             client.write(name, bytes, patience).await;
             Ok(())
