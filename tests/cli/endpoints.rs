@@ -52,6 +52,7 @@ async fn endpoints_of_two_clusters_are_refused_even_if_one_comes_late() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_write_skips_a_hung_first_endpoint_even_if_it_was_the_leader() {
     let group = LocalCluster::start(3, &[]);
     let leader = group.leader();

@@ -164,6 +164,7 @@ fn a_data_directory_opens() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn the_store_is_rebuilt_from_the_snapshot_and_the_log() {
     for stored in Stored::of_each_release() {
         fs::remove_dir_all(stored.path("data/ledger")).expect("it is there");
@@ -181,6 +182,7 @@ fn a_backup_is_restored() {
 
 /// The last changes are only in the archive's log.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn an_archive_is_restored() {
     for mut stored in Stored::of_each_release() {
         let archive = stored.path("archive");

@@ -245,6 +245,7 @@ async fn follower_that_needs_a_snapshot() -> (Cluster, String, String) {
 /// The installation of a snapshot may end after any step. The replica then starts with the files
 /// that this leaves, and catches up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_replica_starts_wherever_the_installation_of_a_snapshot_ended() {
     use openraft::storage::RaftLogStorage;
     use openraft::{CommittedLeaderId, LogId};

@@ -1,5 +1,5 @@
-//! `cargo test --workspace` tries a sample of each randomized or exhaustive test, and `.ci/run`
-//! tries all its cases.
+//! `cargo test --workspace` tries a sample of each large randomized or exhaustive test, and
+//! `.ci/run` tries all its cases.
 //!
 //! This crate must have no dependencies, so that the tests of any crate can use it.
 
