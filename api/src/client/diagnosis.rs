@@ -25,7 +25,8 @@ pub(super) async fn diagnose(access: &Access, address: &str) -> Option<String> {
     // A server that has closed the connection may still have said why.
     drop(stream.write_all(PREFACE).await.and(stream.flush().await));
     let mut first = [0; 5];
-    match (stream.read_exact(&mut first).await, first) {
+    let read = stream.read_exact(&mut first).await;
+    match (read, first) {
         (Err(error), _) => (error.kind() == ErrorKind::InvalidData).then(|| tls::add_likely_cause(error).to_string()),
         // The header of a TLS alert.
         (Ok(_), [0x15, 0x03, ..]) => Some(

@@ -28,10 +28,9 @@ pub async fn migrate(args: MigrateArgs) -> Result<(), Failure> {
     let staging = data_dir.prepare_staging()?;
     let founded = async {
         let remains = original.convert(&staging, args.address)?;
-        Ok::<_, Failure>((
-            remains.summary()?.members,
-            remains.found_group(DEFAULT_RAISE).await?,
-        ))
+        let members = remains.summary()?.members;
+        let summary = remains.found_group(DEFAULT_RAISE).await?;
+        Ok::<_, Failure>((members, summary))
     };
     let (
         members,
