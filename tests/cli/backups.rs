@@ -5,6 +5,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use holdfast_statemachine::codec::{self, Kind};
 use holdfast_statemachine::rules::NEWEST;
@@ -313,6 +314,8 @@ fn a_snapshot_of_a_later_release_is_saved_if_its_checksums_are_right() {
         .holdfast(&["settings", "set", "--policy", "spread"])
         .expect(0);
 
+    let deadline = Instant::now() + Duration::from_mins(1);
+
     // An idle replica sends its newest snapshot again, so that file stands in for a later
     // release's.
     let save_changed = |change: &dyn Fn(&[u8]) -> Vec<u8>| loop {
@@ -331,7 +334,8 @@ fn a_snapshot_of_a_later_release_is_saved_if_its_checksums_are_right() {
             .expect(0);
         group.holdfast(&["snapshot", "take"]).expect(0);
         let file = find_newest().expect("a snapshot");
-        let changed = change(&fs::read(&file).expect("reads"));
+        let original = fs::read(&file).expect("reads");
+        let changed = change(&original);
         fs::write(&file, &changed).expect("writes");
 
         drop(fs::remove_file(&backup));
@@ -342,10 +346,14 @@ fn a_snapshot_of_a_later_release_is_saved_if_its_checksums_are_right() {
             "-o",
             "json",
         ]);
-        if find_newest() == Some(file) {
-            assert_eq!(fs::read(&backup).ok(), (saved.code == 0).then_some(changed));
+        // A save also makes the replica write that snapshot again, under the same name. If that is
+        // done before the file is sent, the CLI has not seen the stand-in.
+        let received = fs::read(&backup).ok();
+        if find_newest() == Some(file) && received != Some(original) {
+            assert_eq!(received, (saved.code == 0).then_some(changed));
             break saved;
         }
+        assert!(Instant::now() < deadline, "the stand-in is never sent");
     };
     let raise_version = |snapshot: &[u8]| {
         rewrite_header(snapshot, |header| {
