@@ -3,6 +3,7 @@
 use holdfast_test_support::{Dev, examples};
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn kubectl_and_etcdctl_syntax_works_or_gets_a_tip() {
     let dev = Dev::start(&examples());
     let holdfast = |line: &str| dev.holdfast(&line.split(' ').collect::<Vec<_>>());

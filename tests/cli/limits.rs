@@ -228,6 +228,7 @@ fn declare_sized(row: &str, size: usize) -> Vec<Declaration> {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn manifests_and_grpc_accept_the_maximum_and_no_more() {
     let cluster = LocalCluster::start(1, &[]);
     let client = Client::new(&cluster.endpoints).expect("endpoints");

@@ -51,6 +51,7 @@ async fn a_busy_replica_gets_more_time_than_a_dead_machine() {
 
 /// Without backoff, a call makes 30 attempts in 3 s.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn heartbeats_back_off_but_a_starting_pod_does_not() {
     let attempts = Arc::new(AtomicUsize::new(0));
     let counted = attempts.clone();

@@ -321,6 +321,7 @@ fn each_replica_needs_a_schedulable_node() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn old_kernels_and_runtimes_fail_only_what_needs_them() {
     let kernel =
         |version| Cluster::new().with_node("/status/nodeInfo/kernelVersion", json!(version));

@@ -224,6 +224,7 @@ fn roles_are_reloaded_and_changes_are_audited_with_their_author() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn every_call_of_an_admin_is_audited_even_if_it_fails() {
     let mut secured = Secured::start(&["admin=holdfast:admins"]);
     let audited = |secured: &mut Secured, args: &[&str]| {

@@ -72,6 +72,7 @@ fn init_volume_opens_only_an_empty_directory_or_a_replicas_to_the_group() {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn the_history_can_be_shortened_on_a_full_disk_and_shrinks_at_rest() {
     let mut cluster = LocalCluster::start(1, &[]);
     let client = Client::new(&cluster.endpoints).expect("endpoints");

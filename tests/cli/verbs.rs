@@ -4,6 +4,7 @@ use holdfast_test_support::{Dev, examples};
 use serde_json::Value;
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn every_json_output_has_its_fields() {
     let dev = Dev::start(&examples());
     let cases: [(&[&str], &[&str]); 16] = [

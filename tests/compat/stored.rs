@@ -173,6 +173,7 @@ fn the_store_is_rebuilt_from_the_snapshot_and_the_log() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_backup_is_restored() {
     for mut stored in Stored::of_each_release() {
         let data = stored.restore(&["backup.snapshot"]);
@@ -194,6 +195,7 @@ fn an_archive_is_restored() {
 /// After a reboot and without a controller, only the journal knows the addresses of the Node's
 /// Pods.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn an_agent_answers_from_its_journal() {
     // Each ADD first waits for the controller, so all releases are tried at once.
     std::thread::scope(|scope| {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_test_size::choose_size;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -407,7 +408,7 @@ impl World {
 
 #[test]
 fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows() {
-    for seed in 0..100 {
+    for seed in 0..choose_size(10, 100) {
         println!("seed {seed}");
         let mut random = StdRng::seed_from_u64(seed);
         let mut world = World::default();

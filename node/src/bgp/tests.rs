@@ -200,6 +200,7 @@ fn only_a_planned_restart_has_a_long_restart_time() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_failed_session_reports_its_error_and_reconnects() {
     let (speaker, listener) = start();
     Router::accept(&listener, 65_002).expect(NOTIFICATION, "02 02");

@@ -213,6 +213,7 @@ async fn a_long_snapshot_does_not_depose_the_leader() {
 /// An entry is committed even if sending it takes longer than an election timeout on every link,
 /// and the leader is not deposed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_large_entry_arrives_over_slow_links() {
     let cluster = Cluster::linked(3, |_| {}).await;
     let leader = cluster.leader().await;
@@ -282,6 +283,7 @@ async fn a_follower_counts_for_the_quorum_while_it_is_sent_a_snapshot() {
 
 /// The caller of a leadership transfer is cancelled before it finishes. The leader keeps leading.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_cancelled_leadership_transfer_ends() {
     let (mut cluster, leader, follower) = behind_a_slow_link().await;
     cluster.links[&follower].0.slow(TRICKLE);

@@ -113,6 +113,7 @@ async fn a_lost_log_is_not_mistaken_for_an_empty_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn proposals_go_on_while_a_snapshot_is_taken() {
     let cluster = Cluster::formed(1).await;
     let node = cluster.node("a");
@@ -481,6 +482,7 @@ async fn a_broken_snapshot_is_replaced_when_it_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_snapshot_waits_for_room() {
     static FREE: AtomicU64 = AtomicU64::new(100);
     let cluster = Cluster::formed_tuned(3, |config| {

@@ -471,7 +471,7 @@ fn histories_reach_lost_pods_attachments_and_sessions() {
 proptest! {
     // `cargo xtask simulation` tries more.
     #![proptest_config(ProptestConfig {
-        cases: choose_size(8, 48),
+        cases: choose_size(4, 48),
         // Each property replays all the saved failures of this file, which outnumber the sample.
         failure_persistence: choose_size(None, ProptestConfig::default().failure_persistence),
         ..ProptestConfig::default()

@@ -206,6 +206,7 @@ fn history_lists_the_attachments_of_an_address() {
 
 /// More than one run of the index, pages, reopening, and then the bounds.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_long_history_is_found_page_by_page_and_dropped_by_its_bounds() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = open(dir.path());

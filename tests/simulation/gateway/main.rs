@@ -67,6 +67,7 @@ fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_seed_repeats_every_message() {
     let digests = [1, 2, 3].map(run_history);
     assert_eq!([1, 2, 3].map(run_history), digests);

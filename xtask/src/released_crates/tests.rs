@@ -136,6 +136,7 @@ fn additions_that_no_program_notices_need_no_list() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_format_may_grow_only_if_it_is_listed_itself() {
     let changed = Changed::new(&[
         ("Row {", "Row { pub b: u8,"),

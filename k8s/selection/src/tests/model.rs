@@ -7,6 +7,7 @@ use std::sync::Arc;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::{Labels, Operator, Requirement, Selector};
 use holdfast_statemachine::row::CreationKey;
+use holdfast_test_size::choose_size;
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
@@ -267,6 +268,8 @@ impl Model {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(choose_size(32, 256)))]
+
     #[test]
     fn the_changes_add_up_to_a_naive_computation(batches in vec(vec(step(), 1..4), 1..40)) {
         let mut selection = Selection::default();

@@ -86,6 +86,7 @@ async fn group() -> Vec<Member> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn any_member_serves_any_request() {
     let members = group().await;
     for (number, member) in members.iter().enumerate() {
