@@ -2,10 +2,14 @@
 //!
 //! Both must have the same lines with the same words. Only these may differ, because they change
 //! from run to run: the widths of columns, ages, times, revisions, IDs, which Node or replica was
-//! chosen, and the counters in a table of replicas. A shown line `...` stands for any lines.
+//! chosen, the counters in a table of replicas, and whether a pool or its user reached the ledger
+//! last. A shown line `...` stands for any lines.
 
 const NODE: &str = "<node>";
 const REPLICA: &str = "<replica>";
+/// Watches of two kinds have no common order. If a pool and its user are applied together, the
+/// later of these commands allocates the IP.
+const ALLOCATING_COMMANDS: [&str; 2] = ["Reserve", "PutPool"];
 /// Container IDs are shortened to this many digits or more.
 const ID_LENGTH_MIN: usize = 12;
 
@@ -57,7 +61,25 @@ fn normalize(line: &str) -> String {
         previous = bare;
     }
 
+    mask_allocating_command(&mut words);
     words.join(" ")
+}
+
+/// Masks the command that began a `Held` interval of the history, and the command's object.
+fn mask_allocating_command(words: &mut [String]) {
+    let [_address, what, rest @ ..] = words else {
+        return;
+    };
+    if what != "Held" {
+        return;
+    }
+
+    let command = rest
+        .iter_mut()
+        .skip_while(|word| !ALLOCATING_COMMANDS.contains(&word.as_str()));
+    for word in command.take(2) {
+        "<allocation>".clone_into(word);
+    }
 }
 
 fn is_replica(word: &str) -> bool {
