@@ -10,6 +10,7 @@ use sled::{IVec, Tree};
 
 use super::chunks::{Chunks, Item, Iter, Writes};
 use super::error::StoreError;
+use super::operations::Operations;
 
 /// Pending writes go to sled at the latest when their keys and values have this many bytes.
 const PENDING_BYTES: usize = 256 << 10;
@@ -26,12 +27,14 @@ struct Pending {
     writes: Writes,
     /// Writes that later ones have replaced count, too.
     bytes: usize,
+    /// During a compaction, the writes that sled has and its copy lacks.
+    journal: Option<Writes>,
 }
 
 impl BufferedTree {
-    pub(crate) fn new(tree: Tree) -> BufferedTree {
+    pub(crate) fn new(tree: Tree, operations: Operations) -> BufferedTree {
         BufferedTree {
-            chunks: Chunks(tree),
+            chunks: Chunks::new(tree, operations),
             pending: Mutex::default(),
         }
     }
@@ -142,12 +145,40 @@ impl BufferedTree {
         }
     }
 
+    pub(crate) fn measure_live_bytes(&self) -> Result<u64, StoreError> {
+        self.chunks.measure_bytes()
+    }
+
+    /// From now on, keeps all writes that reach sled for [`BufferedTree::take_journal`].
+    pub(crate) fn start_journal(&self) {
+        self.pending.lock().journal = Some(Writes::new());
+    }
+
+    /// The writes that have reached sled since the last call. They are those of whole entries.
+    pub(crate) fn take_journal(&self) -> Writes {
+        self.pending
+            .lock()
+            .journal
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn stop_journal(&self) {
+        self.pending.lock().journal = None;
+    }
+
     fn flush_to_sled(&self, pending: &mut Pending) -> Result<(), StoreError> {
         if pending.writes.is_empty() {
             return Ok(());
         }
         self.chunks.write(&pending.writes)?;
-        *pending = Pending::default();
+
+        let written = std::mem::take(&mut pending.writes);
+        pending.bytes = 0;
+        if let Some(journal) = &mut pending.journal {
+            journal.extend(written);
+        }
         Ok(())
     }
 }
@@ -174,7 +205,7 @@ mod tests {
     #[test]
     fn readers_see_writes_that_sled_does_not_have_yet() {
         let db = sled::Config::new().temporary(true).open().unwrap();
-        let tree = BufferedTree::new(Tree::clone(&db));
+        let tree = BufferedTree::new(Tree::clone(&db), Operations::default());
         tree.write(writes(&[("a1", Some("old")), ("a3", Some("old"))]))
             .unwrap();
         tree.write_pending().unwrap();
@@ -215,7 +246,7 @@ mod tests {
     #[test]
     fn a_range_read_writes_a_batch_only_for_pending_keys_in_its_range() {
         let db = sled::Config::new().temporary(true).open().unwrap();
-        let tree = BufferedTree::new(Tree::clone(&db));
+        let tree = BufferedTree::new(Tree::clone(&db), Operations::default());
         tree.write(writes(&[("a1", Some("value")), ("a5", Some("value"))]))
             .unwrap();
 
@@ -232,7 +263,7 @@ mod tests {
     #[test]
     fn pending_writes_are_bounded() {
         let db = sled::Config::new().temporary(true).open().unwrap();
-        let tree = BufferedTree::new(Tree::clone(&db));
+        let tree = BufferedTree::new(Tree::clone(&db), Operations::default());
         let value = "x".repeat(1 << 10);
         (0..PENDING_BYTES >> 10).for_each(|_| tree.write(writes(&[("a", Some(&value))])).unwrap());
         assert_eq!(db.len(), 1);

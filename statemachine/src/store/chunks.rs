@@ -11,10 +11,12 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 
+use parking_lot::Mutex;
 use sled::{Batch, IVec, Tree};
 use snap::raw::{Decoder, Encoder, decompress_len};
 
 use super::error::StoreError;
+use super::operations::{Operation, Operations};
 use super::records::{Record, put_record, record_bytes, take_records};
 
 /// The most bytes of a chunk with several records, before it is compressed. Each change of a record
@@ -44,6 +46,8 @@ fn chunk_key(bound: &[u8]) -> Vec<u8> {
 }
 
 struct Chunk {
+    /// The size of its key and its value in sled.
+    stored_bytes: usize,
     key: IVec,
     bytes: Vec<u8>,
 }
@@ -54,7 +58,11 @@ impl Chunk {
             .ok()
             .filter(|size| *size <= value.len().saturating_mul(EXPANSION_MAX));
         match size.and_then(|_| Decoder::new().decompress_vec(&value).ok()) {
-            Some(bytes) => Ok(Chunk { key, bytes }),
+            Some(bytes) => Ok(Chunk {
+                stored_bytes: key.len() + value.len(),
+                key,
+                bytes,
+            }),
             None => Err(damaged_chunk_error(&key)),
         }
     }
@@ -89,9 +97,36 @@ fn damaged_chunk_error(key: &[u8]) -> StoreError {
 
 /// Records in a sled tree. One thread writes at a time, and any may read meanwhile.
 #[derive(Debug)]
-pub(crate) struct Chunks(pub(super) Tree);
+pub(crate) struct Chunks {
+    tree: Tree,
+    operations: Operations,
+    /// The size of all keys and values in sled. `None` until it is first measured.
+    bytes: Mutex<Option<u64>>,
+}
 
 impl Chunks {
+    pub(super) fn new(tree: Tree, operations: Operations) -> Chunks {
+        Chunks {
+            bytes: Mutex::new(tree.is_empty().then_some(0)),
+            tree,
+            operations,
+        }
+    }
+
+    /// The size of all keys and values in sled. Writes during the first call may be missed.
+    pub(super) fn measure_bytes(&self) -> Result<u64, StoreError> {
+        if let Some(bytes) = *self.bytes.lock() {
+            return Ok(bytes);
+        }
+
+        let mut bytes = 0;
+        for item in &self.tree {
+            let (key, value) = item?;
+            bytes += (key.len() + value.len()) as u64;
+        }
+        Ok(*self.bytes.lock().insert(bytes))
+    }
+
     /// The first chunk from a key of sled on, unless its first byte is beyond the records up to
     /// `to`. A batch is seen whole or not at all (`Iter::next`).
     fn first_chunk_in(
@@ -106,7 +141,8 @@ impl Chunks {
             }
             _ => Bound::Unbounded,
         };
-        self.0
+        let _reading = self.operations.begin(Operation::ReadStore);
+        self.tree
             .range((from.map(<[u8]>::to_vec), to))
             .next()
             .transpose()?
@@ -149,8 +185,9 @@ impl Chunks {
     pub(super) fn last_in_range(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
         // The chunk of `to` may begin after it, so the search begins with the last record of the
         // chunk before.
+        let _reading = self.operations.begin(Operation::ReadStore);
         let before = self
-            .0
+            .tree
             .range(chunk_key(from)..chunk_key(to))
             .next_back()
             .transpose()?
@@ -171,6 +208,8 @@ impl Chunks {
         let mut batch = Batch::default();
         let mut encoder = Encoder::new();
         let mut writes = writes.iter().peekable();
+        let mut added = 0;
+        let mut removed = 0;
         while let Some((first, _)) = writes.peek() {
             let chunk = self.chunk_of(first)?;
             let old = chunk
@@ -194,26 +233,41 @@ impl Chunks {
                 records.extend(value.as_ref().map(|value| (&key[..], &value[..])));
             }
             records.extend(old);
-            put_chunks(&mut batch, &mut encoder, &key, &records);
+            added += put_chunks(&mut batch, &mut encoder, &key, &records);
+            removed += chunk.as_ref().map_or(0, |chunk| chunk.stored_bytes);
         }
 
         // sled 0.34.7 has no backpressure, and can deadlock once all its I/O threads are busy
         // (`bump_tip`). Before the batch, unlike after it, this costs nothing if the replica's
         // periodic flush has come in between.
-        self.0.flush()?;
-        Ok(self.0.apply_batch(batch)?)
+        let _writing = self.operations.begin(Operation::WriteStore);
+        self.tree.flush()?;
+        self.tree.apply_batch(batch)?;
+
+        if let Some(bytes) = &mut *self.bytes.lock() {
+            *bytes = (*bytes + added as u64).saturating_sub(removed as u64);
+        }
+        Ok(())
     }
 }
 
 /// Replaces a chunk by as many as these records need, which are of about equal size. The last one
 /// keeps the key.
-fn put_chunks(batch: &mut Batch, encoder: &mut Encoder, key: &IVec, records: &[Record<'_>]) {
+/// Returns the size of their keys and values.
+fn put_chunks(
+    batch: &mut Batch,
+    encoder: &mut Encoder,
+    key: &IVec,
+    records: &[Record<'_>],
+) -> usize {
     let total: usize = records.iter().map(record_bytes).sum();
     if total == 0 {
-        return batch.remove(key);
+        batch.remove(key);
+        return 0;
     }
     let share = total.div_ceil(total.div_ceil(CHUNK_BYTES));
     let mut bytes = Vec::with_capacity(CHUNK_BYTES);
+    let mut stored_bytes = 0;
     for (at, (bound, value)) in records.iter().enumerate() {
         put_record(&mut bytes, bound, value);
         let key = match records.get(at + 1) {
@@ -225,14 +279,14 @@ fn put_chunks(batch: &mut Batch, encoder: &mut Encoder, key: &IVec, records: &[R
             Some(_) => chunk_key(bound).into(),
             None => key.clone(),
         };
-        batch.insert(
-            key,
-            encoder
-                .compress_vec(&bytes)
-                .expect("a chunk has less than 4 GiB"),
-        );
+        let value = encoder
+            .compress_vec(&bytes)
+            .expect("a chunk has less than 4 GiB");
+        stored_bytes += key.len() + value.len();
+        batch.insert(key, value);
         bytes.clear();
     }
+    stored_bytes
 }
 
 /// The records of a range, ascending.
@@ -298,9 +352,10 @@ mod tests {
     use super::*;
 
     fn chunks() -> Chunks {
-        Chunks(Tree::clone(
-            &sled::Config::new().temporary(true).open().unwrap(),
-        ))
+        Chunks::new(
+            Tree::clone(&sled::Config::new().temporary(true).open().unwrap()),
+            Operations::default(),
+        )
     }
 
     fn any_key() -> impl Strategy<Value = IVec> {
@@ -345,7 +400,7 @@ mod tests {
                 let from = from.max(to[..1].into());
                 prop_assert_eq!(chunks.last_in_range(&from, &to).unwrap(), map.range(from..to).next_back().map(copy));
             }
-            for item in &chunks.0 {
+            for item in &chunks.tree {
                 let chunk = Chunk::decompress(item.unwrap()).unwrap();
                 let records = chunk.records().unwrap().len();
                 prop_assert!(records == 1 || (records > 1 && chunk.bytes.len() <= CHUNK_BYTES));
@@ -363,9 +418,9 @@ mod tests {
                     .unwrap();
             }
             assert!(
-                chunks.0.len() <= 100,
+                chunks.tree.len() <= 100,
                 "{} chunks for 100,000 bytes",
-                chunks.0.len()
+                chunks.tree.len()
             );
         }
     }
@@ -378,7 +433,7 @@ mod tests {
             .flush_every_ms(None)
             .open()
             .unwrap();
-        let chunks = Chunks(Tree::clone(&db));
+        let chunks = Chunks::new(Tree::clone(&db), Operations::default());
         let batch = |first: u8, count: u16| -> Writes {
             let record = |nth: u16| [&[first], &nth.to_be_bytes()[..]].concat();
             (0..count)
@@ -411,7 +466,7 @@ mod tests {
             &misplaced,
         ] {
             let chunks = chunks();
-            chunks.0.insert([7, UNBOUNDED], value).unwrap();
+            chunks.tree.insert([7, UNBOUNDED], value).unwrap();
             assert!(
                 matches!(chunks.get(&[7]), Err(StoreError::Damaged(_))),
                 "{value:?}"

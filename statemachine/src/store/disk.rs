@@ -17,6 +17,7 @@ use super::key::{
 };
 use super::kind_digests::KindDigests;
 use super::meta::Meta;
+use super::operations::{Operation, Operations};
 use super::search_keys::{IndexPair, for_each_index_hash};
 use crate::codec::{self, Kind};
 use crate::{Change, Key, Ledger, Revision, Row};
@@ -39,13 +40,18 @@ const LOAD_ROWS: usize = 1_024;
 pub(crate) struct Disk {
     pub(crate) tree: BufferedTree,
     db: Db,
+    pub(super) operations: Operations,
     path: PathBuf,
 }
 
 impl Disk {
     /// Opens a database, or makes a new one. sled panics on some kinds of damage, which is an error
     /// here.
-    pub(crate) fn open(path: &Path, cache_bytes: u64) -> Result<Disk, StoreError> {
+    pub(crate) fn open(
+        path: &Path,
+        cache_bytes: u64,
+        operations: &Operations,
+    ) -> Result<Disk, StoreError> {
         super::layout::check_or_mark_version(path)?;
         let config = sled::Config::new()
             .path(path)
@@ -55,10 +61,12 @@ impl Disk {
         let db = retry_while_in_use(|| {
             catch_sled_panic(|| config.open().map_err(|error| map_open_error(path, error)))
         })?;
-        let tree = catch_sled_panic(|| Ok(BufferedTree::new(db.open_tree("rows")?)))?;
+        let tree =
+            catch_sled_panic(|| Ok(BufferedTree::new(db.open_tree("rows")?, operations.clone())))?;
         Ok(Disk {
             tree,
             db,
+            operations: operations.clone(),
             path: path.to_owned(),
         })
     }
@@ -348,6 +356,7 @@ impl Disk {
     /// `Db::flush` returns.
     pub(crate) fn flush(&self) -> Result<(), StoreError> {
         self.tree.write_pending()?;
+        let _writing = self.operations.begin(Operation::WriteStore);
         self.db.flush()?;
         Ok(())
     }
@@ -505,7 +514,7 @@ mod tests {
     #[test]
     fn every_change_of_the_longest_block_is_found() {
         let dir = tempfile::tempdir().expect("a directory");
-        let disk = Disk::open(dir.path(), 1 << 20).expect("it opens");
+        let disk = Disk::open(dir.path(), 1 << 20, &Operations::default()).expect("it opens");
         let event = Event::Retired {
             pool: PoolId {
                 kind: PoolKind::IpPool,

@@ -21,6 +21,7 @@ mod batch;
 mod buffered;
 mod check;
 mod chunks;
+mod compact;
 mod copy;
 mod disk;
 mod envelope;
@@ -35,6 +36,7 @@ mod kind_digests;
 mod layout;
 mod meta;
 mod open;
+mod operations;
 mod records;
 mod restored;
 mod row_digests;
@@ -65,6 +67,8 @@ pub use kind_digests::KindDigests;
 pub use meta::{Extent, Meta};
 pub use open::{Opened, Options, SetAside};
 #[doc(hidden)]
+pub use operations::{Operation, OperationGuard, Operations};
+#[doc(hidden)]
 pub use restored::restored_rows;
 pub use row_digests::RowDigests;
 pub use scan::SnapshotScan;
@@ -83,7 +87,7 @@ use writer::Writer;
 pub struct Store {
     dir: PathBuf,
     options: Options,
-    /// The sled database, which is replaced as a whole when a snapshot is installed.
+    /// The sled database, which is replaced as a whole by a snapshot or a compaction.
     disk: RwLock<Disk>,
     ledger: RwLock<Ledger>,
     /// The record that the latest batch wrote.
@@ -103,11 +107,20 @@ pub struct Store {
     previewing: AtomicBool,
     /// The longest time that the ledger was locked exclusively, in nanoseconds.
     longest_hold: AtomicU64,
+    /// Locked while the database is copied or replaced, before all other locks.
+    replacing: Mutex<()>,
+    operations: Operations,
     /// Keeps other processes out.
     _lock: std::fs::File,
 }
 
 impl Store {
+    /// The store's disk accesses. A replica records its other operations there too.
+    #[doc(hidden)]
+    pub fn operations(&self) -> &Operations {
+        &self.operations
+    }
+
     /// The store's directory.
     pub fn dir(&self) -> &Path {
         &self.dir

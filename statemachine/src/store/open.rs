@@ -13,6 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use super::Store;
 use super::disk::{Disk, Loaded, catch_sled_panic, retry_while_in_use, sync_path};
 use super::error::StoreError;
+use super::operations::Operations;
 use super::snapshot_file::{self, SnapshotInfo};
 use super::trail::Trail;
 use super::writer::Writer;
@@ -70,11 +71,12 @@ impl Store {
     pub fn open(dir: &Path, options: Options) -> Result<Opened, StoreError> {
         fs::create_dir_all(dir).map_err(StoreError::io("create", dir))?;
         let lock = take_lock(dir)?;
-        let (opened, set_aside) = match open_current(dir, &options) {
+        let operations = Operations::default();
+        let (opened, set_aside) = match open_current(dir, &options, &operations) {
             Ok(opened) => (opened, None),
             Err(why) if is_damage(&why) => {
                 let aside = quarantine_store(dir, &options, why)?;
-                (open_current(dir, &options)?, Some(aside))
+                (open_current(dir, &options, &operations)?, Some(aside))
             }
             Err(error) => return Err(error),
         };
@@ -102,6 +104,8 @@ impl Store {
             views: Mutex::default(),
             previewing: AtomicBool::new(false),
             longest_hold: AtomicU64::new(0),
+            replacing: Mutex::default(),
+            operations,
             _lock: lock,
         };
         Ok(Opened { store, set_aside })
@@ -111,11 +115,12 @@ impl Store {
     /// a crash before it leaves the previous store, and a crash after it the new one.
     pub fn install(&self, path: &Path) -> Result<SnapshotInfo, StoreError> {
         let info = snapshot_file::verify(path)?;
+        let _replacing = self.replacing.lock();
         let mut writer = self.writer.lock();
         let number = database_number(self.disk.read().path()).unwrap_or(0) + 1;
         let fresh = self.dir.join(format!("rows-{number}"));
         remove_path(&fresh)?;
-        let disk = Disk::open(&fresh, self.options.cache_bytes)?;
+        let disk = Disk::open(&fresh, self.options.cache_bytes, &self.operations)?;
         snapshot_file::load_into(path, &disk)?;
         let Loaded {
             ledger,
@@ -185,7 +190,11 @@ fn take_lock(dir: &Path) -> Result<File, StoreError> {
     Ok(file)
 }
 
-fn open_current(dir: &Path, options: &Options) -> Result<(Disk, Loaded, Trail), StoreError> {
+fn open_current(
+    dir: &Path,
+    options: &Options,
+    operations: &Operations,
+) -> Result<(Disk, Loaded, Trail), StoreError> {
     let number = if let Some(number) = read_current(dir)? {
         number
     } else {
@@ -199,14 +208,14 @@ fn open_current(dir: &Path, options: &Options) -> Result<(Disk, Loaded, Trail), 
             remove_path(&other)?;
         }
     }
-    let disk = Disk::open(&path, options.cache_bytes)?;
+    let disk = Disk::open(&path, options.cache_bytes, operations)?;
     let loaded = disk.load()?;
     let trail = catch_sled_panic(|| Trail::load(&disk))?;
     Ok((disk, loaded, trail))
 }
 
 /// The number of the database in use. `None` if the directory has no database.
-fn read_current(dir: &Path) -> Result<Option<u64>, StoreError> {
+pub(super) fn read_current(dir: &Path) -> Result<Option<u64>, StoreError> {
     let path = dir.join(CURRENT);
     let text = match fs::read(&path) {
         Ok(text) => text,
@@ -234,7 +243,7 @@ fn read_current(dir: &Path) -> Result<Option<u64>, StoreError> {
     })
 }
 
-fn database_number(path: &Path) -> Option<u64> {
+pub(super) fn database_number(path: &Path) -> Option<u64> {
     path.file_name()?
         .to_str()?
         .strip_prefix("rows-")?
@@ -242,7 +251,7 @@ fn database_number(path: &Path) -> Option<u64> {
         .ok()
 }
 
-fn set_current(dir: &Path, number: u64) -> Result<(), StoreError> {
+pub(super) fn set_current(dir: &Path, number: u64) -> Result<(), StoreError> {
     write_current(dir, &format!("rows-{number}"))
 }
 

@@ -9,6 +9,7 @@ use sled::IVec;
 use super::Store;
 use super::error::StoreError;
 use super::meta::Meta;
+use super::operations::Operation;
 use super::snapshot_file::{self, SnapshotInfo};
 use super::view::View;
 use crate::Revision;
@@ -52,7 +53,16 @@ impl SnapshotScan {
             meta: self.meta.clone(),
             revision: self.revision,
         };
-        snapshot_file::write(path, &info, |items| self.read_batch(items))?;
+
+        let operations = self.store.operations.clone();
+        let mut writing = Some(operations.begin(Operation::WriteSnapshot));
+        snapshot_file::write(path, &info, |items| {
+            // Reading may wait for a lock, which is no disk access.
+            writing.take();
+            let has_more = self.read_batch(items);
+            writing.replace(operations.begin(Operation::WriteSnapshot));
+            has_more
+        })?;
         Ok(info)
     }
 

@@ -12,6 +12,7 @@ use super::disk::Disk;
 use super::error::StoreError;
 use super::kind_digests::KindDigests;
 use super::open::{is_damage, remove_path};
+use super::operations::Operations;
 use crate::kinds::KINDS;
 
 /// The copy. [`Store::open`] removes one that a crash has left, because no store is ever in the
@@ -30,6 +31,7 @@ impl Store {
     /// is invalid, perhaps because sled wrote meanwhile, are entries blocked while a second one is
     /// made.
     pub fn check_files(&self) -> Result<(), StoreError> {
+        let _replacing = self.replacing.lock();
         let copy = self.dir.join(COPY);
         let checked = self.check_copies(&copy);
         checked.and(remove_path(&copy))
@@ -67,7 +69,7 @@ impl Store {
         copy_files(disk.path(), copy)?;
         let is_at_rest = before == self.meta();
         drop(disk);
-        let copied = Disk::open(copy, CACHE_BYTES)?.check()?;
+        let copied = Disk::open(copy, CACHE_BYTES, &Operations::default())?.check()?;
         Ok(copied == before || (!is_at_rest && copied.history.last() >= before.history.last()))
     }
 
@@ -80,7 +82,7 @@ impl Store {
 /// The kinds of rows in a database that are not as they were written, or are damaged. All, if it is
 /// too damaged to open.
 fn find_corrupt_kinds(path: &Path, written: &KindDigests) -> Result<Vec<&'static str>, StoreError> {
-    let Some(disk) = none_if_damaged(Disk::open(path, CACHE_BYTES))? else {
+    let Some(disk) = none_if_damaged(Disk::open(path, CACHE_BYTES, &Operations::default()))? else {
         return Ok(KINDS
             .iter()
             .map(|kind| kind.name)

@@ -1,6 +1,7 @@
 //! Tests of the store's public API: data survives reopening, snapshots are consistent, and
 //! corruption is detected.
 
+mod compaction;
 mod crash;
 mod damage;
 mod files;

@@ -15,7 +15,12 @@ struct Fixture {
 impl Fixture {
     fn new() -> Fixture {
         let dir = tempfile::tempdir().unwrap();
-        let disk = Disk::open(&dir.path().join("rows"), 64 << 20).unwrap();
+        let disk = Disk::open(
+            &dir.path().join("rows"),
+            64 << 20,
+            &crate::store::Operations::default(),
+        )
+        .unwrap();
         Fixture {
             _dir: dir,
             disk,
