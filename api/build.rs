@@ -26,6 +26,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         .btree_map(".holdfast")
         .bytes(".holdfast.raft.v1")
+        .type_attribute(".holdfast.raft.v1.Vitals", "#[non_exhaustive]")
         .include_file("packages.rs")
         .compile_fds_with_config(set, config)?;
     Ok(())

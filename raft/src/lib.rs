@@ -20,6 +20,7 @@
 //! | `divergence` | compares the replicas' ledgers |
 //! | `election` | pre-vote and leadership |
 //! | `network` | RPCs to the other replicas |
+//! | `fitness` | whether a replica is fit to lead |
 //! | `snapshot` | snapshots and log compaction |
 //! | `log` | the vote and the entries on disk |
 //! | `storage` | the data directory, and free disk space |
@@ -30,6 +31,7 @@ mod config;
 mod divergence;
 mod election;
 mod error;
+mod fitness;
 mod lifecycle;
 #[doc(hidden)]
 pub mod log;
@@ -51,6 +53,7 @@ pub mod types;
 pub use config::LogWrites;
 pub use config::{Limits, NodeConfig, SnapshotPolicy, Timings};
 pub use error::{Error, MemberError, ProposeError, ReadError};
+pub use fitness::Fitness;
 pub use holdfast_api::connection::{Connect, Connection};
 pub use log::Segment;
 pub use membership::{MemberChange, RepairRound};

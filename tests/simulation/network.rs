@@ -19,6 +19,9 @@ use crate::machine::Machine;
 
 /// The bytes that a connection holds in one direction before its sender has to wait.
 const WINDOW: usize = 256 << 10;
+/// The most that a connection can have in flight through [`Filter::LargeMessages`].
+/// HTTP/2's first window is just larger, and would hide the fault on a new connection.
+const FILTERED_BYTES_MAX: usize = 63_000;
 
 /// A link from one machine to another, in one direction.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -41,6 +44,17 @@ impl Default for Link {
     }
 }
 
+/// What a faulty device in front of one machine loses without a word.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Filter {
+    /// The connections that others open to it.
+    IncomingCalls,
+    /// The connections that it opens.
+    OutgoingCalls,
+    /// Any connection on which it sends much at once, as behind a wrong MTU.
+    LargeMessages,
+}
+
 /// The network between the machines.
 #[derive(Clone, Default)]
 pub struct Network(Arc<Mutex<Inner>>);
@@ -52,6 +66,7 @@ struct Inner {
     listeners: BTreeMap<usize, mpsc::UnboundedSender<io::Result<Stream>>>,
     pipes: Vec<Arc<Mutex<Pipe>>>,
     calls: Vec<Call>,
+    filter: Option<(usize, Filter)>,
 }
 
 /// A connection that is being opened.
@@ -65,6 +80,8 @@ struct Call {
 
 /// One direction of a connection.
 struct Pipe {
+    /// The machine that has opened the connection.
+    caller: usize,
     from: usize,
     to: usize,
     /// When it has carried all that was sent so far.
@@ -114,6 +131,11 @@ impl Network {
                     .for_each(|(due, _)| *due = (*due).min(inner.now + link.latency));
             }
         }
+    }
+
+    /// Puts a filter in front of a machine, or removes it.
+    pub fn set_filter(&self, filter: Option<(usize, Filter)>) {
+        self.0.lock().filter = filter;
     }
 
     /// The state of a link.
@@ -233,6 +255,17 @@ impl Network {
 }
 
 impl Inner {
+    fn is_filtered(&self, pipe: &Pipe, length: usize) -> bool {
+        match self.filter {
+            Some((machine, Filter::IncomingCalls)) => pipe.to == machine && pipe.caller != machine,
+            Some((machine, Filter::OutgoingCalls)) => pipe.caller == machine,
+            Some((machine, Filter::LargeMessages)) => {
+                pipe.from == machine && pipe.unread + length > FILTERED_BYTES_MAX
+            }
+            None => false,
+        }
+    }
+
     fn link(&self, from: usize, to: usize) -> Link {
         self.links.get(&(from, to)).copied().unwrap_or_default()
     }
@@ -253,6 +286,7 @@ impl Inner {
             Arc::new(Mutex::new(Pipe {
                 from,
                 to,
+                caller: call.from,
                 busy: Duration::ZERO,
                 sent: VecDeque::new(),
                 arrived: VecDeque::new(),
@@ -364,6 +398,7 @@ impl AsyncWrite for Stream {
             pipe.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
+        pipe.lost |= inner.is_filtered(&pipe, length);
         let link = inner.link(pipe.from, pipe.to);
         let due = pipe.due(inner.now, link, length);
         if !pipe.reset {

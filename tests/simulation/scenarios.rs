@@ -547,12 +547,19 @@ fn a_large_entry_is_sent_again_if_its_connection_is_lost() {
         schedule.write_on(leader, "large", 200_000, Duration::from_secs(30));
         schedule.pass(Duration::from_millis(500))?;
         schedule.lose_connections(leader, follower);
-        schedule.until("the large entry is committed or given up", |schedule| {
-            schedule.fate("large").is_some()
-        })?;
+        let before = schedule.applied(leader);
+
+        // The lease ends with the connections, and the caller is told so at once.
+        schedule.pass(Duration::from_secs(1))?;
         match schedule.fate("large") {
-            Some(Fate::Done(_)) => {}
+            Some(Fate::Unknown) => {}
             fate => return Err(format!("the large entry: {fate:?}")),
+        }
+        schedule.pass(Duration::from_secs(28))?;
+        if schedule.applied(leader) == before
+            || schedule.applied(leader) < schedule.last_log(leader)
+        {
+            return Err("the large entry is not committed".to_owned());
         }
         schedule.set_all_links(leader, Link::default());
         schedule.set_all_links(third, Link::default());

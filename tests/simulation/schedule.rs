@@ -1,6 +1,7 @@
 //! One simulation run. The seed determines which faults occur, and when.
 
 mod disks;
+mod gray_faults;
 mod requests;
 mod trouble;
 
@@ -67,6 +68,8 @@ pub struct Schedule {
     last_members: BTreeMap<NodeId, bool>,
     /// The replicas that have had an entry in their log.
     nodes_with_data: BTreeSet<NodeId>,
+    /// The hosts that have had a gray fault, and so may resign.
+    gray_hosts: BTreeSet<usize>,
 }
 
 /// The result of a run.
@@ -117,6 +120,7 @@ impl Schedule {
             highest_term: 0,
             last_members: BTreeMap::new(),
             nodes_with_data: BTreeSet::new(),
+            gray_hosts: BTreeSet::new(),
             world,
         }
     }
@@ -437,9 +441,15 @@ impl Schedule {
     }
 
     fn has_quorum(&self, host: usize) -> bool {
+        let is_sound = |host| !self.gray_hosts.contains(&host);
         let usual = |from, to| self.world.network.link(from, to) == Link::default();
-        let is_followed_by =
-            |other: &usize| self.is_well(*other) && usual(host, *other) && usual(*other, host);
+        let is_followed_by = |other: &usize| {
+            is_sound(host)
+                && is_sound(*other)
+                && self.is_well(*other)
+                && usual(host, *other)
+                && usual(*other, host)
+        };
         (0..self.hosts.len())
             .filter(|other| *other != host)
             .filter(is_followed_by)

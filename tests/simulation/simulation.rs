@@ -122,17 +122,30 @@ fn run_with(
 
 #[test]
 fn a_group_survives_random_trouble() {
-    run_seeds(Schedule::run);
+    run_seeds(Schedule::run, 1);
 }
 
 #[test]
 fn self_repair_loses_no_write_while_disks_are_wiped_and_return() {
-    run_seeds(Schedule::run_with_self_repair);
+    run_seeds(Schedule::run_with_self_repair, 1);
 }
 
-fn run_seeds(run: fn(Schedule) -> Report) {
+#[test]
+#[cfg_attr(not(feature = "scenarios"), ignore = "slow: .ci/run runs it")]
+fn progress_returns_beside_a_sick_replica() {
+    run_seeds(Schedule::run_with_gray_faults, 2);
+}
+
+#[test]
+#[cfg_attr(not(feature = "scenarios"), ignore = "slow: .ci/run runs it")]
+fn a_fault_that_all_replicas_share_moves_no_leadership() {
+    run_seeds(Schedule::run_with_shared_fault, 8);
+}
+
+/// A long run counts as `weight` schedules.
+fn run_seeds(run: fn(Schedule) -> Report, weight: u64) {
     let first = number("HOLDFAST_SEED", 1);
-    let count = number("HOLDFAST_SCHEDULES", choose_size(1, 3));
+    let count = number("HOLDFAST_SCHEDULES", choose_size(1, 3)).div_ceil(weight);
     let next = AtomicU64::new(first);
     let done = AtomicUsize::new(0);
     let failed = Mutex::new(Vec::new());

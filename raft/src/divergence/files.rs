@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_statemachine::{Store, StoreError};
+use prometheus_client::metrics::counter::Counter;
 
 use crate::error::Error;
 use crate::lifecycle::Lifecycle;
@@ -20,6 +21,7 @@ pub(crate) struct FileCheck {
     pub(crate) lifecycle: Lifecycle,
     /// The mean time between two checks.
     pub(crate) interval: Duration,
+    pub(crate) skipped: Counter,
 }
 
 impl FileCheck {
@@ -30,6 +32,7 @@ impl FileCheck {
             tokio::time::sleep(self.interval.mul_f64(rand::random_range(0.75..1.25))).await;
             if !self.has_room_for_copy() {
                 tracing::warn!("skipping the ledger file check: not enough disk space for a copy");
+                self.skipped.inc();
                 continue;
             }
             let store = self.store.clone();

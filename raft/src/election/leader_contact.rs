@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::time::deadline::millis;
+use crate::types::Vote;
 
 #[derive(Debug)]
 pub(crate) struct LeaderContact {
@@ -28,6 +29,10 @@ impl Default for LeaderContact {
 struct ContactState {
     /// When this replica last acknowledged a leader's append.
     last_contact: Option<Instant>,
+    /// The leader of that append, unless this replica may have voted or campaigned since.
+    followed: Option<Vote>,
+    /// When it last acknowledged a keep-alive, which openraft does not know of.
+    last_keep_alive: Option<Instant>,
     leader_time: Option<LeaderTime>,
     /// Every write that was acknowledged before this time is known to be applied locally.
     fresh_as_of: Option<Instant>,
@@ -70,8 +75,36 @@ impl LeaderTime {
 }
 
 impl LeaderContact {
-    pub(crate) fn record_contact(&self, now: Instant) {
-        self.known.lock().last_contact = Some(now);
+    /// Records an append that openraft has accepted. The caller holds the lock on appends.
+    pub(crate) fn record_contact(&self, leader: Vote, now: Instant) {
+        let mut known = self.known.lock();
+        known.last_contact = Some(now);
+        known.followed = Some(leader);
+    }
+
+    /// Records a keep-alive, if it is from the leader that this replica follows.
+    pub(crate) fn try_record_keep_alive(&self, leader: Vote, now: Instant) -> bool {
+        let mut known = self.known.lock();
+        let is_followed = known.followed == Some(leader);
+        if is_followed {
+            known.last_contact = known.last_contact.max(Some(now));
+            known.last_keep_alive = known.last_contact;
+        }
+        is_followed
+    }
+
+    /// Stops acknowledging keep-alives, so that this replica may vote or campaign. Returns `false`
+    /// instead if it has acknowledged one within `lease_time`. The caller holds the lock on appends
+    /// until openraft has its request.
+    pub(crate) fn try_stop_following(&self, lease_time: Duration) -> bool {
+        let mut known = self.known.lock();
+        let is_free = known
+            .last_keep_alive
+            .is_none_or(|at| at.elapsed() >= lease_time);
+        if is_free {
+            known.followed = None;
+        }
+        is_free
     }
 
     pub(crate) fn last_contact(&self) -> Option<Instant> {

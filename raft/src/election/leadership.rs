@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use crate::lifecycle::Lifecycle;
 use crate::storage::applied::Applied;
 use crate::time::leader_lease::LeaderLease;
-use crate::types::Raft;
+use crate::types::{Raft, Vote};
 
 /// Tracks whether this replica is the leader.
 ///
@@ -78,6 +78,26 @@ impl Leadership {
     /// Ends the lease for this term and all earlier ones; see [`LeaderLease::give_up`].
     pub(crate) fn give_up_lease(&self, term: u64) {
         self.lease.give_up(term);
+    }
+
+    /// The vote by which this replica is elected, unless it has resigned. It may lack the lease.
+    pub(crate) fn find_own_vote(&self) -> Option<Vote> {
+        let server = self.raft.server_metrics();
+        let server = server.borrow();
+        let is_elected = server.state == ServerState::Leader
+            && !self.lease.is_given_up(server.vote.leader_id.term);
+        is_elected.then_some(server.vote)
+    }
+
+    /// Steps down in this term and pauses appends, so that the voters' leader leases expire.
+    ///
+    /// The lease is not restored if the transfer fails, because the successor may still receive the
+    /// `Elect` request.
+    pub(crate) fn resign(&self, term: u64) {
+        self.give_up_lease(term);
+        self.lease
+            .pause_appends(term, Instant::now() + self.step_down_timeout * 2);
+        self.set_term(None, false);
     }
 
     /// A leader accepts neither proposals nor reads during a transfer.
@@ -211,20 +231,6 @@ async fn sleep_until(time: Option<Instant>) {
 /// A leadership transfer in progress. It ends when this is dropped, even if the caller is
 /// cancelled.
 pub(crate) struct LeadershipTransferGuard<'a>(&'a Leadership);
-
-impl LeadershipTransferGuard<'_> {
-    /// Steps down in this term and pauses appends, so that the voters' leader leases expire.
-    ///
-    /// The lease is not restored if the transfer fails, because the successor may still receive the
-    /// `Elect` request.
-    pub(crate) fn resign(&self, term: u64) {
-        self.0.give_up_lease(term);
-        self.0
-            .lease
-            .pause_appends(term, Instant::now() + self.0.step_down_timeout * 2);
-        self.0.set_term(None, false);
-    }
-}
 
 impl Drop for LeadershipTransferGuard<'_> {
     fn drop(&mut self) {

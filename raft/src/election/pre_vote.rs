@@ -11,12 +11,13 @@ use std::time::{Duration, Instant};
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_api::raft::v1 as pb;
 use openraft::ServerState;
-use openraft::error::RaftError;
 use openraft::raft::{VoteRequest, VoteResponse};
+use tonic::Status;
 
 use super::leader_contact::LeaderContact;
 use super::leadership::Leadership;
 use crate::config::Timings;
+use crate::fitness::FitnessMonitor;
 use crate::lifecycle::Lifecycle;
 use crate::network::members::Members;
 use crate::network::{Peers, wire};
@@ -25,6 +26,10 @@ use crate::types::{LogId, Member, NodeId, Raft};
 /// Why a replica refuses its vote when it has just started; see [`PreVote::has_just_started`].
 pub(crate) const JUST_STARTED_REASON: &str =
     "the replica has just started, and does not vote until an earlier leader's lease has expired";
+
+const HAS_LEADER_REASON: &str = "it is in contact with a leader";
+/// After this many maximum election timeouts without a leader, an unfit one is better than none.
+const TIMEOUTS_FOR_FITTER: u32 = 3;
 
 /// Decides when this replica starts an election, and which candidates it would vote for.
 pub(crate) struct PreVote {
@@ -38,6 +43,7 @@ pub(crate) struct PreVote {
     /// When this replica last voted for another. Held while openraft decides on a vote.
     pub(crate) voted: tokio::sync::Mutex<Option<Instant>>,
     pub(crate) peers: Peers,
+    pub(crate) fitness: Arc<FitnessMonitor>,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) timings: Timings,
     pub(crate) started: Instant,
@@ -99,7 +105,10 @@ impl PreVote {
                     self.start_election().await;
                     true
                 } else {
-                    self.campaign_after_pre_vote(&voter_sets).await
+                    let yields =
+                        silent_since.elapsed() < self.timings.election_max * TIMEOUTS_FOR_FITTER;
+                    let vitals = yields.then(|| self.fitness.assess().vitals);
+                    self.campaign_after_pre_vote(&voter_sets, vitals).await
                 };
                 // A lost election has collided with another replica's, so the next attempt waits
                 // longer. Repeating a pre-vote disrupts nothing.
@@ -141,9 +150,13 @@ impl PreVote {
     /// contact meanwhile. Responses may be late, and a leader elected in between must not be
     /// deposed. Nor must a candidate for which this replica has just voted, and whose first append
     /// is still in flight.
-    async fn campaign_after_pre_vote(&self, voter_sets: &[BTreeSet<NodeId>]) -> bool {
+    async fn campaign_after_pre_vote(
+        &self,
+        voter_sets: &[BTreeSet<NodeId>],
+        vitals: Option<pb::Vitals>,
+    ) -> bool {
         let last_contact = self.contact.last_contact();
-        if !self.collect_pre_votes(voter_sets).await {
+        if !self.collect_pre_votes(voter_sets, vitals).await {
             return false;
         }
 
@@ -153,7 +166,9 @@ impl PreVote {
         let voted = self.voted.lock().await;
 
         let has_just_voted = voted.is_some_and(|at| at.elapsed() < self.timings.election_min / 2);
-        let campaigns = self.contact.last_contact() == last_contact && !has_just_voted;
+        let campaigns = self.contact.last_contact() == last_contact
+            && !has_just_voted
+            && self.contact.try_stop_following(self.timings.election_min);
         if campaigns {
             self.start_election().await;
         }
@@ -163,9 +178,15 @@ impl PreVote {
     pub(crate) async fn handle_vote_request(
         &self,
         request: VoteRequest<NodeId>,
-    ) -> Result<VoteResponse<NodeId>, RaftError<NodeId>> {
+    ) -> Result<VoteResponse<NodeId>, Status> {
+        let _appending = self.appending.lock().await;
+        if !self.contact.try_stop_following(self.timings.election_min) {
+            return Err(Status::unavailable(HAS_LEADER_REASON));
+        }
+
         let mut voted = self.voted.lock().await;
-        let response = self.raft.vote(request).await?;
+        let response = self.raft.vote(request).await;
+        let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
         if response.vote_granted {
             *voted = Some(Instant::now());
         }
@@ -177,14 +198,21 @@ impl PreVote {
         drop(self.raft.trigger().elect().await);
     }
 
-    async fn collect_pre_votes(&self, voter_sets: &[BTreeSet<NodeId>]) -> bool {
+    async fn collect_pre_votes(
+        &self,
+        voter_sets: &[BTreeSet<NodeId>],
+        vitals: Option<pb::Vitals>,
+    ) -> bool {
         let last_log = self.raft.data_metrics().borrow().last_log;
         let mut others = self.members.all();
         others.retain(|(node, ..)| {
             *node != self.node && voter_sets.iter().any(|voters| voters.contains(node))
         });
         let requests = others.iter().map(|(node, member, _)| async move {
-            (*node, self.request_pre_vote(*node, member, last_log).await)
+            (
+                *node,
+                self.request_pre_vote(*node, member, last_log, vitals).await,
+            )
         });
         let mut answers: FuturesUnordered<_> = requests.collect();
         let mut granted = BTreeSet::from([self.node]);
@@ -208,6 +236,7 @@ impl PreVote {
         node: NodeId,
         member: &Member,
         last_log: Option<LogId>,
+        vitals: Option<pb::Vitals>,
     ) -> bool {
         let Ok(mut client) = self.peers.message_client(&member.address) else {
             return false;
@@ -215,6 +244,7 @@ impl PreVote {
         let request = pb::WouldVoteRequest {
             route: Some(self.peers.route_to(node)),
             last_log: last_log.as_ref().map(wire::encode_log_id),
+            vitals,
         };
         match tokio::time::timeout(self.timings.election_min / 2, client.would_vote(request)).await
         {
@@ -231,7 +261,11 @@ impl PreVote {
 
     /// Why this replica would reject a candidate whose log ends with `last_log`; `None` if it would
     /// grant its vote.
-    pub(crate) fn rejection_reason(&self, last_log: Option<LogId>) -> Option<&'static str> {
+    pub(crate) fn rejection_reason(
+        &self,
+        last_log: Option<LogId>,
+        vitals: Option<pb::Vitals>,
+    ) -> Option<&'static str> {
         if self.leadership.term().is_some() {
             return Some("it is the leader and has a quorum");
         }
@@ -242,15 +276,23 @@ impl PreVote {
         if last_contact
             .is_some_and(|last_contact| Instant::now() < last_contact + self.timings.election_min)
         {
-            return Some("it is in contact with a leader");
+            return Some(HAS_LEADER_REASON);
         }
         if self.has_just_started() {
             return Some(JUST_STARTED_REASON);
         }
 
         // A candidate with an older log may lack committed entries.
-        (last_log < self.raft.data_metrics().borrow().last_log)
-            .then_some("its log is more up to date")
+        let own_log = self.raft.data_metrics().borrow().last_log;
+        if last_log < own_log {
+            return Some("its log is more up to date");
+        }
+
+        // With a shorter log, this replica may be unable to win in the candidate's place.
+        let objection = vitals
+            .filter(|_| last_log == own_log)
+            .and_then(|vitals| self.fitness.assess().find_objection_to(&vitals));
+        objection.map(|_| "it is fitter to lead")
     }
 
     /// Whether a leader lease that this replica acknowledged before it restarted may still be

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::mpsc;
 use std::time::Instant;
 
+use holdfast_statemachine::store::OperationGuard;
 use openraft::storage::LogFlushed;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::oneshot;
@@ -22,6 +23,8 @@ pub enum FlushCallback {
     Entries(LogFlushed<TypeConfig>, Instant, Histogram),
     /// Completes the sync of a leader's own proposals. The histogram is as above.
     Proposals(PendingSync, Instant, Histogram),
+    /// Ends the timing of the sync, and then runs the other callback.
+    Timed(OperationGuard, Box<FlushCallback>),
     /// Wakes a task.
     Task(oneshot::Sender<io::Result<()>>),
     /// Wakes a blocked thread.
@@ -38,6 +41,10 @@ impl raft_log::Callback for FlushCallback {
             FlushCallback::Proposals(syncing, began, seconds) => {
                 seconds.observe(began.elapsed().as_secs_f64());
                 syncing.complete(result);
+            }
+            FlushCallback::Timed(syncing, callback) => {
+                drop(syncing);
+                callback.send(result);
             }
             // The receiver is gone if the replica is stopping.
             FlushCallback::Task(waiter) => drop(waiter.send(result)),

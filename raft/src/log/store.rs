@@ -15,6 +15,7 @@ use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::rules;
+use holdfast_statemachine::store::{Operation, Operations};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, StorageIOError};
 use raft_log::RaftLog;
@@ -28,6 +29,7 @@ use super::unsynced::Unsynced;
 use crate::config::{APPEND_BYTES_MAX, LogWrites};
 use crate::error::Error;
 use crate::storage::data_dir::replace_file;
+use crate::storage::delays::DiskDelays;
 use crate::telemetry::Telemetry;
 use crate::types::{Entry, LogId, Proposal, StorageError, TypeConfig, Vote};
 
@@ -52,6 +54,10 @@ pub struct LogStore {
     unsynced: Unsynced,
     writes: LogWrites,
     telemetry: Arc<Telemetry>,
+    operations: Operations,
+    delays: DiskDelays,
+    /// The last result of [`LogStore::peek_extent`].
+    last_extent: Arc<parking_lot::Mutex<(Option<LogId>, u64)>>,
 }
 
 /// Only an error about the log's bytes is damage. raft-log keeps the kind of an error that the
@@ -106,6 +112,9 @@ impl LogStore {
             unsynced: Unsynced::default(),
             writes: LogWrites::default(),
             telemetry: Arc::default(),
+            operations: Operations::default(),
+            delays: DiskDelays::default(),
+            last_extent: Arc::default(),
         };
 
         // A replica that has forgotten its vote could vote twice in one term.
@@ -126,6 +135,24 @@ impl LogStore {
         LogStore { telemetry, ..self }
     }
 
+    pub(crate) fn with_operations(self, operations: Operations, delays: DiskDelays) -> LogStore {
+        LogStore {
+            operations,
+            delays,
+            ..self
+        }
+    }
+
+    /// The last purged entry and the size on disk. While the log is being written, these are the
+    /// previous values, because that write may hang.
+    pub(crate) fn peek_extent(&self) -> (Option<LogId>, u64) {
+        let mut extent = self.last_extent.lock();
+        if let Ok(log) = self.log.try_read() {
+            *extent = (log.log_state().purged().map(|id| id.0), log.on_disk_size());
+        }
+        *extent
+    }
+
     /// Hands all records so far to raft-log's thread, which writes them, syncs them if `sync` is
     /// set, and notifies `flushed`.
     fn flush(
@@ -134,6 +161,9 @@ impl LogStore {
         sync: bool,
         flushed: Option<FlushCallback>,
     ) -> io::Result<()> {
+        let flushed = flushed.map(|flushed| {
+            FlushCallback::Timed(self.operations.begin(Operation::SyncLog), Box::new(flushed))
+        });
         if self.writes == LogWrites::Queued {
             return log.flush(sync, flushed);
         }
@@ -142,7 +172,9 @@ impl LogStore {
         log.flush(sync, Some(FlushCallback::Thread(sender)))?;
         let result = done.recv().map_err(io::Error::other)?;
         if let Some(flushed) = flushed {
-            raft_log::Callback::send(flushed, result);
+            self.delays.run_after(Operation::SyncLog, || {
+                raft_log::Callback::send(flushed, result);
+            });
         }
         Ok(())
     }
@@ -440,6 +472,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let began = Instant::now();
         let mut bytes = 0;
         let mut first = None;
+        // Beginning a new file accesses the disk on this thread.
+        let _writing = self.operations.begin(Operation::SyncLog);
         let mut are_proposals = true;
 
         let mut log = self.write();

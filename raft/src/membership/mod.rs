@@ -6,6 +6,7 @@
 //! | `rollback_window` | delays a new cluster version after an upgrade |
 //! | `cluster_version` | raises the cluster version once every member supports it |
 //! | `change` | the membership changes that an operator can request |
+//! | `resignation` | makes an unfit leader hand over |
 //! | `transfer` | transfers leadership to another voter |
 //! | `changer` | adds, promotes, moves, replaces and removes members, as leader |
 //! | `repair_plan`, `repair` | decide on and replace members that have come back empty, as leader |
@@ -24,6 +25,7 @@ pub(crate) mod poller;
 mod removal;
 mod repair;
 mod repair_plan;
+mod resignation;
 pub(crate) mod rollback_window;
 mod router;
 mod superseded;
@@ -37,6 +39,7 @@ pub(crate) use removal::{RemovalCheck, ensure_not_removed};
 pub use repair::RepairRound;
 pub(crate) use repair::repair_members;
 pub(crate) use repair_plan::RepairPlanner;
+pub(crate) use resignation::Resignation;
 pub(crate) use router::ChangeRouter;
 pub(crate) use superseded::{SupersededCheck, ensure_not_superseded, mark_superseded};
 pub(crate) use transfer::LeadershipTransfer;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -14,7 +14,9 @@ use crate::network::members::Members;
 use crate::network::{Peers, wire};
 use crate::status::Build;
 use crate::storage::disk::DataDisk;
-use crate::time::wall_clock::{WallClock, clocks_agree};
+use crate::time::deadline::millis;
+use crate::time::leader_clock::CLOCK_TOLERANCE;
+use crate::time::wall_clock::{WallClock, find_majority_time};
 use crate::types::{Member, NodeId};
 
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -81,36 +83,43 @@ impl MemberPoller {
         join_all(requests).await.into_iter().collect()
     }
 
-    /// The time of this replica's wall clock, if it is steady and the steady clocks of a majority
-    /// of voters agree.
+    /// The time that the steady clocks of a majority of voters have reached.
     pub(crate) async fn confirm_clock(&self, own: WallClock) -> Option<Millis> {
-        let now = own.now_if_steady()?;
+        let began = Instant::now();
+        let read_clock = |(node, member, _): (NodeId, Member, bool)| async move {
+            let clock = if node == self.node {
+                own.now_if_steady()
+            } else {
+                self.poll_member(node, &member, POLL_TIMEOUT)
+                    .await?
+                    .steady_clock_ms
+            };
+            // The answers arrive at different times, and are compared as of `began`.
+            clock?.checked_sub(millis(began.elapsed()))
+        };
         let voters = self
             .members
             .all()
             .into_iter()
             .filter(|(_, _, voter)| *voter);
-        let ask = |(node, member, _): (NodeId, Member, bool)| async move {
-            if node == self.node {
-                Some(now)
-            } else {
-                self.poll_member(node, &member, POLL_TIMEOUT)
-                    .await?
-                    .steady_clock_ms
+        let mut answers: FuturesUnordered<_> = voters.map(read_clock).collect();
+        let count = answers.len();
+
+        let mut clocks = Vec::new();
+        let mut majority = None;
+        while let Some(answer) = answers.next().await {
+            clocks.extend(answer);
+            majority = find_majority_time(&clocks, count);
+            // Once a majority agrees, a voter that is down need not be waited for.
+            if majority.is_some_and(|time| {
+                clocks
+                    .iter()
+                    .all(|clock| clock.saturating_sub(time) <= CLOCK_TOLERANCE)
+            }) {
+                break;
             }
-        };
-        let mut answers: FuturesUnordered<_> = voters.map(ask).collect();
-        let mut missing = answers.len() / 2 + 1;
-        while missing > 0 {
-            missing -= usize::from(
-                answers
-                    .next()
-                    .await?
-                    .is_some_and(|theirs| clocks_agree(now, theirs)),
-            );
         }
-        own.now_if_steady()
-            .filter(|later| clocks_agree(now, *later))
+        Some(majority?.saturating_add(millis(began.elapsed())))
     }
 
     /// Returns `None` if the member does not respond in time.

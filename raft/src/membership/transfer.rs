@@ -18,10 +18,11 @@ use super::change::{deadline_error, refused_error};
 use super::poller::MemberPoller;
 use crate::election::Leadership;
 use crate::error::MemberError;
+use crate::fitness::FitnessMonitor;
 use crate::network::members::{Members, matched_index};
 use crate::network::{Peers, wire};
 use crate::request::GroupCommit;
-use crate::types::{Member, NodeId, Raft};
+use crate::types::{Member, NodeId, Raft, Vote};
 
 /// The extra time to wait after a leader lease should have expired.
 const LEASE_MARGIN: Duration = Duration::from_millis(10);
@@ -35,6 +36,7 @@ pub(crate) struct LeadershipTransfer {
     pub(crate) group_commit: Arc<GroupCommit>,
     pub(crate) peers: Peers,
     pub(crate) poller: MemberPoller,
+    pub(crate) fitness: Arc<FitnessMonitor>,
     pub(crate) election_min: Duration,
 }
 
@@ -55,30 +57,66 @@ impl LeadershipTransfer {
             .voter_sets()
             .iter()
             .all(|voters| voters.intersection(&both).count() > voters.len() / 2);
-        let Some(transferring) = self.leadership.begin_transfer() else {
+        let Some(_transferring) = self.leadership.begin_transfer() else {
             return refused_error("a leadership transfer is already in progress");
         };
         // New proposals are rejected, and those in flight finish.
         self.group_commit.drain(deadline).await;
-        let mut metrics = self.raft.metrics();
-        let caught_up = metrics.wait_for(|metrics| {
-            metrics.current_leader != Some(metrics.id)
-                || matched_index(metrics, node) == metrics.last_log_index
-        });
         // Nothing is served meanwhile, so a successor that has failed must not keep the cluster
         // waiting.
         let give_up = deadline.min(Instant::now() + self.election_min * 4);
-        if !matches!(
-            tokio::time::timeout_at(give_up.into(), caught_up).await,
-            Ok(Ok(_))
-        ) {
+        if !self.wait_until_caught_up(node, give_up).await {
             return deadline_error(format!("{} is not up to date", member.name));
         }
         if self.leadership.term() != Some(vote.leader_id.term) {
             return deadline_error("this replica is no longer the leader");
         }
         tracing::info!(to = member.name, "transferring leadership");
-        transferring.resign(vote.leader_id.term);
+        self.hand_over(node, &member, vote, are_quorum, deadline)
+            .await
+    }
+
+    /// Resigns in favour of this voter. Unlike a transfer, this needs neither openraft nor the disk.
+    pub(crate) async fn resign_for(&self, node: NodeId, vote: Vote) -> Result<(), MemberError> {
+        let Some(member) = self.members.get(node) else {
+            return refused_error("the successor is no longer a member");
+        };
+
+        // Another transfer may be in progress, and wait for the very operation that is stuck.
+        let _transferring = self.leadership.begin_transfer();
+        let give_up = Instant::now() + self.election_min / 2;
+        self.group_commit.drain(give_up).await;
+        self.wait_until_caught_up(node, give_up).await;
+
+        let deadline = Instant::now() + self.election_min * 2;
+        self.hand_over(node, &member, vote, false, deadline).await
+    }
+
+    async fn wait_until_caught_up(&self, node: NodeId, deadline: Instant) -> bool {
+        let mut metrics = self.raft.metrics();
+        let caught_up = metrics.wait_for(|metrics| {
+            metrics.current_leader != Some(metrics.id)
+                || matched_index(metrics, node) == metrics.last_log_index
+        });
+        matches!(
+            tokio::time::timeout_at(deadline.into(), caught_up).await,
+            Ok(Ok(_))
+        )
+    }
+
+    /// Gives up the lease, and asks the successor to campaign. Unless these two `are_quorum`, the
+    /// other voters must be free to vote first.
+    async fn hand_over(
+        &self,
+        node: NodeId,
+        member: &Member,
+        vote: Vote,
+        are_quorum: bool,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
+        self.leadership.resign(vote.leader_id.term);
+
+        let mut metrics = self.raft.metrics();
         let elected = async {
             if !are_quorum {
                 tokio::time::sleep(self.election_min + LEASE_MARGIN).await;
@@ -131,18 +169,28 @@ impl LeadershipTransfer {
             .or_else(|_| deadline_error("the leader has only just been elected"))
     }
 
-    /// The first candidate that responds. In an idle cluster, the log of a voter that is down is as
+    /// The first candidate that responds and is no less fit than this replica. In an idle cluster, the log of a voter that is down is as
     /// long as any.
     async fn pick_successor(
         &self,
         to: Option<&str>,
         deadline: Instant,
     ) -> Result<(NodeId, Member), MemberError> {
-        let mut silent = Vec::new();
+        let mut refusals = Vec::new();
         for node in self.rank_candidates(to)? {
             let Some(member) = self.members.get(node) else {
                 continue;
             };
+            let vitals = self.fitness.find_peer(node).unwrap_or_default();
+            if let Some(problem) = self.fitness.assess().find_objection_to(&vitals) {
+                refusals.push(format!(
+                    "{} is unfit to lead: {}",
+                    member.name,
+                    problem.describe(None)
+                ));
+                continue;
+            }
+
             let timeout =
                 (self.election_min * 2).min(deadline.saturating_duration_since(Instant::now()) / 2);
             if node == self.node
@@ -154,16 +202,16 @@ impl LeadershipTransfer {
             {
                 return Ok((node, member));
             }
-            silent.push(format!("{} is unreachable", member.name));
+            refusals.push(format!("{} is unreachable", member.name));
         }
-        refused_error(if silent.is_empty() {
+        refused_error(if refusals.is_empty() {
             "there is no other voter".to_owned()
         } else {
-            silent.join(", ")
+            refusals.join(", ")
         })
     }
 
-    /// The voter of this name, or else all other voters with the most advanced one first.
+    /// The voter of this name, or else all other voters with the fit and most advanced ones first.
     fn rank_candidates(&self, to: Option<&str>) -> Result<Vec<NodeId>, MemberError> {
         if let Some(name) = to {
             let (node, voter) = self.members.find_unique_by_name(name)?;
@@ -181,7 +229,14 @@ impl LeadershipTransfer {
             .collect();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
-        others.sort_by_key(|node| Reverse(matched_index(&metrics, *node)));
+        let fitness = self.fitness.assess();
+        others.sort_by_cached_key(|node| {
+            let is_fit = self
+                .fitness
+                .find_peer(*node)
+                .is_some_and(|vitals| fitness.is_peer_fit(&vitals));
+            Reverse((is_fit, matched_index(&metrics, *node)))
+        });
         Ok(others)
     }
 }

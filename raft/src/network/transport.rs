@@ -31,6 +31,7 @@ use tonic::{Code, Status};
 
 use super::peers::Peers;
 use super::wire;
+use crate::fitness::FitnessMonitor;
 use crate::log::Unsynced;
 use crate::snapshot::{SnapshotTransfers, set_aside_if_broken};
 use crate::storage::applied::Applied;
@@ -45,8 +46,6 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const SNAPSHOT_PART_BYTES: usize = 256 << 10;
 /// An append with this many bytes of entries uses the bulk connection.
 const BULK_BYTES: usize = 64 << 10;
-/// The maximum number of unacknowledged heartbeats during a bulk transfer.
-const HEARTBEATS_MAX: usize = 8;
 /// How long a new commit index waits to be piggybacked on the next entries.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
@@ -68,25 +67,46 @@ pub(crate) struct Network {
     pub(crate) applied: watch::Receiver<Applied>,
     /// The origin of the timestamp in each append.
     pub(crate) started: Instant,
-    /// openraft, which is asked whether it still leads. The pointer is weak because openraft owns
+    /// openraft, which knows the membership. The pointer is weak because openraft owns
     /// this network.
     pub(crate) raft: Weak<OnceLock<Raft>>,
     pub(crate) telemetry: Arc<Telemetry>,
+    /// Records the peers' vitals.
+    pub(crate) fitness: Arc<FitnessMonitor>,
+}
+
+impl Network {
+    fn build_peer(&self, target: NodeId, member: &Member) -> Peer {
+        Peer {
+            network: self.clone(),
+            address: member.address.clone(),
+            target,
+            is_reachable: Arc::new(AtomicBool::new(true)),
+            round_trip: self.telemetry.metrics.round_trip_histogram(&member.name),
+        }
+    }
+
+    /// Renews the lease with one member, without openraft.
+    pub(crate) async fn send_keep_alive(self, target: NodeId, member: Member, vote: Vote) {
+        // An append without entries or a previous one conflicts with no log and commits nothing.
+        let heartbeat = AppendEntriesRequest {
+            vote,
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let peer = self.build_peer(target, &member);
+        if let Err(error) = peer.append(heartbeat, AppendKind::KeepAlive).await {
+            tracing::trace!(member = member.name, %error, "a keep-alive failed");
+        }
+    }
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerNetwork;
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> PeerNetwork {
-        let is_reachable = Arc::new(AtomicBool::new(true));
-        let round_trip = self.telemetry.metrics.round_trip_histogram(&member.name);
-        let peer = Peer {
-            network: self.clone(),
-            address: member.address.clone(),
-            target,
-            is_reachable,
-            round_trip,
-        };
+        let peer = self.build_peer(target, member);
         PeerNetwork {
             peer,
             in_flight: None,
@@ -130,7 +150,6 @@ struct InFlightAppend {
     prev: Option<LogId>,
     /// The last entry that the peer has if it accepts the append.
     last: Option<LogId>,
-    size: AppendSize,
     /// The one task that sends it. Dropping this aborts the task.
     answer: JoinSet<Result<AppendEntriesResponse<NodeId>, RpcError>>,
 }
@@ -153,7 +172,7 @@ impl PeerNetwork {
                 drop(
                     tokio::time::timeout(
                         peer.network.lease_time,
-                        peer.append(request, AppendSize::Small),
+                        peer.append(request, AppendKind::Small),
                     )
                     .await,
                 );
@@ -161,8 +180,7 @@ impl PeerNetwork {
         });
     }
 
-    /// Sends an append, or waits for the response to the one in flight. Heartbeats continue during
-    /// a bulk append.
+    /// Sends an append, or waits for the response to the one in flight.
     async fn send_or_await_append(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -177,7 +195,7 @@ impl PeerNetwork {
                 .as_ref()
                 .is_some_and(|it| it.vote == vote && it.last != it.prev)
         {
-            return self.peer.append(request, AppendSize::Small).await;
+            return self.peer.append(request, AppendKind::Small).await;
         }
         let wanted = request
             .entries
@@ -191,23 +209,17 @@ impl PeerNetwork {
             .filter(|append| (append.vote, append.prev) == (vote, prev) && is_reusable(append));
         let append = self.in_flight.insert(repeated.unwrap_or_else(|| {
             let peer = self.peer.clone();
-            let size = AppendSize::from_entries(&request.entries);
+            let kind = AppendKind::from_entries(&request.entries);
             let mut answer = JoinSet::new();
-            answer.spawn(async move { peer.append(request, size).await });
+            answer.spawn(async move { peer.append(request, kind).await });
             InFlightAppend {
                 vote,
                 prev,
                 last: wanted,
-                size,
                 answer,
             }
         }));
-        let answer = tokio::select! {
-            answer = append.answer.join_next() => answer,
-            () = self.peer.send_heartbeats(vote), if append.size == AppendSize::Bulk => {
-                unreachable!("heartbeats do not end by themselves")
-            }
-        };
+        let answer = append.answer.join_next().await;
         let last = append.last;
         self.in_flight = None;
         match answer {
@@ -222,23 +234,24 @@ impl PeerNetwork {
     }
 }
 
-/// The size of an append, which decides over which connection it is sent.
+/// The kind of an append. Bulk appends have their own connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AppendSize {
+enum AppendKind {
     Small,
     Bulk,
+    KeepAlive,
 }
 
-impl AppendSize {
-    fn from_entries(entries: &[Entry]) -> AppendSize {
+impl AppendKind {
+    fn from_entries(entries: &[Entry]) -> AppendKind {
         let bytes = |entry: &Entry| match &entry.payload {
             EntryPayload::Normal(proposal) => proposal.bytes.len(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         };
         if entries.iter().map(bytes).sum::<usize>() < BULK_BYTES {
-            AppendSize::Small
+            AppendKind::Small
         } else {
-            AppendSize::Bulk
+            AppendKind::Bulk
         }
     }
 }
@@ -279,7 +292,7 @@ impl Peer {
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-        size: AppendSize,
+        kind: AppendKind,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
         if let Some(commit) = request.leader_commit {
             let synced = self.network.unsynced.wait_until_synced(commit.index).await;
@@ -295,20 +308,26 @@ impl Peer {
         let leader_ms = millis(sent - self.network.started);
         let progress = self.leader_progress(term);
         let request = wire::encode_append_request(request, self.route(), leader_ms, progress);
-        let request = request.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+        let mut request = request.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+        request.is_keep_alive = kind == AppendKind::KeepAlive;
         let peers = &self.network.peers;
-        let client = if size == AppendSize::Bulk {
+        let client = if kind == AppendKind::Bulk {
             peers.bulk_client(&self.address)
         } else {
             peers.message_client(&self.address)
         };
         let mut client = client.map_err(|status| self.to_rpc_error(&status))?;
         let response = client.append(request).await;
-        self.log_reachability_change(response.as_ref().err());
+        if kind != AppendKind::KeepAlive {
+            self.log_reachability_change(response.as_ref().err());
+        }
         let response = response
             .map_err(|status| self.to_rpc_error(&status))?
             .into_inner();
         self.round_trip.observe(sent.elapsed().as_secs_f64());
+        self.network
+            .fitness
+            .record_peer(self.target, response.vitals);
         self.network
             .lease
             .set_peer_clock(self.target, response.clock);
@@ -363,52 +382,6 @@ impl Peer {
             now,
         )?;
         (now < renewed + network.lease_time).then_some(pb::Progress { answered, applied })
-    }
-
-    /// Whether openraft is running and still leads with this vote.
-    async fn is_still_leader(&self, vote: Vote) -> bool {
-        let raft = self.network.raft.upgrade();
-        let Some(raft) = raft.as_ref().and_then(|raft| raft.get()) else {
-            return false;
-        };
-        let asked = raft.with_raft_state(move |state| *state.vote_ref() == vote);
-        matches!(
-            tokio::time::timeout(self.network.heartbeat, asked).await,
-            Ok(Ok(true))
-        )
-    }
-
-    /// Sends heartbeats for as long as this is polled, openraft answers, and this replica leads.
-    ///
-    /// While a peer is sent a snapshot, or installs it, openraft 0.9.25 sends it nothing else
-    /// (`ReplicationHandler::send_to_target`). Without these heartbeats the peer would start an
-    /// election.
-    async fn send_heartbeats(&self, vote: Vote) {
-        // Over a slow link a response takes longer than a heartbeat, and it still renews the lease.
-        let mut unanswered = JoinSet::new();
-        let mut ticks = tokio::time::interval(self.network.heartbeat);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            ticks.tick().await;
-            while unanswered.try_join_next().is_some() {}
-            if unanswered.len() == HEARTBEATS_MAX || !self.is_still_leader(vote).await {
-                continue;
-            }
-            // An append without entries or a previous one conflicts with no log and commits
-            // nothing.
-            let heartbeat = AppendEntriesRequest {
-                vote,
-                prev_log_id: None,
-                entries: Vec::new(),
-                leader_commit: None,
-            };
-            let peer = self.clone();
-            unanswered.spawn(async move {
-                if let Err(error) = peer.append(heartbeat, AppendSize::Small).await {
-                    tracing::debug!(target = peer.target, %error, "a heartbeat failed during a bulk transfer");
-                }
-            });
-        }
     }
 
     async fn send_snapshot(
@@ -580,7 +553,6 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
         let peer = &self.peer;
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            () = peer.send_heartbeats(vote) => unreachable!("heartbeats do not end by themselves"),
             sent = tokio::time::timeout(timeout, peer.send_snapshot(vote, snapshot)) => sent.unwrap_or_else(|_| {
                 let id = peer.network.node;
                 let target = peer.target;

@@ -109,6 +109,7 @@ pub(crate) fn encode_append_request(
         committed: request.leader_commit.as_ref().map(encode_log_id),
         leader_ms,
         progress,
+        is_keep_alive: false,
     })
 }
 
@@ -164,6 +165,7 @@ fn decode_log_entry(entry: pb::LogEntry) -> Result<Entry, Status> {
 pub(crate) fn encode_append_response(
     response: &AppendEntriesResponse<NodeId>,
     clock: u64,
+    vitals: pb::Vitals,
 ) -> pb::AppendResponse {
     use pb::append_response::{Conflict, Done, Result};
     let result = match response {
@@ -178,6 +180,7 @@ pub(crate) fn encode_append_response(
     pb::AppendResponse {
         result: Some(result),
         clock,
+        vitals: Some(vitals),
     }
 }
 

@@ -29,11 +29,13 @@ use crate::types::{ClusterId, NodeId};
 
 /// How long a stopping replica waits for the append in progress. Only a hung disk takes longer.
 const APPEND_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the status waits for the commit index, before it shows the applied index instead.
+const COMMIT_INDEX_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The handle to a replica, for proposals, reads and membership changes. Clones share the replica.
 #[derive(Clone)]
 pub struct Node {
-    replica: Arc<Replica>,
+    pub(super) replica: Arc<Replica>,
     revision: watch::Receiver<Revision>,
 }
 
@@ -278,6 +280,7 @@ impl Node {
         let rules_hold = replica
             .store
             .read(|ledger| ledger.tables().settings().rules_hold);
+        let (purged, log_bytes) = replica.log.peek_extent();
         let mut status = Status {
             cluster: replica.peers.cluster(),
             node: replica.node_id(),
@@ -295,12 +298,12 @@ impl Node {
                 .newest()
                 .and_then(|(meta, _)| meta.last_log_id)
                 .map(|id| id.index),
-            purged: replica.log.purged().map(|id| id.index),
+            purged: purged.map(|id| id.index),
             revision: applied.revision,
             rules: replica
                 .builds
                 .rules_status(applied.rules, rules_hold, &replica.rollback_window),
-            log_bytes: replica.log.disk_bytes(),
+            log_bytes,
             clock_skew_ms: applied.stamped.map(|(ledger, since)| {
                 let ledger =
                     i128::from(ledger) + i128::try_from(since.elapsed().as_millis()).unwrap_or(0);
@@ -315,12 +318,14 @@ impl Node {
             members: Vec::new(),
         };
         if let Some(running) = replica.running() {
-            status.committed = running
+            // openraft does not respond while it waits for the disk.
+            let committed = running
                 .raft
-                .with_raft_state(|state| state.committed.map(|id| id.index))
-                .await
-                .ok()
-                .flatten();
+                .with_raft_state(|state| state.committed.map(|id| id.index));
+            status.committed = match tokio::time::timeout(COMMIT_INDEX_TIMEOUT, committed).await {
+                Ok(committed) => committed.ok().flatten(),
+                Err(_) => status.applied,
+            };
             self.fill_raft_status(running, &mut status);
         }
         status

@@ -3,6 +3,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `running`, `replica` | the parts that run within a Raft cluster; the replica's files |
+//! | `health` | the handle's methods for the replica's fitness |
 //! | `housekeeping` | periodic work |
 //! | `startup` | starts openraft, and gives each part what it uses |
 //! | `restore` | makes a one-member cluster from a snapshot, an archive or a surviving replica |
@@ -15,7 +16,8 @@
 
 pub(crate) mod bootstrap;
 mod handle;
-pub(crate) mod housekeeping;
+pub(crate) mod health;
+mod housekeeping;
 mod member_repair;
 pub(crate) mod migrate;
 mod obsolete_data;

@@ -9,7 +9,7 @@ use holdfast_statemachine::Command;
 use holdfast_statemachine::codec::{self, Kind};
 use holdfast_statemachine::snapshot::SYNC_BYTES;
 use openraft::Snapshot;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::io::AsyncWriteExt;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -22,7 +22,7 @@ use crate::membership::{ChangeOutcome, MemberChange};
 use crate::network::{refusal, wire};
 use crate::request::Proposed;
 use crate::snapshot::verify_snapshot;
-use crate::types::{SnapshotFile, SnapshotMeta};
+use crate::types::{NodeId, SnapshotFile, SnapshotMeta, TypeConfig};
 
 /// The gRPC service for peer RPCs.
 #[derive(Clone)]
@@ -83,6 +83,38 @@ impl PeerService {
             )));
         }
         Ok(replica)
+    }
+
+    /// Hands an append to openraft, after the one before.
+    async fn append_in_turn(
+        &self,
+        replica: &Replica,
+        request: AppendEntriesRequest<TypeConfig>,
+        leader_time: LeaderTime,
+    ) -> Result<AppendEntriesResponse<NodeId>, Status> {
+        // If the disk is slow, the leader times out an append and resends it while openraft still
+        // handles the first. So the first runs to completion in its own task, and the next one
+        // waits for it.
+        let appending = replica.appending.clone().lock_owned().await;
+        // It may have stopped meanwhile.
+        self.replica()?;
+        let raft = expect_running(replica).raft.clone();
+        let contact = replica.contact.clone();
+        let answered = tokio::spawn(async move {
+            let _appending = appending;
+            let leader = request.vote;
+            let response = raft.append_entries(request).await;
+            if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_)))
+            {
+                contact.set_leader_time(leader_time);
+                contact.record_contact(leader, Instant::now());
+            }
+            response
+        });
+        let response = answered
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
+        response.map_err(|error| Status::unavailable(error.to_string()))
     }
 
     /// Writes a snapshot to a file and checks it. A snapshot of a newer build is fatal, because
@@ -166,8 +198,7 @@ impl pb::peer_server::Peer for PeerService {
         let response = running
             .pre_vote
             .handle_vote_request(wire::decode_vote_request(&request)?)
-            .await;
-        let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+            .await?;
         if response.vote_granted {
             running
                 .leadership
@@ -185,7 +216,7 @@ impl pb::peer_server::Peer for PeerService {
         let last_log = request.last_log.as_ref().map(wire::decode_log_id);
         let why_not = expect_running(&replica)
             .pre_vote
-            .rejection_reason(last_log)
+            .rejection_reason(last_log, request.vitals)
             .unwrap_or_default();
         Ok(Response::new(pb::WouldVoteResponse {
             why_not: why_not.to_owned(),
@@ -199,41 +230,29 @@ impl pb::peer_server::Peer for PeerService {
         let request = request.into_inner();
         let received = Instant::now();
         let replica = self.check_route(request.route)?;
-        let running = expect_running(&replica);
         if let Some(newer) = wire::find_newer_format_error(&request) {
             replica.lifecycle.report_fatal(&newer);
             return Err(Status::failed_precondition(newer.to_string()));
         }
         let millis = request.leader_ms;
         let progress = request.progress;
+        let is_keep_alive = request.is_keep_alive && request.entries.is_empty();
         let request = wire::decode_append_request(request)?;
         let leader_time = LeaderTime {
             term: request.vote.leader_id.term,
             millis,
             received,
         };
-        // If the disk is slow, the leader times out an append and resends it while openraft still
-        // handles the first. So the first runs to completion in its own task, and the next one
-        // waits for it.
-        let appending = replica.appending.clone().lock_owned().await;
-        // It may have stopped meanwhile.
-        self.replica()?;
-        let raft = running.raft.clone();
-        let contact = replica.contact.clone();
-        let answered = tokio::spawn(async move {
-            let _appending = appending;
-            let response = raft.append_entries(request).await;
-            if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_)))
-            {
-                contact.set_leader_time(leader_time);
-                contact.record_contact(Instant::now());
-            }
-            response
-        });
-        let response = answered
-            .await
-            .map_err(|error| Status::internal(error.to_string()))?;
-        let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+
+        let response = if is_keep_alive
+            && replica
+                .contact
+                .try_record_keep_alive(request.vote, received)
+        {
+            AppendEntriesResponse::Success
+        } else {
+            self.append_in_turn(&replica, request, leader_time).await?
+        };
         if let Some(progress) =
             progress.filter(|_| !matches!(response, AppendEntriesResponse::HigherVote(_)))
         {
@@ -245,6 +264,7 @@ impl pb::peer_server::Peer for PeerService {
         Ok(Response::new(wire::encode_append_response(
             &response,
             replica.contact.clock(Instant::now()),
+            replica.fitness.assess().vitals,
         )))
     }
 
@@ -431,6 +451,7 @@ impl pb::peer_server::Peer for PeerService {
                 "this replica has seen another leader or candidate",
             ));
         }
+        replica.contact.try_stop_following(Duration::ZERO);
         let asked = running.raft.trigger().elect().await;
         asked.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(pb::ElectResponse {}))

@@ -15,6 +15,7 @@ use crate::config::NodeConfig;
 use crate::divergence::{Checkpoints, Marks, ensure_not_diverged};
 use crate::election::LeaderContact;
 use crate::error::Error;
+use crate::fitness::FitnessMonitor;
 use crate::lifecycle::{Lifecycle, Tasks};
 use crate::log::LogStore;
 use crate::membership::cluster_version::MemberBuilds;
@@ -29,6 +30,7 @@ use crate::storage::data_dir::{
     ClusterRecord, DirLock, Identity, PreviousMembers, ensure_not_first_format,
     ensure_not_half_restored,
 };
+use crate::storage::delays::DiskDelays;
 use crate::storage::disk::{DataDisk, DiskReserve, Watermark};
 use crate::telemetry::Telemetry;
 use crate::time::leader_clock::wall_clock_ms;
@@ -51,6 +53,8 @@ pub(crate) struct Replica {
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) contact: Arc<LeaderContact>,
     pub(crate) disk: DataDisk,
+    pub(crate) delays: DiskDelays,
+    pub(crate) fitness: Arc<FitnessMonitor>,
     /// The file system of the data directory, if the status warns of it.
     pub(crate) ephemeral_storage: Option<&'static str>,
     pub(crate) reserve: Arc<DiskReserve>,
@@ -109,7 +113,10 @@ impl Replica {
         )?);
         let store = Arc::new(open_store(&dir, &config.name, &log, &snapshots)?);
         let machine = StateMachine::new(store.clone(), snapshots.clone())?;
-        let log = log.with_telemetry(machine.telemetry());
+        let operations = store.operations().clone();
+        let log = log
+            .with_telemetry(machine.telemetry())
+            .with_operations(operations.clone(), machine.delays.clone());
         // openraft 0.9.25 purges a log that ends before the ledger
         // (`StorageHelper::get_initial_state`), and expects a snapshot of what it purges. Only a
         // disk that has lost synced records leaves such a log.
@@ -136,7 +143,9 @@ impl Replica {
             previous_members: PreviousMembers::load(&dir)?,
             telemetry: machine.telemetry(),
             contact: Arc::default(),
-            disk,
+            disk: disk.with_operations(operations.clone()),
+            delays: machine.delays.clone(),
+            fitness: Arc::new(FitnessMonitor::new(operations, config.timings.election_min)),
             ephemeral_storage,
             reserve,
             watermark: Arc::new(Watermark::new(&config.name, config.disk_watermark)),

@@ -7,12 +7,12 @@ use super::replica::Replica;
 use super::running::Running;
 use crate::config::NodeConfig;
 use crate::divergence::{DivergenceDetector, FileCheck, RowComparer};
-use crate::election::{Leadership, PreVote};
+use crate::election::{Leadership, PreVote, probes, send_keep_alives};
 use crate::error::Error;
 use crate::membership::cluster_version::VersionUpgrader;
 use crate::membership::poller::MemberPoller;
 use crate::membership::{
-    ChangeRouter, LeadershipTransfer, MemberChanger, RemovalCheck, SupersededCheck,
+    ChangeRouter, LeadershipTransfer, MemberChanger, RemovalCheck, Resignation, SupersededCheck,
 };
 use crate::network::Network;
 use crate::network::members::Members;
@@ -21,6 +21,7 @@ use crate::request::{ConfirmClock, GroupCommit, Proposer, Timers};
 use crate::snapshot::{ScheduleInputs, SnapshotSchedule};
 use crate::state_machine::StateMachine;
 use crate::status::Phase;
+use crate::storage::compaction::Compaction;
 use crate::storage::data_dir::{ClusterRecord, read_bootstrap_version};
 use crate::time::deadline::millis;
 use crate::time::leader_lease::LeaderLease;
@@ -37,9 +38,9 @@ impl Replica {
         let Some(machine) = self.take_state_machine() else {
             return Ok(());
         };
-        let lease = Arc::new(LeaderLease::default());
-        let raft = self.start_raft(machine, lease.clone()).await?;
-        let running = Startup::new(self, raft, lease).run();
+        let network = self.build_network();
+        let raft = self.start_raft(machine, network.clone()).await?;
+        let running = Startup::new(self, raft, network.lease.clone()).run(network);
         if self.running.set(running).is_err() {
             unreachable!("the state machine is taken once");
         }
@@ -48,15 +49,12 @@ impl Replica {
         Ok(())
     }
 
-    async fn start_raft(
-        &self,
-        machine: StateMachine,
-        lease: Arc<LeaderLease>,
-    ) -> Result<Raft, Error> {
-        let network = Network {
+    fn build_network(&self) -> Network {
+        Network {
             peers: self.peers.clone(),
             node: self.node_id(),
-            lease,
+            lease: Arc::default(),
+            fitness: self.fitness.clone(),
             transfers: self.transfers.clone(),
             unsynced: self.log.unsynced(),
             heartbeat: self.config.timings.heartbeat,
@@ -65,7 +63,10 @@ impl Replica {
             started: self.started,
             raft: Arc::downgrade(&self.raft),
             telemetry: self.telemetry.clone(),
-        };
+        }
+    }
+
+    async fn start_raft(&self, machine: StateMachine, network: Network) -> Result<Raft, Error> {
         let config = Arc::new(raft_config(&self.config)?);
         let raft = Raft::new(self.node_id(), config, network, self.log.clone(), machine).await;
         let raft = raft.map_err(|error| Error::Raft(error.to_string()))?;
@@ -102,7 +103,7 @@ impl Startup<'_> {
         }
     }
 
-    fn run(self) -> Running {
+    fn run(self, network: Network) -> Running {
         let Startup {
             replica,
             raft,
@@ -115,6 +116,7 @@ impl Startup<'_> {
             replica.store.clone(),
             limits,
             leadership.subscribe(),
+            replica.applied.clone(),
             self.build_clock_confirmer(),
         );
         let (reads, rounds) =
@@ -145,6 +147,13 @@ impl Startup<'_> {
         );
         tasks.spawn(pre_vote.clone().run_election_timer());
         tasks.spawn(housekeeping.run());
+        tasks.spawn(send_keep_alives(
+            network,
+            self.members.clone(),
+            leadership.clone(),
+        ));
+        self.spawn_fitness_tasks(&group_commit);
+        tasks.spawn(self.build_compaction().run());
         tasks.spawn(self.build_removal_check().run());
         tasks.spawn(self.build_superseded_check().run());
         tasks.spawn(self.build_timers(&group_commit).run());
@@ -170,6 +179,46 @@ impl Startup<'_> {
             reads,
             member_changes,
             comparison,
+        }
+    }
+
+    fn spawn_fitness_tasks(&self, group_commit: &Arc<GroupCommit>) {
+        let Replica {
+            tasks,
+            fitness,
+            applied,
+            peers,
+            config,
+            ..
+        } = self.replica;
+        let resignation = Resignation {
+            transfer: self.build_leadership_transfer(group_commit),
+            applied: applied.clone(),
+            interval: config.timings.heartbeat,
+        };
+
+        tasks.spawn(resignation.run());
+        tasks.spawn(probes::probe_apply(
+            self.raft.clone(),
+            applied.clone(),
+            fitness.clone(),
+        ));
+        tasks.spawn(probes::probe_leader(
+            self.members.clone(),
+            peers.clone(),
+            fitness.clone(),
+        ));
+        tasks.spawn(probes::log_fitness_changes(fitness.clone()));
+    }
+
+    fn build_compaction(&self) -> Compaction {
+        let replica = self.replica;
+        Compaction {
+            store: replica.store.clone(),
+            disk: replica.disk.clone(),
+            disk_watermark: replica.config.disk_watermark,
+            lifecycle: replica.lifecycle.clone(),
+            failures: replica.telemetry.compactions_failed.clone(),
         }
     }
 
@@ -222,6 +271,7 @@ impl Startup<'_> {
             contact: replica.contact.clone(),
             appending: replica.appending.clone(),
             voted: tokio::sync::Mutex::default(),
+            fitness: replica.fitness.clone(),
             peers: replica.peers.clone(),
             lifecycle: replica.lifecycle.clone(),
             timings: replica.config.timings.clone(),
@@ -266,6 +316,7 @@ impl Startup<'_> {
             disk_watermark: replica.config.disk_watermark,
             lifecycle: replica.lifecycle.clone(),
             interval: replica.config.timings.file_check,
+            skipped: replica.telemetry.file_checks_skipped.clone(),
         }
     }
 
@@ -341,6 +392,7 @@ impl Startup<'_> {
             group_commit: group_commit.clone(),
             peers: self.replica.peers.clone(),
             poller: self.build_poller(),
+            fitness: self.replica.fitness.clone(),
             election_min: self.replica.config.timings.election_min,
         }
     }

@@ -17,17 +17,20 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::Limits;
 use crate::error::ProposeError;
+use crate::storage::applied::Applied;
 use crate::telemetry::Traces;
 use crate::time::leader_clock::{
-    LeaderClock, TRUSTED_CLOCK_LEAD_MAX, catch_up_entry_count, wall_clock_ms,
+    CLOCK_TOLERANCE, LeaderClock, catch_up_entry_count, wall_clock_ms,
 };
 use crate::types::{Member, NodeId, Proposal, Raft, TypeConfig};
 
-/// The minimum interval between two attempts in a term to confirm the wall clock. Each attempt
-/// delays commands.
+/// The pause before the voters are asked for the time again, if their answer has left this
+/// replica's wall clock in doubt. Asking delays commands.
 const CLOCK_CONFIRM_INTERVAL: Duration = Duration::from_secs(10);
+/// Without an answer after a downtime, new periods would begin in the past.
+const CLOCK_CONFIRM_ATTEMPTS: usize = 3;
 
-/// Returns the wall clock's time if a majority of voters confirm it.
+/// Returns the time that the clocks of a majority of voters have reached.
 pub(crate) type ConfirmClock = Box<dyn Fn() -> BoxFuture<'static, Option<Millis>> + Send + Sync>;
 
 /// The result of a proposal.
@@ -50,6 +53,7 @@ pub(crate) struct GroupCommit {
     waiting: Arc<QueueSize>,
     /// The number of callers that are waiting for a result.
     unanswered: watch::Sender<usize>,
+    leadership: watch::Receiver<Option<u64>>,
 }
 
 /// The number and total size of the queued commands.
@@ -95,6 +99,7 @@ impl GroupCommit {
         store: Arc<Store>,
         limits: Limits,
         leadership: watch::Receiver<Option<u64>>,
+        applied: watch::Receiver<Applied>,
         confirm_clock: ConfirmClock,
     ) -> (GroupCommit, impl Future<Output = ()> + Send) {
         let (queue, incoming) = mpsc::unbounded_channel();
@@ -103,7 +108,8 @@ impl GroupCommit {
             raft,
             store,
             limits: limits.clone(),
-            leadership,
+            leadership: leadership.clone(),
+            applied,
             clock: LeaderClock::default(),
             confirm_clock,
             last_clock_check: None,
@@ -119,6 +125,7 @@ impl GroupCommit {
                 limits,
                 waiting,
                 unanswered: watch::Sender::new(0),
+                leadership,
             },
             batcher.run(),
         )
@@ -147,7 +154,15 @@ impl GroupCommit {
         self.queue
             .send(caller)
             .map_err(|_| ProposeError::Stopping)?;
-        match tokio::time::timeout_at(deadline.into(), answer).await {
+
+        let mut leadership = self.leadership.clone();
+        let answer = tokio::select! {
+            biased;
+            answer = tokio::time::timeout_at(deadline.into(), answer) => answer,
+            // Without the lease, this replica may never learn the outcome.
+            Ok(_) = leadership.wait_for(Option::is_none) => return Err(lease_end_error(&claim)),
+        };
+        match answer {
             Ok(Ok(answer)) => answer,
             // The batcher ended while the commands were in its queue.
             Ok(Err(_)) if claim.try_claim(ABANDONED) => Err(ProposeError::Stopping),
@@ -228,8 +243,9 @@ struct Batcher {
     limits: Limits,
     leadership: watch::Receiver<Option<u64>>,
     clock: LeaderClock,
+    applied: watch::Receiver<Applied>,
     confirm_clock: ConfirmClock,
-    /// The term and the time of the last call of `confirm_clock`.
+    /// The term and the time of the last call of `confirm_clock` that has left a doubt.
     last_clock_check: Option<(u64, Instant)>,
     /// The term of the last entry that was proposed, and the ledger's time once that entry is
     /// applied.
@@ -256,8 +272,7 @@ impl Batcher {
                     None => return,
                 },
                 // After this replica has lost leadership, the outcome of entries in flight may stay
-                // unknown for long. Their callers go on waiting, and later callers must not wait
-                // behind them.
+                // unknown for long. Later callers must not wait behind them.
                 changed = self.leadership.changed() => {
                     if changed.is_err() {
                         return;
@@ -276,7 +291,7 @@ impl Batcher {
     /// Proposes one entry with the commands of `first` and of as many other callers as fit.
     async fn propose_batch(&mut self, first: QueuedProposal) {
         // This may wait, so it comes before the check of the callers' deadlines.
-        self.confirm_clock_if_far_ahead().await;
+        self.synchronize_clock().await;
         let callers = self.collect_batch(first);
         let Some(term) = *self.leadership.borrow() else {
             let leader = self.raft.metrics().borrow().current_leader;
@@ -308,35 +323,43 @@ impl Batcher {
         }
     }
 
-    fn leader_time(&mut self, term: u64) -> Millis {
-        self.clock.now(term, || {
-            self.store.read(|ledger| ledger.tables().clock().time)
-        })
+    /// A lower bound for the time now, from the applied entries. 0 if the ledger is empty.
+    fn estimate_ledger_time(&self) -> Millis {
+        self.applied.borrow().ledger_now()
     }
 
-    /// Asks the voters to confirm a wall clock that is too far ahead to be trusted, as it is after
-    /// a long downtime.
-    async fn confirm_clock_if_far_ahead(&mut self) {
+    fn leader_time(&mut self, term: u64) -> Millis {
+        self.clock.now(term, self.estimate_ledger_time())
+    }
+
+    /// Asks the voters for the time if this replica's wall clock differs from the ledger's. Either
+    /// that clock is wrong, or the cluster was down.
+    async fn synchronize_clock(&mut self) {
         let Some(term) = *self.leadership.borrow() else {
             return;
         };
-        let checked_recently = self.last_clock_check.is_some_and(|(last_clock_check, at)| {
-            last_clock_check == term && at.elapsed() < CLOCK_CONFIRM_INTERVAL
-        });
-        if checked_recently
-            || wall_clock_ms().saturating_sub(self.leader_time(term)) <= TRUSTED_CLOCK_LEAD_MAX
-        {
+        let has_just_asked = self
+            .last_clock_check
+            .is_some_and(|(of_term, at)| of_term == term && at.elapsed() < CLOCK_CONFIRM_INTERVAL);
+        if has_just_asked || self.matches_wall_clock(term) {
             return;
         }
-        if let Some(wall) = (self.confirm_clock)().await {
-            let seconds = wall.saturating_sub(self.leader_time(term)) / 1_000;
-            tracing::warn!(
-                seconds,
-                "a majority of clocks is far ahead of the ledger; advancing the ledger's time"
-            );
-            self.clock.trust_wall_clock(term, wall);
+
+        for _ in 0..CLOCK_CONFIRM_ATTEMPTS {
+            let Some(confirmed) = (self.confirm_clock)().await else {
+                continue;
+            };
+            tracing::debug!(confirmed, "a majority of clocks has reached this time");
+            self.clock
+                .advance_to(term, self.estimate_ledger_time().max(confirmed));
+            break;
         }
-        self.last_clock_check = Some((term, Instant::now()));
+        self.last_clock_check = (!self.matches_wall_clock(term)).then(|| (term, Instant::now()));
+    }
+
+    fn matches_wall_clock(&mut self, term: u64) -> bool {
+        let has_time = self.estimate_ledger_time() > 0 || self.clock.is_running(term);
+        has_time && wall_clock_ms().abs_diff(self.leader_time(term)) <= CLOCK_TOLERANCE
     }
 
     /// Proposes empty entries if the ledger's time is far behind the leader's, because one entry
@@ -390,6 +413,16 @@ impl Batcher {
             next = self.incoming.try_recv().ok();
         }
         callers
+    }
+}
+
+fn lease_end_error(claim: &Claim) -> ProposeError {
+    if claim.try_claim(ABANDONED) {
+        ProposeError::NotLeader { leader: None }
+    } else {
+        ProposeError::Unknown {
+            why: "this replica lost its leadership".to_owned(),
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_statemachine::{Store, TIME_STEP_MAX};
+use holdfast_statemachine::{Millis, Store, TIME_STEP_MAX};
 use tokio::sync::watch;
 
 use super::group_commit::GroupCommit;
@@ -12,7 +12,7 @@ use crate::config::Timings;
 use crate::election::Leadership;
 use crate::storage::applied::Applied;
 use crate::storage::disk::Watermark;
-use crate::time::leader_clock::{TRUSTED_CLOCK_LEAD_MAX, wall_clock_ms};
+use crate::time::leader_clock::{CLOCK_TOLERANCE, follow_wall_clock, wall_clock_ms};
 
 /// The minimum interval between two attempts to apply expired deadlines. The first may have no
 /// effect, because the leader's clock may be slightly behind the ledger's.
@@ -33,7 +33,8 @@ pub(crate) struct Timers {
 impl Timers {
     pub(crate) async fn run(mut self) {
         let mut term = self.leadership.subscribe();
-        let mut last_term = None;
+        // The term and the time of the last proposal that only the wall clock had called for.
+        let mut last_clock_check: Option<(Option<u64>, Instant)> = None;
         loop {
             let Ok(current) = term.wait_for(Option::is_some).await.map(|term| *term) else {
                 return;
@@ -46,22 +47,34 @@ impl Timers {
             // further behind than one entry can move it.
             let tick = (time > 0).then(|| time.saturating_add(TIME_STEP_MAX / 2));
             let due = due.into_iter().chain(tick).min();
-            let wait = due
-                .map(|due| Duration::from_millis(due.saturating_sub(self.applied.borrow().now())));
             let has_room = self.watermark.check_space_for(&[]).is_ok();
-            // After a long downtime, only a proposal gets the wall clock confirmed, and so reveals
-            // which deadlines have expired.
-            let is_new_term = std::mem::replace(&mut last_term, current) != current;
-            let is_far_behind =
-                time > 0 && wall_clock_ms().saturating_sub(time) > TRUSTED_CLOCK_LEAD_MAX;
+
+            // Only a proposal gets the voters to confirm a wall clock that is ahead, as it is after a
+            // downtime. If they have not, it is ignored for a while.
+            let wall = wall_clock_ms();
+            let trusted =
+                follow_wall_clock(wall, self.applied.borrow().ledger_now(), CLOCK_TOLERANCE);
+            last_clock_check.take_if(|(of_term, at)| {
+                *of_term != current || trusted >= wall || at.elapsed() >= POLL_INTERVAL_MAX
+            });
+            let now: Millis = if last_clock_check.is_some() {
+                trusted
+            } else {
+                trusted.max(wall)
+            };
+
             let wait = if self.store.has_trim_backlog() {
                 Some(Duration::ZERO)
             } else {
-                wait
+                due.map(|due| Duration::from_millis(due.saturating_sub(now)))
             };
-            if (wait == Some(Duration::ZERO) || (is_new_term && is_far_behind)) && has_room {
+            if wait == Some(Duration::ZERO) && has_room {
+                if now > trusted {
+                    last_clock_check = Some((current, Instant::now()));
+                }
                 self.propose_empty().await;
             }
+
             let least = if has_room {
                 RETRY_INTERVAL
             } else {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use holdfast_statemachine::rules;
-use holdfast_statemachine::store::Options;
+use holdfast_statemachine::store::{Operation, Options};
 use holdfast_statemachine::{self as ledger, Millis, Store};
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, Snapshot, StorageIOError};
@@ -23,6 +23,7 @@ use crate::divergence::{Checkpoints, Marks};
 use crate::error::Error;
 use crate::snapshot::{SnapshotBuilder, SnapshotDir};
 use crate::storage::applied::{Applied, Position};
+use crate::storage::delays::DiskDelays;
 use crate::telemetry::Telemetry;
 use crate::types::{
     Entry, LogId, Proposal, Reply, SnapshotFile, SnapshotMeta, StorageError, StoredMembership,
@@ -37,6 +38,7 @@ pub struct StateMachine {
     /// Never contended, because openraft waits for each call.
     /// Using the applier after a panic is safe, because the store then refuses all writes.
     applier: Arc<Mutex<Applier>>,
+    pub(crate) delays: DiskDelays,
 }
 
 /// Applies entries, and publishes its progress.
@@ -82,6 +84,7 @@ impl StateMachine {
             store,
             snapshots,
             applier: Arc::new(Mutex::new(applier)),
+            delays: DiskDelays::default(),
         })
     }
 
@@ -247,6 +250,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
+        self.delays
+            .wait(Operation::WriteStore, self.store.operations())
+            .await;
         let applier = self.applier.clone();
         // A large entry would block the runtime's other tasks for too long.
         let working = tokio::task::spawn_blocking(move || {

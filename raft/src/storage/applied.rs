@@ -9,7 +9,8 @@ use holdfast_statemachine::{Millis, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::time::leader_clock::{trusted_time, wall_clock_ms};
+use crate::time::deadline::millis;
+use crate::time::leader_clock::{CLOCK_JUMP_MAX, follow_wall_clock, wall_clock_ms};
 use crate::types::{LogId, StoredMembership};
 
 /// The position in the log that the ledger's store keeps with each entry.
@@ -68,14 +69,21 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
-    /// The approximate timestamp that this replica would give an entry as leader. The ledger's time
-    /// advances with the monotonic clock since the last entry, and is never behind a trusted wall
-    /// clock.
+    /// The approximate timestamp of the next entry, if the other clocks agree with this one.
     pub(crate) fn now(&self) -> Millis {
-        let ledger = self.time.map_or(0, |(time, since)| {
-            time.saturating_add(u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX))
-        });
-        trusted_time(wall_clock_ms(), ledger)
+        follow_wall_clock(wall_clock_ms(), self.ledger_now(), CLOCK_JUMP_MAX)
+    }
+
+    /// The ledger's time, advanced by the monotonic clock since its last entry. 0 without one.
+    pub(crate) fn ledger_now(&self) -> Millis {
+        let advance =
+            |(time, since): (Millis, Instant)| time.saturating_add(millis(since.elapsed()));
+        self.time
+            .into_iter()
+            .chain(self.stamped)
+            .map(advance)
+            .max()
+            .unwrap_or(0)
     }
 
     pub(crate) fn index(&self) -> Option<u64> {

@@ -2,5 +2,7 @@
 //! and the applied index.
 
 pub(crate) mod applied;
+pub(crate) mod compaction;
 pub(crate) mod data_dir;
+pub(crate) mod delays;
 pub(crate) mod disk;

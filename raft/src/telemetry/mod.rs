@@ -8,6 +8,8 @@
 mod metrics;
 mod traces;
 
+use prometheus_client::metrics::counter::Counter;
+
 pub use metrics::Metrics;
 pub use traces::Traces;
 pub(crate) use traces::{TracedEntries, new_traced_request};
@@ -17,4 +19,6 @@ pub(crate) use traces::{TracedEntries, new_traced_request};
 pub(crate) struct Telemetry {
     pub(crate) metrics: Metrics,
     pub(crate) traced: TracedEntries,
+    pub(crate) compactions_failed: Counter,
+    pub(crate) file_checks_skipped: Counter,
 }

@@ -7,66 +7,54 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use holdfast_statemachine::{Millis, Rules, TIME_STEP_MAX, rules};
 
-/// The leader's clock: the wall clock or the ledger's time, whichever is later. During a term the
-/// ledger's time advances with the monotonic clock, so this clock never stops or runs backwards,
-/// whatever the wall clock does.
+use super::deadline::millis;
+
+/// How far a leader follows its own wall clock ahead of the ledger. For more, it needs a majority.
+pub(crate) const CLOCK_TOLERANCE: Millis = 1_000;
+
+/// The leader's clock. During a term it advances with the monotonic clock, so it never stops or
+/// runs backwards, whatever the wall clock does.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderClock {
-    /// The current term, the ledger's time when it began, and when that was.
+    /// The current term, a time that is known to have passed, and since when that is known.
     term: Option<(u64, Millis, Instant)>,
     last: Millis,
 }
 
 impl LeaderClock {
-    /// The time now. `ledger` returns the ledger's time after all entries of earlier terms. It is
-    /// called once a term.
-    pub(crate) fn now(&mut self, term: u64, ledger: impl FnOnce() -> Millis) -> Millis {
+    /// The time now. A term begins at the time of the `ledger`.
+    pub(crate) fn now(&mut self, term: u64, ledger: Millis) -> Millis {
         self.time_at(term, ledger, Instant::now(), wall_clock_ms())
     }
 
-    /// Follows the wall clock from now on in this term, however far it is ahead of the ledger.
-    pub(crate) fn trust_wall_clock(&mut self, term: u64, wall: Millis) {
-        self.term = Some((term, wall, Instant::now()));
+    pub(crate) fn is_running(&self, term: u64) -> bool {
+        self.term.is_some_and(|(current, ..)| current == term)
     }
 
-    fn time_at(
-        &mut self,
-        term: u64,
-        ledger: impl FnOnce() -> Millis,
-        now: Instant,
-        wall: Millis,
-    ) -> Millis {
-        let (began, since) = match self.term {
-            Some((current, began, since)) if current == term => (began, since),
-            _ => {
-                // An empty ledger has no time yet. The cluster's time begins with the wall clock.
-                let began = Some(ledger()).filter(|time| *time > 0).unwrap_or(wall);
-                self.term = Some((term, began, now));
-                (began, now)
-            }
-        };
-        let elapsed = u64::try_from(now.duration_since(since).as_millis()).unwrap_or(u64::MAX);
-        self.last = trusted_time(wall, began.saturating_add(elapsed)).max(self.last);
+    /// Continues from a time that a majority has confirmed.
+    pub(crate) fn advance_to(&mut self, term: u64, confirmed: Millis) {
+        self.term = Some((term, confirmed.max(self.last), Instant::now()));
+    }
+
+    fn time_at(&mut self, term: u64, ledger: Millis, now: Instant, wall: Millis) -> Millis {
+        // An empty ledger has no time yet.
+        let first = if ledger == 0 { wall } else { ledger };
+        self.term.take_if(|(current, ..)| *current != term);
+        let (_, began, since) = *self.term.get_or_insert((term, first, now));
+
+        let monotonic = began.saturating_add(millis(now.duration_since(since)));
+        self.last = follow_wall_clock(wall, monotonic, CLOCK_TOLERANCE).max(self.last);
         self.last
     }
 }
 
-/// The wall clock or the ledger's time, whichever is later.
-///
-/// A wall clock that is more than a week ahead of the ledger is not trusted. It would expire at
-/// once what should last a month, and no later entry could undo that. Until the voters confirm it
-/// (`wall_clock`), the ledger's time advances with the monotonic clock, and `status` shows by how
-/// much the clocks differ.
-pub(crate) fn trusted_time(wall: Millis, ledger: Millis) -> Millis {
-    let farthest = if ledger == 0 {
-        Millis::MAX
-    } else {
-        ledger.saturating_add(TRUSTED_CLOCK_LEAD_MAX)
-    };
-    if wall > farthest {
-        ledger
-    } else {
+/// The wall clock if it is ahead of the ledger by at most `lead_max`, and otherwise the ledger's
+/// time. No later entry could undo what a wrong clock has expired.
+pub(crate) fn follow_wall_clock(wall: Millis, ledger: Millis, lead_max: Millis) -> Millis {
+    if ledger == 0 || wall <= ledger.saturating_add(lead_max) {
         wall.max(ledger)
+    } else {
+        ledger
     }
 }
 
@@ -86,8 +74,8 @@ pub(crate) fn catch_up_entry_count(ledger: Millis, now: Millis, in_force: Rules)
     }
 }
 
-/// How far a leader's wall clock may be ahead of the ledger without a confirmation. This is a week.
-pub(crate) const TRUSTED_CLOCK_LEAD_MAX: Millis = 7 * 24 * TIME_STEP_MAX;
+/// A clock that jumps further than this, a week, is wrong even if the others jump with it.
+pub(crate) const CLOCK_JUMP_MAX: Millis = 7 * 24 * TIME_STEP_MAX;
 
 /// Milliseconds since the Unix epoch; 0 before it.
 pub(crate) fn wall_clock_ms() -> Millis {
@@ -104,52 +92,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leader_clock_follows_the_wall_clock_and_is_monotonic() {
+    fn the_leader_clock_follows_a_close_wall_clock_and_is_monotonic() {
         let mut clock = LeaderClock::default();
         let start = Instant::now();
         let later = |ms| start + Duration::from_millis(ms);
-        assert_eq!(clock.time_at(1, || 5_000, start, 9_000), 9_000);
-        assert_eq!(clock.time_at(1, || 5_000, later(10), 9_010), 9_010);
+        assert_eq!(clock.time_at(1, 8_500, start, 9_000), 9_000);
+        assert_eq!(clock.time_at(1, 8_500, later(10), 9_010), 9_010);
         assert_eq!(
-            clock.time_at(1, || 5_000, later(20), 2_000),
+            clock.time_at(1, 8_500, later(20), 2_000),
             9_010,
             "the wall clock was set back"
         );
-        assert_eq!(clock.time_at(2, || 9_010, later(30), 2_000), 9_010);
+        assert_eq!(clock.time_at(2, 9_010, later(30), 2_000), 9_010);
         assert_eq!(
-            clock.time_at(2, || 9_010, later(90), 2_000),
+            clock.time_at(2, 9_010, later(90), 2_000),
             9_070,
             "time goes on all the same"
         );
     }
 
     #[test]
-    fn a_clock_ten_years_ahead_is_not_trusted() {
-        let day = 24 * TIME_STEP_MAX;
-        let years = 3_650 * 24 * TIME_STEP_MAX;
-        assert_eq!(trusted_time(years, 0), years, "the first entry of a group");
-        assert_eq!(trusted_time(day + 7 * day, day), 8 * day);
-        assert_eq!(trusted_time(day + 7 * day + 1, day), day);
-        assert_eq!(
-            trusted_time(5, day),
-            day,
-            "a clock that is behind is not followed"
-        );
-        let mut clock = LeaderClock::default();
-        let start = Instant::now();
-        assert_eq!(clock.time_at(1, || day, start, years), day);
-        assert_eq!(
-            clock.time_at(1, || day, start + Duration::from_millis(250), years + 250),
-            day + 250,
-            "time goes on all the same"
-        );
-        let mut clock = LeaderClock::default();
-        assert_eq!(clock.time_at(1, || 0, start, years), years);
-        assert_eq!(
-            clock.time_at(1, || 0, start + Duration::from_millis(250), years + 200),
-            years + 250,
-            "a new group follows its own clock"
-        );
+    fn a_wall_clock_gains_no_more_than_the_tolerance_in_steps_of_any_size() {
+        for step in [300, 1_001, 60_000, 3_650 * 24 * TIME_STEP_MAX] {
+            let mut clock = LeaderClock::default();
+            let start = Instant::now();
+            let mut ledger = 5_000;
+            for steps in 1..20 {
+                ledger = clock.time_at(1, ledger, start, 5_000 + step * steps);
+            }
+            assert!(ledger <= 5_000 + CLOCK_TOLERANCE, "{step}: {ledger}");
+        }
     }
 
     #[test]
@@ -178,9 +150,9 @@ mod tests {
     fn a_ledger_ahead_of_the_wall_clock_advances_with_the_monotonic_clock() {
         let mut clock = LeaderClock::default();
         let start = Instant::now();
-        assert_eq!(clock.time_at(7, || 50_000, start, 1_000), 50_000);
+        assert_eq!(clock.time_at(7, 50_000, start, 1_000), 50_000);
         assert_eq!(
-            clock.time_at(7, || 50_000, start + Duration::from_millis(250), 1_250),
+            clock.time_at(7, 50_000, start + Duration::from_millis(250), 1_250),
             50_250
         );
     }

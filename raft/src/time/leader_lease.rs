@@ -65,6 +65,16 @@ impl LeaderLease {
         *known = (*known).max((term, sent));
     }
 
+    /// When the newest append of this term that a member has acknowledged was sent.
+    pub(crate) fn find_last_ack(&self, node: NodeId, term: u64) -> Option<Instant> {
+        let (of_term, sent) = *self.last_acks.lock().get(&node)?;
+        (of_term == term).then_some(sent)
+    }
+
+    pub(crate) fn is_given_up(&self, term: u64) -> bool {
+        term <= self.given_up.load(Ordering::Acquire)
+    }
+
     pub(crate) fn set_peer_clock(&self, node: NodeId, clock: u64) {
         self.clocks.lock().insert(node, clock);
     }
@@ -87,7 +97,7 @@ impl LeaderLease {
         let last_acks = self.last_acks.lock();
         // After giving up a term, this replica may have helped to elect another, so no
         // acknowledgement counts.
-        let is_given_up = term <= self.given_up.load(Ordering::Acquire);
+        let is_given_up = self.is_given_up(term);
 
         let acked_at = |voter: &NodeId| {
             if *voter == me {

@@ -6,10 +6,10 @@
 
 use std::time::Instant;
 
-use holdfast_statemachine::{Millis, TIME_STEP_MAX};
+use holdfast_statemachine::Millis;
 
 use super::deadline::millis;
-use super::leader_clock::{TRUSTED_CLOCK_LEAD_MAX, wall_clock_ms};
+use super::leader_clock::{CLOCK_JUMP_MAX, wall_clock_ms};
 
 /// A replica's wall clock, with its reading at startup.
 #[derive(Clone, Copy, Debug)]
@@ -30,10 +30,14 @@ impl WallClock {
     /// would trust.
     pub(crate) fn now_if_steady(self) -> Option<Millis> {
         let expected = self.at_start.saturating_add(millis(self.started.elapsed()));
-        Some(wall_clock_ms()).filter(|now| now.saturating_sub(expected) <= TRUSTED_CLOCK_LEAD_MAX)
+        Some(wall_clock_ms()).filter(|now| now.saturating_sub(expected) <= CLOCK_JUMP_MAX)
     }
 }
 
-pub(crate) fn clocks_agree(one: Millis, other: Millis) -> bool {
-    one.abs_diff(other) <= TIME_STEP_MAX
+/// The latest time that a majority of `voters` has reached, given the clocks of those that have
+/// answered. A minority of clocks cannot move it ahead.
+pub(crate) fn find_majority_time(clocks: &[Millis], voters: usize) -> Option<Millis> {
+    let mut clocks = clocks.to_vec();
+    clocks.sort_unstable();
+    clocks.into_iter().nth_back(voters / 2)
 }

@@ -202,7 +202,11 @@ async fn a_replica_that_was_just_started_refuses_its_vote() {
             .code(),
         Code::Unavailable
     );
-    let question = pb::WouldVoteRequest { route, last_log };
+    let question = pb::WouldVoteRequest {
+        route,
+        last_log,
+        vitals: None,
+    };
     assert_ne!(
         peer.client
             .would_vote(question)
@@ -315,6 +319,7 @@ async fn append(
         payload: payload.into(),
     };
     let append = pb::AppendRequest {
+        is_keep_alive: false,
         route: Some(peer.route()),
         ballot: Some(peer.ballot),
         previous: Some(id(index)),

@@ -1,5 +1,8 @@
 //! The free space on the disk that holds a replica's data.
 
+use holdfast_statemachine::store::{Operation, Operations};
+use parking_lot::Mutex;
+
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -39,6 +42,10 @@ impl fmt::Debug for FreeSpace {
 pub(crate) struct DataDisk {
     free_space: FreeSpace,
     dir: PathBuf,
+    operations: Operations,
+    /// Locked during a measurement.
+    measuring: Arc<Mutex<()>>,
+    last_free_bytes: Arc<Mutex<Option<u64>>>,
 }
 
 impl DataDisk {
@@ -46,11 +53,24 @@ impl DataDisk {
         DataDisk {
             free_space: free_space.clone(),
             dir: dir.to_owned(),
+            operations: Operations::default(),
+            measuring: Arc::default(),
+            last_free_bytes: Arc::default(),
         }
+    }
+
+    pub(crate) fn with_operations(self, operations: Operations) -> DataDisk {
+        DataDisk { operations, ..self }
     }
 
     /// Its free space in bytes; `None` if that could not be measured.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
-        (self.free_space.0)(&self.dir).ok()
+        // A file system that hangs holds up only one thread. The others get the last value.
+        if let Some(_turn) = self.measuring.try_lock() {
+            let _measuring = self.operations.begin(Operation::MeasureFreeSpace);
+            let free = (self.free_space.0)(&self.dir).ok();
+            *self.last_free_bytes.lock() = free;
+        }
+        *self.last_free_bytes.lock()
     }
 }

@@ -158,7 +158,7 @@ async fn a_clock_ten_years_off_ends_nothing_early_and_hangs_nothing() {
             .expect("a group that is formed");
     }
     time_goes_on(&client, "now").await;
-    for offset in ["+10y", "-10y", "+0"] {
+    for offset in ["+2d", "-2d", "+10y", "-10y", "+0"] {
         set(leader, offset);
         time_goes_on(&client, &format!("the leader's clock at {offset}")).await;
     }

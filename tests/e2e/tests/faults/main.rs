@@ -10,6 +10,7 @@ mod bounds;
 mod catch_up;
 mod clocks;
 mod cluster_version;
+mod compaction;
 mod damage;
 mod failed_writes;
 mod fate;

@@ -1,0 +1,86 @@
+//! Collects the inputs of a replica's fitness. No lock here is held during I/O.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use holdfast_api::raft::v1::Vitals;
+use holdfast_statemachine::store::Operations;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+
+use super::rules::{Fitness, Inputs, LeaderInputs, assess};
+use crate::types::NodeId;
+
+/// Shorter election timeouts do not make a disk or an API server faster.
+const UNIT_MIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct FitnessMonitor {
+    /// The unit of all limits.
+    pub(crate) unit: Duration,
+    pub(crate) operations: Operations,
+    pub(crate) resignations: Counter,
+    readings: Mutex<Readings>,
+}
+
+#[derive(Debug, Default)]
+struct Readings {
+    api_server_contact: Option<Instant>,
+    leader_silence: Duration,
+    agents: u64,
+    leader: Option<LeaderInputs>,
+    /// What each member has last told this replica as its leader, and when.
+    peers: BTreeMap<NodeId, (Vitals, Instant)>,
+}
+
+impl FitnessMonitor {
+    pub(crate) fn new(operations: Operations, election_min: Duration) -> FitnessMonitor {
+        FitnessMonitor {
+            unit: election_min.max(UNIT_MIN),
+            operations,
+            resignations: Counter::default(),
+            readings: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn assess(&self) -> Fitness {
+        let readings = self.readings.lock();
+        assess(&Inputs {
+            unit: self.unit,
+            running: self.operations.list_running(),
+            delays: self.operations.list_delays(),
+            api_server_silence: readings.api_server_contact.map(|contact| contact.elapsed()),
+            leader_silence: readings.leader_silence,
+            agents: readings.agents,
+            leader: readings.leader.clone(),
+        })
+    }
+
+    pub(crate) fn record_api_server_contact(&self, at: Instant) {
+        self.readings.lock().api_server_contact = Some(at);
+    }
+
+    pub(crate) fn set_leader_silence(&self, silence: Duration) {
+        self.readings.lock().leader_silence = silence;
+    }
+
+    pub(crate) fn set_agents(&self, count: u64) {
+        self.readings.lock().agents = count;
+    }
+
+    pub(crate) fn set_leader_inputs(&self, inputs: Option<LeaderInputs>) {
+        self.readings.lock().leader = inputs;
+    }
+
+    /// A member of 0.4.0 sends no vitals. It counts as fast, and as not known to reach anything.
+    pub(crate) fn record_peer(&self, node: NodeId, vitals: Option<Vitals>) {
+        let report = (vitals.unwrap_or_default(), Instant::now());
+        self.readings.lock().peers.insert(node, report);
+    }
+
+    /// A member's vitals, if it has just responded.
+    pub(crate) fn find_peer(&self, node: NodeId) -> Option<Vitals> {
+        let (vitals, received) = *self.readings.lock().peers.get(&node)?;
+        (received.elapsed() < self.unit).then_some(vitals)
+    }
+}

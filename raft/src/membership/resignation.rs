@@ -1,0 +1,128 @@
+//! An unfit leader hands over to a fitter voter. Nothing here waits for openraft or the disk.
+
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+
+use super::transfer::LeadershipTransfer;
+use crate::fitness::{Follower, Handover, LeaderInputs, Problem};
+use crate::network::members::matched_index;
+use crate::storage::applied::Applied;
+use crate::types::Vote;
+
+/// Resignations for one problem back off within this period, unless the replica is stuck. That
+/// bounds the harm of a fault that only looks like the leader's.
+const RESIGNATION_PERIOD: Duration = Duration::from_mins(15);
+/// The least time between the second and the third. It doubles with each further one.
+const BACKOFF_MIN: Duration = Duration::from_secs(30);
+
+/// Keeps the leader's inputs to its fitness up to date, and acts on the result.
+pub(crate) struct Resignation {
+    pub(crate) transfer: LeadershipTransfer,
+    pub(crate) applied: watch::Receiver<Applied>,
+    pub(crate) interval: Duration,
+}
+
+impl Resignation {
+    pub(crate) async fn run(self) {
+        let mut resignations = Vec::new();
+        loop {
+            tokio::time::sleep(self.interval).await;
+            let Some(vote) = self.transfer.leadership.find_own_vote() else {
+                continue;
+            };
+
+            let handover = self.wait_for_handover(vote, &mut resignations).await;
+            let why = self.transfer.fitness.assess().describe_problem();
+            self.transfer.fitness.set_leader_inputs(None);
+            let Some(handover) = handover else { continue };
+
+            resignations.push((handover.problem.name(), Instant::now()));
+            self.transfer.fitness.resignations.inc();
+            let outcome = self.transfer.resign_for(handover.successor, vote).await;
+
+            // Only now, because standard error may be what is stuck.
+            tracing::warn!(why, "resigned, because this replica is unfit to lead");
+            if let Err(error) = outcome {
+                tracing::info!(%error, "this replica has not heard of its successor yet");
+            }
+        }
+    }
+
+    /// Returns a handover once it is due, or `None` when this replica no longer has this vote.
+    async fn wait_for_handover(
+        &self,
+        vote: Vote,
+        resignations: &mut Vec<(&'static str, Instant)>,
+    ) -> Option<Handover> {
+        let fitness = &self.transfer.fitness;
+        let elected = Instant::now();
+        let mut last_applied = None;
+        // These two count rounds and not time, so that a pause of the machine is no evidence.
+        let mut uncommitted = Duration::ZERO;
+        let mut confirmed = Duration::ZERO;
+
+        while self.transfer.leadership.find_own_vote() == Some(vote) {
+            let applied = self.applied.borrow().index();
+            let last_log = self.transfer.raft.metrics().borrow().last_log_index;
+            if applied != last_applied || applied >= last_log {
+                uncommitted = Duration::ZERO;
+            }
+            last_applied = applied;
+            fitness.set_leader_inputs(Some(self.read_inputs(elected.elapsed(), uncommitted)));
+
+            resignations.retain(|(_, at)| at.elapsed() < RESIGNATION_PERIOD);
+            match fitness
+                .assess()
+                .handover
+                .filter(|handover| may_resign(handover.problem, resignations))
+            {
+                Some(handover) if confirmed >= handover.after => return Some(handover),
+                Some(_) => confirmed += self.interval,
+                None => confirmed = Duration::ZERO,
+            }
+
+            tokio::time::sleep(self.interval).await;
+            uncommitted += self.interval;
+        }
+        None
+    }
+
+    fn read_inputs(&self, tenure: Duration, uncommitted: Duration) -> LeaderInputs {
+        let voters = self.transfer.members.next_voters();
+        let metrics = self.transfer.raft.metrics().borrow().clone();
+        // A leader that is stuck from its election on knows nothing of the others' logs.
+        let applied = metrics
+            .last_applied
+            .filter(|id| id.leader_id.term == metrics.current_term)
+            .map(|id| id.index);
+
+        let read_follower = |node| {
+            Some(Follower {
+                node,
+                is_caught_up: matched_index(&metrics, node) >= applied,
+                vitals: self.transfer.fitness.find_peer(node)?,
+            })
+        };
+        let mut followers: Vec<Follower> =
+            voters.iter().copied().filter_map(read_follower).collect();
+        followers.sort_by_key(|follower| Reverse(matched_index(&metrics, follower.node)));
+
+        LeaderInputs {
+            tenure,
+            uncommitted,
+            quorum: voters.len() / 2 + 1,
+            followers,
+        }
+    }
+}
+
+fn may_resign(problem: Problem, resignations: &[(&'static str, Instant)]) -> bool {
+    let earlier = resignations
+        .iter()
+        .filter(|(name, _)| *name == problem.name());
+    let mut repeated = (0..).zip(earlier.skip(1));
+    matches!(problem, Problem::Stuck(_))
+        || repeated.all(|(doublings, (_, at))| at.elapsed() >= BACKOFF_MIN * (1 << doublings))
+}

@@ -1,0 +1,48 @@
+//! The handle's methods that report a replica's health, and that take inputs to it.
+
+use std::time::{Duration, Instant};
+
+use holdfast_statemachine::store::Operation;
+
+use super::handle::Node;
+use crate::fitness::Fitness;
+
+impl Node {
+    /// Whether this replica is fit to lead. This waits neither for Raft nor for the disk.
+    pub fn fitness(&self) -> Fitness {
+        self.replica.fitness.assess()
+    }
+
+    /// Records when the API server last served this replica. From the first call on, the replica
+    /// is fit only while that is a few seconds ago.
+    pub fn record_api_server_contact(&self, at: Instant) {
+        self.replica.fitness.record_api_server_contact(at);
+    }
+
+    /// Sets the number of agents that have recently called this replica. A leader hands over to a
+    /// follower that has twice as many.
+    pub fn set_calling_agents(&self, count: u64) {
+        self.replica.fitness.set_agents(count);
+    }
+
+    /// How often this replica has resigned as an unfit leader.
+    pub fn count_resignations(&self) -> u64 {
+        self.replica.fitness.resignations.get()
+    }
+
+    /// How often a compaction of the store has failed, or has lacked the disk space.
+    pub fn count_failed_compactions(&self) -> u64 {
+        self.replica.telemetry.compactions_failed.get()
+    }
+
+    /// How often the check of the store's files has lacked the disk space.
+    pub fn count_skipped_file_checks(&self) -> u64 {
+        self.replica.telemetry.file_checks_skipped.get()
+    }
+
+    /// Delays each store write or log sync of a simulated replica.
+    #[doc(hidden)]
+    pub fn simulate_disk_delay(&self, delay: Option<(Operation, Duration)>) {
+        self.replica.delays.set(delay);
+    }
+}
