@@ -8,6 +8,7 @@ use clap::Args;
 use holdfast_api::host::EndpointUrl;
 use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
 use holdfast_api::{Access, Client, ClientError, v1};
+use holdfast_k8s_preflight::{Finding, find_terminating_claims};
 use holdfast_k8s_translate::duration;
 use holdfast_server::kubeconfig::Kubeconfig;
 
@@ -169,13 +170,7 @@ impl ClientArguments {
 
     /// Resolves the replicas' endpoints and credentials.
     pub async fn resolve_replicas(&self) -> Result<Group, Failure> {
-        // As a kubectl plugin, use kubectl's cluster.
-        let implied = || is_plugin().then(|| DEFAULT_STATEFUL_SET.parse().expect("it has a name"));
-        let in_kubernetes = self
-            .kubernetes
-            .clone()
-            .or_else(|| implied().filter(|_| self.endpoints.is_none()));
-        let (endpoints, access) = match in_kubernetes {
+        let (endpoints, access) = match self.find_stateful_set() {
             Some(group) => {
                 let found =
                     tokio::time::timeout(self.timeout, self.resolve_via_kubernetes(&group)).await;
@@ -195,6 +190,23 @@ impl ClientArguments {
             access,
             timeout: self.timeout,
         })
+    }
+
+    fn find_stateful_set(&self) -> Option<Namespaced> {
+        // As a kubectl plugin, use kubectl's cluster.
+        let implied = || is_plugin().then(|| DEFAULT_STATEFUL_SET.parse().expect("it has a name"));
+        self.kubernetes
+            .clone()
+            .or_else(|| implied().filter(|_| self.endpoints.is_none()))
+    }
+
+    /// With `--kubernetes`, the replicas' terminating PVCs, if the user may list them.
+    pub async fn find_terminating_claims(&self) -> Result<Vec<Finding>, Failure> {
+        let Some(set) = self.find_stateful_set() else {
+            return Ok(Vec::new());
+        };
+        let client = self.kubeconfig.retrying_client().await?;
+        Ok(find_terminating_claims(&client, &set.namespace).await)
     }
 
     fn endpoints(&self) -> Result<Vec<String>, Failure> {

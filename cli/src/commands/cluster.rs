@@ -236,6 +236,24 @@ pub async fn run_status(arguments: &ClientArguments, args: StatusArgs) -> Result
             output::print_line(format_args!("warning from {}: {warning}", it.name))?;
         }
     }
+    if arguments.is_table_output() {
+        warn_of_terminating_claims(arguments, &answers.answered).await?;
+    }
+    Ok(())
+}
+
+/// Replicas of 0.4.0, and those without self-repair, do not report such PVCs themselves.
+async fn warn_of_terminating_claims(
+    arguments: &ClientArguments,
+    statuses: &[(String, v1::StatusResponse)],
+) -> Result<(), Failure> {
+    for finding in arguments.find_terminating_claims().await? {
+        let mut warnings = statuses.iter().flat_map(|(_, status)| &status.warnings);
+        if !warnings.any(|warning| warning.contains(&finding.found)) {
+            let remedy = finding.todo.unwrap_or_default();
+            output::print_line(format_args!("warning: {}; {remedy}", finding.found))?;
+        }
+    }
     Ok(())
 }
 

@@ -116,3 +116,13 @@ So the worst moment is when it stops the highest ready replica. If `replicas` ri
   {{- fail (printf "%s. To go ahead anyway, set allowQuorumLoss=true" $problem) }}
 {{- end }}
 {{- end }}
+
+{{- /* Warns of each PVC that will vanish when the rollout restarts its Pod. Argument: the chart context. */ -}}
+{{- define "holdfast.warnOfTerminatingClaims" }}
+{{- range $i := until (int .Values.replicas) }}
+  {{- $claim := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-holdfast-%d" $i) }}
+  {{- if dig "metadata" "deletionTimestamp" "" $claim }}
+    {{- include "holdfast.warn" (list $ (printf "the PVC data-holdfast-%d is Terminating, so holdfast-%d loses its volume when its Pod is deleted.\nIf the rollout stops there, delete no other Pod, and see docs/operations/upgrade.md#terminating-pvcs." $i $i)) }}
+  {{- end }}
+{{- end }}
+{{- end }}

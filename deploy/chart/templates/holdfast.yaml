@@ -174,7 +174,7 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
       {{- $_ := set $object "rules" (append $object.rules .value) }}
     {{- end }}
   {{- else if and $isLocal (eq $object.kind "ClusterRole") (eq $object.metadata.name "holdfast-self-repair") }}
-    {{- $_ := set (first $object.rules) "verbs" (list "get" "list" "create") }}
+    {{- $_ := set (first $object.rules) "verbs" (list "get" "list" "patch" "create") }}
   {{- else if and $isLocal (eq $object.kind "ValidatingAdmissionPolicy") }}
     {{- $_ := set (first $object.spec.variables) "expression" (toJson $localPath) }}
   {{- else if eq $object.kind "DaemonSet" }}
@@ -286,6 +286,7 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
     {{- $claim := (first $object.spec.volumeClaimTemplates).spec }}
     {{- if $live }}
       {{- include "holdfast.keepClaim" (dict "root" $ "wanted" $claim "live" (first $live.spec.volumeClaimTemplates).spec) }}
+      {{- include "holdfast.warnOfTerminatingClaims" $ }}
       {{- include "holdfast.protectQuorum" (dict "root" $ "wanted" $object "live" $live) }}
     {{- end }}
 

@@ -19,6 +19,7 @@ use super::metrics::Metrics;
 #[derive(Debug, Default)]
 pub struct Report {
     state: Mutex<State>,
+    volume_warnings: Mutex<Vec<String>>,
     /// Latency and load measurements.
     pub metrics: Metrics,
 }
@@ -160,6 +161,16 @@ pub enum Phase {
 }
 
 impl Report {
+    /// Self-repair's warnings about the replicas' volumes.
+    pub fn volume_warnings(&self) -> Vec<String> {
+        self.volume_warnings.lock().clone()
+    }
+
+    /// Replaces those warnings.
+    pub fn set_volume_warnings(&self, warnings: &[String]) {
+        *self.volume_warnings.lock() = warnings.to_vec();
+    }
+
     /// A snapshot of the current state.
     pub fn state(&self) -> State {
         self.change(|state| state.clone())

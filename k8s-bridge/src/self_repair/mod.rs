@@ -1,36 +1,49 @@
-//! Gives a replica another volume after its Node or its claim was deleted. The replica then starts
-//! empty, and the Raft leader replaces its member.
+//! Gives a replica another volume after its Node or its claim was deleted, or its own again if the
+//! Node returns. On another volume it starts empty, and the Raft leader replaces its member.
 //!
 //! | file | purpose |
 //! |---|---|
+//! | `node_selector` | matches node affinities |
 //! | `volume` | the replicas' volumes, and their Nodes |
 //! | `placement` | chooses a free Node |
-//! | `plan` | decides the next step |
+//! | `snapshot` | the objects that a plan depends on |
+//! | `plan` | decides the next steps |
+//! | `pacing` | holds them back until their reason has lasted |
 //! | `objects` | reads the objects, and takes a step |
 
+#[cfg(test)]
+mod generated_tests;
+mod node_selector;
 mod objects;
+mod pacing;
 mod placement;
 mod plan;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 mod volume;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use holdfast_k8s_client::RequestError;
 use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_preflight::check_claim;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use kube::{Client, ResourceExt};
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use self::objects::ReplicaObjects;
-use self::plan::{Replica, Step, decide_next_step};
+use self::pacing::Pacing;
+pub use self::plan::Member;
+use self::plan::{Plan, Step, plan_repair};
+use self::snapshot::{find_named, format_claim_name, is_ready};
+use self::volume::bound_volume_name;
 use crate::events;
 
-/// How long one replica's repair may delay that of another.
-const TURN: Duration = Duration::from_mins(5);
+/// The interval at which the PVCs are read while all members answer.
+const CLAIM_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A member that does not answer for this long is reported, because it blocks every drain of a
 /// replica's Node.
 const OUTAGE_MAX: Duration = Duration::from_mins(5);
@@ -44,8 +57,11 @@ const REPEAT_INTERVAL: Duration = Duration::from_mins(30);
 pub struct VolumeRepair {
     client: Client,
     objects: ReplicaObjects,
-    /// The member whose repair has begun, and when.
-    current: Option<(String, Instant)>,
+    pacing: Pacing,
+    next_claim_check: Instant,
+    /// The members that were ready, with nothing to do, when this leader last looked.
+    settled: BTreeSet<String>,
+    warnings: Vec<String>,
     /// The time since which each member has not answered.
     unreachable_since: BTreeMap<String, Instant>,
     /// The obstacles that were reported lately, and when.
@@ -58,14 +74,17 @@ impl VolumeRepair {
         VolumeRepair {
             objects: ReplicaObjects::new(client.clone()),
             client,
-            current: None,
+            pacing: Pacing::default(),
+            next_claim_check: Instant::now(),
+            settled: BTreeSet::new(),
+            warnings: Vec::new(),
             unreachable_since: BTreeMap::new(),
             obstacles: Vec::new(),
         }
     }
 
-    /// Takes at most one step, for one of the members that do not answer. Without such members, it
-    /// makes no request. `is_leader` is asked right before the step.
+    /// As [`repair_members`](Self::repair_members), for members that do not answer and whose IDs are
+    /// not known. Their moves cannot be undone.
     #[inline(never)]
     pub fn run_round<'a>(
         &'a mut self,
@@ -73,26 +92,85 @@ impl VolumeRepair {
         is_leader: &'a (dyn Fn() -> bool + Sync),
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            self.current
-                .take_if(|(member, since)| !unreachable.contains(member) || since.elapsed() > TURN);
-            self.obstacles
-                .retain(|(_, at)| !unreachable.is_empty() && at.elapsed() < REPEAT_INTERVAL);
-            self.unreachable_since
-                .retain(|member, _| unreachable.contains(member));
+            let to_member = |name: &String| Member {
+                name: name.clone(),
+                id: None,
+                is_unreachable: true,
+            };
+            let members: Vec<Member> = unreachable.iter().map(to_member).collect();
+            self.repair_members(&members, is_leader).await;
+        })
+    }
 
-            for member in unreachable {
+    /// Takes the steps that are due for these members. Call it every few seconds, on followers too.
+    /// `is_leader` is asked right before each step that needs the leader.
+    #[inline(never)]
+    pub fn repair_members<'a>(
+        &'a mut self,
+        members: &'a [Member],
+        is_leader: &'a (dyn Fn() -> bool + Sync),
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let unreachable: BTreeSet<&String> = members
+                .iter()
+                .filter(|member| member.is_unreachable)
+                .map(|member| &member.name)
+                .collect();
+            self.obstacles
+                .retain(|(_, at)| at.elapsed() < REPEAT_INTERVAL);
+            self.unreachable_since
+                .retain(|name, _| unreachable.contains(name));
+            self.settled
+                .retain(|name| is_leader() && !unreachable.contains(name));
+            for name in &unreachable {
                 self.unreachable_since
-                    .entry(member.clone())
+                    .entry((*name).clone())
                     .or_insert_with(Instant::now);
-                if self
-                    .current
-                    .as_ref()
-                    .is_none_or(|(current, _)| current == member)
-                {
-                    self.repair_member(member, is_leader).await;
+            }
+
+            if unreachable.is_empty() && Instant::now() < self.next_claim_check {
+                return;
+            }
+            self.next_claim_check = Instant::now() + CLAIM_CHECK_INTERVAL;
+            let with_bad_claim = self.check_claims(members).await;
+
+            for member in members {
+                let is_unsettled = is_leader() && !self.settled.contains(&member.name);
+                if member.is_unreachable || is_unsettled || with_bad_claim.contains(&member) {
+                    self.repair_member(member, members, is_leader).await;
+                } else {
+                    self.pacing.reset(&member.name);
                 }
             }
         })
+    }
+
+    /// The PVCs that an operator must look after, one sentence for each.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Updates the warnings, and returns the members whose PVCs are unbound or terminating.
+    async fn check_claims<'a>(&mut self, members: &'a [Member]) -> Vec<&'a Member> {
+        let claims = match self.objects.read_claims(members).await {
+            Ok(claims) => claims,
+            Err(error) => {
+                debug!(%error, "cannot read the replicas' PVCs");
+                return Vec::new();
+            }
+        };
+
+        let findings = claims.iter().filter_map(check_claim);
+        self.warnings = findings
+            .map(|finding| format!("{}; {}", finding.found, finding.todo.unwrap_or_default()))
+            .collect();
+
+        let has_bad_claim = |member: &&Member| {
+            find_named(&claims, &format_claim_name(&member.name)).is_some_and(|claim| {
+                bound_volume_name(claim).is_none() || claim.metadata.deletion_timestamp.is_some()
+            })
+        };
+        members.iter().filter(has_bad_claim).collect()
     }
 
     /// Records the Event for a member that the leader has replaced.
@@ -113,19 +191,26 @@ impl VolumeRepair {
         })
     }
 
-    async fn repair_member(&mut self, member: &str, is_leader: &(dyn Fn() -> bool + Sync)) {
+    async fn repair_member(
+        &mut self,
+        raft_member: &Member,
+        members: &[Member],
+        is_leader: &(dyn Fn() -> bool + Sync),
+    ) {
+        let member = &raft_member.name;
         let pod = match self.objects.read_pod(member).await {
             Ok(Some(pod)) => pod,
             Ok(None) => return,
             Err(error) => {
                 if self.is_new_obstacle(member) {
-                    warn!(member, %error, "cannot read the Pod of a member that does not answer");
+                    warn!(member, %error, "cannot read the Pod of a member");
                 }
                 return;
             }
         };
 
-        let obstacle = match Box::pin(self.take_next_step(pod.clone(), is_leader)).await {
+        let obstacle = match Box::pin(self.follow_plan(raft_member, &pod, members, is_leader)).await
+        {
             Ok(None) => return,
             Ok(Some(obstacle)) => obstacle,
             // The object has changed since it was read, and the next round decides again.
@@ -140,36 +225,47 @@ impl VolumeRepair {
     }
 
     /// Returns the obstacle, if there is one.
-    async fn take_next_step(
+    async fn follow_plan(
         &mut self,
-        pod: Pod,
+        member: &Member,
+        pod: &Pod,
+        members: &[Member],
         is_leader: &(dyn Fn() -> bool + Sync),
     ) -> Result<Option<String>, RequestError> {
-        let replica = Box::pin(self.objects.read_replica(pod)).await?;
-        let step = decide_next_step(&replica);
-        let Some(note) = describe_step(&replica, &step) else {
-            let since = self.unreachable_since.get(&replica.pod.name_any());
-            return Ok(since
-                .is_some_and(|it| it.elapsed() > OUTAGE_MAX)
-                .then(|| describe_outage(&replica.pod)));
+        let objects = Box::pin(self.objects.read_snapshot(pod, members)).await?;
+        let plan = plan_repair(member, pod, &objects);
+        let is_due = self.pacing.is_due(&member.name, &plan, Instant::now());
+
+        self.settled.remove(&member.name);
+        let (steps, note) = match plan {
+            Plan::Act { steps, note, .. } if is_due => (steps, note),
+            Plan::Act { .. } => return Ok(None),
+            Plan::Blocked(obstacle) => return Ok(Some(obstacle)),
+            Plan::Wait => {
+                if is_ready(pod) {
+                    self.settled.insert(member.name.clone());
+                }
+                let since = self.unreachable_since.get(&member.name);
+                return Ok(since
+                    .is_some_and(|since| since.elapsed() > OUTAGE_MAX)
+                    .then(|| describe_outage(pod)));
+            }
         };
-        if step == Step::WaitForFreeNode {
-            return Ok(Some(note));
-        }
-        if !is_leader() {
-            return Ok(None);
+
+        for step in &steps {
+            if step.needs_leader() && !is_leader() {
+                return Ok(None);
+            }
+            self.objects.take_step(step, pod, &objects).await?;
         }
 
-        self.objects.take_step(&replica, &step).await?;
-        self.current
-            .get_or_insert_with(|| (replica.pod.name_any(), Instant::now()));
         info!(
-            member = replica.pod.name_any(),
+            member = member.name,
             step = note,
             "repairing a replica's volume"
         );
-        if matches!(step, Step::CreateVolume(_) | Step::DeleteClaim) {
-            self.record_event(&replica.pod, EventReason::VolumeReplaced, &note)
+        if !matches!(steps[..], [Step::DeletePod | Step::Retain { .. }]) {
+            self.record_event(pod, EventReason::VolumeReplaced, &note)
                 .await;
         }
         Ok(None)
@@ -224,38 +320,4 @@ fn describe_outage(pod: &Pod) -> String {
         pod.name_any(),
         OUTAGE_MAX.as_secs() / 60
     )
-}
-
-fn describe_step(replica: &Replica, step: &Step) -> Option<String> {
-    let member = replica.pod.name_any();
-    let volume = replica
-        .volume
-        .as_ref()
-        .map(ResourceExt::name_any)
-        .unwrap_or_default();
-    let node = replica.pin.as_ref().map_or("", |pin| &pin.node);
-
-    Some(match step {
-        Step::Wait => return None,
-        Step::WaitForFreeNode => format!(
-            "the volume of {member} is on the deleted Node {node}, and no other Node is Ready, schedulable for it and \
-             without a replica"
-        ),
-        Step::CreateVolume(successor) => {
-            let to = replica.free_node.as_deref().unwrap_or(node);
-            format!(
-                "created the PersistentVolume {} on Node {to} for {member}",
-                successor.name_any()
-            )
-        }
-        Step::RetainVolume => {
-            format!("set the reclaim policy of the PersistentVolume {volume} to Retain")
-        }
-        Step::DeleteClaim => {
-            format!(
-                "deleted the PVC of {member}, because its Node {node} is deleted; the PersistentVolume {volume} is kept"
-            )
-        }
-        Step::DeletePod => format!("deleted the Pod {member}, so that it gets a new PVC"),
-    })
 }

@@ -1,6 +1,5 @@
 //! Reads and changes the objects of the replicas.
 
-use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use holdfast_k8s_client::{RequestError, list_all, or_absent, with_timeout};
@@ -9,16 +8,11 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::placement::choose_free_node;
-use super::plan::{Replica, Step};
-use super::volume::{
-    LocalVolume, NodePin, RETAIN, bound_volume_name, find_node_pin, uses_local_storage,
-};
-
-/// Selects the replicas' Pods and local volumes.
-const REPLICA_SELECTOR: &str = "app.kubernetes.io/name=holdfast";
+use super::plan::{Member, REPAIR_LABEL, Step};
+use super::snapshot::{Snapshot, find_named, find_scheduled_node, format_claim_name, is_ready};
+use super::volume::{RETAIN, bound_volume_name, find_node_pin, was_bound_to};
 
 /// The APIs of the replicas' Namespace.
 pub(super) struct ReplicaObjects {
@@ -42,107 +36,88 @@ impl ReplicaObjects {
         get_if_exists(&self.pods, member).await
     }
 
-    /// No read comes from a cache, so a deleted Node is one that the API server has just confirmed.
-    pub(super) async fn read_replica(&self, pod: Pod) -> Result<Replica, RequestError> {
-        let claim = get_if_exists(&self.claims, &format!("data-{}", pod.name_any())).await?;
-        let mut replica = Replica {
-            pod,
-            claim,
-            volume: None,
-            pin: None,
-            is_node_deleted: false,
-            latest_local: None,
-            free_node: None,
-        };
-        let Some(claim) = &replica.claim else {
-            return Ok(replica);
-        };
-
-        let local_volumes = if uses_local_storage(claim) {
-            list_ours(&self.volumes).await?
-        } else {
-            Vec::new()
-        };
-        replica.latest_local = LocalVolume::find_latest(&local_volumes, claim);
-        replica.volume = match bound_volume_name(claim) {
-            Some(name) => get_if_exists(&self.volumes, name).await?,
-            None => replica
-                .latest_local
-                .as_ref()
-                .map(|latest| latest.volume.clone()),
-        };
-
-        replica.pin = replica
-            .volume
-            .as_ref()
-            .and_then(|volume| find_node_pin(volume, claim));
-        if let Some(pin) = &replica.pin
-            && self.is_node_deleted(pin).await?
-        {
-            replica.is_node_deleted = true;
-            if replica.latest_local.is_some() {
-                replica.free_node = self.find_free_node(&replica.pod, &local_volumes).await?;
-            }
+    pub(super) async fn read_claims(
+        &self,
+        members: &[Member],
+    ) -> Result<Vec<PersistentVolumeClaim>, RequestError> {
+        let mut claims = Vec::new();
+        for member in members {
+            claims.extend(get_if_exists(&self.claims, &format_claim_name(&member.name)).await?);
         }
-        Ok(replica)
+        Ok(claims)
     }
 
-    /// A Node that has just registered may lack a CSI driver's label, and a hostname may differ
-    /// from the Node's name.
-    async fn is_node_deleted(&self, pin: &NodePin) -> Result<bool, RequestError> {
-        if get_if_exists(&self.nodes, &pin.node).await?.is_some() {
-            return Ok(false);
-        }
-
-        let Some(label) = &pin.label else {
-            return Ok(true);
-        };
-        let labelled = ListParams::default().labels(&format!("{label}={}", pin.node));
-        Ok(with_timeout(self.nodes.list(&labelled))
-            .await?
-            .items
-            .is_empty())
-    }
-
-    async fn find_free_node(
+    /// Reads what the plan for this Pod depends on. No read comes from a cache, so a deleted Node is
+    /// one that the API server has just confirmed.
+    pub(super) async fn read_snapshot(
         &self,
         pod: &Pod,
-        local_volumes: &[PersistentVolume],
-    ) -> Result<Option<String>, RequestError> {
-        let others = list_ours(&self.pods)
-            .await?
-            .into_iter()
-            .filter(|other| other.name_any() != pod.name_any());
-        let mut taken = BTreeSet::new();
-        for other in others {
-            let claim = get_if_exists(&self.claims, &format!("data-{}", other.name_any())).await?;
-            // A Pod that is not scheduled yet has a Node too, if it has a local volume.
-            let pin = claim.and_then(|claim| {
-                find_node_pin(
-                    &LocalVolume::find_latest(local_volumes, &claim)?.volume,
-                    &claim,
-                )
-            });
-            taken.extend(pin.map(|pin| pin.node));
-            taken.extend(other.spec.and_then(|spec| spec.node_name));
+        members: &[Member],
+    ) -> Result<Snapshot, RequestError> {
+        let mut objects = Snapshot {
+            claims: self.read_claims(members).await?,
+            ..Snapshot::default()
+        };
+        let Some(claim) = objects.find_claim(pod).cloned() else {
+            return Ok(objects);
+        };
+
+        let labelled = ListParams::default().labels(REPAIR_LABEL);
+        objects.volumes = with_timeout(self.volumes.list(&labelled)).await?.items;
+        let is_moving = objects
+            .volumes
+            .iter()
+            .any(|volume| was_bound_to(volume, &claim));
+
+        // An ordinary restart or reboot needs no list of all Nodes and volumes.
+        if let Some(name) = bound_volume_name(&claim) {
+            let volume = get_if_exists(&self.volumes, name).await?;
+            let pin = volume
+                .as_ref()
+                .and_then(|volume| find_node_pin(volume, &claim));
+            if let Some(pin) = &pin {
+                let node = find_scheduled_node(pod).unwrap_or(&pin.node);
+                objects
+                    .nodes
+                    .extend(get_if_exists(&self.nodes, node).await?);
+            }
+            objects.volumes.extend(volume);
+
+            let has_node = pin.is_none() || !objects.nodes.is_empty();
+            if is_ready(pod) || (has_node && !is_moving) {
+                return Ok(objects);
+            }
         }
 
-        let nodes = list_all(&self.nodes, |node| [node.clone()]).await?;
-        Ok(pod
-            .spec
-            .as_ref()
-            .and_then(|spec| choose_free_node(&nodes, spec, &taken)))
+        for member in members {
+            objects.pods.extend(self.read_pod(&member.name).await?);
+        }
+        objects.volumes = list_all(&self.volumes, |volume| [volume.clone()]).await?;
+        objects.nodes = list_all(&self.nodes, |node| [node.clone()]).await?;
+        Ok(objects)
     }
 
     /// Each change has a precondition, so that a late request of a deposed leader touches no newer
     /// object.
     pub(super) async fn take_step(
         &self,
-        replica: &Replica,
         step: &Step,
+        pod: &Pod,
+        objects: &Snapshot,
     ) -> Result<(), RequestError> {
-        match (step, &replica.volume, &replica.claim) {
-            (Step::CreateVolume(volume), ..) => {
+        match step {
+            Step::Retain { volume, label } => {
+                let patch = json!({
+                    "metadata": {"labels": {REPAIR_LABEL: label}},
+                    "spec": {"persistentVolumeReclaimPolicy": RETAIN},
+                });
+                self.patch_volume(volume, patch, objects).await
+            }
+            Step::Reserve { volume } => {
+                let patch = json!({"spec": {"claimRef": {"uid": null, "resourceVersion": null}}});
+                self.patch_volume(volume, patch, objects).await
+            }
+            Step::CreateVolume(volume) => {
                 let params = PostParams {
                     field_manager: Some(FIELD_MANAGER.to_owned()),
                     ..PostParams::default()
@@ -151,23 +126,30 @@ impl ReplicaObjects {
                     .await
                     .map(drop)
             }
-            (Step::RetainVolume, Some(volume), _) => {
-                let params = PatchParams {
-                    field_manager: Some(FIELD_MANAGER.to_owned()),
-                    ..PatchParams::default()
-                };
-                let patch = Patch::Merge(json!({
-                    "metadata": {"resourceVersion": volume.resource_version()},
-                    "spec": {"persistentVolumeReclaimPolicy": RETAIN},
-                }));
-                with_timeout(self.volumes.patch(&volume.name_any(), &params, &patch))
-                    .await
-                    .map(drop)
-            }
-            (Step::DeleteClaim, _, Some(claim)) => delete_exactly(&self.claims, claim).await,
-            (Step::DeletePod, ..) => delete_exactly(&self.pods, &replica.pod).await,
-            _ => Ok(()),
+            Step::DeletePod => delete_exactly(&self.pods, pod).await,
+            Step::DeleteClaim => match objects.find_claim(pod) {
+                Some(claim) => delete_exactly(&self.claims, claim).await,
+                None => Ok(()),
+            },
         }
+    }
+
+    async fn patch_volume(
+        &self,
+        name: &str,
+        mut patch: Value,
+        objects: &Snapshot,
+    ) -> Result<(), RequestError> {
+        let version = find_named(&objects.volumes, name).and_then(ResourceExt::resource_version);
+        patch["metadata"]["resourceVersion"] = version.into();
+
+        let params = PatchParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PatchParams::default()
+        };
+        with_timeout(self.volumes.patch(name, &params, &Patch::Merge(patch)))
+            .await
+            .map(drop)
     }
 }
 
@@ -179,16 +161,6 @@ where
         with_timeout(async { or_absent::<K, _>(api.get(name).await, &(), name) })
             .await?
             .ok(),
-    )
-}
-
-async fn list_ours<K: Clone + DeserializeOwned + Debug>(
-    api: &Api<K>,
-) -> Result<Vec<K>, RequestError> {
-    Ok(
-        with_timeout(api.list(&ListParams::default().labels(REPLICA_SELECTOR)))
-            .await?
-            .items,
     )
 }
 

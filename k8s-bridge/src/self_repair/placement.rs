@@ -4,11 +4,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{
-    Node, NodeSelectorRequirement, NodeSelectorTerm, PodSpec, Taint, Toleration,
-};
+use k8s_openapi::api::core::v1::{Node, PodSpec, Taint, Toleration};
 use kube::ResourceExt;
 
+use super::node_selector::matches_term;
 use super::volume::HOSTNAME_LABEL;
 
 const ARCHITECTURE_LABEL: &str = "kubernetes.io/arch";
@@ -23,6 +22,7 @@ pub(super) fn choose_free_node(
     nodes: &[Node],
     pod: &PodSpec,
     taken: &BTreeSet<String>,
+    is_wanted: impl Fn(&Node) -> bool,
 ) -> Option<String> {
     let hostname = |node: &Node| node.labels().get(HOSTNAME_LABEL).cloned();
     let zone = |node: &Node| node.labels().get(ZONE_LABEL).cloned();
@@ -34,9 +34,9 @@ pub(super) fn choose_free_node(
     let taken_zones: BTreeSet<Option<String>> = nodes.iter().filter(is_taken).map(zone).collect();
     let known_architectures: BTreeSet<Option<String>> =
         nodes.iter().filter(is_taken).map(architecture).collect();
-    let free = nodes
-        .iter()
-        .filter(|node| !is_taken(node) && is_schedulable(node) && admits_pod(node, pod));
+    let free = nodes.iter().filter(|node| {
+        !is_taken(node) && is_schedulable(node) && admits_pod(node, pod) && is_wanted(node)
+    });
     let ranked = free.filter_map(|node| {
         let is_foreign = !known_architectures.contains(&architecture(node));
         Some((
@@ -49,13 +49,15 @@ pub(super) fn choose_free_node(
     ranked.min().map(|(.., hostname)| hostname)
 }
 
-fn is_schedulable(node: &Node) -> bool {
+pub(super) fn is_node_ready(node: &Node) -> bool {
     let mut conditions = node
         .status
         .iter()
         .flat_map(|status| status.conditions.iter().flatten());
-    let is_ready =
-        conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+}
+
+fn is_schedulable(node: &Node) -> bool {
     let is_cordoned = node
         .spec
         .as_ref()
@@ -65,7 +67,7 @@ fn is_schedulable(node: &Node) -> bool {
         .get("kubernetes.io/os")
         .is_some_and(|os| os == "windows");
 
-    is_ready && !is_cordoned && !is_windows && node.metadata.deletion_timestamp.is_none()
+    is_node_ready(node) && !is_cordoned && !is_windows && node.metadata.deletion_timestamp.is_none()
 }
 
 /// Applies the Pod's node selector, required node affinity and tolerations.
@@ -103,45 +105,6 @@ fn admits_pod(node: &Node, pod: &PodSpec) -> bool {
     });
 
     has_labels && has_affinity && is_tolerated
-}
-
-fn matches_term(node: &Node, term: &NodeSelectorTerm) -> bool {
-    let labels = term
-        .match_expressions
-        .iter()
-        .flatten()
-        .map(|it| (it, node.labels().get(&it.key)));
-    let fields = term
-        .match_fields
-        .iter()
-        .flatten()
-        .map(|it| (it, node.metadata.name.as_ref()));
-    let mut requirements = labels.chain(fields).peekable();
-
-    // An empty term matches no Node.
-    requirements.peek().is_some()
-        && requirements.all(|(requirement, value)| meets_requirement(requirement, value))
-}
-
-fn meets_requirement(requirement: &NodeSelectorRequirement, value: Option<&String>) -> bool {
-    let values = requirement.values.as_deref().unwrap_or_default();
-    let is_listed = value.is_some_and(|value| values.contains(value));
-    let numbers = || {
-        Some((
-            value?.parse::<i64>().ok()?,
-            values.first()?.parse::<i64>().ok()?,
-        ))
-    };
-
-    match requirement.operator.as_str() {
-        "In" => is_listed,
-        "NotIn" => !is_listed,
-        "Exists" => value.is_some(),
-        "DoesNotExist" => value.is_none(),
-        "Gt" => numbers().is_some_and(|(value, bound)| value > bound),
-        "Lt" => numbers().is_some_and(|(value, bound)| value < bound),
-        _ => false,
-    }
 }
 
 fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {

@@ -7,12 +7,9 @@ use serde_json::{Value, json};
 
 use super::describe_outage;
 use super::placement::choose_free_node;
-use super::plan::{Replica, Step, decide_next_step};
-use super::volume::{HOSTNAME_LABEL, LocalVolume, find_node_pin};
+use super::volume::{HOSTNAME_LABEL, LocalVolume, can_bind, find_claim_uid, find_node_pin};
 
-const FIRST: &str = "ns-data-holdfast-1";
-
-fn parse<T: DeserializeOwned>(value: Value) -> T {
+pub(super) fn parse<T: DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
 }
 
@@ -26,7 +23,7 @@ fn claim(volume: &str) -> PersistentVolumeClaim {
     }))
 }
 
-fn term(key: &str, values: &[&str]) -> Value {
+pub(super) fn term(key: &str, values: &[&str]) -> Value {
     json!({"matchExpressions": [{"key": key, "operator": "In", "values": values}]})
 }
 
@@ -42,91 +39,55 @@ fn volume(name: &str, claim_uid: &str, policy: &str) -> PersistentVolume {
     }))
 }
 
-/// A replica with a provisioned volume on the deleted Node `old`, beside the free Node `new`.
-fn stranded(policy: &str) -> Replica {
-    let volume = volume(FIRST, "present", policy);
-    Replica {
-        pod: parse(json!({"metadata": {"name": "holdfast-1"}, "spec": {"containers": []}})),
-        pin: find_node_pin(&volume, &claim(FIRST)),
-        claim: Some(claim(FIRST)),
-        volume: Some(volume),
-        is_node_deleted: true,
-        latest_local: None,
-        free_node: Some("new".to_owned()),
-    }
-}
-
-/// The same with these local volumes, each with the UID of its claim.
-fn with_local(volumes: &[(&str, &str)]) -> Replica {
-    let volumes: Vec<_> = volumes
-        .iter()
-        .map(|(name, uid)| volume(name, uid, "Retain"))
-        .collect();
-    Replica {
-        latest_local: LocalVolume::find_latest(&volumes, &claim("")),
-        ..stranded("Retain")
-    }
-}
-
-/// The name and the Node of the volume that is created next.
-fn created(replica: &Replica) -> (String, String) {
-    let Step::CreateVolume(volume) = decide_next_step(replica) else {
-        panic!("{:?}", decide_next_step(replica))
-    };
-
-    assert_eq!(volume.labels()["app"], "holdfast", "the claim selects it");
-    assert!(volume.annotations().is_empty(), "Helm does not own it");
-    assert_eq!(volume.spec.clone().unwrap().claim_ref.unwrap().uid, None);
-    (
-        volume.name_any(),
-        find_node_pin(&volume, &claim("")).unwrap().node,
-    )
-}
-
 #[test]
-fn a_provisioned_volume_is_retained_before_its_claim_is_deleted() {
-    assert_eq!(decide_next_step(&stranded("Delete")), Step::RetainVolume);
-    assert_eq!(decide_next_step(&stranded("Retain")), Step::DeleteClaim);
+fn a_local_volume_succeeds_the_highest_generation_of_its_claim() {
+    let names = [
+        "ns-data-holdfast-1-10",
+        "ns-data-holdfast-1-9",
+        "ns-data-holdfast-12",
+        "ns-data-holdfast-2-30",
+    ];
+    let volumes = names.map(|name| volume(name, "earlier", "Retain"));
+    let successor = LocalVolume::find_latest(&volumes, &claim(""))
+        .unwrap()
+        .build_successor(&claim(""), "new");
+
+    assert_eq!(successor.name_any(), "ns-data-holdfast-1-11");
     assert_eq!(
-        decide_next_step(&Replica {
-            claim: None,
-            ..stranded("Retain")
-        }),
-        Step::DeletePod
+        successor.labels()["app"],
+        "holdfast",
+        "the claim selects it"
     );
+    assert!(successor.annotations().is_empty(), "Helm does not own it");
+    assert_eq!(find_claim_uid(&successor), None);
 }
 
 #[test]
-fn nothing_changes_while_the_node_exists() {
-    for build in [
-        || stranded("Delete"),
-        || stranded("Retain"),
-        || with_local(&[(FIRST, "present")]),
+fn only_a_volume_that_fits_the_claim_is_a_replacement() {
+    let fitting = json!({"storageClassName": "disks", "accessModes": ["ReadWriteOnce"]});
+    let mut wanted = fitting.clone();
+    wanted["resources"] = json!({"requests": {"storage": "4Gi"}});
+
+    for (field, value, expected) in [
+        ("capacity", json!({"storage": "4096Mi"}), true),
+        ("capacity", json!({"storage": "4G"}), false),
+        ("storageClassName", json!("other"), false),
+        ("accessModes", json!(["ReadOnlyMany"]), false),
+        ("volumeMode", json!("Block"), false),
+        ("claimRef", json!({"name": "other"}), false),
     ] {
+        let mut offered = fitting.clone();
+        offered["capacity"] = json!({"storage": "1Ti"});
+        offered[field] = value;
         assert_eq!(
-            decide_next_step(&Replica {
-                is_node_deleted: false,
-                ..build()
-            }),
-            Step::Wait
+            can_bind(
+                &parse(json!({"spec": offered})),
+                &parse(json!({"spec": wanted}))
+            ),
+            expected,
+            "{offered}"
         );
     }
-}
-
-#[test]
-fn only_a_local_volume_waits_for_a_free_node() {
-    assert_eq!(
-        decide_next_step(&Replica {
-            free_node: None,
-            ..stranded("Retain")
-        }),
-        Step::DeleteClaim
-    );
-    let local = Replica {
-        free_node: None,
-        ..with_local(&[(FIRST, "present")])
-    };
-    assert_eq!(decide_next_step(&local), Step::WaitForFreeNode);
 }
 
 #[test]
@@ -154,74 +115,14 @@ fn a_lasting_outage_names_the_reason_of_the_pod() {
 }
 
 #[test]
-fn a_scheduled_pod_is_never_deleted() {
-    let pod = parse(json!({"spec": {"nodeName": "any", "containers": []}}));
-    assert_eq!(
-        decide_next_step(&Replica {
-            pod,
-            claim: None,
-            ..stranded("Retain")
-        }),
-        Step::Wait
-    );
-}
-
-#[test]
-fn a_local_volume_gets_one_successor_before_its_claim_is_deleted() {
-    let second = "ns-data-holdfast-1-1";
-    assert_eq!(
-        created(&with_local(&[(FIRST, "present")])),
-        (second.to_owned(), "new".to_owned())
-    );
-    assert_eq!(
-        decide_next_step(&with_local(&[(FIRST, "present"), (second, "")])),
-        Step::DeleteClaim
-    );
-
-    let names = [
-        "ns-data-holdfast-1-10",
-        "ns-data-holdfast-1-9",
-        "ns-data-holdfast-12",
-        "ns-data-holdfast-2-30",
-    ];
-    assert_eq!(
-        created(&with_local(&names.map(|name| (name, "earlier")))).0,
-        "ns-data-holdfast-1-11"
-    );
-}
-
-#[test]
-fn a_recreated_claim_returns_to_its_node_if_that_exists() {
-    let unbound = |uid| Replica {
-        claim: Some(claim("")),
-        ..with_local(&[(FIRST, uid)])
-    };
-
-    assert_eq!(
-        created(&Replica {
-            is_node_deleted: false,
-            ..unbound("earlier")
-        })
-        .1,
-        "old"
-    );
-    assert_eq!(created(&unbound("earlier")).1, "new");
-    for binding in ["", "present"] {
-        assert_eq!(decide_next_step(&unbound(binding)), Step::Wait);
-    }
-}
-
-#[test]
 fn only_a_volume_that_names_one_node_is_tied_to_it() {
     let by_name =
         json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["a"]}]});
     for (terms, expected) in [
         (vec![term(HOSTNAME_LABEL, &["a"])], Some("a")),
         (vec![by_name], Some("a")),
-        (
-            vec![term("topology.topolvm.io/node", &["old"])],
-            Some("old"),
-        ),
+        (vec![term("topology.topolvm.io/node", &["a"])], Some("a")),
+        (vec![term("example.com/machine", &["old"])], Some("old")),
         (vec![term("topology.kubernetes.io/zone", &["east"])], None),
         (vec![term(HOSTNAME_LABEL, &["a", "b"])], None),
         (
@@ -299,6 +200,7 @@ fn a_free_node_admits_the_pod_and_is_in_a_free_zone_or_new() {
                 &nodes,
                 &parse(pod.clone()),
                 &BTreeSet::from([taken.to_owned()]),
+                |_| true,
             );
             assert_eq!(chosen.as_deref(), expected, "{pod}");
         }
@@ -316,7 +218,7 @@ fn a_node_of_another_architecture_is_the_last_choice() {
 
     let choose = |taken: &[&str]| {
         let taken = taken.iter().map(ToString::to_string).collect();
-        choose_free_node(&nodes, &parse(json!({"containers": []})), &taken)
+        choose_free_node(&nodes, &parse(json!({"containers": []})), &taken, |_| true)
     };
     assert_eq!(choose(&["taken"]).as_deref(), Some("same"));
     assert_eq!(choose(&["taken", "same"]).as_deref(), Some("other"));

@@ -1,16 +1,27 @@
 //! The replicas' volumes, and the Nodes that they are tied to.
 
+use std::collections::BTreeMap;
+
+use bytesize::ByteSize;
 use k8s_openapi::api::core::v1::{
-    NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, ObjectReference, PersistentVolume,
-    PersistentVolumeClaim, PersistentVolumeSpec, VolumeNodeAffinity,
+    Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, ObjectReference,
+    PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, VolumeNodeAffinity,
 };
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
 use kube::api::ObjectMeta;
+use kube::core::{Selector, SelectorExt};
+
+use super::node_selector::matches_term;
 
 pub(super) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 pub(super) const RETAIN: &str = "Retain";
 /// The scheduler names the Node here for which a volume is provisioned.
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+/// Kubernetes sets this on a PVC when it asks a provisioner for its volume.
+const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
+/// How Kubernetes and CSI drivers end the keys of labels that name one Node.
+const NODE_LABEL_ENDINGS: [&str; 4] = ["/hostname", "/node", "/nodename", "/nodeid"];
 /// The only field that a node selector can match.
 const NAME_FIELD: &str = "metadata.name";
 
@@ -23,7 +34,7 @@ pub(super) struct NodePin {
 }
 
 /// Returns `None` for a volume that may outlive a Node. A zone without Nodes still has its disks,
-/// so a label counts only if it is the hostname, or if its value is the name of the Node for which
+/// so a label counts only if its key says so, or if its value is the name of the Node for which
 /// the volume was provisioned.
 pub(super) fn find_node_pin(
     volume: &PersistentVolume,
@@ -54,13 +65,94 @@ pub(super) fn find_node_pin(
             return None;
         };
         let label = Some(requirement.key.clone()).filter(|key| key != NAME_FIELD);
-        let names_node = label.as_deref().is_none_or(|label| label == HOSTNAME_LABEL)
-            || claim.annotations().get(SELECTED_NODE) == Some(node);
+        let names_node = label.as_deref().is_none_or(|label| {
+            NODE_LABEL_ENDINGS
+                .iter()
+                .any(|ending| label.ends_with(ending))
+        }) || claim.annotations().get(SELECTED_NODE) == Some(node);
         names_node.then(|| NodePin {
             label,
             node: node.clone(),
         })
     })
+}
+
+pub(super) fn is_usable_on(volume: &PersistentVolume, node: &Node) -> bool {
+    let required = volume
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
+    required.is_none_or(|selector| {
+        selector
+            .node_selector_terms
+            .iter()
+            .any(|term| matches_term(node, term))
+    })
+}
+
+/// Whether the volume names this PVC, or an earlier one with its name.
+pub(super) fn was_bound_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    let reference = volume
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.claim_ref.as_ref());
+    reference.is_some_and(|named| {
+        named.namespace == claim.metadata.namespace && named.name == claim.metadata.name
+    })
+}
+
+/// The UID of the PVC that the volume is or was bound to.
+pub(super) fn find_claim_uid(volume: &PersistentVolume) -> Option<&str> {
+    let reference = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    reference.uid.as_deref().filter(|uid| !uid.is_empty())
+}
+
+pub(super) fn has_provisioner(claim: &PersistentVolumeClaim) -> bool {
+    claim.annotations().contains_key(PROVISIONER)
+}
+
+/// A PVC that has got its volume back was never provisioned itself, so only the volume shows this.
+/// The static provisioner for local disks makes no volume on demand.
+pub(super) fn is_provisioned(volume: &PersistentVolume) -> bool {
+    let provisioner = volume.annotations().get("pv.kubernetes.io/provisioned-by");
+    provisioner.is_some_and(|name| !name.starts_with("local-volume-provisioner"))
+}
+
+/// Whether Kubernetes would bind a new PVC like this one to the volume.
+pub(super) fn can_bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    let (Some(offered), Some(wanted)) = (&volume.spec, &claim.spec) else {
+        return false;
+    };
+
+    let is_reserved = was_bound_to(volume, claim) && find_claim_uid(volume).is_none();
+    let has_class = offered.storage_class_name.as_deref().unwrap_or_default()
+        == wanted.storage_class_name.as_deref().unwrap_or_default();
+    let selector = Selector::try_from(wanted.selector.clone().unwrap_or_default());
+    let is_selected = offered.claim_ref.is_none()
+        && has_class
+        && selector.is_ok_and(|selector| selector.matches(volume.labels()));
+
+    let offered_modes = offered.access_modes.as_deref().unwrap_or_default();
+    let has_modes = offered.volume_mode == wanted.volume_mode
+        && wanted
+            .access_modes
+            .iter()
+            .flatten()
+            .all(|mode| offered_modes.contains(mode));
+    let requests = wanted
+        .resources
+        .as_ref()
+        .and_then(|resources| resources.requests.as_ref());
+    let is_large_enough = parse_storage(offered.capacity.as_ref()) >= parse_storage(requests);
+
+    (is_reserved || is_selected)
+        && has_modes
+        && is_large_enough
+        && volume.metadata.deletion_timestamp.is_none()
+}
+
+fn parse_storage(resources: Option<&BTreeMap<String, Quantity>>) -> Option<ByteSize> {
+    resources?.get("storage")?.0.parse().ok()
 }
 
 pub(super) fn is_retained(volume: &PersistentVolume) -> bool {
@@ -119,19 +211,6 @@ impl LocalVolume {
             first_name,
             generation,
         })
-    }
-
-    /// The UID of the claim that it is or was bound to. Without one, the next claim of that name
-    /// gets it.
-    pub(super) fn claim_uid(&self) -> Option<&str> {
-        self.volume
-            .spec
-            .as_ref()?
-            .claim_ref
-            .as_ref()?
-            .uid
-            .as_deref()
-            .filter(|uid| !uid.is_empty())
     }
 
     /// The next generation: the same directory on the Node with this hostname, for the next claim

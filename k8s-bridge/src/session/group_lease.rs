@@ -44,6 +44,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The most consecutive conflicts after which a renewal is retried.
 const CONFLICTS_MAX: u32 = 5;
 
+/// Whether the API server accepts this client, and reads the Lease for it.
+pub async fn is_readable(client: &Client) -> bool {
+    let leases: Api<Lease> = Api::namespaced(client.clone(), NAMESPACE);
+    let read =
+        with_timeout(async { or_absent::<Lease, _>(leases.get(NAME).await, &(), NAME) }).await;
+    read.inspect_err(|error| tracing::debug!(%error, "cannot read the Lease"))
+        .is_ok()
+}
+
 /// The Lease as the leader of one Raft cluster sees it, during one leader session.
 pub struct GroupLease {
     leases: Api<Lease>,

@@ -27,6 +27,7 @@ mod api_services;
 mod bgp;
 mod check;
 mod cilium;
+mod claims;
 mod cni;
 mod crds;
 mod finding;
@@ -43,6 +44,7 @@ use holdfast_statemachine::adopt::Mode;
 use kube::Client;
 
 pub use check::Check;
+pub use claims::{check_claim, find_terminating_claims};
 pub use finding::Finding;
 pub use plan::{Plan, Storage};
 
@@ -94,6 +96,12 @@ pub async fn predict(
         .into_iter()
         .map(Check::from)
         .chain([storage])
+        .chain(
+            find_terminating_claims(client, &plan.namespace)
+                .await
+                .into_iter()
+                .map(|finding| Check::new(finding, false)),
+        )
         .chain(nodes)
         .chain(pod_security);
     checks.chain(cni).chain(service_cidrs).chain(bgp).collect()

@@ -18,7 +18,7 @@ const DEFAULT_CLASS_ANNOTATIONS: [&str; 2] = [
 /// The provisioner of a class whose volumes are created by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// The name of a replica's claim, without its ordinal.
-const CLAIM_PREFIX: &str = "data-holdfast-";
+pub(super) const CLAIM_PREFIX: &str = "data-holdfast-";
 const USE_LOCAL: &str =
     "set the chart value storage.local.enabled=true (check it with --local-storage)";
 

@@ -32,10 +32,10 @@ metadata:
   name: holdfast-self-repair
 rules:
   # A provisioner chooses the volumes' names, so the policy below limits the writes. With local storage, the chart
-  # grants `list` and `create` instead of `patch`. No volume is ever deleted.
+  # also grants `create`. No volume is ever deleted.
   - apiGroups: [""]
     resources: [persistentvolumes]
-    verbs: [get, patch]
+    verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list]
@@ -52,8 +52,8 @@ subjects:
   - kind: ServiceAccount
     name: holdfast
 ---
-# The replicas may set the reclaim policy of their own volumes to Retain, and create volumes for their own PVCs in the
-# directory of the chart's local storage. A volume with any other path would give them the Node's files.
+# The replicas may retain and label their own volumes, and let their next PVC bind to them. They may create volumes for
+# their own PVCs in the directory of the chart's local storage. Any other path would give them the Node's files.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -79,6 +79,10 @@ spec:
       expression: dyn(object.spec)
     - name: before
       expression: dyn(oldObject.spec)
+    - name: labels
+      expression: object.metadata.?labels.orValue({})
+    - name: labelsBefore
+      expression: oldObject.metadata.?labels.orValue({})
   validations:
     - expression: >-
         has(object.spec.claimRef) && variables.now.claimRef['namespace'] == variables.ownNamespace
@@ -93,14 +97,17 @@ spec:
       message: the replicas of Holdfast create volumes only in the directory of their local storage
     - expression: >-
         request.operation != 'UPDATE' || (
-        variables.now.all(field, field == 'persistentVolumeReclaimPolicy'
+        variables.now.all(field, field in ['persistentVolumeReclaimPolicy', 'claimRef']
         || (field in variables.before && variables.now[field] == variables.before[field]))
         && variables.before.all(field, field in variables.now)
-        && object.metadata.?labels == oldObject.metadata.?labels
+        && variables.now.claimRef.all(field, variables.now.claimRef[field] == variables.before.claimRef[field])
+        && variables.labels.all(key, key == 'holdfast.dev/self-repair'
+        || (key in variables.labelsBefore && variables.labels[key] == variables.labelsBefore[key]))
+        && variables.labelsBefore.all(key, key == 'holdfast.dev/self-repair' || key in variables.labels)
         && object.metadata.?annotations == oldObject.metadata.?annotations
         && object.metadata.?finalizers == oldObject.metadata.?finalizers
         && object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences)
-      message: the replicas of Holdfast change only the reclaim policy of a volume
+      message: the replicas of Holdfast only retain, label or unbind a volume
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -22,7 +22,7 @@ fn volume(name: &str, namespace: &str) -> Value {
         "spec": {
             "accessModes": ["ReadWriteOnce"],
             "capacity": {"storage": "1Gi"},
-            "claimRef": {"namespace": namespace, "name": "data-holdfast-1"},
+            "claimRef": {"namespace": namespace, "name": "data-holdfast-1", "uid": "earlier"},
             "hostPath": {"path": PATH},
         },
     })
@@ -118,6 +118,20 @@ async fn with_a_storage_class_replicas_only_retain_their_own_volumes() {
     .await;
 
     patch("own", "").expect(0);
+    patch("own", "claimRef: {uid: null}").expect(0);
+    assert_denied(&patch("own", "claimRef: {uid: other}"));
+    let label = |key: &str| {
+        let patch = json!({
+            "metadata": {"labels": {key: "any"}},
+            "spec": {"persistentVolumeReclaimPolicy": "Retain"},
+        });
+        shell(
+            &control_plane,
+            &format!("kubectl patch pv/own {AS_REPLICA} --type=merge -p '{patch}'"),
+        )
+    };
+    label("holdfast.dev/self-repair").expect(0);
+    assert_denied(&label("other"));
     assert_denied(&patch("other", "claimRef: {namespace: ipam}"));
     assert_denied(&patch("own", "claimRef: {name: data-holdfast-2}"));
     assert_denied(&patch("own", "capacity: {storage: 2Gi}"));
