@@ -21,6 +21,7 @@ use opentelemetry::KeyValue;
 use tokio::sync::watch;
 use tracing::warn;
 
+use crate::api_server_probe;
 use crate::error::Error;
 use crate::grpc::{Gateway, GatewayOptions, Kubernetes};
 use crate::kubeconfig::Kubeconfig;
@@ -111,6 +112,11 @@ impl Bridge {
             pods,
             ..
         } = self;
+
+        // The probe shares the bridge's connection and threads, and so their faults.
+        threads
+            .handle()
+            .spawn(api_server_probe::run(node.clone(), client.clone()));
         threads
             .run(Box::pin(session::run(
                 LocalLedger(node),

@@ -19,6 +19,7 @@
 //! | [`version`] | the release and the commit of this build |
 //! | [`serve`] | runs all of it |
 
+mod api_server_probe;
 pub mod archive;
 pub mod auth;
 pub mod bridge;
@@ -36,6 +37,7 @@ pub mod serve;
 mod threads;
 pub mod traces;
 pub mod version;
+mod watchdog;
 pub mod wire;
 
 pub use error::Error;

@@ -1,12 +1,16 @@
 //! Text or JSON logs. They go to standard error, because standard output is for command results.
 
 use std::io::{self, Write};
+use std::sync::OnceLock;
 
 use clap::ValueEnum;
 use holdfast_api::escape;
+use holdfast_statemachine::store::{Operation, Operations};
 use serde::Deserialize;
 
 use crate::error::Error;
+
+static OPERATIONS: OnceLock<Operations> = OnceLock::new();
 
 /// The log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ValueEnum)]
@@ -32,6 +36,11 @@ pub fn start(format: Format, level: &str) -> Result<(), Error> {
     started.map_err(|error| Error::Replica(error.to_string()))
 }
 
+/// Counts each write among a replica's operations, because a reader that stops blocks the writer.
+pub(crate) fn time_writes(operations: &Operations) {
+    OPERATIONS.get_or_init(|| operations.clone());
+}
+
 /// Standard error, with each record escaped and on one line. The subscriber passes a whole record
 /// to each `write`.
 struct EscapingStderr;
@@ -39,6 +48,9 @@ struct EscapingStderr;
 impl Write for EscapingStderr {
     fn write(&mut self, record: &[u8]) -> io::Result<usize> {
         let line = escape::line(String::from_utf8_lossy(record).trim_end_matches('\n')) + "\n";
+        let _writing = OPERATIONS
+            .get()
+            .map(|operations| operations.begin(Operation::WriteStderr));
         io::stderr()
             .write_all(line.as_bytes())
             .map(|()| record.len())

@@ -23,6 +23,7 @@ use crate::metrics::MetricsServer;
 use crate::security::tls_peer_connector;
 use crate::traces::Exporter;
 use crate::version::COMMIT;
+use crate::watchdog::Watchdog;
 use crate::{grpc, logging, self_repair};
 
 /// The timeout for transferring leadership and finishing in-flight proposals.
@@ -101,6 +102,8 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     let node = start(node_config)
         .await
         .map_err(|error| Error::Replica(error.to_string()))?;
+    let _watchdog = Watchdog::start(node.clone())?;
+    logging::time_writes(node.store().operations());
     info!(replica = %name, listen = %config.listen, version = env!("CARGO_PKG_VERSION"), commit = COMMIT, "started");
     let (stop, mut stopping) = watch::channel(false);
     // An error means that the sender is gone, which also stops the server.
@@ -129,7 +132,9 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         archive,
     };
     let observed = tokio::spawn(serve_metrics(observed, metrics).boxed());
-    let repair_client = bridge.as_ref().map(Bridge::replica_client);
+    let repair_client = bridge
+        .as_ref()
+        .map(|bridge| (bridge.replica_client(), bridge.status().report));
     let repairing = has_self_repair
         .then(|| tokio::spawn(self_repair::run(node.clone(), repair_client).boxed()));
     let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge));
@@ -161,11 +166,29 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         return Err(Error::Replica(why));
     }
     // The server stops last: the other replicas must reach this one while it transfers leadership.
-    node.shutdown(Instant::now() + SHUTDOWN_TIMEOUT).await;
+    tokio::select! {
+        () = node.shutdown(Instant::now() + SHUTDOWN_TIMEOUT) => {}
+        why = wait_until_disk_is_stuck(&node) => {
+            return Err(Error::Replica(format!("this replica cannot stop cleanly: {why}")));
+        }
+    }
     stop.send_replace(true);
     drop(serving.await);
     info!("stopped");
     Ok(())
+}
+
+async fn wait_until_disk_is_stuck(node: &Node) -> String {
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let fitness = node.fitness();
+        if let Some(why) = fitness
+            .describe_problem()
+            .filter(|_| fitness.is_disk_stuck())
+        {
+            return why;
+        }
+    }
 }
 
 /// Serves metrics and health probes, if a listener is configured. The replica keeps running if this

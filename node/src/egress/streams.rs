@@ -4,6 +4,7 @@
 //! IPAM calls borrow the connections of these streams, so a leader change costs no TLS handshake.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_api::pace::reconnect_pause;
@@ -28,6 +29,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most reports that wait to be sent.
 const UNSENT_MAX: usize = 64;
+/// How often an agent without a leader repeats its `Hello`. The followers thereby learn that it
+/// reaches them, and a leader that it does not reach hands over.
+const HELLO_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Why the stream to the leader has ended.
 #[derive(Debug, thiserror::Error)]
@@ -83,6 +87,7 @@ impl Leader {
 /// Keeps a stream open to each replica. The channel yields each stream that a leader accepts.
 pub fn open_streams(controller: &Arc<Controller>, state: &Arc<State>) -> mpsc::Receiver<Leader> {
     let (welcomed, leaders) = mpsc::channel(1);
+    let accepted = Arc::new(AtomicUsize::new(0));
     for endpoint in &controller.replicas.endpoints {
         let replica = Replicas {
             endpoints: vec![endpoint.clone()],
@@ -92,16 +97,19 @@ pub fn open_streams(controller: &Arc<Controller>, state: &Arc<State>) -> mpsc::R
             replica,
             controller.clone(),
             welcomed.clone(),
+            accepted.clone(),
             state.clone(),
         ));
     }
     leaders
 }
 
+/// `accepted` counts the streams to all replicas that a leader is serving.
 async fn maintain_stream(
     replica: Replicas,
     controller: Arc<Controller>,
     leaders: mpsc::Sender<Leader>,
+    accepted: Arc<AtomicUsize>,
     state: Arc<State>,
 ) {
     let mut failing_since = None;
@@ -109,11 +117,12 @@ async fn maintain_stream(
         let (in_use, dropped) = oneshot::channel();
         let mut pause = Duration::ZERO;
         let began = Instant::now();
-        match open_stream(&replica, &controller, in_use).await {
+        match open_stream(&replica, &controller, in_use, &accepted).await {
             Ok(leader) => {
-                // A failed send returns the leader. It is dropped here, which ends the wait below.
-                leaders.send(leader).await.ok();
+                accepted.fetch_add(1, Ordering::Relaxed);
+                drop(leaders.send(leader).await);
                 dropped.await.ok();
+                accepted.fetch_sub(1, Ordering::Relaxed);
             }
             Err(status)
                 if matches!(
@@ -157,16 +166,27 @@ async fn open_stream(
     replica: &Replicas,
     controller: &Arc<Controller>,
     in_use: oneshot::Sender<()>,
+    accepted: &AtomicUsize,
 ) -> Result<Leader, Status> {
     let (requests, unsent) = mpsc::channel(UNSENT_MAX);
-    drop(requests.try_send(SessionRequest {
-        request: Some(Request::Hello(controller.agent.clone())),
-    }));
+    let send_hello = || {
+        drop(requests.try_send(SessionRequest {
+            request: Some(Request::Hello(controller.agent.clone())),
+        }));
+    };
+    send_hello();
     let client = replica.build_client(replica.read_token()?, HANDSHAKE_TIMEOUT)?;
     let mut responses = client.session(ReceiverStream::new(unsent)).await?;
     let lent = controller.client().borrow_connection(&client);
-    let Some(Response::Welcome(welcome)) = responses.message().await?.and_then(|it| it.response)
-    else {
+
+    let first = loop {
+        match tokio::time::timeout(HELLO_INTERVAL, responses.message()).await {
+            Ok(response) => break response?,
+            Err(_) if accepted.load(Ordering::Relaxed) == 0 => send_hello(),
+            Err(_) => {}
+        }
+    };
+    let Some(Response::Welcome(welcome)) = first.and_then(|first| first.response) else {
         return Err(Status::unavailable("the replica closed the stream"));
     };
 

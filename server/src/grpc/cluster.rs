@@ -360,15 +360,26 @@ impl<R: Replica> Service for ClusterService<R> {
         &self,
         _: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
-        let summary = disk_reads::read_blocking(self.replica.store(), |store| {
-            Ok(LedgerStats::of(store).summary())
-        })
-        .await?;
-        let status = self.replica.status().await;
         let store = self.replica.store();
+        let summary =
+            disk_reads::read_blocking(store.clone(), |store| Ok(LedgerStats::of(store).summary()));
+        let summary = disk_reads::unless_disk_stalls(&store, summary)
+            .await
+            .transpose()?;
+        let status = self.replica.status().await;
         // Digest, index and revision are of the same entry, so that replicas can be compared.
         let meta = store.meta();
         let mut warnings = status_warnings(&status);
+        warnings.extend(
+            self.replica
+                .describe_unfitness()
+                .map(|why| format!("this replica is unfit to lead: {why}")),
+        );
+        warnings.extend(
+            self.kubernetes
+                .iter()
+                .flat_map(|bridge| bridge.report.volume_warnings()),
+        );
         let blocker = self
             .kubernetes
             .as_ref()
@@ -430,7 +441,7 @@ impl<R: Replica> Service for ClusterService<R> {
                 .map(|credentials| format_expiry(credentials)),
             lost_pod_addresses: lost_pod_addresses(&store) as u64,
             set_aside_addresses: count_set_aside_addresses(&store) as u64,
-            ledger: Some(summary),
+            ledger: summary,
         }))
     }
 

@@ -21,6 +21,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::agents::{LastSeen, authorize_agent};
+use super::calling_agents::CallingAgents;
 use super::status::{invalid, refused, unavailable};
 use super::unbuffered;
 use crate::auth::{Audit, Caller, Role};
@@ -49,6 +50,7 @@ pub struct GatewayService {
     gateway: Result<Arc<Gateway>, &'static str>,
     leading: watch::Receiver<TermSender>,
     last_seen: Arc<LastSeen>,
+    callers: CallingAgents,
 }
 
 impl GatewayService {
@@ -58,6 +60,7 @@ impl GatewayService {
         mode: Option<Mode>,
         gateway: Option<Arc<Gateway>>,
         last_seen: Arc<LastSeen>,
+        callers: CallingAgents,
     ) -> (GatewayService, impl Future<Output = ()>) {
         let served = gateway.clone().ok_or(match mode {
             Some(Mode::Antrea) => {
@@ -72,6 +75,7 @@ impl GatewayService {
                 gateway: served,
                 leading,
                 last_seen,
+                callers,
             },
             Box::pin(run_leader_terms(node, gateway, sender)),
         )
@@ -197,10 +201,18 @@ async fn forward_reports(
     mut requests: Streaming<v1::SessionRequest>,
     responses: Responses,
     last_seen: Arc<LastSeen>,
+    callers: CallingAgents,
 ) -> Option<()> {
-    let term = tokio::select! {
-        term = leading.wait_for(Option::is_some) => term.ok()?.clone()?,
-        () = responses.closed() => return None,
+    let term = loop {
+        tokio::select! {
+            term = leading.wait_for(Option::is_some) => break term.ok()?.clone()?,
+            () = responses.closed() => return None,
+            // An agent repeats its `Hello` while it has no leader.
+            repeated = requests.message() => {
+                repeated.ok()??;
+                callers.record_call(&hello.agent.node);
+            }
+        }
     };
 
     let agent = hello.agent.clone();
@@ -219,6 +231,7 @@ async fn forward_reports(
             () = term.closed() => return None,
         };
         let Some(request) = request else { break };
+        callers.record_call(&agent.node);
         if let Some(session_request::Request::Report(mut report)) = request.request {
             if !last_seen.try_record_report(&agent, Instant::now()) {
                 break;
@@ -329,6 +342,7 @@ impl gateway_server::Gateway for GatewayService {
             requests,
             responses,
             self.last_seen.clone(),
+            self.callers.clone(),
         ));
 
         let responses: Self::SessionStream =

@@ -6,6 +6,7 @@
 mod agents;
 mod backpressure;
 mod backup;
+mod calling_agents;
 mod cluster;
 mod connections;
 mod deadline;
@@ -57,7 +58,9 @@ pub use crate::auth as access;
 use crate::auth::Guard;
 use crate::threads::Threads;
 use agents::{AgentService, LastSeen};
+use calling_agents::CallingAgents;
 use cluster::ClusterService;
+pub(crate) use disk_reads::unless_disk_stalls;
 use gateway::GatewayService;
 pub use holdfast_egress::{Gateway, GatewayOptions, LEASE_MAX};
 pub use holdfast_listener::raise_open_files;
@@ -113,7 +116,14 @@ async fn serve_node(
 ) -> Result<(), ServeError> {
     let peers = node.peer_service();
     let last_seen = Arc::<LastSeen>::default();
-    let agents = AgentService::new(node.clone(), kubernetes.clone(), last_seen.clone());
+    let callers = CallingAgents::default();
+    let counting = callers.clone().report_count(node.clone());
+    let agents = AgentService::new(
+        node.clone(),
+        kubernetes.clone(),
+        last_seen.clone(),
+        callers.clone(),
+    );
     let housekeeping = agents.background_task();
     let agents = AgentServer::new(agents);
     let (bridged, gateway) = kubernetes
@@ -127,7 +137,7 @@ async fn serve_node(
         .map(|_| Threads::start("gateway", 1))
         .transpose()?;
     let (gateway, leading) =
-        GatewayService::new(node.clone(), bridged, gateway.flatten(), last_seen);
+        GatewayService::new(node.clone(), bridged, gateway.flatten(), last_seen, callers);
     // No other task may delay the renewal of leases.
     let leading = async {
         if let Some(threads) = &threads {
@@ -144,6 +154,7 @@ async fn serve_node(
             () = shutdown => {}
             () = leading => {}
             () = housekeeping => {}
+            () = counting => {}
         }
     };
     serve_replica(node, kubernetes, security, more, listener, shutdown).await

@@ -18,16 +18,33 @@ const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// another snapshot, which may be too old (`SnapshotHandler::trigger_snapshot`).
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A follower with a stuck disk sends its callers to another replica at once.
+fn find_reason_to_refuse(node: &Node) -> Option<String> {
+    if node.leads_now().is_some() {
+        return None;
+    }
+    let fitness = node.fitness();
+    fitness
+        .describe_problem()
+        .filter(|_| fitness.is_disk_stuck())
+}
+
 impl Replica for Node {
     async fn propose(
         &self,
         commands: Vec<Command>,
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
+        if let Some(why) = find_reason_to_refuse(self) {
+            return Err(ProposeError::NotReady { why });
+        }
         Node::propose(self, commands, deadline).await
     }
 
     async fn read_index(&self, deadline: Instant) -> Result<(), ReadError> {
+        if let Some(why) = find_reason_to_refuse(self) {
+            return Err(ReadError::NotReady { why });
+        }
         Node::read_index(self, deadline).await
     }
 
@@ -75,6 +92,10 @@ impl Replica for Node {
 
     async fn status(&self) -> Status {
         Node::status(self).await
+    }
+
+    fn describe_unfitness(&self) -> Option<String> {
+        self.fitness().describe_problem()
     }
 
     async fn change(&self, change: MemberChange, deadline: Instant) -> Result<(), MemberError> {

@@ -56,6 +56,11 @@ pub trait Replica: Clone + Send + Sync + 'static {
     /// This replica's status and its view of the Raft cluster.
     fn status(&self) -> impl Future<Output = Status> + Send;
 
+    /// Why this replica is unfit to lead, if it is.
+    fn describe_unfitness(&self) -> Option<String> {
+        None
+    }
+
     /// Changes the members or the leader.
     fn change(
         &self,

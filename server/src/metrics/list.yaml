@@ -24,6 +24,12 @@
     - name: leader_changes_total
       help: Leader changes seen by this replica
       panel: Leader changes
+    - name: replica_unfit
+      help: 1 if this replica is unfit to lead, with the reason and the operation that is stuck or slow
+      labels: {reason: [], operation: []}
+      panel: Unfit replicas
+    - name: leader_resignations_total
+      help: Times that this replica gave up leadership because it was unfit
     - name: member
       help: 1 if this replica is a member of the Raft cluster
     - name: voters
@@ -114,6 +120,14 @@
       shown_by:
         holdfast_member_diverged{pod="a",member="c"}: [0, 1]
         holdfast_member_diverged{pod="b",member="c"}: [0, 0]
+    - name: HoldfastReplicaUnfit
+      severity: warning
+      expr: max by (namespace, pod) (holdfast_replica_unfit) == 1
+      for: 5m
+      summary: "{{ $labels.pod }} is unfit to lead."
+      remedy: Run `kubectl holdfast status` for the reason, and repair that replica's disk or network.
+      shown_by:
+        holdfast_replica_unfit{pod="a"}: [0, 1]
     - name: HoldfastLedgerBroken
       severity: critical
       expr: holdfast_ledger_broken == 1
@@ -220,6 +234,10 @@
     - name: ledger_bytes
       help: Size of the ledger and its history on disk
       panel: Ledger size
+    - name: compactions_failed_total
+      help: Compactions of the ledger store that failed, or were skipped for lack of disk space
+    - name: file_checks_skipped_total
+      help: Checks of the ledger's files that were skipped for lack of disk space
     - name: free_disk_bytes
       help: Free space on the file system of the data directory
       panel: Free disk space

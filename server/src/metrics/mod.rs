@@ -22,18 +22,21 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use holdfast_api::tls::Credentials;
 use holdfast_raft::{Node, Status};
+use holdfast_statemachine::Store;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tracing::info;
 
 use crate::archive::Progress;
-use crate::grpc::Kubernetes;
+use crate::grpc::{Kubernetes, unless_disk_stalls};
 use readiness::Readiness;
 use scrape::Scrape;
 
 /// One scrape at a time. The port is unauthenticated, and scrapes share their threads with applying
 /// log entries.
-static SCRAPE_PERMIT: Semaphore = Semaphore::const_new(1);
+static ENCODING_PERMIT: Semaphore = Semaphore::const_new(1);
+/// The same for reading the ledger, which may hang.
+static LEDGER_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// The parts of a replica that the endpoints report on.
 #[derive(Clone)]
@@ -54,19 +57,19 @@ impl MetricsServer {
         info!(%at, "serving metrics and health");
         let routes = Router::new()
             .route("/metrics", get(handle_metrics))
-            .route("/livez", get(async || "ok\n"))
+            .route("/livez", get(handle_livez))
             .route("/readyz", get(handle_readyz))
             .route("/readyz/{check}", get(handle_readyz_check))
             .with_state(self);
         holdfast_listener::serve_http(listener, routes).await
     }
 
-    fn scrape(&self, status: &Status) -> String {
-        let mut scrape = Scrape::new();
+    /// Adds the metrics that need no disk, and encodes them all.
+    fn finish_scrape(&self, mut scrape: Scrape, status: &Status) -> String {
         scrape.add_gauge("has_leader", self.node.has_leader());
         replica::add_status(&mut scrape, status);
         replica::add_raft_metrics(&mut scrape, self.node.metrics());
-        ledger::add_ledger(&mut scrape, self.node.store());
+        replica::add_health(&mut scrape, &self.node);
         if let Some(credentials) = &self.credentials {
             scrape.add_timestamp(
                 "certificate_expiry_timestamp_seconds",
@@ -94,10 +97,15 @@ impl MetricsServer {
 async fn handle_metrics(
     State(observed): State<MetricsServer>,
 ) -> Result<impl IntoResponse, StatusCode> {
-    let turn = SCRAPE_PERMIT.acquire().await;
+    let store = observed.node.store();
+    let scrape = unless_disk_stalls(store, scrape_ledger(store.clone()))
+        .await
+        .unwrap_or_else(|| Ok(Scrape::new()))?;
+
+    let turn = ENCODING_PERMIT.acquire().await;
     let status = observed.node.status().await;
     let text = tokio::task::spawn_blocking(move || {
-        let text = observed.scrape(&status);
+        let text = observed.finish_scrape(scrape, &status);
         drop(turn);
         text
     });
@@ -109,6 +117,24 @@ async fn handle_metrics(
         )],
         text,
     ))
+}
+
+async fn scrape_ledger(store: Arc<Store>) -> Result<Scrape, StatusCode> {
+    let turn = LEDGER_PERMIT.acquire().await;
+    let scrape = tokio::task::spawn_blocking(move || {
+        let mut scrape = Scrape::new();
+        ledger::add_ledger(&mut scrape, &store);
+        drop(turn);
+        scrape
+    });
+    scrape.await.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)
+}
+
+async fn handle_livez(State(observed): State<MetricsServer>) -> (StatusCode, String) {
+    match observed.node.fitness().describe_hang() {
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n"),
+        None => (StatusCode::OK, "ok\n".to_owned()),
+    }
 }
 
 async fn handle_readyz(

@@ -17,6 +17,9 @@ const SYNC_LAG_MAX: Duration = Duration::from_mins(1);
 /// This check is reported but does not affect readiness. The ledger keeps serving during an API
 /// server outage, and an unready leader would only block rollouts and drains.
 const MIRROR_CHECK: &str = "mirror-synced";
+/// Nor does this one: a replica that should not lead can still serve, unless it is stuck.
+const FITNESS_CHECK: &str = "fit-to-lead";
+const ADVISORY_CHECKS: [&str; 2] = [MIRROR_CHECK, FITNESS_CHECK];
 
 /// A check's name, and the reason if it failed.
 type Check = (&'static str, Option<String>);
@@ -41,6 +44,7 @@ impl Readiness {
                 .then(|| "not yet a voter in place of its predecessor".to_owned()),
         };
         let is_stale = status.staleness.is_none_or(|age| age >= STALENESS_MAX);
+        let fitness = node.fitness();
         let mut checks = vec![
             ("member", outside),
             (
@@ -57,6 +61,11 @@ impl Readiness {
                 }),
             ),
             ("read-index", read.err().map(|error| error.to_string())),
+            (
+                "progress",
+                fitness.describe_problem().filter(|_| fitness.is_stuck()),
+            ),
+            (FITNESS_CHECK, fitness.describe_problem()),
         ];
         if let Some(kubernetes) = kubernetes {
             checks.push((
@@ -79,7 +88,7 @@ impl Readiness {
         let is_ready = self
             .checks
             .iter()
-            .all(|(name, failed)| failed.is_none() || *name == MIRROR_CHECK);
+            .all(|(name, failed)| failed.is_none() || ADVISORY_CHECKS.contains(name));
         let mut lines: Vec<String> = Vec::new();
         if verbose || !is_ready {
             lines.extend(self.checks.iter().map(format_check));
@@ -126,7 +135,7 @@ fn status_code(passes: bool) -> StatusCode {
 fn format_check((name, failed): &Check) -> String {
     match failed {
         None => format!("[+] {name}\n"),
-        Some(why) if *name == MIRROR_CHECK => format!("[!] {name}: {why}\n"),
+        Some(why) if ADVISORY_CHECKS.contains(name) => format!("[!] {name}: {why}\n"),
         Some(why) => format!("[-] {name}: {why}\n"),
     }
 }

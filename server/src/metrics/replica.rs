@@ -5,9 +5,9 @@
     reason = "Prometheus keeps every number as a float"
 )]
 
-use holdfast_raft::{Metrics, Phase, Role, Status};
+use holdfast_raft::{Metrics, Node, Phase, Role, Status};
 
-use super::scrape::Scrape;
+use super::scrape::{Gauges, Scrape};
 
 /// Adds the gauges from a replica's Raft status.
 pub fn add_status(scrape: &mut Scrape, status: &Status) {
@@ -90,4 +90,26 @@ pub fn add_raft_metrics(scrape: &mut Scrape, metrics: &Metrics) {
     scrape.add("comparisons_failed", metrics.comparisons_failed.clone());
     scrape.add("peer_round_trip_seconds", metrics.peer_round_trip.clone());
     scrape.add("egress_moves_total", metrics.moves.clone());
+}
+
+/// Adds the replica's fitness, and the upkeep that it had to leave out.
+pub fn add_health(scrape: &mut Scrape, node: &Node) {
+    let problem = node.fitness().problem_labels();
+    let (reason, operation) = problem.unwrap_or_default();
+    let labels = vec![
+        ("reason", reason.to_owned()),
+        ("operation", operation.to_owned()),
+    ];
+    let unfit = Gauges::default();
+    unfit
+        .get_or_create(&labels)
+        .set(f64::from(problem.is_some()));
+    scrape.add("replica_unfit", unfit);
+
+    scrape.add_counter("leader_resignations_total", node.count_resignations());
+    scrape.add_counter("compactions_failed_total", node.count_failed_compactions());
+    scrape.add_counter(
+        "file_checks_skipped_total",
+        node.count_skipped_file_checks(),
+    );
 }

@@ -29,6 +29,7 @@ use tokio::time::timeout_at;
 use tonic::{Request, Response, Status};
 use tracing::info;
 
+use super::calling_agents::CallingAgents;
 use super::deadline::request_deadline;
 use super::kubernetes::Kubernetes;
 use super::status::{self, invalid, refused, unavailable};
@@ -48,6 +49,7 @@ pub struct AgentService {
     node: Node,
     kubernetes: Option<Kubernetes>,
     last_seen: Arc<LastSeen>,
+    callers: CallingAgents,
 }
 
 /// An authorized RPC from an agent to the leader.
@@ -182,11 +184,13 @@ impl AgentService {
         node: Node,
         kubernetes: Option<Kubernetes>,
         last_seen: Arc<LastSeen>,
+        callers: CallingAgents,
     ) -> AgentService {
         AgentService {
             node,
             kubernetes,
             last_seen,
+            callers,
         }
     }
 
@@ -202,6 +206,7 @@ impl AgentService {
     ) -> Result<AgentCall, Status> {
         let caller = Caller::of(request.extensions());
         let agent = authorize_agent(&caller, agent)?;
+        self.callers.record_call(&agent.node);
         let pods = match &self.kubernetes {
             Some(Kubernetes {
                 mode: Mode::Standalone,

@@ -11,6 +11,7 @@ use holdfast_e2e::cluster::traffic::Traffic;
 use holdfast_e2e::cluster::workloads::{is_reachable, pod};
 use holdfast_e2e::lan::{Case, Fixture, RUNTIME};
 use holdfast_e2e::tools::{HELMS, tool};
+use serde_json::{Value, json};
 
 use crate::deployment::{NETWORK, status};
 use crate::load::Load;
@@ -19,7 +20,7 @@ use crate::wait::eventually;
 /// The promised time from a Node's deletion until the next drain may begin.
 const NEXT_DRAIN_MAX: Duration = Duration::from_mins(2);
 /// Longer than the leader waits before it acts.
-const BEYOND_GRACE: Duration = Duration::from_secs(25);
+const BEYOND_GRACE: Duration = Duration::from_secs(45);
 const EGRESS_IP: [u8; 4] = [10, 88, 200, 10];
 
 /// The chart with local storage, static IPs and the gateway.
@@ -40,8 +41,11 @@ pub const WITH_LOCAL_STORAGE: &[Case<LocalStorage>] = &[
 ];
 
 /// The manifests, with a StorageClass of Node-local volumes.
-pub const WITH_STORAGE_CLASS: &[Case<Replicas>] =
-    &[case!(async all_nodes_are_replaced_and_no_volume_is_deleted)];
+pub const WITH_STORAGE_CLASS: &[Case<Replicas>] = &[
+    case!(async a_terminating_claim_is_reported_and_gets_its_volume_again),
+    case!(async a_returning_node_ends_a_move_to_an_unusable_volume),
+    case!(async all_nodes_are_replaced_and_no_volume_is_deleted),
+];
 
 async fn all_nodes_are_replaced_in_turn_under_traffic(LocalStorage(replicas): &mut LocalStorage) {
     let ips = replicas.cluster.example_ips().await;
@@ -256,4 +260,88 @@ async fn one_command_reinstalls_over_the_moved_volumes(LocalStorage(replicas): &
         status["items"][0]["clusterId"], before,
         "the volumes have kept the ledger"
     );
+}
+
+async fn a_terminating_claim_is_reported_and_gets_its_volume_again(replicas: &mut Replicas) {
+    let before = list_member_ids(replicas).await;
+    replicas
+        .kubectl(&[
+            "delete",
+            "--wait=false",
+            "pvc/data-holdfast-1",
+            "pvc/data-holdfast-2",
+        ])
+        .expect(0);
+
+    let is_reported = async || {
+        status(replicas)
+            .await
+            .iter()
+            .any(|replica| {
+                replica
+                    .warnings
+                    .concat()
+                    .contains("data-holdfast-2 is Terminating")
+            })
+            .then_some(())
+    };
+    eventually("the status warns", is_reported).await;
+    let preflight = replicas
+        .cluster
+        .shell(&std::env::temp_dir(), "holdfast preflight --kubernetes");
+    assert!(
+        preflight.out.contains("data-holdfast-1 is Terminating"),
+        "{preflight:?}"
+    );
+
+    replicas
+        .kubectl(&["delete", "pod/holdfast-1", "pod/holdfast-2"])
+        .expect(0);
+    assert_eq!(list_member_ids(replicas).await, before);
+}
+
+async fn a_returning_node_ends_a_move_to_an_unusable_volume(replicas: &mut Replicas) {
+    let before = list_member_ids(replicas).await;
+    let number = replicas.node_of("holdfast-1");
+    let volume_name = "--namespace=holdfast get pvc/data-holdfast-1 --ignore-not-found --output=jsonpath={.spec.volumeName}";
+    let original = replicas.cluster.kube(&format!(
+        "get pv/{} --output=json",
+        replicas.cluster.kube(volume_name)
+    ));
+
+    let mut volume: Value = serde_json::from_str(&original).expect("it is JSON");
+    volume["metadata"] = json!({"name": "unusable"});
+    volume["spec"]["claimRef"] = Value::Null;
+    volume["spec"]["hostPath"] = Value::Null;
+    volume["spec"]["local"] = json!({"path": "/missing"});
+    let affinity = &mut volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0];
+    affinity["matchExpressions"][0]["values"] = json!(["node4"]);
+    replicas.cluster.apply(&[volume]);
+    join_node(&mut replicas.cluster, 4).await;
+
+    replicas.cluster.kube(&format!(
+        "drain node{number} --ignore-daemonsets --delete-emptydir-data --timeout=120s"
+    ));
+    replicas.cluster.cut_power(number);
+    replicas.cluster.kube(&format!("delete node node{number}"));
+    eventually("the replica has moved", async || {
+        (replicas.cluster.kube(volume_name) == "unusable").then_some(())
+    })
+    .await;
+
+    join_node(&mut replicas.cluster, number).await;
+    let returned = Instant::now();
+    assert_eq!(list_member_ids(replicas).await, before);
+    println!(
+        "the replica was back {:?} after its Node",
+        returned.elapsed()
+    );
+    assert!(returned.elapsed() < Duration::from_mins(1));
+
+    replicas.cluster.kube("delete pv/unusable");
+    replicas
+        .cluster
+        .kube("drain node4 --ignore-daemonsets --delete-emptydir-data --timeout=120s");
+    replicas.cluster.cut_power(4);
+    replicas.cluster.kube("delete node node4");
 }

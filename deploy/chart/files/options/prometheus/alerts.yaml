@@ -49,6 +49,14 @@ spec:
           annotations:
             summary: "The ledger of {{ $labels.member }} has diverged from the majority, and the replica has stopped."
             description: "Keep a copy of its data directory, verify the others with `kubectl holdfast check`, and replace the member."
+        - alert: HoldfastReplicaUnfit
+          expr: max by (namespace, pod) (holdfast_replica_unfit) == 1
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $labels.pod }} is unfit to lead."
+            description: "Run `kubectl holdfast status` for the reason, and repair that replica's disk or network."
         - alert: HoldfastLedgerBroken
           expr: holdfast_ledger_broken == 1
           for: 0m
