@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use holdfast_bridge::ledger::{Gap, Ledger, Outcomes, Unproposed};
 use holdfast_bridge::pods::PodView;
 use holdfast_bridge::report::Report;
-use holdfast_bridge::session::{self, Options, Unfit};
+use holdfast_bridge::session::{self, ExtraOptions, Options, Unfit};
 use holdfast_bridge::trace::Trace;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_tokens::{NodeTokens, Tokens};
@@ -21,11 +21,11 @@ use opentelemetry::KeyValue;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::api_server_probe;
 use crate::error::Error;
 use crate::grpc::{Gateway, GatewayOptions, Kubernetes};
 use crate::kubeconfig::Kubeconfig;
 use crate::threads::Threads;
+use crate::{api_server_probe, bootstrap_guard};
 
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -104,6 +104,10 @@ impl Bridge {
     /// Runs whenever this replica is the leader. Returns only if the API server lacks what the mode
     /// requires and the existing allocations were never imported.
     pub async fn run(self, node: Node) -> Unfit {
+        self.run_with(node, ExtraOptions::default()).await
+    }
+
+    pub(crate) async fn run_with(self, node: Node, extra: ExtraOptions) -> Unfit {
         let Bridge {
             threads,
             client,
@@ -117,11 +121,18 @@ impl Bridge {
         threads
             .handle()
             .spawn(api_server_probe::run(node.clone(), client.clone()));
+        if let Some(volume) = extra.volume.clone() {
+            threads
+                .handle()
+                .spawn(bootstrap_guard::run(node.clone(), client.clone(), volume));
+        }
+
         threads
-            .run(Box::pin(session::run(
+            .run(Box::pin(session::run_with(
                 LocalLedger(node),
                 client,
                 options,
+                extra,
                 report,
                 pods,
             )))

@@ -22,6 +22,7 @@
 mod api_server_probe;
 pub mod archive;
 pub mod auth;
+mod bootstrap_guard;
 pub mod bridge;
 pub mod config;
 mod error;

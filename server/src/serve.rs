@@ -1,12 +1,13 @@
 //! `holdfast serve`: runs one replica.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use holdfast_bridge::session::Unfit;
+use holdfast_bridge::session::{ExtraOptions, Mode, Unfit};
 use holdfast_listener::bind_tcp;
-use holdfast_raft::{Node, ReadError};
+use holdfast_raft::{Node, ReadError, StartOptions};
 use holdfast_statemachine::command::PutSettings;
 use holdfast_statemachine::row::Settings;
 use holdfast_statemachine::{Action, Command, Source};
@@ -24,7 +25,7 @@ use crate::security::tls_peer_connector;
 use crate::traces::Exporter;
 use crate::version::COMMIT;
 use crate::watchdog::Watchdog;
-use crate::{grpc, logging, self_repair};
+use crate::{bootstrap_guard, grpc, logging, self_repair};
 
 /// The timeout for transferring leadership and finishing in-flight proposals.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
@@ -49,6 +50,8 @@ fn run_boxed(flags: Flags) -> BoxFuture<'static, Result<(), Error>> {
 async fn run_replica(flags: Flags) -> Result<(), Error> {
     let flags = flags.fill_from_file()?;
     let has_self_repair = flags.has_self_repair();
+    let writes_records = flags.writes_records();
+    let allocation_order = flags.parse_allocation_order()?;
     let config = Config::load(flags)?;
     logging::start(config.log_format, &config.log_level)?;
     for flag in &config.without_effect {
@@ -94,12 +97,21 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     } else if !config.listen.is_loopback() {
         warn!(listen = %config.listen, "TLS is off: anyone who can reach this port has full access");
     }
-    let start = if has_self_repair {
-        Node::start_with_self_repair
-    } else {
-        Node::start
-    };
-    let node = start(node_config)
+
+    let mode = kubernetes.as_ref().map(|kubernetes| kubernetes.mode);
+    let mut extra = ExtraOptions::default();
+    extra.has_read_only_records = !writes_records;
+    extra.volume = (mode == Some(Mode::Standalone))
+        .then(|| Arc::new(bootstrap_guard::locate_volume(&name, &node_config.data_dir)));
+
+    let mut options = StartOptions::default();
+    options.has_self_repair = has_self_repair;
+    options.allocation_order = allocation_order.filter(|_| mode != Some(Mode::Antrea));
+    options.bootstrap_objection = extra
+        .volume
+        .as_ref()
+        .map(|_| bootstrap_guard::UNCHECKED.to_owned());
+    let node = Node::start_with(node_config, options)
         .await
         .map_err(|error| Error::Replica(error.to_string()))?;
     let _watchdog = Watchdog::start(node.clone())?;
@@ -137,7 +149,7 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         .map(|bridge| (bridge.replica_client(), bridge.status().report));
     let repairing = has_self_repair
         .then(|| tokio::spawn(self_repair::run(node.clone(), repair_client).boxed()));
-    let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge));
+    let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge, extra));
     let seeding = tokio::spawn(seed_when_ready(node.clone(), name, config.seed).boxed());
     let ended = tokio::select! {
         name = signals.next() => {
@@ -203,9 +215,9 @@ async fn serve_metrics(observed: MetricsServer, listener: Option<TcpListener>) {
 
 /// Runs the bridge, if there is one. It returns only if the API server lacks what its mode needs
 /// and the existing allocations were never imported.
-async fn run_bridge(node: Node, bridge: Option<Bridge>) -> Unfit {
+async fn run_bridge(node: Node, bridge: Option<Bridge>, extra: ExtraOptions) -> Unfit {
     match bridge {
-        Some(bridge) => bridge.run(node).await,
+        Some(bridge) => bridge.run_with(node, extra).await,
         None => std::future::pending().await,
     }
 }

@@ -29,6 +29,9 @@ pub enum Adopt {
     /// Revokes at most [`Adopt::ITEMS_MAX`] addresses from their holders, each named with its
     /// actual user. An address that is named with its own holder was given up by that holder.
     Revoke(Vec<(IpAddr, Holder)>),
+    /// Begins the adoption again as after a restore, because another ledger has been in charge.
+    /// Since cluster version 5.
+    Reopen,
 }
 
 impl Adopt {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::holder::{Holder, PodRef};
 pub use crate::object::{ObjectId, Source, StatefulSetId};
 use crate::object::{PoolId, PoolKind};
-use crate::settings::Policy;
+use crate::settings::{AllocationOrder, Policy};
 use crate::{Family, Millis, Name, Range, Revision, Rules};
 
 /// One item of `ipRanges`, as written. R2.2 and the following rules define its allocatable
@@ -55,6 +55,14 @@ pub struct PutPool {
     pub strict: bool,
     /// The pool's Namespace selector and quota.
     pub tenants: Tenants,
+}
+
+/// What a pool can declare since cluster version 5.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PoolOptions {
+    /// Overrides the ledger's allocation order: R28.1.
+    pub allocation_order: Option<AllocationOrder>,
 }
 
 /// The Namespaces that may allocate from a pool, and their quota: R20.1.
@@ -443,6 +451,15 @@ pub enum Extended {
     },
     /// An Egress whose addresses go to different zones: R11.44.
     ZonalEgress(PutEgress),
+    /// A pool with exclusions and options, since cluster version 5.
+    PoolWithOptions {
+        /// The pool.
+        put: PutPool,
+        /// As in [`Extended::Pool`].
+        exclude: Vec<Range>,
+        /// The options.
+        options: PoolOptions,
+    },
 }
 
 impl Extended {

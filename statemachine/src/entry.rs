@@ -13,14 +13,15 @@ use crate::adopt::Adopt;
 use crate::attachment::{Attach, AttachClaim, Decline, DeleteAgent, Detach, PutAgent};
 use crate::command::{
     DeleteEgress, DeleteNode, DeletePool, Drain, Extended, Fence, Grant, LosePod, Observe, Pin,
-    PutEgress, PutNode, PutPool, PutSettings, RaiseRules, Rebalance, ReleaseGrant,
+    PoolOptions, PutEgress, PutNode, PutPool, PutSettings, RaiseRules, Rebalance, ReleaseGrant,
     ReleaseReservation, ReleaseRetained, Reserve, Sweep, Undrain, Unpin,
 };
 use crate::object::Source;
 use crate::session::{PutExclusions, PutSessions};
-use crate::set_aside::{AttachRetained, RetainPod, SetAside};
+use crate::set_aside::{AttachRetained, RetainPod, SetAside, SetAsideReason};
+use crate::settings::AllocationOrder;
 use crate::witness::Witnesses;
-use crate::{Millis, Range};
+use crate::{Millis, Range, Revision};
 
 /// One entry of the log. A replica applies it whole: R1.1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +135,13 @@ pub enum Action {
     RetainPod(RetainPod),
     /// Withholds the addresses that another object names, since cluster version 4.
     Withhold(Withhold),
+    /// Sets the allocation order of pools that have none of their own, since cluster version 5.
+    PutAllocationOrder(AllocationOrder),
+    /// A `SetAside` with its reason, since cluster version 5.
+    SetAsideFor(SetAsideReason, Vec<SetAside>),
+    /// Records that Pods have run with these addresses, each with the revision of its grant. Since
+    /// cluster version 5.
+    Confirm(Vec<(IpAddr, Revision)>),
     /// Changes nothing. A mock next cluster version introduces it, for the tests of upgrades.
     #[cfg(feature = "next-rules")]
     Remark(crate::next_rules::Remark),
@@ -149,6 +157,19 @@ impl Action {
         }
     }
 
+    /// Declares a pool. It needs cluster version 5 only if it has any option.
+    pub fn pool_with_options(put: PutPool, exclude: Vec<Range>, options: PoolOptions) -> Action {
+        if options == PoolOptions::default() {
+            Action::pool_excluding(put, exclude)
+        } else {
+            Action::Extended(Extended::PoolWithOptions {
+                put,
+                exclude,
+                options,
+            })
+        }
+    }
+
     /// Declares a Node. It needs cluster version 2 only if it has addresses.
     pub fn node_at(put: PutNode, addresses: Vec<IpAddr>) -> Action {
         if addresses.is_empty() {
@@ -161,9 +182,9 @@ impl Action {
     /// The command that an [`Action::Extended`] extends. Any other command is itself.
     pub fn plain(&self) -> Cow<'_, Action> {
         match self {
-            Action::Extended(Extended::Pool { put, .. }) => {
-                Cow::Owned(Action::PutPool(put.clone()))
-            }
+            Action::Extended(
+                Extended::Pool { put, .. } | Extended::PoolWithOptions { put, .. },
+            ) => Cow::Owned(Action::PutPool(put.clone())),
             Action::Extended(Extended::Node { put, .. }) => {
                 Cow::Owned(Action::PutNode(put.clone()))
             }
@@ -177,9 +198,10 @@ impl Action {
     /// The name of the command's target, for the cause of its changes: R15.4.
     pub(crate) fn object_name(&self) -> String {
         match self {
-            Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) => {
-                put.pool.name.to_string()
-            }
+            Action::PutPool(put)
+            | Action::Extended(
+                Extended::Pool { put, .. } | Extended::PoolWithOptions { put, .. },
+            ) => put.pool.name.to_string(),
             Action::DeletePool(delete) => delete.pool.name.to_string(),
             Action::Reserve(reserve) => reserve.id.to_string(),
             Action::ReleaseReservation(release) => release.id.to_string(),
@@ -219,6 +241,9 @@ impl Action {
             Action::Observe(observe) => observe.pool.to_string(),
             Action::Withhold(withhold) => withhold.user.qualified_name(),
             Action::SetAside(_)
+            | Action::SetAsideFor(..)
+            | Action::Confirm(_)
+            | Action::PutAllocationOrder(_)
             | Action::ReleaseSetAside(_)
             | Action::Rebalance(_)
             | Action::PutSettings(_)

@@ -1,6 +1,7 @@
 //! The free addresses of one pool, and the allocation search within it (R4.14).
 
 mod pass;
+mod reuse_last;
 mod span;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use crate::{Millis, Range};
 use span::Span;
 
 pub use pass::{Own, Pass};
+pub(crate) use reuse_last::Direction;
 
 /// Consecutive addresses of one range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

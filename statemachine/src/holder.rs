@@ -64,6 +64,30 @@ pub enum Holder {
 }
 
 impl Holder {
+    /// Whether `next` gets back what this owner had: R27.3. `identity` is the name of its identity,
+    /// if it is a Pod that has one.
+    pub(crate) fn is_succeeded_by(&self, next: &Holder, identity: Option<&Name>) -> bool {
+        match (self, next) {
+            (
+                Holder::Ordinal { id, ordinal, .. },
+                Holder::Ordinal {
+                    id: next_id,
+                    ordinal: next_ordinal,
+                    ..
+                },
+            ) => id == next_id && ordinal == next_ordinal,
+            (Holder::Ordinal { id, ordinal, .. }, Holder::Pod { pod, .. }) => {
+                id.namespace == pod.namespace && id.pod_name(*ordinal) == pod.name
+            }
+            (Holder::Pod { pod, .. }, Holder::Pod { pod: next, .. }) => {
+                pod.namespace == next.namespace && pod.name == *identity.unwrap_or(&next.name)
+            }
+            (Holder::Egress { name }, Holder::Egress { name: next })
+            | (Holder::Named { name, .. }, Holder::Named { name: next, .. }) => name == next,
+            _ => false,
+        }
+    }
+
     /// The holder's Namespace. Only ordinals and Pods have one: R20.5.
     pub fn namespace(&self) -> Option<&Name> {
         match self {

@@ -112,7 +112,7 @@ impl KeyBytes for AttachmentId {
     }
 }
 
-/// The kind (0 to 3), then the Namespace and the name.
+/// The kind (0 to 5), then the Namespace and the name.
 impl KeyBytes for AddressUser {
     fn encode_to(&self, bytes: &mut Vec<u8>) {
         bytes.push(self.kind as u8);

@@ -18,10 +18,11 @@ use crate::layouts::Layouts;
 use crate::object::{ObjectId, PoolId, Source, StatefulSetId};
 use crate::packed::{Pack, PackedMap};
 use crate::row::{
-    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread,
-    GrantRow, IdentityRow, LostRow, NamedAddresses, NodeAddresses, NodeRow, OrdinalRow,
-    PlacementRow, PoolExclusions, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
-    RunningRow,
+    AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, Clock, ConfirmedRow, CoolingRow,
+    DisplacedRow, EgressRest, EgressRow, EgressSpread, GrantRow, IdentityRow, LostRow,
+    NamedAddresses, NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions, PoolOptions,
+    PoolRow, PoolUse, PoolWork, RememberedRow, ReservationRow, RetiredRow, RunningRow,
+    SetAsideReason,
 };
 use crate::session::{ExclusionRow, Life, Liveness, Session};
 use crate::settings::{Policy, Settings};
@@ -271,6 +272,18 @@ row_kinds! {
     26 Identity(IpAddr) identities: IdentityRow in BTreeMap;
     /// The addresses that other objects name, since cluster version 4.
     27 NamedAddresses(AddressUser) named_addresses: NamedAddresses in BTreeMap;
+    /// The allocation order of pools that have none of their own, since cluster version 5.
+    28 DefaultOrder(()) default_orders: AllocationOrder in BTreeMap;
+    /// The options of pools, since cluster version 5.
+    29 PoolOptions(PoolId) pool_options: PoolOptions in BTreeMap;
+    /// Why each cooling address is set aside, since cluster version 5.
+    30 Reason(IpAddr) reasons: SetAsideReason in PackedMap;
+    /// The addresses that static owners have freed, since cluster version 5.
+    31 Remembered(IpAddr) remembered: RememberedRow in PackedMap;
+    /// The owners whose records name the addresses of others, since cluster version 5.
+    32 Displaced(StatefulSetId) displaced: DisplacedRow in BTreeMap;
+    /// The held addresses that their owners have used, since cluster version 5.
+    33 Confirmed(IpAddr) confirmed: ConfirmedRow in PackedMap;
 }
 
 impl Tables {
@@ -282,6 +295,20 @@ impl Tables {
     /// The settings in effect.
     pub fn settings(&self) -> &Settings {
         self.all_settings.get(&()).unwrap_or(&Settings::DEFAULT)
+    }
+
+    /// The allocation order of pools that have none of their own.
+    pub fn default_order(&self) -> AllocationOrder {
+        self.default_orders.get(&()).copied().unwrap_or_default()
+    }
+
+    /// Why an address is set aside, if it is: R27.16.
+    pub fn set_aside_reason(&self, address: IpAddr) -> Option<SetAsideReason> {
+        Some(
+            self.cooling
+                .get(&address)?
+                .resolve_reason(self.reasons.get(&address)),
+        )
     }
 
     /// The state of the adoption, if one was ever begun.

@@ -16,10 +16,11 @@ use serde::de::DeserializeOwned;
 use crate::Rules;
 use crate::codec::{self, CodecError, Kind};
 use crate::row::{
-    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread,
-    GrantRow, IdentityRow, LostRow, NamedAddresses, NodeAddresses, NodeRow, OrdinalRow,
-    PlacementRow, PoolExclusions, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
-    RunningRow,
+    AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, Clock, ConfirmedRow, CoolingRow,
+    DisplacedRow, EgressRest, EgressRow, EgressSpread, GrantRow, IdentityRow, LostRow,
+    NamedAddresses, NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions, PoolOptions,
+    PoolRow, PoolUse, PoolWork, RememberedRow, ReservationRow, RetiredRow, RunningRow,
+    SetAsideReason,
 };
 use crate::session::{ExclusionRow, Liveness, Session};
 use crate::settings::Settings;
@@ -80,7 +81,7 @@ layouts! {
     #[cfg(not(feature = "next-rules"))]
     PoolUse: 1;
     #[cfg(feature = "next-rules")]
-    PoolUse: 5, formerly 1 as PoolUse1;
+    PoolUse: 6, formerly 1 as PoolUse1;
     RetiredRow: 1;
     GrantRow: 1;
     CoolingRow: 1;
@@ -105,9 +106,15 @@ layouts! {
     EgressSpread: 2;
     IdentityRow: 4;
     NamedAddresses: 4;
+    AllocationOrder: 5;
+    PoolOptions: 5;
+    SetAsideReason: 5;
+    RememberedRow: 5;
+    DisplacedRow: 5;
+    ConfirmedRow: 5;
 }
 
-/// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 5.
+/// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 6.
 #[cfg(feature = "next-rules")]
 #[derive(Serialize, serde::Deserialize)]
 struct PoolUse1 {

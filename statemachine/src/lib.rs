@@ -13,8 +13,8 @@
 //! Each module depends only on those before it in this order: `address`; `owner_kind`, `object`,
 //! `holder`, `mode`, `settings`, `stamp`, `address_user`; `tenant_denial`, `withheld`, `waiting`,
 //! `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`, `set_aside`, `session`,
-//! `witness`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then `free_space`
-//! and `scheduler`, `ledger`, `dry_run`, and `store`.
+//! `witness`, `remembered`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then
+//! `free_space` and `scheduler`, `ledger`, `dry_run`, and `store`.
 
 pub mod address;
 pub mod address_user;
@@ -41,6 +41,7 @@ pub mod outcome;
 pub mod owner_kind;
 pub mod packed;
 pub mod pool_spec;
+pub mod remembered;
 pub mod row;
 pub mod rules;
 pub mod run_set;

@@ -95,6 +95,17 @@ pub fn network_and_broadcast(put: &PutPool) -> (Option<IpAddr>, Option<IpAddr>) 
     )
 }
 
+/// The number of the highest address below those at the top of the pool's subnet, which routers
+/// often have: R28.9. RFC 2526 reserves the top 128 of an IPv6 subnet for anycast.
+pub(crate) fn find_ceiling_below_routers(put: &PutPool) -> Option<u128> {
+    let last = parse_subnet(put.subnet.as_ref()?)
+        .ok()?
+        .network
+        .whole
+        .last();
+    crate::address::number(last).checked_sub(if last.is_ipv4() { 8 } else { 128 })
+}
+
 struct ParsedSubnet {
     gateway: IpAddr,
     network: Cidr,

@@ -8,11 +8,13 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::address_user::NamedAddresses;
 pub use crate::attachment::{AgentRow, AttachmentRow};
+pub use crate::command::PoolOptions;
 pub use crate::holder::{Holder, PodRef};
 pub use crate::object::{PoolId, PoolKind};
+pub use crate::remembered::{ConfirmedRow, DisplacedRow, RememberedRow};
 pub use crate::session::{ExclusionRow, Liveness, Session};
-pub use crate::set_aside::IdentityRow;
-pub use crate::settings::{Policy, Settings};
+pub use crate::set_aside::{IdentityRow, SetAsideReason};
+pub use crate::settings::{AllocationOrder, Policy, Settings};
 pub use crate::stamp::Stamp;
 pub use crate::witness::Witnesses;
 
@@ -154,6 +156,14 @@ impl CoolingRow {
     /// Whether the address is *closed*: only its previous holder may get it (R4.22).
     pub fn is_closed(&self) -> bool {
         self.strict || self.until.is_none()
+    }
+
+    /// Why the address is set aside, given the reason that is stored beside this row: R27.16.
+    pub(crate) fn resolve_reason(&self, stored: Option<SetAsideReason>) -> SetAsideReason {
+        match self.until {
+            None => SetAsideReason::InUse,
+            Some(_) => stored.unwrap_or(SetAsideReason::Unknown),
+        }
     }
 }
 

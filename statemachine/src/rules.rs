@@ -15,17 +15,25 @@
 //! moves to it.
 
 pub use crate::Rules;
+use crate::address_user::UserKind;
+use crate::adopt::Adopt;
 use crate::command::Extended;
 use crate::entry::{Action, Command};
 use crate::outcome::Rejection;
 
 /// The highest cluster version that this build supports.
-pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 5 } else { 4 };
+pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 6 } else { 5 };
 
-/// With cluster version 5, a named owner's address comes from the last of the pools that it names,
+/// With cluster version 6, a named owner's address comes from the last of the pools that it names,
 /// instead of the first.
 #[cfg(feature = "next-rules")]
 pub fn last_pool_first(in_force: Rules) -> bool {
+    in_force >= 6
+}
+
+/// From cluster version 5 on, the ledger knows whose a free address was, why it is set aside, and
+/// whether its owner has used it: `spec/28-allocation-order.md`, R27.16, R25.18.
+pub fn remembers_owners(in_force: Rules) -> bool {
     in_force >= 5
 }
 
@@ -86,7 +94,8 @@ pub fn knows_zones(in_force: Rules) -> bool {
 
 /// Adapts an action to a cluster version. Every Node has addresses, so below cluster version 2 it
 /// is declared without them, and a zonal Egress works wherever its addresses are. A pool keeps its
-/// exclusions and is refused, because somebody asked for them.
+/// exclusions and is refused, because somebody asked for them. A `SetAside` loses its reason below
+/// cluster version 5.
 pub fn fitted(action: Action, in_force: Rules) -> Action {
     match action {
         Action::Extended(Extended::Node { put, .. }) if !avoids_conflicts(in_force) => {
@@ -95,6 +104,7 @@ pub fn fitted(action: Action, in_force: Rules) -> Action {
         Action::Extended(Extended::ZonalEgress(put)) if !knows_zones(in_force) => {
             Action::PutEgress(put)
         }
+        Action::SetAsideFor(_, items) if !remembers_owners(in_force) => Action::SetAside(items),
         action => action,
     }
 }
@@ -121,6 +131,7 @@ pub fn gate(action: &Action, in_force: Rules) -> Result<(), Rejection> {
         Action::Extended(Extended::Pool { .. }) => "PutPool with exclusions",
         Action::Extended(Extended::Node { .. }) => "PutNode with addresses",
         Action::Extended(Extended::ZonalEgress(_)) => "PutEgress with zones",
+        Action::Extended(Extended::PoolWithOptions { .. }) => "PutPool with options",
         _ => action.name(),
     };
     Err(Rejection::NotYet {
@@ -155,6 +166,15 @@ impl Action {
 
     fn name_and_version(&self) -> (&'static str, Rules) {
         match self {
+            Action::PutAllocationOrder(_) => ("PutAllocationOrder", 5),
+            Action::Extended(Extended::PoolWithOptions { .. }) => ("PutPool", 5),
+            Action::SetAsideFor(..) => ("SetAside", 5),
+            Action::Confirm(_) => ("Confirm", 5),
+            Action::Adopt(Adopt::Reopen) => ("Adopt", 5),
+            Action::Withhold(withhold) if withhold.user.kind >= UserKind::ServiceSpec => {
+                ("Withhold", 5)
+            }
+
             Action::PutPool(_) => ("PutPool", 1),
             Action::DeletePool(_) => ("DeletePool", 1),
             Action::Reserve(_) => ("Reserve", 1),
@@ -197,7 +217,7 @@ impl Action {
             Action::Withhold(_) => ("Withhold", 4),
 
             #[cfg(feature = "next-rules")]
-            Action::Remark(_) => ("Remark", 5),
+            Action::Remark(_) => ("Remark", 6),
         }
     }
 }

@@ -152,6 +152,29 @@ impl RunSet {
         self.root.lowest_run(n.checked_sub(1)?, from)
     }
 
+    /// The highest `s` such that `s ..= s + n - 1` are all in the set, and at most `last`. O(log n).
+    pub(crate) fn highest_run(&self, n: u128, last: u128) -> Option<u128> {
+        self.root.highest_run(n.checked_sub(1)?, last)
+    }
+
+    /// The parts of the runs within `first..=last`, ascending.
+    pub(crate) fn runs_within(
+        &self,
+        first: u128,
+        last: u128,
+    ) -> impl Iterator<Item = (u128, u128)> + '_ {
+        let next = move |&(_, end): &(u128, u128)| {
+            if end < last {
+                self.run_from(end + 1)
+            } else {
+                None
+            }
+        };
+        std::iter::successors(self.run_from(first), next)
+            .take_while(move |(start, _)| *start <= last)
+            .map(move |(start, end)| (start.max(first), end.min(last)))
+    }
+
     /// The runs, ascending, as (first, last).
     pub fn runs(&self) -> impl Iterator<Item = (u128, u128)> + '_ {
         std::iter::successors(self.run_from(0), |&(_, last)| {
@@ -237,6 +260,24 @@ impl Node {
                     .iter()
                     .filter(|child| child.span >= span);
                 long.find_map(|child| child.node.lowest_run(span, from))
+            }
+        }
+    }
+
+    /// The highest `s` with `s ..= s + span` in one run, and at most `last`.
+    fn highest_run(&self, span: u128, last: u128) -> Option<u128> {
+        match self {
+            Node::Leaf(runs) => runs.iter().rev().find_map(|run| {
+                run.last
+                    .min(last)
+                    .checked_sub(span)
+                    .filter(|first| *first >= run.first)
+            }),
+            Node::Inner(children) => {
+                let below = children[..=child_index(children, last)].iter().rev();
+                below
+                    .filter(|child| child.span >= span)
+                    .find_map(|child| child.node.highest_run(span, last))
             }
         }
     }

@@ -17,6 +17,78 @@ pub const RETURN_PERIOD: Millis = 7 * 24 * 60 * 60 * 1000;
 /// The maximum number of addresses in one `SetAside` or `ReleaseSetAside`.
 pub const ADDRESSES_MAX: usize = 256;
 
+/// Why an address is set aside: R27.16.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SetAsideReason {
+    /// Its pool has a cool-down, or its owner gave it up.
+    CoolDown,
+    /// Its owner was deleted with `holdfast.dev/when-deleted`.
+    Retention,
+    /// Its owner was missing after a restore.
+    Restore,
+    /// A returning object records it.
+    Record,
+    /// A running Pod has it, and is being imported.
+    Import,
+    /// Another host answered for it.
+    Conflict,
+    /// Its pool was deleted or lost it.
+    PoolChange,
+    /// A deleted Pod may still run with it.
+    InUse,
+    /// No reason is stored below cluster version 5, or in mode antrea.
+    Unknown,
+}
+
+impl SetAsideReason {
+    /// Every reason.
+    pub const ALL: &[SetAsideReason] = &[
+        SetAsideReason::CoolDown,
+        SetAsideReason::Retention,
+        SetAsideReason::Restore,
+        SetAsideReason::Record,
+        SetAsideReason::Import,
+        SetAsideReason::Conflict,
+        SetAsideReason::PoolChange,
+        SetAsideReason::InUse,
+        SetAsideReason::Unknown,
+    ];
+
+    /// The name in the API and the CLI.
+    pub fn name(self) -> &'static str {
+        self.name_and_description().0
+    }
+
+    /// A clause that explains the name.
+    pub fn describe(self) -> &'static str {
+        self.name_and_description().1
+    }
+
+    fn name_and_description(self) -> (&'static str, &'static str) {
+        match self {
+            SetAsideReason::CoolDown => (
+                "cool-down",
+                "its pool has a cool-down, or its owner gave it up",
+            ),
+            SetAsideReason::Retention => (
+                "retention",
+                "its owner was deleted with holdfast.dev/when-deleted",
+            ),
+            SetAsideReason::Restore => ("restore", "its owner was missing after a restore"),
+            SetAsideReason::Record => ("record", "a returning object records it"),
+            SetAsideReason::Import => ("import", "a running Pod has it, and is being imported"),
+            SetAsideReason::Conflict => ("conflict", "another host answered for it"),
+            SetAsideReason::PoolChange => ("pool-change", "its pool was deleted or lost it"),
+            SetAsideReason::InUse => ("in-use", "a deleted Pod may still run with it"),
+            SetAsideReason::Unknown => (
+                "unknown",
+                "no reason is stored below cluster version 5, or in mode antrea",
+            ),
+        }
+    }
+}
+
 /// One address of an [`Action::SetAside`](crate::Action::SetAside).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

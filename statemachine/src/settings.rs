@@ -29,6 +29,47 @@ impl fmt::Display for Policy {
     }
 }
 
+/// Which of a pool's free addresses an owner gets: R28.1.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum AllocationOrder {
+    /// The lowest ones.
+    #[default]
+    Lowest,
+    /// Those that it had, or else those that nobody had in the last seven days.
+    ReuseLast,
+}
+
+impl AllocationOrder {
+    /// Every order.
+    pub const ALL: &[AllocationOrder] = &[AllocationOrder::Lowest, AllocationOrder::ReuseLast];
+
+    /// The name in flags and annotations.
+    pub fn name(self) -> &'static str {
+        match self {
+            AllocationOrder::Lowest => "lowest",
+            AllocationOrder::ReuseLast => "reuse-last",
+        }
+    }
+
+    /// The order with this name. The error lists the names.
+    pub fn parse(text: &str) -> Result<AllocationOrder, String> {
+        let all = || AllocationOrder::ALL.iter().copied();
+        all().find(|order| order.name() == text).ok_or_else(|| {
+            all()
+                .map(AllocationOrder::name)
+                .collect::<Vec<_>>()
+                .join(" or ")
+        })
+    }
+}
+
+impl fmt::Display for AllocationOrder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
 /// The cluster-wide settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::Name;
-use crate::address_user::AddressUser;
+use crate::address_user::{AddressUser, UserKind};
 use crate::holder::Holder;
 
 /// Why an address is withheld from new holders: R25.1.
@@ -24,7 +24,7 @@ pub enum Withheld {
     #[error("the pool excludes it")]
     Excluded,
     /// This object names it, since cluster version 4.
-    #[error("{0} names it")]
+    #[error("{0} {verb} it", verb = if .0.kind == UserKind::Sandbox { "runs with" } else { "names" })]
     NamedBy(AddressUser),
 }
 

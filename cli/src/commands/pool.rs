@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use clap::Subcommand;
 use holdfast_api::{Client, v1};
 use holdfast_server::wire::words::COUNT_MAX;
+use holdfast_statemachine::row::SetAsideReason;
 
 use super::arguments::{ClientArguments, ReadOptions};
 use super::list_view::{self, Fetched, ListOptions, ListView};
@@ -18,11 +19,12 @@ pub enum PoolVerb {
     /// List pools with their usage and ranges
     #[command(after_long_help = "\
 Columns:
-  KEPT                part of USED: released, but closed to new owners because a Pod may still
-                      be running or the cool-down is strict
+  KEPT                part of USED: set aside, and refused to other owners
   LARGEST-FREE-RUN    the longest run of consecutive free IPs in one range
-  COOLING             part of FREE: recently released and in its cool-down
-  HEADROOM            part of FREE: set aside so that a StatefulSet's block can grow")]
+  COOLING             part of FREE: set aside, but other owners get them if no other IP is free
+  HEADROOM            part of FREE: room for a StatefulSet's block to grow
+
+`pool get` says why IPs are set aside.")]
     List {
         /// Only pools of this kind
         #[arg(long, value_enum)]
@@ -124,6 +126,30 @@ pub async fn fetch(
     reading.fetch_all_pages(page).await
 }
 
+/// A line for each reason for which IPs wait for their previous owners.
+fn describe_previous_owners(pool: &v1::Pool) -> Vec<String> {
+    let describe = |(name, count): (&String, &u32)| {
+        let known = SetAsideReason::ALL
+            .iter()
+            .find(|reason| reason.name() == name);
+        let why = known
+            .map(|reason| format!(": {}", reason.describe()))
+            .unwrap_or_default();
+        format!("{}: {count} set aside ({name}{why})", pool.id())
+    };
+
+    let mut lines: Vec<String> = pool.set_aside.iter().map(describe).collect();
+    if pool.remembered > 0 {
+        lines.push(format!(
+            "{}: {} free and remembered ({})",
+            pool.id(),
+            pool.remembered,
+            pool.allocation_order
+        ));
+    }
+    lines
+}
+
 /// Runs `map`. JSON and YAML output is that of `get`.
 async fn run_map(
     arguments: &ClientArguments,
@@ -168,7 +194,12 @@ pub async fn run(arguments: &ClientArguments, verb: PoolVerb) -> Result<(), Fail
             reading,
         } => {
             let found = fetch(&arguments.client().await?, kind, &name, reading).await?;
-            list_view::print_item(arguments, reading, ("pool", &name), found)
+            let notes: Vec<String> = found.1.iter().flat_map(describe_previous_owners).collect();
+            list_view::print_item(arguments, reading, ("pool", &name), found)?;
+            notes
+                .iter()
+                .filter(|_| arguments.is_table_output())
+                .try_for_each(output::print_line)
         }
     }
 }

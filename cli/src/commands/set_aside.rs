@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, Subcommand};
 use holdfast_api::v1::command::Action;
 use holdfast_api::{Client, ClientError, v1};
-use holdfast_statemachine::set_aside::ADDRESSES_MAX;
+use holdfast_statemachine::set_aside::{ADDRESSES_MAX, SetAsideReason};
 
 use super::arguments::{ClientArguments, ReadOptions};
 use super::list_view::{self, Fetched, ListOptions, ListView};
@@ -19,7 +20,8 @@ use crate::failure::Failure;
 pub enum SetAsideVerb {
     /// List the IPs that wait for an absent owner
     #[command(after_long_help = "\
-A strict IP is refused to all other owners. Any other goes to another owner only if its pool has no free IP.")]
+A strict IP is refused to all other owners. Any other goes to another owner only if its pool has no free IP.
+IPs that are in use have no end and cannot be freed, so only --reason in-use lists them.")]
     List {
         #[command(flatten)]
         filter: Filter,
@@ -31,6 +33,7 @@ A strict IP is refused to all other owners. Any other goes to another owner only
 Examples:
   holdfast set-aside release 10.2.2.40 10.2.2.41
   holdfast set-aside release --all --reservation shop/kafka
+  holdfast set-aside release --all --reason restore
   holdfast set-aside release --all --dry-run")]
     Release(ReleaseArgs),
 }
@@ -49,6 +52,9 @@ pub struct Filter {
     /// Only IPs of this Egress
     #[arg(long)]
     egress: Option<String>,
+    /// Only IPs that are set aside for this reason
+    #[arg(long, value_parser = list_reasons())]
+    reason: Option<String>,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -66,6 +72,13 @@ pub struct ReleaseArgs {
     dry_run: bool,
 }
 
+fn list_reasons() -> PossibleValuesParser {
+    SetAsideReason::ALL
+        .iter()
+        .map(|reason| PossibleValue::new(reason.name()).help(reason.describe()))
+        .into()
+}
+
 impl Filter {
     fn into_references(self) -> Vec<v1::Reference> {
         let all = [
@@ -74,13 +87,15 @@ impl Filter {
                 .map(|name| name.into_reference("StatefulSet")),
             self.pod.map(|name| name.into_reference("Pod")),
             self.egress.map(|name| reference("Egress", name)),
+            self.reason.map(|name| reference("Reason", name)),
         ];
         all.into_iter().flatten().collect()
     }
 }
 
 impl ListView for v1::SetAsideAddress {
-    const HEADERS: &'static [&'static str] = &["ADDRESS", "POOL", "OWNER", "STRICT", "UNTIL"];
+    const HEADERS: &'static [&'static str] =
+        &["ADDRESS", "POOL", "OWNER", "STRICT", "UNTIL", "REASON"];
 
     fn id(&self) -> String {
         self.address.clone()
@@ -99,6 +114,7 @@ impl ListView for v1::SetAsideAddress {
             owner,
             strict.to_owned(),
             self.until.clone(),
+            self.reason.clone(),
         ]]
     }
 }

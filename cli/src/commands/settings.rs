@@ -1,13 +1,15 @@
 //! `holdfast settings`.
 
+use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use holdfast_api::v1::{self, command::Action};
 use holdfast_k8s_translate::duration;
+use holdfast_statemachine::row::AllocationOrder;
 use serde::Serialize;
 
 use super::arguments::{ClientArguments, ReadOptions};
 use super::output::{self, Json};
-use super::proposal::WithDryRun;
+use super::proposal::{Target, WithDryRun, is_refused};
 use super::table::Table;
 use crate::failure::Failure;
 
@@ -50,6 +52,12 @@ struct Named {
     /// recomputed on every change, as in Antrea.
     #[arg(long, value_parser = POLICIES)]
     policy: Option<String>,
+    /// Which free IPs a pool allocates, unless its annotation says otherwise [initially: lowest]
+    ///
+    /// lowest: the lowest ones. reuse-last: for seven days, an owner gets back the IPs that it has
+    /// freed, and others avoid them. It needs cluster version 5.
+    #[arg(long, value_name = "ORDER", value_parser = list_orders())]
+    allocation_order: Option<String>,
     /// The most egress IPs on a Node without a max-egress-ips annotation, 0 to 255 [initially: 255]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=255))]
     default_capacity: Option<u32>,
@@ -88,6 +96,10 @@ struct Named {
     lost_pod_age: Option<String>,
 }
 
+fn list_orders() -> PossibleValuesParser {
+    AllocationOrder::ALL.iter().map(|order| order.name()).into()
+}
+
 /// Parses `--history-age`. It is sent with a single unit, which every release can read.
 fn parse_history_age(text: &str) -> Result<String, &'static str> {
     let age = duration::parse(text).filter(|millis| *millis >= 60_000);
@@ -122,10 +134,29 @@ impl SetArgs {
     }
 }
 
-impl From<SetArgs> for Action {
-    fn from(args: SetArgs) -> Action {
-        Action::PutSettings(args.into_message())
+/// The allocation order is a command of its own. It is not sent if the others are refused.
+async fn change_settings(
+    arguments: &ClientArguments,
+    set: WithDryRun<SetArgs>,
+) -> Result<(), Failure> {
+    let order = set.args.named.allocation_order.clone();
+    let put = set.args.into_message();
+    let mut target = Target::new(arguments.client().await?, set.dry_run).await?;
+
+    let mut results = Vec::new();
+    if put.settings != Some(v1::Settings::default()) {
+        results = target.propose(Action::PutSettings(put)).await?;
     }
+    if let Some(order) = order
+        && !results.iter().any(is_refused)
+    {
+        results.extend(
+            target
+                .propose(Action::PutAllocationOrder(v1::PutAllocationOrder { order }))
+                .await?,
+        );
+    }
+    target.print_outcome(arguments.output, &results, |result| result.text.clone())
 }
 
 /// Lists each setting by the name of its flag.
@@ -192,9 +223,11 @@ fn version_hold_warning(
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), Failure> {
     #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
     struct Settings {
         header: Json,
         settings: Json,
+        allocation_order: String,
     }
     let reading = match verb {
         SettingsVerb::Get { reading } => reading,
@@ -213,7 +246,7 @@ pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), 
                     .iter()
                     .for_each(output::eprint_line);
             }
-            return set.run(arguments).await;
+            return change_settings(arguments, set).await;
         }
     };
     let answer = arguments
@@ -226,14 +259,24 @@ pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), 
     let header = answer.header.unwrap_or_default();
     let settings = answer.settings.unwrap_or_default();
     reading.print_staleness(&header);
+
+    // An older controller knows only the default.
+    let mut order = answer.allocation_order;
+    if order.is_empty() {
+        order = AllocationOrder::default().to_string();
+    }
+
     if arguments.is_table_output() {
-        return output::print_lines(settings_table(&settings));
+        let mut table = settings_table(&settings);
+        table.push(vec!["allocation-order".to_owned(), order]);
+        return output::print_lines(table);
     }
     output::print_value(
         arguments.output,
         &Settings {
             header: Json::from_message(&header),
             settings: Json::from_message(&settings),
+            allocation_order: order,
         },
     )
 }

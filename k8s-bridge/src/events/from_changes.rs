@@ -202,7 +202,8 @@ impl Changes {
                 let next = if cooling_until.is_some() {
                     "the Pod gets another IP at its next try, if one is free"
                 } else {
-                    "the Pod keeps this IP, and cannot start while that host answers"
+                    "the Pod keeps this IP, and cannot start while that host answers; stop that host, or give up an IP \
+                     that is not fixed by adding it to its pool's holdfast.dev/exclude"
                 };
                 let note =
                     format!("{address} is in use by the host with MAC address {mac}; {next}");

@@ -21,6 +21,7 @@ use crate::ledger::{Gap, Ledger, Outcomes, Unproposed};
 pub struct InMemory(Arc<Shared>);
 
 struct Shared {
+    cluster: String,
     rows: RwLock<Rows>,
     changes: Mutex<Vec<Change>>,
     revision: watch::Sender<Revision>,
@@ -30,7 +31,12 @@ struct Shared {
 
 impl InMemory {
     pub fn new() -> InMemory {
+        InMemory::with_cluster_id("c")
+    }
+
+    pub fn with_cluster_id(cluster: &str) -> InMemory {
         InMemory(Arc::new(Shared {
+            cluster: cluster.to_owned(),
             rows: RwLock::new(Rows::new()),
             changes: Mutex::default(),
             revision: watch::Sender::new(0),
@@ -150,7 +156,7 @@ impl InMemory {
 
 impl Ledger for InMemory {
     fn cluster(&self) -> Option<String> {
-        Some("c".to_owned())
+        Some(self.0.cluster.clone())
     }
 
     fn leads(&self) -> watch::Receiver<Option<u64>> {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_statemachine as statemachine;
-use holdfast_statemachine::command::ObjectId;
+use holdfast_statemachine::command::{Extended, ObjectId};
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{
     Action, Change, Command, Mode, Name, PoolId, Rejection, Revision, Source, rules,
@@ -143,6 +143,20 @@ impl TermLedger {
                     .adoption()
                     .is_none_or(|row| row.mode == Mode::Standalone)
         })
+    }
+
+    /// Leaves out the parts of an action that the cluster version cannot store.
+    pub fn fit_to_version(&self, action: Action) -> Action {
+        let version = self.read(|ledger| ledger.tables().clock().rules);
+        match action {
+            // The pool's object is reconciled again when the version rises.
+            Action::Extended(Extended::PoolWithOptions { put, exclude, .. })
+                if !rules::remembers_owners(version) =>
+            {
+                Action::pool_excluding(put, exclude)
+            }
+            action => rules::fitted(action, version),
+        }
     }
 
     /// Proposes actions in entries of a bounded size, and stops at the first entry that fails.

@@ -43,6 +43,7 @@ pub struct RecordWriter {
     objects: Arc<Objects>,
     queues: Arc<WorkQueues>,
     feedback: Arc<Feedback>,
+    is_read_only: bool,
 }
 
 /// The state of an object between reconciles.
@@ -157,12 +158,14 @@ impl RecordWriter {
         objects: Arc<Objects>,
         queues: Arc<WorkQueues>,
         feedback: Arc<Feedback>,
+        is_read_only: bool,
     ) -> RecordWriter {
         RecordWriter {
             ledger,
             objects,
             queues,
             feedback,
+            is_read_only,
         }
     }
 
@@ -260,7 +263,7 @@ impl RecordWriter {
             Object::StatefulSet(_) | Object::IpamClaim(_) => true,
             _ => false,
         };
-        if !is_writable || metadata.deletion_timestamp.is_some() {
+        if self.is_read_only || !is_writable || metadata.deletion_timestamp.is_some() {
             return Ok(None);
         }
 
@@ -310,6 +313,11 @@ impl RecordWriter {
         old: &Record,
         progress: &mut Progress,
     ) {
+        // A record that is not kept up to date would make each leader repeat the warning.
+        if self.is_read_only {
+            progress.checked = progress.checked.max(self.ledger.start_revision());
+        }
+
         let pairs = find_renumbered(&self.ledger, held, old, progress.checked);
         if !pairs.is_empty() {
             self.feedback.report_renumbering(key, &progress.uid, &pairs);

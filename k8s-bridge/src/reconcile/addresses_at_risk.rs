@@ -140,18 +140,20 @@ fn find_partly_previewed(
             .get(&put.pool)
             .is_some_and(|row| row.wanted.uid != put.uid)
     };
-    let pool = match action {
-        Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) if is_another(put) => {
-            &put.pool
-        }
-        Action::DeletePool(delete) => &delete.pool,
-        _ => {
-            return find_partly_previewed_reservation(ledger, action, changes)
-                .into_iter()
-                .cloned()
-                .collect();
-        }
-    };
+    let pool =
+        match action {
+            Action::PutPool(put)
+            | Action::Extended(
+                Extended::Pool { put, .. } | Extended::PoolWithOptions { put, .. },
+            ) if is_another(put) => &put.pool,
+            Action::DeletePool(delete) => &delete.pool,
+            _ => {
+                return find_partly_previewed_reservation(ledger, action, changes)
+                    .into_iter()
+                    .cloned()
+                    .collect();
+            }
+        };
     // The ledger looks at every reservation that names the pool, which counts against the bound.
     let naming: Vec<StatefulSetId> = ledger.naming(pool).cloned().collect();
     let replicas = |id: &StatefulSetId| {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
+use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{Refusal, addresses_were_chosen, drop_replaced_choices};
 use holdfast_k8s_translate::{self as translate, Accepted};
@@ -428,7 +429,20 @@ impl Reconciler {
                 })
             }
         };
-        let action = action.map(|action| rules::fitted(translated.extension.of(action), in_force));
+
+        let order = translate::annotations::ALLOCATION_ORDER;
+        if matches!(action, Some(Action::PutPool(_)))
+            && object.metadata().annotations.contains_key(order)
+            && !self
+                .ledger
+                .read(holdfast_statemachine::Ledger::remembers_owners)
+        {
+            let note = format!("{order} has no effect below cluster version 5, or in mode antrea");
+            self.emit_warning(key, live, EventReason::AnnotationIgnored, note);
+        }
+
+        let action =
+            action.map(|action| self.ledger.fit_to_version(translated.extension.of(action)));
         let actions = action
             .into_iter()
             .chain(translated.further)

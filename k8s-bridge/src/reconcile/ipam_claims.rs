@@ -17,7 +17,7 @@ use holdfast_k8s_translate::{self as translate, annotations};
 use holdfast_statemachine::address_user::{AddressUser, UserKind};
 use holdfast_statemachine::command::{Reserve, ReserveSpec};
 use holdfast_statemachine::row::{GrantRow, Holder};
-use holdfast_statemachine::set_aside::{RETURN_PERIOD, SetAside};
+use holdfast_statemachine::set_aside::{RETURN_PERIOD, SetAside, SetAsideReason};
 use holdfast_statemachine::{Action, Family, Ledger, Name, Withheld};
 
 use super::reconciler::Reconciler;
@@ -221,8 +221,12 @@ impl Reconciler {
             self.emit_warning(key, live, EventReason::Refused, note);
         }
 
-        let set_aside =
-            |items: Vec<SetAside>| (!items.is_empty()).then_some(Action::SetAside(items));
+        let set_aside = |reason, items: Vec<SetAside>| {
+            (!items.is_empty()).then(|| {
+                self.ledger
+                    .fit_to_version(Action::SetAsideFor(reason, items))
+            })
+        };
         let reserve = Action::Reserve(Reserve {
             spec: ReserveSpec {
                 fixed,
@@ -230,10 +234,14 @@ impl Reconciler {
             },
             ..reserve
         });
-        [set_aside(taken), Some(reserve), set_aside(given_up)]
-            .into_iter()
-            .flatten()
-            .collect()
+        [
+            set_aside(SetAsideReason::Import, taken),
+            Some(reserve),
+            set_aside(SetAsideReason::CoolDown, given_up),
+        ]
+        .into_iter()
+        .flatten()
+        .collect()
     }
 
     fn find_claim_users(&self, claim: &IpamClaim) -> ClaimUsers {

@@ -4,7 +4,9 @@
 //!   Node is ready. `import` adds the addresses that Pods have from another IPAM. `ipam_claims`
 //!   decides which IPs a claim requests, and `retained_pods` whether a Pod's IPs outlive it.
 //! - Before any allocation: `recorded` sets aside the IPs that returning objects record, and
-//!   `named_addresses` withholds those that other objects name.
+//!   `named_addresses` and `service_addresses` withhold those that other objects name.
+//!   `stale_records` frees recorded IPs again, and `pool_access` says who may mark a pool's IPs.
+//! - After allocation: `confirmed` records the IPs that Pods have run with.
 //! - Lost Pods: `lost_pods` records deleted Pods whose containers may still be running.
 //! - Proposals: `proposals` previews the actions, and proposes those that cannot release an address
 //!   in use.
@@ -20,6 +22,7 @@
 mod absence;
 mod addresses_at_risk;
 mod cilium;
+mod confirmed;
 mod desired;
 mod import;
 mod ipam_claims;
@@ -28,11 +31,14 @@ mod named_addresses;
 mod outcomes;
 mod pass;
 mod pod_checks;
+mod pool_access;
 mod proposals;
 mod readiness;
 mod reconciler;
 mod recorded;
 mod retained_pods;
+mod service_addresses;
+mod stale_records;
 
 mod services;
 #[cfg(test)]

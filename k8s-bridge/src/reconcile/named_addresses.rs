@@ -35,20 +35,34 @@ pub(super) fn plan_withholding(
     (recorded != addresses).then(|| Action::Withhold(Withhold::new(user, addresses)))
 }
 
-/// The same for a complete list of the objects of one kind.
+/// The same for a complete list of the objects of some kinds.
 pub(super) fn plan_withholding_all(
     ledger: &Ledger,
-    kind: UserKind,
+    kinds: &[UserKind],
     mut listed: BTreeMap<AddressUser, Vec<IpAddr>>,
 ) -> Vec<Action> {
     for user in ledger
         .tables()
         .named_addresses()
         .keys()
-        .filter(|user| user.kind == kind)
+        .filter(|user| kinds.contains(&user.kind))
     {
         listed.entry(user.clone()).or_default();
     }
+
+    // An address that moves from one to another must not be free in between.
+    let mut listed: Vec<_> = listed.into_iter().collect();
+    listed.sort_by_key(|(user, addresses)| {
+        ledger
+            .tables()
+            .named_addresses()
+            .get(user)
+            .is_some_and(|row| {
+                row.addresses
+                    .iter()
+                    .any(|address| !addresses.contains(address))
+            })
+    });
     listed
         .into_iter()
         .filter_map(|(user, addresses)| plan_withholding(ledger, user, addresses))

@@ -40,8 +40,8 @@ impl Reconciler {
             // Deletions and Nodes allocate nothing. They go on, because they may be what frees the
             // disks or moves an IP.
             desired.retain(|it| it.live.is_none() || it.key.kind == Kind::Node);
-            for key in keys {
-                self.queues.reconcile.retry(key);
+            for key in &keys {
+                self.queues.reconcile.retry(key.clone());
             }
         }
 
@@ -63,6 +63,8 @@ impl Reconciler {
             }
             self.propose(step).await?;
         }
+        self.confirm_addresses(&keys).await?;
+
         self.feedback
             .report
             .metrics

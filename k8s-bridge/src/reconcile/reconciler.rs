@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::pod_checks::PodChecks;
 use super::readiness::Readiness;
+use super::service_addresses::AddressesByService;
 use crate::watch::{LaneQueues, Objects, SeenSet, WorkQueues};
 
 use crate::events::feedback::Feedback;
@@ -29,6 +30,8 @@ pub struct Reconciler {
     pub(super) importing: SeenSet,
     /// IPAMClaims whose empty `status.ips` has been acted on.
     pub(super) cleared_claims: SeenSet,
+    /// The IPs of the Services, once they are listed.
+    pub(super) services: tokio::sync::Mutex<Option<AddressesByService>>,
 }
 
 impl Reconciler {
@@ -51,6 +54,7 @@ impl Reconciler {
             unobserved_pods: SeenSet::default(),
             importing: SeenSet::default(),
             cleared_claims: SeenSet::default(),
+            services: tokio::sync::Mutex::default(),
         }
     }
 }

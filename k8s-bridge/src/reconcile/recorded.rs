@@ -1,5 +1,7 @@
 //! Protects the IPs of returning objects before anything else in their batch is allocated any.
 
+use std::time::Duration;
+
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
@@ -7,33 +9,65 @@ use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate::annotations::RECORD;
 use holdfast_k8s_translate::record::{self, Slot};
 use holdfast_statemachine::command::{Labels, ObjectId};
+use holdfast_statemachine::ledger::RecordVerdict;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::set_aside::{ADDRESSES_MAX, SetAside};
-use holdfast_statemachine::{Action, Ledger, Name, PoolId, PoolKind};
+use holdfast_statemachine::set_aside::{ADDRESSES_MAX, SetAside, SetAsideReason};
+use holdfast_statemachine::{Action, Family, Ledger, Name, PoolId, PoolKind};
 use tracing::{info, warn};
 
 use super::reconciler::Reconciler;
 use crate::ledger::Unproposed;
 use crate::ledger::term_ledger::Deposed;
 
-/// No record is followed while this many addresses cool. A record may name pools that do not exist,
-/// so nothing else bounds them.
+/// How often the IPs that tenants mark are judged again, because labels and selectors change.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Below cluster version 5, no record is followed while this many addresses cool. A record may name
+/// pools that do not exist, so nothing else bounds them.
 const COOLING_MAX: usize = 250_000;
 
-/// The preferences of a record that the ledger still needs: those for free addresses and empty
-/// slots.
+/// The preferences of a record that the ledger still needs: those of empty slots on which it would
+/// act.
 pub fn filter_preferences(ledger: &Ledger, mut preferences: Vec<SetAside>) -> Vec<SetAside> {
     let tables = ledger.tables();
     preferences.retain_mut(|item| {
         // The Pod of an ordinal may have come and gone before its StatefulSet.
         if let Holder::Ordinal { id, ordinal, .. } = &item.owner {
-            let former = tables.cooling().get(&item.address).filter(|row| row.until.is_some()).map(|row| row.former);
-            item.from = former.filter(|it| matches!(it, Holder::Pod { pod, .. } if pod.namespace == id.namespace && pod.name == id.pod_name(*ordinal)));
+            let cooling = tables.cooling().get(&item.address);
+            let former = cooling
+                .filter(|row| row.until.is_some())
+                .map(|row| row.former);
+            item.from = former.filter(|former| match former {
+                Holder::Pod { pod, .. } => {
+                    pod.namespace == id.namespace && pod.name == id.pod_name(*ordinal)
+                }
+                _ => false,
+            });
         }
-        ledger.can_set_aside(item) && !is_slot_taken(ledger, item)
+        !is_slot_taken(ledger, item) && ledger.judge_record(item) != RecordVerdict::Ignored
     });
-    preferences.truncate(COOLING_MAX.saturating_sub(tables.cooling().len()));
+
+    if !ledger.remembers_owners() {
+        preferences.truncate(COOLING_MAX.saturating_sub(tables.cooling().len()));
+    }
     preferences
+}
+
+/// Whether a running Pod has one of Holdfast's addresses in the place of a recorded one.
+fn has_address_in_slot(ledger: &Ledger, key: &Key, uid: &Name, item: &SetAside) -> bool {
+    let interface = Slot::of(&item.owner, item.address).interface;
+    let mut held = ledger
+        .granted_to_pod(&key.namespace, &key.name, uid)
+        .into_iter();
+    held.any(|address| {
+        let grant = ledger.tables().grants().get(&address);
+        let held_for = grant.and_then(|grant| Slot::of(&grant.holder, address).interface);
+        Family::of(address) == Family::of(item.address)
+            && interface
+                .as_ref()
+                .zip(held_for)
+                .is_none_or(|(a, b)| *a == b)
+    })
 }
 
 fn is_slot_taken(ledger: &Ledger, item: &SetAside) -> bool {
@@ -89,7 +123,8 @@ impl Reconciler {
         }
 
         let is_among_egresses = keys.iter().filter(|key| key.kind == Kind::Egress).count() > 1;
-        let mut actions = Vec::new();
+        let mut actions = self.plan_dropping_records(Some(keys));
+        let mut imports = Vec::new();
         let mut preferences = Vec::new();
         let mut read = Vec::new();
         for (key, count) in keys.iter().zip(1usize..) {
@@ -104,9 +139,9 @@ impl Reconciler {
             if key.kind == Kind::Egress {
                 preferences.extend(self.list_egress_preferences(&live, is_among_egresses));
             } else if key.kind == Kind::IpPool {
-                // A running Pod goes before any record of the same IP.
-                preferences.splice(..0, self.list_import_preferences(key, &live));
+                imports.extend(self.list_import_preferences(key, &live));
             } else if let Some((recorded, is_complete)) = self.read_record(key, &live) {
+                self.warn_if_record_unused(key, &live, &recorded);
                 preferences.extend(recorded);
                 read.extend(is_complete.then(|| (key, live.uid.clone())));
             }
@@ -120,11 +155,13 @@ impl Reconciler {
         }
         let proposed = async {
             self.ledger.propose_all(actions.clone()).await?;
-            for entry in preferences.chunks(ADDRESSES_MAX) {
-                self.ledger
-                    .propose(vec![Action::SetAside(entry.to_vec())])
-                    .await?;
+            if keys.iter().any(|key| key.kind == Kind::IpPool) {
+                self.withhold_service_addresses(None).await?;
             }
+
+            // A running Pod goes before any record of the same IP.
+            self.set_aside(SetAsideReason::Import, &imports).await?;
+            self.set_aside(SetAsideReason::Record, &preferences).await?;
             Ok(())
         };
         match proposed.await {
@@ -148,6 +185,55 @@ impl Reconciler {
         Ok(true)
     }
 
+    async fn set_aside(
+        &self,
+        reason: SetAsideReason,
+        items: &[SetAside],
+    ) -> Result<(), Unproposed> {
+        let mut dropped = 0;
+        for entry in items.chunks(ADDRESSES_MAX) {
+            // A tenant at its limit must not fill the log instead.
+            let mut allowed = entry.to_vec();
+            if reason == SetAsideReason::Record {
+                self.ledger.read(|ledger| {
+                    allowed.retain(|item| ledger.judge_record(item) != RecordVerdict::OverLimit);
+                });
+            }
+            dropped += entry.len() - allowed.len();
+
+            if !allowed.is_empty() {
+                self.ledger
+                    .propose(vec![
+                        self.ledger
+                            .fit_to_version(Action::SetAsideFor(reason, allowed)),
+                    ])
+                    .await?;
+            }
+        }
+
+        if dropped > 0 {
+            warn!(
+                addresses = dropped,
+                "ignoring recorded IPs beyond their Namespace's limit or quota"
+            );
+        }
+        Ok(())
+    }
+
+    /// Reviews what records and Services mark, until the future is dropped.
+    pub(crate) async fn review_marked_addresses(&self) {
+        loop {
+            let dropped = self
+                .ledger
+                .propose_all(self.plan_dropping_records(None))
+                .await;
+            if let Err(error) = dropped.and(self.withhold_service_addresses(None).await) {
+                self.feedback.report.failed(&error);
+            }
+            tokio::time::sleep(REVIEW_INTERVAL).await;
+        }
+    }
+
     /// The preferences of a record that this session has not read yet, and whether none had to be
     /// left out for now.
     fn read_record(&self, key: &Key, live: &Live) -> Option<(Vec<SetAside>, bool)> {
@@ -159,8 +245,10 @@ impl Reconciler {
         if self.queues.read_records.contains(key, &live.uid) {
             return None;
         }
-        if matches!(object, Object::Pod(pod) if pod.has_sandbox() || holdfast_k8s_translate::pod_is_gone(pod))
-        {
+        let is_running = matches!(object, Object::Pod(pod) if pod.has_sandbox());
+        let is_gone =
+            matches!(object, Object::Pod(pod) if holdfast_k8s_translate::pod_is_gone(pod));
+        if is_gone || (is_running && !self.ledger.read(Ledger::remembers_owners)) {
             return Some((Vec::new(), true));
         }
 
@@ -172,24 +260,43 @@ impl Reconciler {
             self.emit_warning(key, live, EventReason::AnnotationMalformed, note);
             record::Record::new()
         });
-        let labels = self
-            .objects
-            .cache
-            .namespace(&key.namespace)
-            .map(|namespace| {
-                let mut labels = namespace.metadata.labels;
-                labels.insert("kubernetes.io/metadata.name".into(), key.namespace.clone());
-                labels
-            });
+        let labels = self.read_namespace_labels(&key.namespace);
 
         self.ledger.read(|ledger| {
             let mut preferences =
                 filter_preferences(ledger, record::list_preferences(object, &record));
-            let is_served = || is_served(ledger, key, &live.uid);
-            let is_complete =
-                limit_to_tenant(ledger, labels.as_ref(), &mut preferences) || is_served();
+            // A restored Pod may have started on another network, before Holdfast ran.
+            preferences
+                .retain(|item| !is_running || !has_address_in_slot(ledger, key, &live.uid, item));
+
+            let is_complete = limit_to_tenant(ledger, labels.as_ref(), &mut preferences)
+                || is_served(ledger, key, &live.uid);
             Some((preferences, is_complete))
         })
+    }
+
+    /// Warns a running Pod whose record has set IPs aside. The Pod of an ordinal is warned once the
+    /// ordinal holds them.
+    fn warn_if_record_unused(&self, key: &Key, live: &Live, preferences: &[SetAside]) {
+        let Ok(Object::Pod(pod)) = &live.object else {
+            return;
+        };
+        let is_used = |item: &SetAside| {
+            pod.reported_addresses()
+                .iter()
+                .any(|shown| shown.address == item.address)
+        };
+
+        let unused = preferences
+            .iter()
+            .find(|item| matches!(item.owner, Holder::Pod { .. }) && !is_used(item));
+        if let Some(item) = unused.filter(|_| pod.has_sandbox()) {
+            let note = format!(
+                "the Pod runs without its recorded {}: delete it, so that its successor gets that IP",
+                item.address
+            );
+            self.emit_warning(key, live, EventReason::AddressNotUsed, note);
+        }
     }
 
     /// The IPs in the spec of an Egress that the ledger does not know yet, if another Egress could

@@ -3,7 +3,7 @@
 //! Those that Antrea allocated from an ExternalIPPool are also imported on the first start, and
 //! held until the Service is deleted. The bridge allocates no new ones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use holdfast_k8s_client::{Backoff, list_all, pause};
-use holdfast_statemachine::address_user::{AddressUser, UserKind};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::{Owner, OwnerRef, ReleaseGrant};
 use holdfast_statemachine::row::{Holder, PoolId, PoolKind};
@@ -21,8 +20,8 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
 use tracing::warn;
 
-use super::named_addresses::plan_withholding_all;
 use super::reconciler::Reconciler;
+use super::service_addresses::{AddressesByService, ServiceAddresses};
 use crate::diagnostics::report::Report;
 use crate::ledger::Unproposed;
 use crate::ledger::term_ledger::{Deposed, TermLedger};
@@ -42,9 +41,6 @@ pub struct Services {
     client: Client,
     report: Arc<Report>,
 }
-
-/// The LoadBalancer and external IPs of each Service that has any.
-type NamedByServices = BTreeMap<AddressUser, Vec<IpAddr>>;
 
 /// A load-balancer address.
 struct LoadBalancer {
@@ -86,15 +82,15 @@ impl Services {
     }
 
     /// Withholds the IPs of the existing Services. Retries until that succeeds.
-    pub async fn withhold_listed(&self) -> Result<(), Deposed> {
+    pub async fn withhold_listed(&self, reconciler: &Reconciler) -> Result<(), Deposed> {
         for failures in (0..).take_while(|_| self.ledger.returns_addresses()) {
             let named = self
                 .list_services(list_named_addresses)
                 .await
                 .into_iter()
                 .collect();
-            match self.withhold(named).await {
-                Ok(_) => break,
+            match self.withhold(reconciler, named).await {
+                Ok(()) => break,
                 Err(Unproposed::NotLeader) => return Err(Deposed),
                 Err(_) => tokio::time::sleep(pause(failures)).await,
             }
@@ -118,7 +114,7 @@ impl Services {
         )
         .backoff(Backoff::default());
         let mut events = pin!(events);
-        let mut named = NamedByServices::new();
+        let mut named = AddressesByService::new();
         let mut is_listed = false;
         while let Some(event) = events.next().await {
             let is_changed = match event {
@@ -132,10 +128,10 @@ impl Services {
                         Some((user, addresses)) => {
                             named.insert(user, addresses.clone()) != Some(addresses)
                         }
-                        None => named.remove(&to_user(&service)).is_some(),
+                        None => named.remove(&to_key(&service)).is_some(),
                     }
                 }
-                Ok(watcher::Event::Delete(service)) => named.remove(&to_user(&service)).is_some(),
+                Ok(watcher::Event::Delete(service)) => named.remove(&to_key(&service)).is_some(),
                 Ok(watcher::Event::InitDone) => {
                     is_listed = true;
                     true
@@ -150,27 +146,23 @@ impl Services {
             };
 
             for failures in (0..).take_while(|_| is_changed && is_listed) {
-                match self.withhold(named.clone()).await {
-                    Ok(actions) => {
-                        reconciler.warn_holders_of_named(&actions);
-                        break;
-                    }
-                    Err(_) => tokio::time::sleep(pause(failures)).await,
+                if self.withhold(&reconciler, named.clone()).await.is_ok() {
+                    break;
                 }
+                tokio::time::sleep(pause(failures)).await;
             }
         }
     }
 
-    /// Returns the commands that it took.
-    async fn withhold(&self, named: NamedByServices) -> Result<Vec<Action>, Unproposed> {
-        let actions = self
-            .ledger
-            .read(|ledger| plan_withholding_all(ledger, UserKind::Service, named));
-        self.ledger
-            .propose_all(actions.clone())
+    async fn withhold(
+        &self,
+        reconciler: &Reconciler,
+        named: AddressesByService,
+    ) -> Result<(), Unproposed> {
+        reconciler
+            .withhold_service_addresses(Some(named))
             .await
-            .inspect_err(|error| self.report.failed(error))?;
-        Ok(actions)
+            .inspect_err(|error| self.report.failed(error))
     }
 
     /// Releases the addresses of deleted Services, until the future is dropped.
@@ -256,35 +248,20 @@ impl Services {
     }
 }
 
-fn to_user(service: &Service) -> AddressUser {
-    AddressUser::new(
-        UserKind::Service,
+fn to_key(service: &Service) -> (Name, Name) {
+    (
         service.namespace().unwrap_or_default().into(),
         service.name_any().into(),
     )
 }
 
 /// `None` if the Service has neither a LoadBalancer nor an external IP.
-fn list_named_addresses(service: &Service) -> Option<(AddressUser, Vec<IpAddr>)> {
-    let spec = service.spec.as_ref();
-    let external = spec
+fn list_named_addresses(service: &Service) -> Option<((Name, Name), ServiceAddresses)> {
+    let ingress = parse_load_balancers(service)
         .into_iter()
-        .flat_map(|spec| spec.external_ips.iter().flatten());
-    let requested = spec
-        .filter(|spec| spec.type_.as_deref() == Some("LoadBalancer"))
-        .and_then(|spec| spec.load_balancer_ip.as_ref());
-
-    let addresses = external
-        .chain(requested)
-        .filter_map(|text| address::parse(text).ok());
-    let addresses: Vec<IpAddr> = addresses
-        .chain(
-            parse_load_balancers(service)
-                .into_iter()
-                .map(|it| it.address),
-        )
+        .map(|balancer| balancer.address)
         .collect();
-    (!addresses.is_empty()).then(|| (to_user(service), addresses))
+    Some((to_key(service), ServiceAddresses::parse(service, ingress)?))
 }
 
 fn parse_load_balancers(service: &Service) -> Vec<LoadBalancer> {

@@ -38,7 +38,8 @@ use self::objects::ReplicaObjects;
 use self::pacing::Pacing;
 pub use self::plan::Member;
 use self::plan::{Plan, Step, plan_repair};
-use self::snapshot::{find_named, format_claim_name, is_ready};
+pub(crate) use self::snapshot::format_claim_name;
+use self::snapshot::{find_named, is_ready};
 use self::volume::bound_volume_name;
 use crate::events;
 

@@ -26,7 +26,7 @@ pub(super) fn find_named<'a, K: ResourceExt>(objects: &'a [K], name: &str) -> Op
         .find(|object| object.meta().name.as_deref() == Some(name))
 }
 
-pub(super) fn format_claim_name(member: &str) -> String {
+pub(crate) fn format_claim_name(member: &str) -> String {
     format!("data-{member}")
 }
 

@@ -5,17 +5,18 @@
 //! aside instead of released. That is safe even if the owner exists after all, because it gets them
 //! back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{CiliumPolicy, Kind};
+use holdfast_statemachine::address_user::UserKind;
 use holdfast_statemachine::command::{
     ReleaseReservation, Reserve, ReserveSpec, Retention, StatefulSetId,
 };
 use holdfast_statemachine::owner_kind::{EgressOwner, POLICY_PREFIX, ReservationOwner};
 use holdfast_statemachine::row::{EgressItemRow, GrantRow, Holder};
-use holdfast_statemachine::set_aside::{ADDRESSES_MAX, RETURN_PERIOD, SetAside};
+use holdfast_statemachine::set_aside::{ADDRESSES_MAX, RETURN_PERIOD, SetAside, SetAsideReason};
 use holdfast_statemachine::{Action, Ledger, Millis, Name, Source};
 
 use crate::gateway::cilium::as_policy;
@@ -33,10 +34,10 @@ fn set_aside(address: IpAddr, grant: GrantRow, owner: Holder, retention: Millis)
         .taken_from(grant.holder)
 }
 
-fn to_actions(items: &[SetAside]) -> Vec<Action> {
+fn to_actions(reason: SetAsideReason, items: &[SetAside]) -> Vec<Action> {
     items
         .chunks(ADDRESSES_MAX)
-        .map(|entry| Action::SetAside(entry.to_vec()))
+        .map(|entry| Action::SetAsideFor(reason, entry.to_vec()))
         .collect()
 }
 
@@ -86,7 +87,7 @@ impl AbsentOwners<'_> {
                 }));
             }
         }
-        to_actions(&items)
+        to_actions(SetAsideReason::Restore, &items)
     }
 
     /// The commands for all other owners. `load_balancers` are the IPs of the present Services.
@@ -102,10 +103,22 @@ impl AbsentOwners<'_> {
             })
             .collect();
 
-        let mut items: Vec<SetAside> = releases
-            .iter()
-            .flat_map(|release| self.list_for_reservation(&release.id))
-            .collect();
+        // What was protected before keeps its reason, so that the end of this restore does not free
+        // it.
+        let mut renewed = BTreeMap::<SetAsideReason, Vec<SetAside>>::new();
+        let mut items = Vec::new();
+        for ReleaseReservation { id, .. } in &releases {
+            let row = &tables.reservations()[id];
+            let is_retained =
+                row.spec.is_none() && matches!(row.when_deleted, Retention::After(1..));
+            let list = if is_retained {
+                renewed.entry(SetAsideReason::Retention).or_default()
+            } else {
+                &mut items
+            };
+            list.extend(self.list_for_reservation(id));
+        }
+
         for (address, row) in tables.identities() {
             let Some(grant) = tables.grants().get(address) else {
                 continue;
@@ -137,11 +150,15 @@ impl AbsentOwners<'_> {
                 SetAside::new(address, grant.pool, grant.holder.clone()).taken_from(grant.holder)
             }));
         }
+
         // The owners that an earlier restore waited for.
         for (address, row) in tables.cooling().iter() {
             let duration = row.until.map_or(0, |until| until - row.since);
-            if row.strict && duration >= RETURN_PERIOD {
-                items.push(
+            if row.strict
+                && duration >= RETURN_PERIOD
+                && let Some(reason) = tables.set_aside_reason(address)
+            {
+                renewed.entry(reason).or_default().push(
                     SetAside::new(address, row.pool, row.former.clone())
                         .strictly_for(duration)
                         .taken_from(row.former),
@@ -152,10 +169,11 @@ impl AbsentOwners<'_> {
             let owner = Holder::Observed {
                 owner: user.to_string().into(),
             };
-            let free = row
-                .addresses
-                .iter()
-                .filter(|address| !tables.grants().contains_key(address));
+            let free = row.addresses.iter().filter(|address| {
+                user.kind != UserKind::Sandbox
+                    && !tables.grants().contains_key(address)
+                    && !tables.remembered().contains_key(address)
+            });
             items.extend(free.filter_map(|it| {
                 Some(SetAside::new(
                     *it,
@@ -165,8 +183,13 @@ impl AbsentOwners<'_> {
             }));
         }
 
-        to_actions(&items)
+        to_actions(SetAsideReason::Restore, &items)
             .into_iter()
+            .chain(
+                renewed
+                    .iter()
+                    .flat_map(|(reason, items)| to_actions(*reason, items)),
+            )
             .chain(releases.into_iter().map(Action::ReleaseReservation))
             .collect()
     }
@@ -200,7 +223,10 @@ impl AbsentOwners<'_> {
                 id: id.clone(),
                 uid: row.uid.clone(),
             }));
-            actions.extend(to_actions(&self.list_for_reservation(id)));
+            actions.extend(to_actions(
+                SetAsideReason::Restore,
+                &self.list_for_reservation(id),
+            ));
         }
         actions
     }

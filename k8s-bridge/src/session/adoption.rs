@@ -180,7 +180,7 @@ impl Adoption {
                 cache: &self.objects.cache,
             })
         }) {
-            if let Action::SetAside(items) = &action {
+            if let Action::SetAsideFor(_, items) = &action {
                 info!(
                     addresses = items.len(),
                     "setting aside the IPs of owners that are missing after the restore"
@@ -246,7 +246,7 @@ impl Adoption {
             sleep(pause(failures)).await;
             failures += 1;
         }
-        services.withhold_listed().await
+        services.withhold_listed(reconciler).await
     }
 
     /// A new cluster begins at version 1, which would refuse exclusions and give out the addresses
@@ -258,7 +258,7 @@ impl Adoption {
             self.ledger.read(|it| {
                 let version = it.tables().clock().rules;
                 let is_enough = if is_restored {
-                    rules::returns_addresses(version)
+                    rules::remembers_owners(version)
                 } else {
                     rules::avoids_conflicts(version)
                 };
@@ -615,7 +615,7 @@ impl Adoption {
     /// Proposes until there is an outcome, and reports its conflicts. Returns the rejection, if
     /// any.
     async fn propose_with_retry(&self, action: Action) -> Result<Option<String>, Deposed> {
-        let action = self.with_exclusions(action);
+        let action = self.ledger.fit_to_version(self.with_exclusions(action));
         let mut failures = 0;
         loop {
             match self.ledger.propose(vec![action.clone()]).await {

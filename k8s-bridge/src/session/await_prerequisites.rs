@@ -9,6 +9,7 @@ use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::adopt::Mode;
+use holdfast_statemachine::{Action, Adopt, Command, Source};
 use kube::Client;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -32,6 +33,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_mins(10);
 /// always waits for a Lease that another Raft cluster holds.
 pub async fn wait_until_met(
     ledger: &AnyLedger,
+    term: u64,
     client: &Client,
     lease: &GroupLease,
     mode: Mode,
@@ -54,6 +56,9 @@ pub async fn wait_until_met(
         warning
             .get_or_insert_with(|| Warning::new(client, report))
             .emit(&unfit);
+        if is_other_group {
+            reopen_adoption(ledger, term, report).await;
+        }
         sleep(if is_other_group {
             RENEWAL
         } else {
@@ -66,6 +71,31 @@ pub async fn wait_until_met(
         info!("the cluster meets the mode's prerequisites again");
     }
     Ok(())
+}
+
+/// Another holder of the Lease proves that this ledger may have missed decisions. It is recorded
+/// before the Lease is taken, which erases the proof.
+async fn reopen_adoption(ledger: &AnyLedger, term: u64, report: &Report) {
+    let command = Command {
+        source: Source::Kubernetes,
+        only_in_term: Some(term),
+        action: Action::Adopt(Adopt::Reopen),
+    };
+
+    let mut failures = 0;
+    while ledger
+        .preview(&command)
+        .is_ok_and(|changes| !changes.is_empty())
+    {
+        warn!(
+            "another Raft cluster has been in charge; allocation stops until its allocations are imported"
+        );
+        if let Err(error) = ledger.propose(vec![command.clone()]).await {
+            report.failed(&error);
+        }
+        sleep(pause(failures)).await;
+        failures += 1;
+    }
 }
 
 /// Returns once a prerequisite is no longer met. It checks once per `period`.

@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::data_volume::{DataVolume, VOLUMES_ANNOTATION};
 use super::etcd_restore::RestoreDetector;
 use crate::diagnostics::report::Report;
 use crate::events::micro_time;
@@ -65,6 +66,7 @@ pub struct GroupLease {
     /// The deadline for sending writes. `None` while this Raft cluster does not hold the Lease.
     writes_until: watch::Sender<Option<Instant>>,
     restores: Arc<RestoreDetector>,
+    volume: Option<Arc<DataVolume>>,
 }
 
 impl GroupLease {
@@ -82,6 +84,7 @@ impl GroupLease {
             other: Mutex::default(),
             writes_until: watch::Sender::new(None),
             restores: Arc::default(),
+            volume: None,
         }
     }
 
@@ -89,6 +92,10 @@ impl GroupLease {
     /// detector.
     pub(super) fn with_restore_detector(self, restores: Arc<RestoreDetector>) -> GroupLease {
         GroupLease { restores, ..self }
+    }
+
+    pub(super) fn with_volume(self, volume: Option<Arc<DataVolume>>) -> GroupLease {
+        GroupLease { volume, ..self }
     }
 
     /// Acquires the Lease unless it is already held. The inner error is the other Raft cluster that
@@ -198,7 +205,14 @@ impl GroupLease {
                 return Ok(Err(holder.clone()));
             }
             let is_ours = holder.is_some_and(|holder| holder.cluster == self.cluster);
-            match self.put(&self.build_renewal(found, is_ours)).await {
+            let mut renewal = self.build_renewal(found, is_ours);
+            if let Some(volume) = &self.volume {
+                volume
+                    .record_in(&self.leases.clone().into_client(), &mut renewal)
+                    .await;
+            }
+
+            match self.put(&renewal).await {
                 Ok(()) => {
                     self.writes_until
                         .send_replace(Some(requested_at + WRITE_WINDOW));
@@ -238,6 +252,9 @@ impl GroupLease {
         lease
             .annotations_mut()
             .insert(REPLICA_ANNOTATION.to_owned(), self.replica.clone());
+        if !is_ours {
+            lease.annotations_mut().remove(VOLUMES_ANNOTATION);
+        }
         lease.spec = Some(LeaseSpec {
             holder_identity: Some(self.cluster.clone()),
             lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),
@@ -317,6 +334,43 @@ mod tests {
         // The first one returns, and finds out.
         assert_eq!(first.keep(&Report::default()).await.cluster, "second");
         assert_eq!(holder(&first).await.as_deref(), Some("second"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_empty_replica_objects_only_on_a_claim_that_had_a_ledger() {
+        let server = fake_api::Api::new();
+        let client = server.client();
+        let put_claim = |uid: &str| {
+            let path = format!(
+                "/api/v1/namespaces/{}/persistentvolumeclaims/data-holdfast-0",
+                client.default_namespace()
+            );
+            server.put(&path, |claim| {
+                claim["metadata"] = serde_json::json!({"name": "data-holdfast-0", "uid": uid});
+            });
+        };
+        let objection = async || {
+            DataVolume::in_pod("holdfast-0")
+                .find_bootstrap_objection(&client)
+                .await
+        };
+        put_claim("first");
+        assert_eq!(objection().await, None);
+
+        for member in ["holdfast-0", "holdfast-1"] {
+            let leader = GroupLease::new(&client, "one")
+                .with_volume(Some(Arc::new(DataVolume::in_pod(member))));
+            assert_eq!(holder(&leader).await, None);
+            assert!(
+                objection()
+                    .await
+                    .unwrap()
+                    .contains("had the ledger of Raft cluster one")
+            );
+        }
+
+        put_claim("reinstalled");
+        assert_eq!(objection().await, None);
     }
 
     #[tokio::test(start_paused = true)]

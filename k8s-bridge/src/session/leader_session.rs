@@ -20,7 +20,7 @@ use super::adoption::Adoption;
 use super::ended::SessionEnd;
 use super::etcd_restore::RestoreDetector;
 use super::lane_session::{InitialList, LaneSession, wait_for_lists};
-use super::options::Options;
+use super::options::{ExtraOptions, Options};
 use crate::antrea::Antrea;
 use crate::diagnostics::report::Report;
 use crate::events::duplicates::DuplicateMonitor;
@@ -49,6 +49,7 @@ impl LeaderSession {
         ledger: TermLedger,
         client: Client,
         options: &Options,
+        extra: &ExtraOptions,
         report: Arc<Report>,
         pods: &PodView,
         restores: &RestoreDetector,
@@ -133,7 +134,9 @@ impl LeaderSession {
         tasks.spawn(session.build_services().run());
         if options.mode == Mode::Standalone {
             tasks.spawn(session.build_services().run_watch(reconciler.clone()));
-            tasks.spawn(session.build_record_writer().run());
+            tasks.spawn(session.build_record_writer(extra).run());
+            let reconciler = reconciler.clone();
+            tasks.spawn(async move { reconciler.review_marked_addresses().await });
         }
         tasks.spawn(session.run_reminders(&lists, options.recheck_period));
         let placement = lists
@@ -276,12 +279,13 @@ impl LeaderSession {
         }
     }
 
-    fn build_record_writer(&self) -> RecordWriter {
+    fn build_record_writer(&self, extra: &ExtraOptions) -> RecordWriter {
         RecordWriter::new(
             self.ledger.clone(),
             self.objects.clone(),
             self.queues.clone(),
             self.feedback.clone(),
+            extra.has_read_only_records,
         )
     }
 

@@ -4,6 +4,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `options` | the bridge's configuration |
+//! | `data_volume` | the replicas' volumes, as the Lease records them |
 //! | `group_lease` | the Lease that excludes other Holdfast installations |
 //! | `etcd_restore` | detects a restore of etcd by that Lease |
 //! | `prerequisites` | checks the mode's prerequisites |
@@ -25,6 +26,7 @@ mod absent_owners;
 mod adoption;
 mod await_prerequisites;
 mod claims;
+mod data_volume;
 mod ended;
 mod etcd_restore;
 pub mod group_lease;
@@ -43,7 +45,8 @@ mod returning_owners;
 #[cfg(test)]
 mod tests;
 
+pub use data_volume::DataVolume;
 pub use holdfast_statemachine::adopt::Mode;
-pub use options::Options;
+pub use options::{ExtraOptions, Options};
 pub use prerequisites::Unfit;
-pub use run::run;
+pub use run::{run, run_with};

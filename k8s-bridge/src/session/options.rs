@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_statemachine::adopt::Mode;
 
+use super::data_volume::DataVolume;
 use crate::gateway::GatewayView;
 
 /// Options of the bridge.
@@ -53,4 +54,14 @@ impl Default for Options {
             gateway: None,
         }
     }
+}
+
+/// Further options, for [`run_with`](super::run_with).
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ExtraOptions {
+    /// Whether the annotation `holdfast.dev/recorded-ips` is only read, and never written.
+    pub has_read_only_records: bool,
+    /// The volume that this replica names in the Lease.
+    pub volume: Option<Arc<DataVolume>>,
 }

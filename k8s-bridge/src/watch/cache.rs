@@ -132,7 +132,7 @@ impl Cache {
         }
     }
 
-    /// `None` until the optional kind is watched.
+    /// `None` until an optional kind is watched, or any other is listed.
     pub fn sync_state(&self, kind: Kind) -> Option<SyncState> {
         self.read(|seen| seen.sync_states.get(&kind).copied())
     }

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tower::{BoxError, service_fn};
 use tracing::{info, warn};
 
+use super::cache::SyncState;
 use super::objects::Objects;
 use super::relist_backoff::RelistBackoff;
 use super::watch_event::WatchEvent;
@@ -96,6 +97,11 @@ impl Informer {
                 Ok(Event::InitDone) => {
                     self.evict_unlisted(T::KIND, &std::mem::take(&mut listed_keys));
                     self.send_watch_event(|| WatchEvent::Listed(T::KIND));
+                    if !T::KIND.is_optional() {
+                        self.objects
+                            .cache
+                            .set_sync_state(T::KIND, SyncState::Synced);
+                    }
                     let was_listed = listed.send_replace(true);
                     let objects = self.objects.cache.keys(T::KIND).len();
                     info!(

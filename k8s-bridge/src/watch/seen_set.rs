@@ -21,6 +21,10 @@ impl SeenSet {
         self.0.lock().insert(key.clone(), uid.clone());
     }
 
+    pub fn remove_namespace(&self, namespace: &Name) {
+        self.0.lock().retain(|key, _| key.namespace != *namespace);
+    }
+
     pub fn remove(&self, key: &Key) {
         self.0.lock().remove(key);
     }

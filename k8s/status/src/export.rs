@@ -133,6 +133,16 @@ pub fn pool_annotations(tables: &Tables, id: &PoolId) -> BTreeMap<&'static str, 
             "0s",
         ),
         (annotations::STRICT, wanted.strict.to_string(), "false"),
+        (
+            annotations::ALLOCATION_ORDER,
+            join(
+                tables
+                    .pool_options()
+                    .get(id)
+                    .and_then(|options| options.allocation_order),
+            ),
+            "",
+        ),
         (annotations::EXCLUDE, join(excluded), ""),
         (
             annotations::NAMESPACES,

@@ -26,6 +26,7 @@ use holdfast_k8s_objects::problem::did_you_mean;
 use holdfast_k8s_objects::spelling::closest_match;
 use holdfast_statemachine::address::{self, BadAddress};
 use holdfast_statemachine::command::{Contiguity, Extended, ReserveSpec, Retention, Selector};
+use holdfast_statemachine::row::AllocationOrder;
 use holdfast_statemachine::{BadSelector, Millis, Name, Range, pool_spec};
 
 use super::duration;
@@ -54,6 +55,8 @@ pub const RECORD: &str = "holdfast.dev/recorded-ips";
 pub const COOL_DOWN: &str = "holdfast.dev/cool-down";
 /// Whether the cool-down also applies when no other address is free.
 pub const STRICT: &str = "holdfast.dev/strict-cool-down";
+/// Overrides the allocation order for a pool.
+pub const ALLOCATION_ORDER: &str = "holdfast.dev/allocation-order";
 /// The BGP router ID of a Node.
 pub const ROUTER_ID: &str = "node.antrea.io/bgp-router-id";
 /// Addresses in a pool's ranges that must not be allocated.
@@ -118,7 +121,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// Every supported annotation, with its valid locations and their description. Fixed addresses are
 /// valid on Pods only for Antrea's agents, so that they cause no warning in mode `antrea`.
-const SUPPORTED: [(&str, &[Site], &str); 27] = [
+const SUPPORTED: [(&str, &[Site], &str); 28] = [
     (
         POOLS,
         &[
@@ -176,6 +179,7 @@ const SUPPORTED: [(&str, &[Site], &str); 27] = [
     ),
     (COOL_DOWN, POOL_KINDS, "IPPools and ExternalIPPools"),
     (STRICT, POOL_KINDS, "IPPools and ExternalIPPools"),
+    (ALLOCATION_ORDER, POOL_KINDS, "IPPools and ExternalIPPools"),
     (EXCLUDE, POOL_KINDS, "IPPools and ExternalIPPools"),
     (NAMESPACES, &[Site::Object(Kind::IpPool)], "IPPools"),
     (QUOTA, &[Site::Object(Kind::IpPool)], "IPPools"),
@@ -454,6 +458,11 @@ pub fn strict(value: &str) -> Result<bool, Fault> {
     value
         .parse()
         .map_err(|_| Fault::new(value, "true or false"))
+}
+
+/// Parses [`ALLOCATION_ORDER`].
+pub(crate) fn parse_allocation_order(value: &str) -> Result<AllocationOrder, Fault> {
+    AllocationOrder::parse(value).map_err(|allowed| Fault::new(value, allowed))
 }
 
 /// Parses [`NAMESPACES`]: a label selector.

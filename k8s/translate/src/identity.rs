@@ -63,9 +63,28 @@ pub(super) fn check_identity(
             name.clone()
         }
         (None, Some(keys)) => join_labels(pod, keys, diagnostics)?,
-        (None, None) => pod.name.clone(),
+        (None, None) => take_own_name(pod, diagnostics)?,
     };
     Some(PodIdentity::new(name, retention))
+}
+
+/// `None` if the Pod's controller never uses that name again.
+fn take_own_name(pod: &ObjectMeta, diagnostics: &mut Diagnostics) -> Option<Name> {
+    let Some(owner) = pod.controller().filter(|owner| {
+        matches!(
+            (&*owner.api_version, &*owner.kind),
+            ("batch/v1", "Job") | ("apps/v1", "ReplicaSet")
+        )
+    }) else {
+        return Some(pod.name.clone());
+    };
+
+    let why = format!(
+        "on a {}'s Pod without {IDENTITY} or {IDENTITY_LABELS}, because its name never returns",
+        owner.kind
+    );
+    warn_of_ignored(WHEN_DELETED, &why, diagnostics);
+    None
 }
 
 /// `None` if a label is missing. A partial identity could be another Pod's too.

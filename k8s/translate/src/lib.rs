@@ -286,6 +286,7 @@ pub fn translate_among(
         (_, Some(Action::PutPool(put))) => {
             extension.exclude =
                 pool::parse_exclusions(object.metadata(), put, excluded, &mut diagnostics);
+            extension.options = pool::parse_options(object.metadata(), &mut diagnostics);
         }
         (Object::Node(node), _) => extension.addresses = node::node_ips(node),
         (Object::Egress(egress), Some(Action::PutEgress(put))) => {

@@ -5,7 +5,7 @@ use holdfast_k8s_objects::crds::RANGES_MAX;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{ExternalIpPool, IpPool, IpRange, Kind, Object, ObjectMeta, SubnetInfo};
-use holdfast_statemachine::command::{PutPool, RangeSpec, Selector, Subnet, Tenants};
+use holdfast_statemachine::command::{PoolOptions, PutPool, RangeSpec, Selector, Subnet, Tenants};
 use holdfast_statemachine::{Millis, PoolId, PoolKind, Range, Rejection, address, pool_spec};
 
 use super::annotations;
@@ -241,6 +241,18 @@ fn parse_strict(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> bool {
             "true",
         )
         .unwrap_or(false)
+}
+
+pub(super) fn parse_options(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> PoolOptions {
+    let mut options = PoolOptions::default();
+    options.allocation_order = diagnostics.parse_or_fallback(
+        &metadata.annotations,
+        annotations::ALLOCATION_ORDER,
+        annotations::parse_allocation_order,
+        None,
+        "the cluster's order",
+    );
+    options
 }
 
 fn to_subnet(info: &SubnetInfo) -> Subnet {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use holdfast_k8s_objects::ObjectRef;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_statemachine::command::Extended;
+use holdfast_statemachine::command::{Extended, PoolOptions};
 use holdfast_statemachine::{Action, Range};
 
 /// A probable mistake in an object that is still accepted.
@@ -41,10 +41,12 @@ pub struct Translated {
     pub unread: Vec<FieldProblem>,
 }
 
-/// The addresses that a pool or a Node keeps from being allocated, and whether an Egress is zonal.
+/// The addresses that a pool or a Node keeps from being allocated, a pool's options, and whether an
+/// Egress is zonal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extension {
     pub(super) exclude: Vec<Range>,
+    pub(super) options: PoolOptions,
     pub(super) addresses: Vec<IpAddr>,
     pub(super) is_zonal: bool,
 }
@@ -53,7 +55,7 @@ impl Extension {
     /// Adds this extension to the object's action.
     pub fn of(self, action: Action) -> Action {
         match action {
-            Action::PutPool(put) => Action::pool_excluding(put, self.exclude),
+            Action::PutPool(put) => Action::pool_with_options(put, self.exclude, self.options),
             Action::PutNode(put) => Action::node_at(put, self.addresses),
             Action::PutEgress(put) if self.is_zonal => Action::Extended(Extended::ZonalEgress(put)),
             action => action,

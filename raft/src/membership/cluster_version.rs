@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::command::RaiseRules;
+use holdfast_statemachine::row::AllocationOrder;
 use holdfast_statemachine::rules::{NEWEST, Rules};
 use holdfast_statemachine::{Action, Command, Source, Store};
 use parking_lot::Mutex;
@@ -72,6 +73,8 @@ pub(crate) struct VersionUpgrader {
     pub(crate) window: Arc<RollbackWindow>,
     /// A new cluster is raised to this version without a rollback window.
     pub(crate) bootstrap_version: Rules,
+    /// The allocation order of a new cluster.
+    pub(crate) initial_order: Option<AllocationOrder>,
 }
 
 impl VersionUpgrader {
@@ -126,13 +129,27 @@ impl VersionUpgrader {
         {
             return;
         }
-        // The command takes effect only in this term. A later leader may have changed the members.
-        let action = Action::RaiseRules(RaiseRules { to });
-        let commands = vec![Command {
-            source: Source::Api,
-            only_in_term: Some(term),
-            action,
-        }];
+
+        // In the entry that makes the order possible, so that neither a crash nor an allocation
+        // comes between.
+        let seed = self
+            .initial_order
+            .map(Action::PutAllocationOrder)
+            .filter(|action| {
+                (in_force + 1..=to.min(self.bootstrap_version)).contains(&action.rules())
+            });
+
+        // The commands take effect only in this term. A later leader may have changed the members.
+        let actions = [Action::RaiseRules(RaiseRules { to })]
+            .into_iter()
+            .chain(seed);
+        let commands = actions
+            .map(|action| Command {
+                source: Source::Api,
+                only_in_term: Some(term),
+                action,
+            })
+            .collect();
         match self
             .proposer
             .propose_as_leader(commands, Instant::now() + self.timeout)

@@ -171,6 +171,7 @@ pub(crate) async fn coordinate_bootstrap(
             )));
         }
     }
+    check_own_objection(replica)?;
     if last == BootstrapStep::Identified {
         return Ok(());
     }
@@ -242,6 +243,11 @@ fn cluster_exists_error(replica: &Replica, answer: &pb::IdentifyResponse) -> Boo
     })
 }
 
+fn check_own_objection(replica: &Replica) -> Result<(), BootstrapError> {
+    let objection = replica.options.lock().bootstrap_objection.clone();
+    objection.map(BootstrapError::Retry).map_or(Ok(()), Err)
+}
+
 fn member_add_command(replica: &Replica) -> String {
     format!(
         "`holdfast member add {} --address {}`",
@@ -275,6 +281,9 @@ async fn identify_empty_replica(
     if !answer.empty {
         return Err(cluster_exists_error(replica, &answer));
     }
+    if let Some(why) = &answer.bootstrap_objection {
+        return Err(waiting_for_member_error(member, why));
+    }
     // A new ledger is at cluster version 1. Every build that reports its supported versions has it.
     if wire::decode_build(answer.build).is_none() {
         return Err(waiting_for_member_error(
@@ -300,6 +309,7 @@ async fn check_for_existing_cluster(replica: &Replica) -> Result<(), BootstrapEr
             return Err(cluster_exists_error(replica, &answer));
         }
     }
+    check_own_objection(replica)?;
     Err(match members.first() {
         Some((first, address)) if members.iter().any(|(name, _)| *name == replica.config.name) => {
             BootstrapError::Retry(format!(

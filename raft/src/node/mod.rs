@@ -25,7 +25,9 @@ pub(crate) mod peer_service;
 pub(crate) mod replica;
 pub(crate) mod restore;
 pub(crate) mod running;
-pub(crate) mod startup;
+pub(crate) mod start_options;
+mod startup;
 
 pub use handle::Node;
 pub use member_repair::MemberRepair;
+pub use start_options::StartOptions;

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::running::Running;
+use super::start_options::StartOptions;
 use crate::config::NodeConfig;
 use crate::divergence::{Checkpoints, Marks, ensure_not_diverged};
 use crate::election::LeaderContact;
@@ -39,6 +40,7 @@ use crate::types::{NodeId, Raft, StoredMembership};
 
 /// A replica's state, shared by the handle, the peer service and the bootstrap task.
 pub(crate) struct Replica {
+    pub(crate) options: parking_lot::Mutex<StartOptions>,
     pub(crate) config: NodeConfig,
     pub(crate) identity: Identity,
     pub(crate) previous_members: PreviousMembers,
@@ -135,6 +137,7 @@ impl Replica {
         }
         let lifecycle = Lifecycle::default();
         let replica = Replica {
+            options: parking_lot::Mutex::default(),
             transfers: Arc::default(),
             peers,
             applied: machine.subscribe_applied(),

@@ -41,7 +41,7 @@ pub struct Flags {
     #[arg(long, env = "HOLDFAST_ROLLBACK_WINDOW", value_name = "DURATION")]
     pub(super) rollback_window: Option<String>,
     /// As the leader, replace a member that has come back empty, and with --kubernetes the volume
-    /// of a replica whose Node was deleted. At startup, set aside the data of a removed member. The
+    /// of a replica whose Node was deleted. At startup, move away the data of a removed member. The
     /// chart and the manifests set it
     #[arg(long, env = "HOLDFAST_SELF_REPAIR", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false")]
@@ -129,6 +129,16 @@ pub struct Flags {
     /// bootstrap; change it later with `holdfast settings set` [default: sticky]
     #[arg(long, env = "HOLDFAST_POLICY")]
     pub(super) policy: Option<String>,
+    /// Which free IPs a pool allocates: lowest, or reuse-last, which keeps a freed IP from other
+    /// owners for seven days if it can. Applies only at bootstrap; change it later with
+    /// `holdfast settings set`. The chart and the manifests set reuse-last [default: lowest]
+    #[arg(long, env = "HOLDFAST_ALLOCATION_ORDER", value_name = "ORDER")]
+    pub(super) allocation_order: Option<String>,
+    /// With --kubernetes, write each owner's IPs into its annotation holdfast.dev/recorded-ips, for
+    /// backup tools. Existing records are read either way [default: true]
+    #[arg(long, env = "HOLDFAST_WRITE_RECORDS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "true|false")]
+    pub(super) write_records: Option<bool>,
     /// Maximum egress IPs on a Node without the annotation node.antrea.io/max-egress-ips. Applies
     /// only at bootstrap; change it later with `holdfast settings set` [default: 255]
     #[arg(long, env = "HOLDFAST_DEFAULT_CAPACITY", value_name = "0..255")]
@@ -396,7 +406,7 @@ impl Flags {
             snapshot_entries snapshot_log_bytes snapshot_keep_entries disk_watermark
             row_check archive archive_log archive_period archive_keep
             heartbeat election_min election_max file_check otlp_endpoint require_persistent_storage rollback_window
-            self_repair
+            self_repair allocation_order write_records
         }
     }
 }

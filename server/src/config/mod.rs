@@ -14,7 +14,7 @@ use holdfast_api::tls::KeyPairFiles;
 use holdfast_bridge::session::Options;
 use holdfast_k8s_translate::duration;
 use holdfast_raft::{EphemeralStorage, NodeConfig};
-use holdfast_statemachine::row::Policy;
+use holdfast_statemachine::row::{AllocationOrder, Policy};
 use holdfast_statemachine::session::Liveness;
 
 use self::flags::Gateway;
@@ -158,6 +158,17 @@ impl Flags {
             Some(path) => Ok(self.merge_with_file(read_file(&path)?)),
             None => Ok(self),
         }
+    }
+
+    pub(crate) fn writes_records(&self) -> bool {
+        self.write_records.unwrap_or(true)
+    }
+
+    pub(crate) fn parse_allocation_order(&self) -> Result<Option<AllocationOrder>, Error> {
+        self.allocation_order
+            .as_deref()
+            .map(|text| parse_option("allocation-order", text, AllocationOrder::parse))
+            .transpose()
     }
 
     pub(crate) fn has_self_repair(&self) -> bool {

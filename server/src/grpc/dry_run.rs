@@ -131,7 +131,7 @@ impl Session {
                 return Err(limit_error(BYTES_MAX, "bytes of commands"));
             }
             run = match required("call", request.call).map_err(status::invalid)? {
-                Call::Propose(request) => self.propose(run, request).await?,
+                Call::Propose(request) => Box::pin(self.propose(run, request)).await?,
                 Call::Declarations(_) => self.send_declarations(run).await?,
             };
         }

@@ -6,7 +6,9 @@ use holdfast_api::v1;
 use holdfast_k8s_translate::duration;
 use holdfast_statemachine::command::{PutPool, RangeSpec, StatefulSetId};
 use holdfast_statemachine::outcome::Ineligible;
-use holdfast_statemachine::row::{CoolingRow, GrantRow, Holder, IdentityRow, LostPod};
+use holdfast_statemachine::row::{
+    CoolingRow, GrantRow, Holder, IdentityRow, LostPod, SetAsideReason,
+};
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, Range, pool_spec};
 
@@ -59,17 +61,14 @@ pub fn explain_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
         explanation.text = format!("{}; {users}", explanation.text);
     }
     if explanation.addresses.is_empty() && ledger.pool_with(address).is_none() {
-        if let Some(CoolingRow {
-            until: Some(until),
-            former,
-            pool,
-            ..
-        }) = ledger.tables().cooling().get(&address)
+        if let Some(row) = ledger.tables().cooling().get(&address)
+            && row.until.is_some()
         {
             explanation.text = format!(
-                "{}; if {pool} returns, it is set aside for {former} until {}",
+                "{}; if {} returns, it is {}",
                 explanation.text,
-                time(until)
+                row.pool,
+                describe_set_aside(ledger, address, &row)
             );
         }
         if let Some(user) = ledger.users_naming(address).next() {
@@ -215,41 +214,24 @@ fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> Str
     {
         return format!("is never allocated by {pool}: {why}");
     }
-    match cooling {
-        Some(CoolingRow {
-            until: None,
-            former,
-            ..
-        }) => {
-            let why = describe_users(ledger, address).unwrap_or_default();
-            return format!(
-                "in {pool} is reserved for its previous holder, {former}, because {why}"
-            );
-        }
-        Some(CoolingRow {
-            until: Some(until),
-            strict: true,
-            former,
-            ..
-        }) => {
-            let until = time(until);
-            return format!(
-                "in {pool} is reserved for its previous holder, {former}, and in cool-down until {until}; \
-                 `holdfast set-aside release {address}` frees it"
-            );
-        }
-        Some(CoolingRow {
-            until: Some(until),
-            former,
-            ..
-        }) => {
-            return format!(
-                "in {pool} is free, and in cool-down until {} after {former} held it: {last}",
-                time(until)
-            );
-        }
-        None => {}
+    if let Some(row) = &cooling {
+        let state = describe_set_aside(ledger, address, row);
+        return match row.until {
+            None => format!("in {pool} is {state}"),
+            Some(_) if row.strict => {
+                format!("in {pool} is {state}; `holdfast set-aside release {address}` frees it")
+            }
+            Some(_) => format!("in {pool} is free, but {state}: {last}"),
+        };
     }
+    if let Some(row) = ledger.find_remembered_owner(address) {
+        return format!(
+            "in {pool} is free, and remembered for {} until {}: others get it only if the pool cannot serve them as well otherwise",
+            row.owner,
+            time(row.until())
+        );
+    }
+
     let keeps = |id: &&StatefulSetId| {
         ledger
             .headroom(id)
@@ -259,6 +241,28 @@ fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> Str
     match ledger.naming(pool).find(keeps) {
         Some(id) => format!("in {pool} is free, and is headroom of StatefulSet {id}: {last}"),
         None => format!("in {pool} is free"),
+    }
+}
+
+/// `set aside for bank until TIME (restore: its owner was missing after a restore)`.
+fn describe_set_aside(ledger: &Ledger, address: IpAddr, row: &CoolingRow) -> String {
+    let reason = ledger
+        .tables()
+        .set_aside_reason(address)
+        .unwrap_or(SetAsideReason::Unknown);
+    let owner = &row.former;
+    match row.until {
+        Some(until) => format!(
+            "set aside for {owner} until {} ({}: {})",
+            time(until),
+            reason.name(),
+            reason.describe()
+        ),
+        None => format!(
+            "set aside for {owner} ({}), because {}",
+            reason.name(),
+            describe_users(ledger, address).unwrap_or_default()
+        ),
     }
 }
 

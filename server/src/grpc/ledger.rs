@@ -21,6 +21,7 @@ use super::explain::ExplainQuery;
 use super::lists::{self, Page};
 use super::page::{PageRequest, split_into_chunks};
 use super::replica::Replica;
+use super::set_aside;
 use super::watch::Feed;
 use super::{backpressure, disk_reads, dry_run, export, history, proposal, status};
 use crate::auth::{Audit, Caller, Role};
@@ -201,19 +202,23 @@ impl<R: Replica> Service for LedgerService<R> {
         {
             proposal::await_earlier_work(&self.replica, deadline).await;
         }
-        if commands
-            .iter()
-            .any(|command| matches!(command.action, Action::PutPool(_) | Action::Extended(_)))
-        {
+        if commands.iter().any(|command| {
+            matches!(
+                command.action,
+                Action::PutPool(_) | Action::Extended(_) | Action::PutAllocationOrder(_)
+            )
+        }) {
             self.replica.first_version(deadline).await;
         }
         let commands = store.read(|ledger| proposal::fit_to_cluster_version(ledger, commands));
         // This replica may lag: it then reports an object as created that was there before.
         let new = store.read(|ledger| proposal::admit_commands(ledger, &commands, self.bridged))?;
-        if commands
-            .iter()
-            .any(|command| matches!(command.action, Action::PutSettings(_)))
-        {
+        if commands.iter().any(|command| {
+            matches!(
+                command.action,
+                Action::PutSettings(_) | Action::PutAllocationOrder(_)
+            )
+        }) {
             caller.must_be(Role::Admin, "changing settings")?;
         }
         let actions: Vec<Action> = commands
@@ -312,9 +317,12 @@ impl<R: Replica> Service for LedgerService<R> {
         &self,
         request: Request<v1::ListSetAsideRequest>,
     ) -> RpcResult<v1::ListSetAsideResponse> {
-        let (metadata, _, v1::ListSetAsideRequest { read, of }) = request.into_parts();
+        let (metadata, _, v1::ListSetAsideRequest { read, mut of }) = request.into_parts();
+        let reasons = set_aside::take_reasons(&mut of).map_err(status::invalid)?;
         let of = parse_subjects(of)?;
-        let list = |ledger: &Ledger, part: &PageRequest| lists::list_set_aside(ledger, part, &of);
+        let list = |ledger: &Ledger, part: &PageRequest| {
+            lists::list_set_aside(ledger, part, &of, &reasons)
+        };
         let (header, items, next_page_token) = self.list_page(&metadata, read, list).await?;
         Ok(Response::new(v1::ListSetAsideResponse {
             header,
@@ -402,14 +410,18 @@ impl<R: Replica> Service for LedgerService<R> {
         request: Request<v1::GetSettingsRequest>,
     ) -> RpcResult<v1::GetSettingsResponse> {
         let (metadata, _, request) = request.into_parts();
-        let (header, put) = self
+        let (header, (put, order)) = self
             .read_ledger(&metadata, request.read, |ledger| {
-                to_put_settings(ledger.tables().settings())
+                (
+                    to_put_settings(ledger.tables().settings()),
+                    ledger.tables().default_order(),
+                )
             })
             .await?;
         Ok(Response::new(v1::GetSettingsResponse {
             header,
             settings: put.to_message().settings,
+            allocation_order: order.to_message(),
         }))
     }
 

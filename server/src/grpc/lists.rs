@@ -7,6 +7,7 @@ use std::ops::Bound;
 use holdfast_api::v1;
 use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::row::SetAsideReason;
 use holdfast_statemachine::row::{EgressItemRow, EgressRow, GrantRow, Holder};
 use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind};
 
@@ -276,6 +277,7 @@ pub fn list_set_aside(
     ledger: &Ledger,
     part: &PageRequest,
     of: &[Subject],
+    reasons: &[SetAsideReason],
 ) -> Result<Page<v1::SetAsideAddress>, Invalid> {
     let rows = ledger
         .tables()
@@ -286,11 +288,19 @@ pub fn list_set_aside(
             Subject::Address(only) => *only == address,
             _ => subject.is_pool(&row.pool) || subject.is_holder(&row.former),
         });
+        // `ReleaseSetAside` cannot free an address that may be in use, so it is listed only on request.
+        let reason = ledger
+            .tables()
+            .set_aside_reason(address)
+            .filter(|reason| match reasons {
+                [] => *reason != SetAsideReason::InUse,
+                _ => reasons.iter().all(|wanted| wanted == reason),
+            });
         with_read_cost(
             address,
-            is_wanted
-                .then(|| views::encode_set_aside(address, &row))
-                .flatten(),
+            reason
+                .filter(|_| is_wanted)
+                .map(|reason| views::encode_set_aside(address, &row, reason)),
         )
     });
     Ok(part.fill_page_from_rows(shown, ToString::to_string))

@@ -1,8 +1,12 @@
-//! Counts the addresses that wait for absent owners.
+//! Counts and filters the addresses that wait for absent owners.
 
 use std::ops::Bound;
 
+use holdfast_api::v1;
 use holdfast_statemachine::Store;
+use holdfast_statemachine::row::SetAsideReason;
+
+use crate::wire::Invalid;
 
 /// Rows read per batch. Each batch blocks applying log entries.
 const BATCH_ROWS: usize = 4_096;
@@ -27,4 +31,26 @@ pub fn count_set_aside_addresses(store: &Store) -> usize {
         };
         after = Bound::Excluded(address);
     }
+}
+
+/// Removes the references of the kind `Reason` from a filter, and parses them.
+pub fn take_reasons(of: &mut Vec<v1::Reference>) -> Result<Vec<SetAsideReason>, Invalid> {
+    let all = || SetAsideReason::ALL.iter().copied();
+    let parse = |reference: v1::Reference| {
+        all()
+            .find(|reason| reason.name() == reference.name)
+            .ok_or_else(|| {
+                Invalid::new(
+                    "of.name",
+                    reference.name,
+                    all()
+                        .map(SetAsideReason::name)
+                        .collect::<Vec<_>>()
+                        .join(", "),
+                )
+            })
+    };
+    of.extract_if(.., |reference| reference.kind == "Reason")
+        .map(parse)
+        .collect()
 }

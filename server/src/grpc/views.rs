@@ -12,7 +12,7 @@ use holdfast_statemachine::command::{Retention, StatefulSetId};
 use holdfast_statemachine::ledger::{Block, Holding, blocks};
 use holdfast_statemachine::row::{
     CoolingRow, EgressItemRow, EgressRow, GrantRow, Holder, NodeRow, OrdinalRow, Pending, PodRef,
-    PoolRow, ReservationRow,
+    PoolRow, ReservationRow, SetAsideReason,
 };
 use holdfast_statemachine::scheduler::Explanation;
 use holdfast_statemachine::session::Life;
@@ -27,17 +27,35 @@ const BLOCKS_MAX: usize = 1_000;
 /// Why an address is on a Node that is not ready.
 const NOT_MOVED_REASON: &str = "not moved: its Node is not ready, but neither are most other Nodes";
 
-/// Returns `None` for an address that is kept for a Pod that may still use it, and so has no
-/// deadline.
-pub fn encode_set_aside(address: IpAddr, row: &CoolingRow) -> Option<v1::SetAsideAddress> {
-    Some(v1::SetAsideAddress {
+pub fn encode_set_aside(
+    address: IpAddr,
+    row: &CoolingRow,
+    reason: SetAsideReason,
+) -> v1::SetAsideAddress {
+    v1::SetAsideAddress {
         address: address.to_string(),
         pool: row.pool.to_string(),
         owner: Some(holder(&row.former)),
         since: time(row.since),
-        until: time(row.until?),
-        strict: row.strict,
-    })
+        until: row.until.map(time).unwrap_or_default(),
+        strict: row.is_closed(),
+        reason: reason.name().to_owned(),
+    }
+}
+
+fn count_by_reason(ledger: &Ledger, pool: &PoolId) -> BTreeMap<String, u32> {
+    let counts = SetAsideReason::ALL
+        .iter()
+        .map(|reason| (reason, ledger.count_set_aside(pool, *reason)));
+    counts
+        .filter(|(_, count)| *count > 0)
+        .map(|(reason, count)| {
+            (
+                reason.name().to_owned(),
+                count.try_into().unwrap_or(u32::MAX),
+            )
+        })
+        .collect()
 }
 
 /// Returns `None` if the pool is neither declared nor retired.
@@ -91,6 +109,9 @@ pub fn encode_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
         quota: declared.and_then(|row| row.wanted.tenants.quota),
         annotations: to_owned_keys(pool_annotations(tables, id)),
         withheld: ledger.list_idle(id).map(Range::brief).collect(),
+        allocation_order: ledger.allocation_order(id).to_message(),
+        remembered: count(ledger.count_remembered(id)),
+        set_aside: count_by_reason(ledger, id),
     })
 }
 

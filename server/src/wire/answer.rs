@@ -325,9 +325,10 @@ fn result_label(action: &Action, is_new: bool, outcome: &Outcome) -> &'static st
 /// The object that an action declares.
 pub fn declared(action: &Action) -> Option<ObjectId> {
     Some(match action {
-        Action::PutPool(it) | Action::Extended(Extended::Pool { put: it, .. }) => {
-            ObjectId::Pool(it.pool.clone())
-        }
+        Action::PutPool(it)
+        | Action::Extended(
+            Extended::Pool { put: it, .. } | Extended::PoolWithOptions { put: it, .. },
+        ) => ObjectId::Pool(it.pool.clone()),
         Action::Reserve(it) => ObjectId::Reservation(it.id.clone()),
         Action::PutEgress(it) | Action::Extended(Extended::ZonalEgress(it)) => {
             ObjectId::Egress(it.name.clone())
@@ -367,7 +368,7 @@ pub fn subject(action: &Action) -> (String, String) {
         Action::Pin(it) => of("Egress", &it.egress),
         Action::Unpin(it) => of("Egress", &it.egress),
         Action::Rebalance(_) => of("", "placements"),
-        Action::PutSettings(_) => of("", "settings"),
+        Action::PutSettings(_) | Action::PutAllocationOrder(_) => of("", "settings"),
         Action::Sweep(it) => it
             .gone
             .first()

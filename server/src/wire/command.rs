@@ -10,7 +10,7 @@ use holdfast_statemachine::command::{
     Requirement, Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Sweep, Tenants,
     Undrain, Unpin,
 };
-use holdfast_statemachine::row::{Policy, PoolId, PoolKind};
+use holdfast_statemachine::row::{AllocationOrder, Policy, PoolId, PoolKind, PoolOptions};
 use holdfast_statemachine::{Action, Millis, Name, Range, Source};
 
 use super::fields::{name, name_or_empty, parse_required, parse_text, parse_texts, required};
@@ -80,6 +80,10 @@ macro_rules! actions {
                         let release = v1::ReleaseSetAside { addresses: addresses.to_message() };
                         Some(v1::command::Action::ReleaseSetAside(release))
                     }
+                    Action::PutAllocationOrder(order) => {
+                        let put = v1::PutAllocationOrder { order: order.to_message() };
+                        Some(v1::command::Action::PutAllocationOrder(put))
+                    }
                     // Only the bridge and the leader propose these, inside the process. The empty
                     // message is refused as a command.
                     _ => None,
@@ -89,10 +93,14 @@ macro_rules! actions {
 
             fn from_message(message: v1::Command) -> Result<Action, Invalid> {
                 match required("action", message.action)? {
-                    v1::command::Action::PutPool(it) if !it.exclude.is_empty() => parse_pool_with_exclusions(it).within("put_pool"),
+                    v1::command::Action::PutPool(it) if !it.exclude.is_empty() => parse_pool(it, PoolOptions::default()).within("put_pool"),
                     v1::command::Action::PutNode(it) if !it.addresses.is_empty() => parse_node_with_addresses(it).within("put_node"),
                     v1::command::Action::PutEgress(it) if it.zonal => {
                         Wire::from_message(it).within("put_egress").map(Extended::ZonalEgress).map(Action::Extended)
+                    }
+                    v1::command::Action::PutPoolWithOptions(it) => parse_pool_with_options(it).within("put_pool_with_options"),
+                    v1::command::Action::PutAllocationOrder(it) => {
+                        Wire::from_message(it.order).within("put_allocation_order.order").map(Action::PutAllocationOrder)
                     }
                     v1::command::Action::ReleaseSetAside(it) => {
                         let addresses = Wire::from_message(it.addresses).within("addresses");
@@ -149,18 +157,40 @@ mirrored! {
     Rebalance = v1::Rebalance { max_moves, at }
 }
 
+impl Wire for AllocationOrder {
+    type Message = String;
+
+    fn to_message(&self) -> String {
+        self.to_string()
+    }
+
+    fn from_message(message: String) -> Result<AllocationOrder, Invalid> {
+        AllocationOrder::parse(&message).map_err(|allowed| Invalid::new("", message, allowed))
+    }
+}
+
+fn encode_pool(put: &PutPool, exclude: &[Range]) -> v1::PutPool {
+    let exclude = exclude
+        .iter()
+        .map(|range| format!("{}-{}", range.first(), range.last()))
+        .collect();
+    v1::PutPool {
+        exclude,
+        ..put.to_message()
+    }
+}
+
 fn encode_extended(extended: &Extended) -> v1::command::Action {
     match extended {
-        Extended::Pool { put, exclude } => {
-            let exclude = exclude
-                .iter()
-                .map(|range| format!("{}-{}", range.first(), range.last()))
-                .collect();
-            v1::command::Action::PutPool(v1::PutPool {
-                exclude,
-                ..put.to_message()
-            })
-        }
+        Extended::Pool { put, exclude } => v1::command::Action::PutPool(encode_pool(put, exclude)),
+        Extended::PoolWithOptions {
+            put,
+            exclude,
+            options,
+        } => v1::command::Action::PutPoolWithOptions(v1::PutPoolWithOptions {
+            put: Some(encode_pool(put, exclude)),
+            allocation_order: options.allocation_order.to_message(),
+        }),
         Extended::Node { put, addresses } => v1::command::Action::PutNode(v1::PutNode {
             addresses: addresses.to_message(),
             ..put.to_message()
@@ -172,13 +202,25 @@ fn encode_extended(extended: &Extended) -> v1::command::Action {
     }
 }
 
-fn parse_pool_with_exclusions(message: v1::PutPool) -> Result<Action, Invalid> {
-    let exclude: Vec<Range> = annotations::exclude(&message.exclude.join(","))
-        .map_err(|fault| Invalid::new("exclude", fault.value, fault.allowed))?;
-    Ok(Action::pool_excluding(
+fn parse_pool(message: v1::PutPool, options: PoolOptions) -> Result<Action, Invalid> {
+    let exclude = if message.exclude.is_empty() {
+        Vec::new()
+    } else {
+        annotations::exclude(&message.exclude.join(","))
+            .map_err(|fault| Invalid::new("exclude", fault.value, fault.allowed))?
+    };
+    Ok(Action::pool_with_options(
         PutPool::from_message(message)?,
         exclude,
+        options,
     ))
+}
+
+fn parse_pool_with_options(message: v1::PutPoolWithOptions) -> Result<Action, Invalid> {
+    let mut options = PoolOptions::default();
+    options.allocation_order =
+        Wire::from_message(message.allocation_order).within("allocation_order")?;
+    parse_pool(required("put", message.put)?, options).within("put")
 }
 
 fn parse_node_with_addresses(mut message: v1::PutNode) -> Result<Action, Invalid> {

@@ -33,6 +33,10 @@ pub(super) struct Span {
     non_cooling: Option<RunSet>,
     /// `non_cooling` without headroom. Built lazily, too.
     clear: Option<RunSet>,
+    /// The addresses that a static owner has freed, whether or not they are free now: R28.4.
+    remembered: RunSet,
+    /// `clear` without `remembered`. Built lazily, too.
+    fresh: Option<RunSet>,
 }
 
 /// The end of a block.
@@ -58,6 +62,11 @@ impl PartialEq for Span {
             && self.tails == other.tails
             && self.headroom == other.headroom
             && layers(self) == layers(other)
+            && self.remembered.runs().eq(other.remembered.runs())
+            && self
+                .fresh_in_pass(Pass::Clear)
+                .runs()
+                .eq(other.fresh_in_pass(Pass::Clear).runs())
     }
 }
 
@@ -77,6 +86,8 @@ impl Span {
             non_leaving: None,
             non_cooling: None,
             clear: None,
+            remembered: RunSet::new(),
+            fresh: None,
         }
     }
 
@@ -153,6 +164,73 @@ impl Span {
         Cow::Owned(whole)
     }
 
+    /// The addresses that a pass may take for any owner, and that are not remembered.
+    pub(super) fn fresh_in_pass(&self, pass: Pass) -> Cow<'_, RunSet> {
+        let layer = self.allocatable_in_pass(pass);
+        match &self.fresh {
+            None => Cow::Borrowed(layer),
+            Some(fresh) if pass == Pass::Clear => Cow::Borrowed(fresh),
+            Some(_) => {
+                let mut fresh = RunSet::new();
+                self.insert_unremembered(&mut fresh, layer, 0, u128::MAX);
+                Cow::Owned(fresh)
+            }
+        }
+    }
+
+    pub(super) fn set_remembered(&mut self, x: u128, is_remembered: bool) {
+        if self.fresh.is_none() {
+            self.fresh = Some(self.allocatable_in_pass(Pass::Clear).clone());
+        }
+
+        if is_remembered {
+            self.remembered.insert(x, x);
+        } else {
+            self.remembered.remove(x, x);
+        }
+        self.update_fresh(x, x);
+    }
+
+    pub(super) fn count_remembered(&self) -> u128 {
+        let length = |(first, last): (u128, u128)| last - first + 1;
+        let free = self
+            .remembered
+            .runs()
+            .flat_map(|(first, last)| self.free.runs_within(first, last));
+        free.map(|run| {
+            length(run)
+                - self
+                    .cooling
+                    .runs_within(run.0, run.1)
+                    .map(length)
+                    .sum::<u128>()
+        })
+        .sum()
+    }
+
+    /// Follows a change of `clear` or `remembered` within `first..=last`.
+    fn update_fresh(&mut self, first: u128, last: u128) {
+        if let Some(mut fresh) = self.fresh.take() {
+            fresh.remove(first, last);
+            self.insert_unremembered(
+                &mut fresh,
+                self.allocatable_in_pass(Pass::Clear),
+                first,
+                last,
+            );
+            self.fresh = Some(fresh);
+        }
+    }
+
+    fn insert_unremembered(&self, set: &mut RunSet, layer: &RunSet, first: u128, last: u128) {
+        for (first, last) in layer.runs_within(first, last) {
+            set.insert(first, last);
+            for (first, last) in self.remembered.runs_within(first, last) {
+                set.remove(first, last);
+            }
+        }
+    }
+
     /// Returns `false` if the address was held already.
     pub(super) fn hold(&mut self, x: u128) -> bool {
         if !self.free.remove(x, x) && !self.idle.remove(x, x) {
@@ -162,6 +240,7 @@ impl Span {
             &mut self.non_leaving,
             &mut self.non_cooling,
             &mut self.clear,
+            &mut self.fresh,
         ]
         .into_iter()
         .flatten()
@@ -213,6 +292,7 @@ impl Span {
         {
             layer.insert(x, x);
         }
+        self.update_fresh(x, x);
     }
 
     pub(super) fn start_cooling(&mut self, x: u128) {
@@ -224,6 +304,7 @@ impl Span {
         if let Some(layer) = &mut self.clear {
             layer.remove(x, x);
         }
+        self.update_fresh(x, x);
     }
 
     pub(super) fn end_cooling(&mut self, x: u128) {
@@ -301,6 +382,7 @@ impl Span {
         self.non_leaving = Some(non_leaving);
         self.non_cooling = Some(non_cooling);
         self.clear = Some(clear);
+        self.update_fresh(0, u128::MAX);
     }
 
     pub(super) fn set_tail(&mut self, last: u128, owner: &StatefulSetId, want: u32) {
@@ -384,6 +466,7 @@ impl Span {
             self.clear
                 .get_or_insert_with(|| below.clone())
                 .remove(last + before + 1, last + now);
+            self.update_fresh(last + before + 1, last + now);
         }
         self.set_headroom_len(last, now);
         if now < before {
@@ -410,17 +493,14 @@ impl Span {
         if let Some(mut clear) = self.clear.take() {
             insert_intersection(&mut clear, self.non_cooling(), first, last);
             self.clear = Some(clear);
+            self.update_fresh(first, last);
         }
     }
 }
 
 /// Adds the members of `other` in `first..=last` to `set`.
 fn insert_intersection(set: &mut RunSet, other: &RunSet, first: u128, last: u128) {
-    let mut from = Some(first);
-    while let Some((run_first, run_last)) = from.and_then(|from| other.run_from(from))
-        && run_first <= last
-    {
-        set.insert(run_first.max(first), run_last.min(last));
-        from = run_last.checked_add(1);
+    for (first, last) in other.runs_within(first, last) {
+        set.insert(first, last);
     }
 }

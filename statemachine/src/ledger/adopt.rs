@@ -85,7 +85,7 @@ impl Ledger {
             Action::Adopt(Adopt::Held(_) | Adopt::Revoke(_)) if !self.is_adopting() => {
                 return Err(Rejection::NotAdopting);
             }
-            Action::Adopt(Adopt::End) if self.tables().adoption().is_none() => {
+            Action::Adopt(Adopt::End | Adopt::Reopen) if self.tables().adoption().is_none() => {
                 return Err(Rejection::NotAdopting);
             }
             _ => {}
@@ -122,9 +122,13 @@ impl Ledger {
             | Action::AttachClaim(_)
             | Action::AttachRetained(_)
             | Action::Detach(_) => ("holdfast-ipam", "antrea-agent allocates Pod IPs"),
-            Action::SetAside(_) | Action::RetainPod(_) | Action::Withhold(_) => {
-                (action.name(), "antrea-agent allocates Pod IPs")
-            }
+            Action::SetAside(_)
+            | Action::SetAsideFor(..)
+            | Action::Confirm(_)
+            | Action::PutAllocationOrder(_)
+            | Action::Adopt(Adopt::Reopen)
+            | Action::RetainPod(_)
+            | Action::Withhold(_) => (action.name(), "antrea-agent allocates Pod IPs"),
             Action::Decline(_) => ("holdfast-announce", "antrea-agent allocates Pod IPs"),
             Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => {
                 ("the Egress gateway", "antrea-agent hosts the egress IPs")
@@ -145,6 +149,7 @@ impl Ledger {
             Adopt::Held(items) => self.adopt_items(source, items),
             Adopt::End => Ok(self.end_adoption()),
             Adopt::Revoke(used) => self.revoke_addresses(used),
+            Adopt::Reopen => Ok(self.reopen_adoption()),
         }
     }
 
@@ -196,6 +201,31 @@ impl Ledger {
             });
         }
         Ok(Outcome::default())
+    }
+
+    /// R16.41
+    fn reopen_adoption(&mut self) -> Outcome {
+        if self
+            .tables()
+            .adoption()
+            .is_some_and(|row| row.complete || !row.restored)
+        {
+            let mode = self.mode();
+            let stamp = self.emit(Event::AdoptionBegun { mode });
+            self.put(
+                (),
+                AdoptionRow {
+                    mode,
+                    complete: false,
+                    restored: true,
+                    conflicts: Vec::new(),
+                    conflicts_total: 0,
+                    others: BTreeSet::new(),
+                    stamp,
+                },
+            );
+        }
+        Outcome::default()
     }
 
     /// R16.3, R16.4

@@ -47,6 +47,10 @@ impl Ledger {
             _ => {}
         }
         let detached = old.map(|old| old.detached.clone()).unwrap_or_default();
+        if old.is_some_and(|old| old.boot != boot) {
+            self.end_reports(&node, None);
+        }
+
         let stamp = self.emit(Event::AgentAccepted {
             node: node.clone(),
             boot: boot.clone(),
@@ -80,6 +84,7 @@ impl Ledger {
     pub(super) fn remove_agent(&mut self, node: &Name) {
         if self.remove::<AgentRow>(node).is_some() {
             self.emit(Event::AgentRemoved { node: node.clone() });
+            self.end_reports(node, None);
         }
     }
 

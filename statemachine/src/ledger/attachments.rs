@@ -99,10 +99,11 @@ impl Ledger {
     /// of another Pod.
     pub(super) fn check_no_other_user(
         &self,
-        Attach { id, pod, .. }: &Attach,
+        attach: &Attach,
         address: IpAddr,
         may_share: impl Fn(&AttachmentId, &AttachmentRow) -> bool,
     ) -> Result<(), Rejection> {
+        let Attach { id, pod, .. } = attach;
         for (other, row) in self.attachments_of(address) {
             // Another sandbox of the same Pod, with the same Node and interface, is no second user.
             let is_same_user =
@@ -111,7 +112,7 @@ impl Ledger {
                 return Err(in_use_rejection(address, other, row));
             }
         }
-        Ok(())
+        self.check_not_reported_by_other(attach, address)
     }
 
     /// R21.7 to R21.10, R21.16. `choose_addresses` is for an attachment without a predecessor.
@@ -439,6 +440,7 @@ impl Ledger {
         }
         agent.detached.push_back(id.fingerprint());
         self.put(id.node.clone(), agent);
+        self.end_reports(&id.node, Some(id));
         Ok(Outcome::default())
     }
 

@@ -402,6 +402,10 @@ impl Ledger {
         let differences = [
             ("free addresses", ours.spaces == theirs.spaces),
             ("addresses by holder", ours.holders == theirs.holders),
+            (
+                "previous owners",
+                ours.previous_owners == theirs.previous_owners,
+            ),
             ("Pod bindings", ours.bindings == theirs.bindings),
             ("Namespace usage", ours.shares == theirs.shares),
             (

@@ -491,6 +491,7 @@ impl Ledger {
             count: 1,
             headroom: 0,
             contiguity: Contiguity::Preferred,
+            is_top_down: self.allocates_top_down(claimant, &pool),
         };
         if let Some((pool, addresses)) = self.find_free_addresses(&request) {
             let address = addresses.first().copied();
@@ -530,6 +531,21 @@ impl Ledger {
             return Vec::new();
         }
         let pools = vec![pool];
+
+        // So can one that a Service names: R27.1.
+        let claimant = Claimant {
+            holder: &Holder::Egress { name: name.clone() },
+            tenant: None,
+            identity: None,
+        };
+        if asked.is_none()
+            && self
+                .find_returning_address(claimant, &pools, None)
+                .is_some_and(|(_, address)| self.withheld(address).is_some())
+        {
+            return Vec::new();
+        }
+
         match asked {
             Some(address) => Vec::from_iter(self.requested_address_condition(
                 &OwnerKey::Egress(name.clone()),

@@ -303,6 +303,7 @@ impl Ledger {
                     count: 1,
                     headroom: 0,
                     contiguity,
+                    is_top_down: self.allocates_top_down(claimant, &open),
                 };
                 let found = self
                     .find_free_addresses(&request)
@@ -315,7 +316,7 @@ impl Ledger {
             self.record_allocation_notes(&owner, pool, *address);
         }
         for (pool, address) in chosen {
-            let stamp = self.grant_address(address, &pool, new.clone());
+            let stamp = self.grant_address_as(address, &pool, new.clone(), claimant.identity);
             outcome
                 .granted
                 .push(Granted::single(pool, address, None, stamp.revision));

@@ -7,7 +7,10 @@ use super::Ledger;
 use crate::change::Event;
 use crate::holder::Holder;
 use crate::object::PoolId;
-use crate::row::{CoolingRow, EgressRow, GrantRow, IdentityRow, PoolUse, RetiredRow};
+use crate::row::{
+    ConfirmedRow, CoolingRow, EgressRow, GrantRow, IdentityRow, PoolUse, RememberedRow, RetiredRow,
+    SetAsideReason,
+};
 use crate::set_aside::RETURN_PERIOD;
 use crate::stamp::Stamp;
 use crate::{Name, Range};
@@ -25,7 +28,29 @@ impl Ledger {
         pool: &PoolId,
         holder: Holder,
     ) -> Stamp {
+        self.grant_address_as(address, pool, holder, None)
+    }
+
+    /// The same for a holder that may be a Pod with this identity: R25.19, R28.5.
+    pub(super) fn grant_address_as(
+        &mut self,
+        address: IpAddr,
+        pool: &PoolId,
+        holder: Holder,
+        identity: Option<&Name>,
+    ) -> Stamp {
+        if self.was_used_by(address, &holder, identity) {
+            self.put(address, ConfirmedRow::default());
+        }
+
+        // A Pod without an identity would leave no memory of its own.
+        let is_static = identity.is_some() || !matches!(holder, Holder::Pod { .. });
+        let remembered = self.tables().remembered().get(&address);
+        if is_static && remembered.is_some_and(|row| row.owner.is_succeeded_by(&holder, identity)) {
+            self.remove::<RememberedRow>(&address);
+        }
         self.clear_cooling(address);
+
         let stamp = self.emit(Event::Granted {
             address,
             pool: pool.clone(),
@@ -76,7 +101,7 @@ impl Ledger {
         let retention = self.plan_pod_retention(address);
         self.free_address(address);
         if let Some(retention) = retention {
-            self.record_set_aside(&retention);
+            self.record_set_aside(&retention, SetAsideReason::Retention);
         }
     }
 
@@ -129,19 +154,26 @@ impl Ledger {
             self.stamp_egress(name, stamp);
         }
 
+        let was_confirmed = self.remove::<ConfirmedRow>(&address).is_some();
+        if let Some(owner) = self.find_static_owner(address, &holder) {
+            self.remember_address(address, owner, was_confirmed);
+        }
+
         self.remove::<GrantRow>(&address);
         self.remove::<IdentityRow>(&address);
         if is_kept || until.is_some() {
-            self.put(
-                address,
-                CoolingRow {
-                    since,
-                    until,
-                    strict,
-                    former: holder,
-                    pool: pool.clone(),
-                },
-            );
+            let reason = match holder {
+                Holder::Egress { .. } if !is_usable => SetAsideReason::PoolChange,
+                _ => SetAsideReason::CoolDown,
+            };
+            let row = CoolingRow {
+                since,
+                until,
+                strict,
+                former: holder,
+                pool: pool.clone(),
+            };
+            self.put_cooling(address, row, reason);
         }
 
         if is_retired {
@@ -215,7 +247,18 @@ impl Ledger {
         }
     }
 
+    /// R27.16
+    pub(super) fn put_cooling(&mut self, address: IpAddr, row: CoolingRow, reason: SetAsideReason) {
+        if self.remembers_owners() && row.until.is_some() {
+            self.put(address, reason);
+        } else {
+            self.remove::<SetAsideReason>(&address);
+        }
+        self.put(address, row);
+    }
+
     pub(super) fn clear_cooling(&mut self, address: IpAddr) {
+        self.remove::<SetAsideReason>(&address);
         self.remove::<CoolingRow>(&address);
     }
 
@@ -223,16 +266,25 @@ impl Ledger {
     /// R27.8.
     pub(super) fn end_cool_down(&mut self, address: IpAddr) {
         let stamp = self.emit(Event::Cooled { address });
-        match self.tables().cooling().get(&address) {
+        let cooling = self.tables().cooling().get(&address);
+
+        // Such an address was still its owner's, so the seven days begin only now: R28.4.
+        if let Some(row) = cooling.as_ref().filter(|row| row.strict)
+            && let Some(SetAsideReason::Retention | SetAsideReason::Restore) =
+                self.tables().reasons().get(&address)
+        {
+            let was_confirmed = self.was_used_by(address, &row.former, None);
+            self.remember_address(address, row.former.clone(), was_confirmed);
+        }
+
+        match cooling {
             Some(row) if self.may_be_in_use(address) => {
-                self.put(
-                    address,
-                    CoolingRow {
-                        until: None,
-                        strict: false,
-                        ..row
-                    },
-                );
+                let row = CoolingRow {
+                    until: None,
+                    strict: false,
+                    ..row
+                };
+                self.put_cooling(address, row, SetAsideReason::InUse);
             }
             _ => self.clear_cooling(address),
         }

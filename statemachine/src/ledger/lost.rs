@@ -10,7 +10,7 @@ use crate::command::{Fence, Kubelet, LosePod};
 use crate::holder::PodRef;
 use crate::mode::Mode;
 use crate::outcome::{Outcome, Rejection};
-use crate::row::{CoolingRow, LostPod, LostRow, NodeRow};
+use crate::row::{CoolingRow, LostPod, LostRow, NodeRow, SetAsideReason};
 use crate::{Name, rules};
 
 impl Ledger {
@@ -171,7 +171,7 @@ impl Ledger {
         });
         if let Some(row) = kept {
             match until {
-                Some(_) => self.put(
+                Some(_) => self.put_cooling(
                     address,
                     CoolingRow {
                         since,
@@ -179,6 +179,7 @@ impl Ledger {
                         strict,
                         ..row
                     },
+                    SetAsideReason::CoolDown,
                 ),
                 None => self.clear_cooling(address),
             }

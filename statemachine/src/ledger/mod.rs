@@ -6,11 +6,11 @@
 //! - commands: `pools`, `reservations`, `release`, `grants`, `pods`, `lost`, `egresses`, `nodes`,
 //!   `settings`, `sweep`, `observe`, `adopt`, `agents`, `attachments`, `networks`, `sessions`,
 //!   `witnesses`, `exclusions`, `withheld`, `running`, `address_conflict`, `ipam_claims`,
-//!   `set_aside`, `retained_pods`;
+//!   `set_aside`, `records`, `retained_pods`, `reported`;
 //! - reconciliation: `work` applies what `plan` and `retention` decide, and `waiting` retries
 //!   pending requests;
 //! - allocation: `tenants` filters the pools, `returning` and `search` find addresses, `holding`
-//!   allocates and releases them;
+//!   allocates and releases them, and `remembered` knows whose they were;
 //! - rows: `state` writes them, updates the `derived` indexes, and can roll both back;
 //! - queries: `preview`, `views`, `blocks`, `identities`, `check`.
 
@@ -36,8 +36,11 @@ mod plan;
 mod pods;
 mod pools;
 mod preview;
+mod records;
 mod rejections;
 mod release;
+mod remembered;
+mod reported;
 mod reservations;
 mod retained_pods;
 mod retention;
@@ -64,7 +67,7 @@ use crate::command::{Extended, StatefulSetId};
 use crate::entry::{Action, Command, Entry};
 use crate::object::Source;
 use crate::outcome::{Note, Outcome, Rejection};
-use crate::row::Clock;
+use crate::row::{Clock, DisplacedRow, PoolOptions, RememberedRow, SetAsideReason};
 use crate::rules::{self, Rules};
 use crate::scheduler::Scheduler;
 use crate::settings::Policy;
@@ -82,6 +85,7 @@ pub use blocks::{Block, blocks};
 pub use check::Violation;
 pub use identities::Held;
 pub use plan::Needed;
+pub use records::RecordVerdict;
 pub use views::{Holding, Usage};
 
 /// An entry with commands moves the ledger's time forward by this at most (R1.7). A leader that
@@ -314,12 +318,20 @@ impl Ledger {
                 Deadline::CoolDown(address) => self.end_cool_down(address),
                 Deadline::LostPods(address) => self.expire_lost_pods(address),
                 Deadline::Attachments(node) => self.end_first_attachment(&node),
+                Deadline::Remembered(address) => self.expire_row::<RememberedRow>(&address),
+                Deadline::Displaced(id) => self.expire_row::<DisplacedRow>(&id),
             }
             self.run_pending_work();
             self.state.commit();
         }
         self.run_pending_work();
         self.state.commit();
+    }
+
+    /// Deletes a row without an event: R28.5.
+    fn expire_row<R: Derive>(&mut self, key: &R::Key) {
+        self.remove::<R>(key);
+        self.now.budget_used += 1;
     }
 
     fn has_budget(&self) -> bool {
@@ -372,7 +384,9 @@ impl Ledger {
     fn dispatch_action(&mut self, source: &Source, action: &Action) -> Result<Outcome, Rejection> {
         self.check_action_allowed(action)?;
         match action {
-            Action::PutPool(put) => self.put_pool_with_exclusions(source, put, &[]),
+            Action::PutPool(put) => {
+                self.put_extended_pool(source, put, &[], &PoolOptions::default())
+            }
             Action::DeletePool(delete) => self.delete_pool(source, delete),
             Action::Reserve(reserve) => self.reserve(source, reserve),
             Action::ReleaseReservation(release) => self.release_reservation(source, release),
@@ -404,14 +418,22 @@ impl Ledger {
             Action::PutWitnesses(put) => self.put_witnesses(put),
             Action::PutExclusions(put) => self.put_exclusions(put),
             Action::Extended(Extended::Pool { put, exclude }) => {
-                self.put_pool_with_exclusions(source, put, exclude)
+                self.put_extended_pool(source, put, exclude, &PoolOptions::default())
             }
+            Action::Extended(Extended::PoolWithOptions {
+                put,
+                exclude,
+                options,
+            }) => self.put_extended_pool(source, put, exclude, options),
             Action::Extended(Extended::Node { put, addresses }) => {
                 self.put_node_with_addresses(source, put, addresses)
             }
             Action::Extended(Extended::ZonalEgress(put)) => self.put_egress(source, put, true),
             Action::Decline(decline) => self.handle_address_conflict(decline),
-            Action::SetAside(items) => self.set_addresses_aside(items),
+            Action::SetAside(items) => self.set_addresses_aside(items, SetAsideReason::Unknown),
+            Action::SetAsideFor(reason, items) => self.set_addresses_aside(items, *reason),
+            Action::Confirm(addresses) => self.confirm_addresses(addresses),
+            Action::PutAllocationOrder(order) => Ok(self.put_allocation_order(*order)),
             Action::ReleaseSetAside(addresses) => self.release_set_aside(addresses),
             Action::AttachRetained(attach) => self.attach_retained(source, attach),
             Action::RetainPod(retain) => self.retain_pod(retain),

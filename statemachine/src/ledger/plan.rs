@@ -15,7 +15,7 @@ use crate::address::offset;
 use crate::command::{Contiguity, ReserveSpec};
 use crate::holder::Holder;
 use crate::object::{PoolId, StatefulSetId};
-use crate::row::CoolingRow;
+use crate::row::{CoolingRow, SetAsideReason};
 use crate::waiting::Waiting;
 
 /// The planned allocations of a reservation.
@@ -384,7 +384,7 @@ impl Ledger {
             .iter_from(0)
             .filter(|(ordinal, address)| self.is_valid_for_ordinal(part, *ordinal, *address))
             .collect();
-        if let Some(given) = self.extend_block_by_scan(id, &pools, &right, needs) {
+        if let Some(given) = self.extend_block_by_scan(id, part.spec, &pools, &right, needs) {
             return Ok(given);
         }
         let named = pools.clone();
@@ -402,6 +402,7 @@ impl Ledger {
             count,
             headroom: part.spec.headroom,
             contiguity: part.spec.contiguity,
+            is_top_down: self.has_displaced_ordinal(id, needs, &pools),
         };
         if let Some((pool, addresses)) = self.find_free_addresses(&request) {
             return Ok(needs
@@ -494,6 +495,7 @@ impl Ledger {
     fn extend_block_by_scan(
         &self,
         id: &StatefulSetId,
+        spec: &ReserveSpec,
         open: &[PoolId],
         right: &BTreeMap<u32, IpAddr>,
         needs: &[u32],
@@ -515,16 +517,38 @@ impl Ledger {
         let mut given = Vec::new();
         for (ordinal, n) in needs.iter().zip(1u128..) {
             let address = offset(last, n).filter(|address| range.contains(*address))?;
-            let open = space.is_free(address)
-                && !space.is_leaving(address)
-                && (!space.is_cooling(address) || self.is_cooling_for_reservation(id, address))
-                && space.headroom_owner(address).is_none_or(|of| of == id);
-            if !open {
+            if !self.can_grow_into(id, spec, address) {
                 return None;
             }
             given.push((*ordinal, pool.clone(), address));
         }
         Some(given)
+    }
+
+    /// R5.21
+    pub(super) fn can_grow_into(
+        &self,
+        id: &StatefulSetId,
+        spec: &ReserveSpec,
+        address: IpAddr,
+    ) -> bool {
+        let Some(space) = self.spaces().free_space_containing(address) else {
+            return false;
+        };
+        let headroom_of = space.headroom_owner(address);
+
+        // Another owner's record yields to a block that was meant to grow: R27.20.
+        let overrides_record = || {
+            self.tables().reasons().get(&address) == Some(SetAsideReason::Record)
+                && (spec.headroom > 0 || spec.contiguity == Contiguity::Required)
+        };
+
+        space.is_free(address)
+            && !space.is_leaving(address)
+            && headroom_of.is_none_or(|of| of == id)
+            && (!space.is_cooling(address)
+                || self.is_cooling_for_reservation(id, address)
+                || overrides_record())
     }
 
     /// Whether the reservation is the previous holder of a cooling address: R4.4.

@@ -12,7 +12,7 @@ use crate::command::{DeletePool, PutPool};
 use crate::holder::Holder;
 use crate::object::{ObjectId, PoolId, PoolKind, Source};
 use crate::outcome::{Note, Outcome, Rejection};
-use crate::row::{PoolExclusions, PoolRow, PoolUse, PoolUser, PoolWork};
+use crate::row::{PoolExclusions, PoolOptions, PoolRow, PoolUse, PoolUser, PoolWork};
 use crate::waiting::Waiting;
 use crate::{Range, Revision, pool_spec};
 
@@ -348,6 +348,7 @@ impl Ledger {
         if let Some(row) = self.remove::<PoolRow>(&delete.pool) {
             self.remove::<PoolUse>(&delete.pool);
             self.remove::<PoolExclusions>(&delete.pool);
+            self.remove::<PoolOptions>(&delete.pool);
             let held = self.is_any_held(&delete.pool, &row.ranges);
             self.update_retired_ranges(
                 &delete.pool,

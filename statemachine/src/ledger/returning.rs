@@ -1,17 +1,57 @@
-//! Gives an owner that returns under its name the addresses that are set aside for it (R27.1 to
-//! R27.5).
+//! Gives an owner that returns under its name the addresses that are set aside or remembered for
+//! it (R27.1 to R27.5, R28.7).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
 use super::Ledger;
 use super::derived::holders::OwnerKey;
+use super::derived::previous_owners::locate_owner;
 use super::networks::DEFAULT_INTERFACE;
+use super::plan::Needed;
 use super::tenants::Tenant;
-use crate::command::{ReserveSpec, StatefulSetId};
-use crate::row::{CoolingRow, Holder, PodRef, PoolId};
-use crate::{Name, rules};
+use crate::address::offset;
+use crate::address_user::UserKind;
+use crate::command::{Contiguity, ReserveSpec, StatefulSetId};
+use crate::row::{Holder, PodRef, PoolId, SetAsideReason};
+use crate::{Millis, Name, rules};
+
+/// Why an address may return to an owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Evidence {
+    Closed,
+    Cooling,
+    Recorded,
+    Remembered,
+}
+
+/// An address that may return to an owner.
+#[derive(Clone, Debug)]
+struct Candidate {
+    address: IpAddr,
+    owner: Holder,
+    since: Millis,
+    evidence: Evidence,
+}
+
+impl Candidate {
+    /// Whether nobody has promised the address to its owner.
+    fn is_preference(&self) -> bool {
+        matches!(self.evidence, Evidence::Recorded | Evidence::Remembered)
+    }
+}
+
+type ByOrdinal = BTreeMap<u32, Vec<Candidate>>;
+
+fn build_holder(id: &StatefulSetId, ordinal: u32) -> Holder {
+    Holder::Ordinal {
+        id: id.clone(),
+        ordinal,
+        former: false,
+    }
+}
 
 /// An owner that needs an address.
 #[derive(Clone, Copy, Debug)]
@@ -56,12 +96,54 @@ impl Ledger {
             return None;
         }
 
-        let mut candidates = match claimant.holder {
-            Holder::Pod { pod, .. } => self.list_set_aside_for_pod(pod, claimant.identity),
-            holder => self.list_set_aside_for(&OwnerKey::from_holder(holder)),
+        let mut candidates = self.list_candidates(claimant);
+        candidates
+            .retain(|candidate| requested.is_none_or(|requested| requested == candidate.address));
+        let (pool, chosen) = self.choose_returning_address(claimant, pools, &candidates)?;
+        Some((pool, chosen.address))
+    }
+
+    /// Whether an owner outside reservations that got no address back searches downwards: R28.9.
+    pub(super) fn allocates_top_down(&self, claimant: Claimant<'_>, pools: &[PoolId]) -> bool {
+        let is_marked = match (claimant.holder, claimant.identity) {
+            (Holder::Pod { .. }, None) => return true,
+            (Holder::Pod { pod, .. }, Some(identity)) => {
+                self.tables().displaced().contains_key(&StatefulSetId {
+                    namespace: pod.namespace.clone(),
+                    name: identity.clone(),
+                })
+            }
+            (Holder::Egress { .. }, _) => false,
+            _ => return false,
         };
-        candidates.retain(|(address, _)| requested.is_none_or(|requested| requested == *address));
-        self.choose_returning_address(claimant, pools, &candidates)
+        is_marked || self.has_preference_in(&self.list_candidates(claimant), pools)
+    }
+
+    /// The same for these ordinals, which ascend: R28.10.
+    pub(super) fn has_displaced_ordinal(
+        &self,
+        id: &StatefulSetId,
+        ordinals: &[u32],
+        pools: &[PoolId],
+    ) -> bool {
+        pools.iter().any(|pool| self.reuses_last(pool))
+            && (self
+                .tables()
+                .displaced()
+                .contains_key(&locate_owner(&build_holder(id, 0)).0)
+                || self
+                    .list_candidates_by_ordinal(id, ordinals)
+                    .values()
+                    .any(|candidates| self.has_preference_in(candidates, pools)))
+    }
+
+    fn has_preference_in(&self, candidates: &[Candidate], pools: &[PoolId]) -> bool {
+        candidates.iter().any(|candidate| {
+            candidate.is_preference()
+                && self
+                    .find_pool_containing(pools, candidate.address)
+                    .is_some()
+        })
     }
 
     /// Grants each ordinal in need the address that it gets back: R27.5. Returns `false` if the
@@ -71,132 +153,317 @@ impl Ledger {
         id: &StatefulSetId,
         spec: &ReserveSpec,
     ) -> bool {
-        let owner = OwnerKey::Reservation(id.clone());
-        let knows_pools = || {
-            spec.named_pools()
-                .iter()
-                .all(|pool| self.tables().pools().contains_key(pool))
-        };
-        if !self.returns_addresses() || self.is_adopting() || !knows_pools() {
+        let pools = spec.named_pools();
+        let knows_pools = pools
+            .iter()
+            .all(|pool| self.tables().pools().contains_key(pool));
+        if !self.returns_addresses()
+            || self.is_adopting()
+            || !knows_pools
+            || !self.may_have_candidates(id)
+        {
             return true;
         }
 
-        let mut by_ordinal: BTreeMap<u32, Vec<(IpAddr, CoolingRow)>> = BTreeMap::new();
-        for (address, row) in self.list_set_aside_for(&owner) {
-            if let Holder::Ordinal { ordinal, .. } = row.former {
-                by_ordinal.entry(ordinal).or_default().push((address, row));
-            }
-        }
-        if by_ordinal.is_empty() {
-            return true;
-        }
-
-        let tenant = Some(Tenant {
-            namespace: &id.namespace,
-            labels: &spec.namespace_labels,
-        });
         let mut needs = self.list_needed_addresses(id, spec);
         needs.retain(|needed| needed.fixed.is_empty());
 
-        for (ordinal, candidates) in by_ordinal {
-            let holder = Holder::Ordinal {
-                id: id.clone(),
-                ordinal,
-                former: false,
-            };
-            for needed in needs
-                .iter()
-                .filter(|needed| needed.ordinals.binary_search(&ordinal).is_ok())
+        let mut due = Vec::new();
+        for needed in &needs {
+            let mut by_ordinal = self.list_candidates_by_ordinal(id, &needed.ordinals);
+            if spec.contiguity == Contiguity::Required
+                && !self.keeps_contiguity(id, spec, needed, &by_ordinal)
             {
-                let claimant = Claimant {
-                    holder: &holder,
-                    tenant,
-                    identity: None,
-                };
-                let Some((pool, address)) =
-                    self.choose_returning_address(claimant, &needed.pools, &candidates)
-                else {
-                    continue;
-                };
-                if !self.has_budget() {
-                    return false;
+                for candidates in by_ordinal.values_mut() {
+                    candidates.retain(|candidate| !candidate.is_preference());
                 }
-
-                self.supersede_current_address(id, ordinal, needed.family);
-                self.grant_address(address, &pool, holder.clone());
             }
+            due.extend(
+                by_ordinal
+                    .into_iter()
+                    .map(|(ordinal, candidates)| (ordinal, needed, candidates)),
+            );
+        }
+        due.sort_by_key(|(ordinal, needed, _)| (*ordinal, needed.family));
+
+        for (ordinal, needed, candidates) in due {
+            let Some((pool, chosen)) =
+                self.choose_for_ordinal(id, spec, ordinal, needed, &candidates)
+            else {
+                continue;
+            };
+            if !self.has_budget() {
+                return false;
+            }
+
+            self.supersede_current_address(id, ordinal, needed.family);
+            self.grant_address(chosen.address, &pool, build_holder(id, ordinal));
         }
         true
     }
 
+    /// Spares most reconciles the list of their needs.
+    fn may_have_candidates(&self, id: &StatefulSetId) -> bool {
+        let is_remembered = || {
+            self.derived()
+                .previous_owners
+                .list_remembered(locate_owner(&build_holder(id, 0)).0, 0..=u32::MAX)
+                .next()
+                .is_some()
+        };
+        !self
+            .holders()
+            .cooling_addresses_of(&OwnerKey::Reservation(id.clone()))
+            .is_empty()
+            || is_remembered()
+    }
+
+    /// Whether ordinals that require a block may follow their preferences: R27.21.
+    fn keeps_contiguity(
+        &self,
+        id: &StatefulSetId,
+        spec: &ReserveSpec,
+        needed: &Needed,
+        by_ordinal: &ByOrdinal,
+    ) -> bool {
+        let choose = |ordinal: &u32| {
+            Some(
+                self.choose_for_ordinal(id, spec, *ordinal, needed, by_ordinal.get(ordinal)?)?
+                    .1,
+            )
+        };
+        let chosen: Vec<Option<&Candidate>> = needed.ordinals.iter().map(choose).collect();
+        let Some(Some(first)) = chosen.first() else {
+            return false;
+        };
+
+        // The ledger itself has given them these addresses, in as many blocks as they grew in.
+        let was_held = |candidate: &Candidate| {
+            candidate.evidence != Evidence::Recorded
+                || self
+                    .tables()
+                    .remembered()
+                    .get(&candidate.address)
+                    .is_some_and(|row| row.owner.is_succeeded_by(&candidate.owner, None))
+        };
+        if chosen
+            .iter()
+            .all(|candidate| candidate.is_some_and(was_held))
+        {
+            return true;
+        }
+
+        // Otherwise they must continue the block, or begin one, and it must hold the rest.
+        let previous = needed.ordinals[0].checked_sub(1).and_then(|ordinal| {
+            self.holders()
+                .reservation_holdings(id)?
+                .current(needed.family)
+                .get(ordinal)
+        });
+        if previous.is_some_and(|previous| offset(previous, 1) != Some(first.address)) {
+            return false;
+        }
+
+        // A record alone must not steer a block into what others had.
+        let may_take = |address: IpAddr| {
+            let tables = self.tables();
+            was_held(first)
+                || !(tables.cooling().contains_key(&address)
+                    || tables.remembered().contains_key(&address))
+        };
+        let range = self
+            .spaces()
+            .free_space_containing(first.address)
+            .and_then(|space| space.range_of(first.address));
+        chosen.is_sorted_by_key(Option::is_none)
+            && chosen.iter().zip(0..).all(|(candidate, position)| {
+                let address = offset(first.address, position)
+                    .filter(|address| range.is_some_and(|range| range.contains(*address)));
+                address.is_some_and(|address| match candidate {
+                    Some(candidate) => candidate.address == address,
+                    None => self.can_grow_into(id, spec, address) && may_take(address),
+                })
+            })
+    }
+
+    fn choose_for_ordinal<'a>(
+        &self,
+        id: &StatefulSetId,
+        spec: &ReserveSpec,
+        ordinal: u32,
+        needed: &Needed,
+        candidates: &'a [Candidate],
+    ) -> Option<(PoolId, &'a Candidate)> {
+        let claimant = Claimant {
+            holder: &build_holder(id, ordinal),
+            tenant: Some(Tenant {
+                namespace: &id.namespace,
+                labels: &spec.namespace_labels,
+            }),
+            identity: None,
+        };
+        self.choose_returning_address(claimant, &needed.pools, candidates)
+    }
+
     /// R27.1, R27.2
-    fn choose_returning_address(
+    fn choose_returning_address<'a>(
         &self,
         claimant: Claimant<'_>,
         pools: &[PoolId],
-        candidates: &[(IpAddr, CoolingRow)],
-    ) -> Option<(PoolId, IpAddr)> {
-        let qualified = candidates.iter().filter_map(|(address, row)| {
-            let pool = self.find_pool_containing(pools, *address)?;
-            let space = self.spaces().free_space(pool)?;
-            let is_open = || {
-                claimant
-                    .tenant
-                    .is_none_or(|tenant| self.find_tenant_denial(pool, tenant, 1).is_none())
-            };
+        candidates: &'a [Candidate],
+    ) -> Option<(PoolId, &'a Candidate)> {
+        let qualified = candidates.iter().filter_map(|candidate| {
+            let pool = self.find_pool_containing(pools, candidate.address)?;
             // A closed address counts against the quota already.
-            let qualifies = row.is_closed()
-                || (space.is_free(*address) && !space.is_leaving(*address) && is_open());
-
-            let rank = (
-                is_for_other_interface(&row.former, claimant.holder),
-                !row.is_closed(),
-                Reverse(row.since),
-            );
-            qualifies.then_some((rank, *address, pool))
+            let qualifies = candidate.evidence == Evidence::Closed
+                || self.is_available(claimant, pool, candidate);
+            qualifies.then_some((pool, candidate))
         });
-        qualified
-            .min()
-            .map(|(_, address, pool)| (pool.clone(), address))
+
+        let best = qualified.min_by_key(|(_, candidate)| {
+            let is_remembered = candidate.evidence == Evidence::Remembered;
+            (
+                is_for_other_interface(&candidate.owner, claimant.holder),
+                candidate.evidence != Evidence::Closed,
+                is_remembered,
+                Reverse(candidate.since),
+                is_remembered && matches!(candidate.owner, Holder::Ordinal { former: true, .. }),
+                candidate.address,
+            )
+        });
+        best.map(|(pool, candidate)| (pool.clone(), candidate))
     }
 
-    fn list_set_aside_for(&self, owner: &OwnerKey) -> Vec<(IpAddr, CoolingRow)> {
+    fn is_available(&self, claimant: Claimant<'_>, pool: &PoolId, candidate: &Candidate) -> bool {
+        let address = candidate.address;
+        let Some(space) = self.spaces().free_space(pool) else {
+            return false;
+        };
+
+        let is_taken = space.is_held(address)
+            || (candidate.evidence == Evidence::Remembered && space.is_cooling(address));
+        let is_withheld = space.is_withheld(address)
+            && !self.is_withheld_only_from_others(address, &candidate.owner);
+        let is_open = claimant
+            .tenant
+            .is_none_or(|tenant| self.find_tenant_denial(pool, tenant, 1).is_none());
+        is_open && !is_taken && !is_withheld && !space.is_leaving(address)
+    }
+
+    fn read_set_aside(&self, address: IpAddr) -> Option<Candidate> {
+        let row = self.tables().cooling().get(&address)?;
+        let evidence = match self.tables().reasons().get(&address) {
+            _ if row.is_closed() => Evidence::Closed,
+            Some(SetAsideReason::Record) => Evidence::Recorded,
+            _ => Evidence::Cooling,
+        };
+        Some(Candidate {
+            address,
+            owner: row.former,
+            since: row.since,
+            evidence,
+        })
+    }
+
+    fn list_set_aside_for(&self, owner: &OwnerKey) -> Vec<Candidate> {
         let addresses = self.holders().cooling_addresses_of(owner).into_iter();
         addresses
-            .filter_map(|address| Some((address, self.tables().cooling().get(&address)?)))
+            .filter_map(|address| self.read_set_aside(address))
             .collect()
     }
 
-    /// The addresses that are set aside for a Pod's name or identity, and for the ordinal of its
-    /// name: R27.3, R27.4.
-    fn list_set_aside_for_pod(
+    /// The addresses that any kind of owner with this name has freed, and may get back: R28.7.
+    fn list_remembered_for(
         &self,
-        pod: &PodRef,
-        identity: Option<&Name>,
-    ) -> Vec<(IpAddr, CoolingRow)> {
-        let name = identity.unwrap_or(&pod.name);
-        let mut all = self.list_set_aside_for(&OwnerKey::Pod(pod.namespace.clone(), name.clone()));
-        if identity.is_none() {
-            all.retain(|(address, _)| self.attachments_of(*address).next().is_none());
+        name: StatefulSetId,
+        ordinals: RangeInclusive<u32>,
+    ) -> impl Iterator<Item = Candidate> {
+        let addresses = self
+            .derived()
+            .previous_owners
+            .list_remembered(name, ordinals);
+        addresses.filter_map(|address| {
+            // Under `lowest`, too, a Service must not cost an owner its address.
+            let is_named = || {
+                self.users_naming(address)
+                    .any(|user| user.kind == UserKind::ServiceSpec)
+            };
+            self.pool_with(address)
+                .filter(|pool| self.reuses_last(pool) || is_named())?;
+
+            let row = self.tables().remembered().get(&address)?;
+            Some(Candidate {
+                address,
+                owner: row.owner,
+                since: row.since,
+                evidence: Evidence::Remembered,
+            })
+        })
+    }
+
+    fn list_candidates_by_ordinal(&self, id: &StatefulSetId, ordinals: &[u32]) -> ByOrdinal {
+        let mut all = self.list_set_aside_for(&OwnerKey::Reservation(id.clone()));
+        if let Some((first, last)) = ordinals.first().zip(ordinals.last()) {
+            all.extend(
+                self.list_remembered_for(locate_owner(&build_holder(id, 0)).0, *first..=*last),
+            );
         }
 
-        if let Some((set, _)) = pod.name.rsplit_once('-') {
-            let set = StatefulSetId {
-                namespace: pod.namespace.clone(),
-                name: set.into(),
-            };
-            let rows = self
-                .holders()
-                .cooling_addresses_of_set(&set)
-                .filter_map(|address| Some((address, self.tables().cooling().get(&address)?)));
-            all.extend(rows.filter(|(_, row)| {
-                matches!(&row.former, Holder::Ordinal { id, ordinal, .. } if id.pod_name(*ordinal) == pod.name)
-            }));
+        let mut by_ordinal = ByOrdinal::new();
+        for candidate in all {
+            if let Holder::Ordinal {
+                id: owner, ordinal, ..
+            } = &candidate.owner
+                && owner == id
+                && ordinals.binary_search(ordinal).is_ok()
+            {
+                by_ordinal.entry(*ordinal).or_default().push(candidate);
+            }
+        }
+        by_ordinal
+    }
+
+    fn list_candidates(&self, claimant: Claimant<'_>) -> Vec<Candidate> {
+        let Claimant {
+            holder, identity, ..
+        } = claimant;
+        let mut all = if let Holder::Pod { pod, .. } = holder {
+            self.list_candidates_for_pod(pod, identity)
+        } else {
+            let mut all = self.list_set_aside_for(&OwnerKey::from_holder(holder));
+            all.extend(self.list_remembered_for(locate_owner(holder).0, 0..=0));
+            all
+        };
+        all.retain(|candidate| candidate.owner.is_succeeded_by(holder, identity));
+        all
+    }
+
+    /// Those of a Pod's name or identity, and of the StatefulSet in its name: R27.3, R27.4.
+    fn list_candidates_for_pod(&self, pod: &PodRef, identity: Option<&Name>) -> Vec<Candidate> {
+        let in_namespace = |name: Name| StatefulSetId {
+            namespace: pod.namespace.clone(),
+            name,
+        };
+
+        let name = identity.unwrap_or(&pod.name);
+        let mut all = self.list_set_aside_for(&OwnerKey::Pod(pod.namespace.clone(), name.clone()));
+        all.extend(self.list_remembered_for(in_namespace(name.clone()), 0..=0));
+        if identity.is_none() {
+            all.retain(|candidate| self.attachments_of(candidate.address).next().is_none());
+        }
+
+        if let Some((set, ordinal)) = pod.name.rsplit_once('-')
+            && let Ok(ordinal) = ordinal.parse()
+        {
+            let set = in_namespace(set.into());
+            let cooling = self.holders().cooling_addresses_of_set(&set);
+            all.extend(cooling.filter_map(|address| self.read_set_aside(address)));
+            all.extend(self.list_remembered_for(set, ordinal..=ordinal));
         }
 
         // The Pod would wait for itself.
-        all.retain(|(address, _)| {
-            self.attachments_of(*address)
+        all.retain(|candidate| {
+            self.attachments_of(candidate.address)
                 .all(|(_, row)| row.pod.uid != pod.uid)
         });
         all

@@ -8,10 +8,11 @@ use super::derived::holders::OwnerKey;
 use crate::Family;
 use crate::address::offset;
 use crate::command::Contiguity;
-use crate::free_space::{FreeSpace, Own, Pass, Run};
+use crate::free_space::{Direction, FreeSpace, Own, Pass, Run};
 use crate::holder::Holder;
 use crate::object::PoolId;
 use crate::outcome::Note;
+use crate::pool_spec;
 use crate::row::CoolingRow;
 #[cfg(feature = "next-rules")]
 use crate::rules;
@@ -26,6 +27,8 @@ pub(super) struct AllocationRequest<'a> {
     pub(super) count: u32,
     pub(super) headroom: u32,
     pub(super) contiguity: Contiguity,
+    /// Whether `reuse-last` searches downwards: R28.9.
+    pub(super) is_top_down: bool,
 }
 
 impl Ledger {
@@ -70,14 +73,33 @@ impl Ledger {
                 let Some(space) = self.spaces().free_space(pool) else {
                     continue;
                 };
-                if let Some(runs) =
-                    space.search(pass, request.count, headroom, request.contiguity, own)
-                {
+                let AllocationRequest {
+                    count, contiguity, ..
+                } = *request;
+                let found = if self.reuses_last(pool) {
+                    let direction = self.choose_direction(request, pool);
+                    space.search_reusing_last(pass, count, headroom, contiguity, own, direction)
+                } else {
+                    space.search(pass, count, headroom, contiguity, own)
+                };
+                if let Some(runs) = found {
                     return Some((pool.clone(), expand_runs(&runs)));
                 }
             }
         }
         None
+    }
+
+    fn choose_direction(&self, request: &AllocationRequest<'_>, pool: &PoolId) -> Direction {
+        if !request.is_top_down {
+            return Direction::Up;
+        }
+
+        let row = self.tables().pools().get(pool);
+        let ceiling = row.and_then(|row| pool_spec::find_ceiling_below_routers(&row.wanted));
+        Direction::Down {
+            ceiling: ceiling.unwrap_or(u128::MAX),
+        }
     }
 
     /// An address that is closed to all but this owner: R4.23. Those of a reservation belong to

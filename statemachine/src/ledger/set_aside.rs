@@ -8,12 +8,16 @@ use super::derived::holders::OwnerKey;
 use super::rejections::{check_at_most, malformed, not_held_outcome};
 use crate::command::StatefulSetId;
 use crate::row::{CoolingRow, Holder};
-use crate::set_aside::{ADDRESSES_MAX, SetAside};
-use crate::{Event, Outcome, Rejection};
+use crate::set_aside::{ADDRESSES_MAX, SetAside, SetAsideReason};
+use crate::{Event, Outcome, PoolId, Rejection};
 
 impl Ledger {
     /// R27.6 to R27.8
-    pub(super) fn set_addresses_aside(&mut self, items: &[SetAside]) -> Result<Outcome, Rejection> {
+    pub(super) fn set_addresses_aside(
+        &mut self,
+        items: &[SetAside],
+        reason: SetAsideReason,
+    ) -> Result<Outcome, Rejection> {
         check_at_most("addresses", items.len(), ADDRESSES_MAX, "addresses")?;
         if items.iter().any(|item| item.duration == 0) {
             return Err(malformed("duration", "0", "at least 1 ms"));
@@ -21,9 +25,11 @@ impl Ledger {
 
         let mut reservations: BTreeSet<&StatefulSetId> = BTreeSet::new();
         for item in items {
-            if !self.can_set_aside(item) {
-                continue;
-            }
+            let admitted = match reason {
+                SetAsideReason::Record => self.admit_record(item),
+                _ => self.can_set_aside(item).then(|| item.clone()),
+            };
+            let Some(admitted) = admitted else { continue };
 
             match self
                 .tables()
@@ -35,7 +41,7 @@ impl Ledger {
                 Some(_) => self.free_address(item.address),
                 None => {}
             }
-            self.record_set_aside(item);
+            self.record_set_aside(&admitted, reason);
 
             for holder in item.from.iter().chain([&item.owner]) {
                 if let Holder::Ordinal { id, .. } = holder {
@@ -80,8 +86,16 @@ impl Ledger {
             .collect()
     }
 
+    /// The number of a pool's addresses that are set aside for a reason.
+    pub fn count_set_aside(&self, pool: &PoolId, reason: SetAsideReason) -> usize {
+        self.derived()
+            .previous_owners
+            .reasons_per_pool
+            .get(&(pool.clone(), reason))
+    }
+
     /// Sets aside an address that nobody holds: R27.7.
-    pub(super) fn record_set_aside(&mut self, item: &SetAside) {
+    pub(super) fn record_set_aside(&mut self, item: &SetAside, reason: SetAsideReason) {
         let SetAside {
             address,
             pool,
@@ -100,7 +114,7 @@ impl Ledger {
             until,
             strict,
         });
-        self.put(
+        self.put_cooling(
             address,
             CoolingRow {
                 since,
@@ -109,6 +123,7 @@ impl Ledger {
                 former: owner,
                 pool,
             },
+            reason,
         );
         if let Some(pool) = self.spaces().pool_containing(address).cloned() {
             self.stamp_pool_use(&pool, address, stamp);

@@ -16,7 +16,7 @@ use crate::holder::Holder;
 use crate::object::{ObjectId, PoolId, Source};
 use crate::outcome::{Outcome, Rejection};
 use crate::owner_kind::EgressOwner;
-use crate::row::{NodeAddresses, NodeRow, PoolExclusions};
+use crate::row::{NodeAddresses, NodeRow, PoolExclusions, PoolOptions};
 use crate::{Action, Range, Withheld};
 
 /// The most holders that one outcome notes. An exclusion may cover thousands.
@@ -65,6 +65,13 @@ impl Ledger {
         }
     }
 
+    /// Whether an address is withheld, but not from the returning owner for which it waits: R27.1.
+    pub(super) fn is_withheld_only_from_others(&self, address: IpAddr, owner: &Holder) -> bool {
+        let yields =
+            |user: &AddressUser| matches!(user.kind, UserKind::ServiceSpec | UserKind::Sandbox);
+        self.users_naming(address).all(yields) && self.withheld_from(address, owner).is_none()
+    }
+
     /// The objects that name an address, in order: R25.16.
     pub fn users_naming(&self, address: IpAddr) -> impl Iterator<Item = &AddressUser> {
         self.derived()
@@ -96,18 +103,38 @@ impl Ledger {
             _ => None,
         };
 
+        let is_claimed = || {
+            self.users_naming(address)
+                .any(|other| Some(other) == claim.as_ref())
+        };
         let admits = |user: &AddressUser| match (user.kind, owner) {
             // The ledger holds the IPs that Antrea allocated to a Service under its name.
-            (UserKind::Service, _) => {
-                matches!(owner, OwnerKey::Named(name) if *name == user.to_string())
+            (UserKind::Service | UserKind::ServiceSpec, OwnerKey::Named(name)) => {
+                *name == user.to_string()
             }
+            (UserKind::ServiceSpec, _) => self
+                .tables()
+                .remembered()
+                .get(&address)
+                .is_some_and(|row| OwnerKey::from_holder(&row.owner) == *owner),
+            (UserKind::Sandbox, OwnerKey::Pod(namespace, name)) => {
+                user.sandbox_pod() == Some((namespace, name))
+            }
+            (UserKind::Sandbox, OwnerKey::Reservation(id)) => {
+                user.sandbox_pod().is_some_and(|(namespace, name)| {
+                    id.namespace == namespace
+                        && (is_claimed()
+                            || name
+                                .rsplit_once('-')
+                                .is_some_and(|(set, _)| set == id.set_name()))
+                })
+            }
+            (UserKind::Service | UserKind::Sandbox, _) => false,
             (UserKind::CiliumPolicy, _) => {
                 matches!(owner, OwnerKey::Egress(name) if matches!(EgressOwner::parse(name), EgressOwner::CiliumPolicy(_)))
             }
             // Of several claims that name one address, the first to request it gets it.
-            (UserKind::IpamClaim, _) => self
-                .users_naming(address)
-                .any(|other| Some(other) == claim.as_ref()),
+            (UserKind::IpamClaim, _) => is_claimed(),
             (UserKind::VmPod, OwnerKey::Pod(namespace, name)) => {
                 (namespace, name) == (&user.namespace, &user.name)
             }
@@ -157,23 +184,32 @@ impl Ledger {
             return Ok(Outcome::default());
         }
 
+        if user.kind != UserKind::Sandbox || self.accepts_report(user) {
+            self.set_named_addresses(user, addresses);
+        }
+        Ok(Outcome::default())
+    }
+
+    pub(super) fn set_named_addresses(&mut self, user: &AddressUser, addresses: &[IpAddr]) {
         self.emit(Event::Withheld {
             user: user.clone(),
-            addresses: addresses.clone(),
+            addresses: addresses.to_vec(),
         });
         if addresses.is_empty() {
             self.remove::<NamedAddresses>(user);
         } else {
-            self.put(user.clone(), NamedAddresses::new(addresses.clone()));
+            self.put(user.clone(), NamedAddresses::new(addresses.to_vec()));
         }
-        Ok(Outcome::default())
     }
 
     /// The lowest addresses that a command concerns and that are both held and withheld: R25.5.
     pub fn list_held_withheld(&self, action: &Action) -> Vec<(IpAddr, Holder, Withheld)> {
         let tables = self.tables();
         let addresses: BTreeSet<IpAddr> = match action {
-            Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) => {
+            Action::PutPool(put)
+            | Action::Extended(
+                Extended::Pool { put, .. } | Extended::PoolWithOptions { put, .. },
+            ) => {
                 let held = self
                     .list_withheld(&put.pool)
                     .flat_map(|range| tables.grants().range(range.first()..=range.last()));
@@ -220,23 +256,37 @@ impl Ledger {
         self.list_held_withheld(action)
     }
 
-    /// R25.6, R25.7
-    pub(super) fn put_pool_with_exclusions(
+    /// R25.6, R25.7, R28.2
+    pub(super) fn put_extended_pool(
         &mut self,
         source: &Source,
         put: &PutPool,
         exclude: &[Range],
+        options: &PoolOptions,
     ) -> Result<Outcome, Rejection> {
         check_at_most("exclude", exclude.len(), Extended::EXCLUDE_MAX, "ranges")?;
         let revision = self.now.revision;
         let outcome = self.put_pool(source, put)?;
-        if self
-            .tables()
+
+        let tables = self.tables();
+        let has_exclusions = tables
             .pool_exclusions()
             .get(&put.pool)
-            .map_or(exclude.is_empty(), |row| row.ranges == exclude)
-        {
+            .map_or(exclude.is_empty(), |row| row.ranges == exclude);
+        let has_options = tables
+            .pool_options()
+            .get(&put.pool)
+            .cloned()
+            .unwrap_or_default()
+            == *options;
+        if has_exclusions && has_options {
             return Ok(outcome);
+        }
+
+        if *options == PoolOptions::default() {
+            self.remove::<PoolOptions>(&put.pool);
+        } else {
+            self.put(put.pool.clone(), options.clone());
         }
         if exclude.is_empty() {
             self.remove::<PoolExclusions>(&put.pool);

@@ -267,6 +267,14 @@ impl<T: Pack + Ord + Clone> PackedSet<T> {
         self.0.insert(value, &());
     }
 
+    pub(crate) fn set(&mut self, value: &T, is_member: bool) {
+        if is_member {
+            self.insert(value);
+        } else {
+            self.remove(value);
+        }
+    }
+
     pub(crate) fn remove(&mut self, value: &T) {
         self.0.remove(value);
     }

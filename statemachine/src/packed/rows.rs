@@ -1,11 +1,14 @@
 //! Packed encodings of rows and their fields. Names that many rows share, such as pool names, are
 //! interned.
 
-use super::pack::{pack_enum, pack_struct};
+use super::pack::{Pack, Packer, Unpacker, pack_enum, pack_struct};
 use crate::command::Retention;
 use crate::holder::{Holder, PodRef};
 use crate::object::{PoolId, PoolKind, Source, StatefulSetId};
-use crate::row::{BoundPod, CoolingRow, GrantRow, OrdinalRow, Retained};
+use crate::row::{
+    BoundPod, ConfirmedRow, CoolingRow, GrantRow, OrdinalRow, RememberedRow, Retained,
+    SetAsideReason,
+};
 use crate::stamp::Stamp;
 
 pack_struct!(GrantRow {
@@ -19,6 +22,11 @@ pack_struct!(CoolingRow {
     strict: plain,
     former: plain,
     pool: plain
+});
+pack_struct!(RememberedRow {
+    owner: plain,
+    since: plain,
+    was_confirmed: plain
 });
 pack_struct!(OrdinalRow {
     pod: plain,
@@ -81,3 +89,23 @@ pack_enum!(Source {
     1 => Manifests(name: interned),
     2 => Api,
 });
+
+pack_enum!(SetAsideReason {
+    0 => CoolDown,
+    1 => Retention,
+    2 => Restore,
+    3 => Record,
+    4 => Import,
+    5 => Conflict,
+    6 => PoolChange,
+    7 => InUse,
+    8 => Unknown,
+});
+
+impl Pack for ConfirmedRow {
+    fn pack(&self, _: &mut Packer<'_>) {}
+
+    fn unpack(_: &mut Unpacker<'_>) -> ConfirmedRow {
+        ConfirmedRow {}
+    }
+}

@@ -114,6 +114,7 @@ mod tests {
             any_name().prop_map(Key::EgressRest),
             address.clone().prop_map(Key::Lost),
             address.clone().prop_map(Key::Identity),
+            address.clone().prop_map(Key::Remembered),
             (
                 prop::sample::select(&UserKind::ALL[..]),
                 any_name(),

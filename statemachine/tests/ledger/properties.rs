@@ -20,7 +20,7 @@ use proptest::test_runner::{TestCaseError, TestRunner};
 use crate::invariants;
 use crate::machine::Machine;
 use crate::model::Model;
-use crate::strategy::{Step, command, entries, history, resolved};
+use crate::strategy::{Step, command, entries, history, resolved, reuse_last};
 
 /// A rejection without the texts that only the ledger gives.
 fn plain(outcome: &Result<Outcome, Rejection>) -> Result<Outcome, Rejection> {
@@ -484,6 +484,11 @@ proptest! {
 
     #[test]
     fn entries_of_several_commands_agree_with_the_model(steps in history(5)) {
+        agree(&steps)?;
+    }
+
+    #[test]
+    fn reuse_last_agrees_with_the_model(steps in reuse_last(2)) {
         agree(&steps)?;
     }
 

@@ -23,11 +23,14 @@ use proptest::sample::select;
 mod attachments;
 mod conflicts;
 mod loss;
+mod order;
 mod returning;
 mod sessions;
 mod stories;
 mod tenants;
 mod zones;
+
+pub use order::reuse_last;
 
 use attachments::{of_agent, sandboxes};
 use conflicts::conflicts;
@@ -68,7 +71,7 @@ pub fn entries(steps: &[Step]) -> Vec<Entry> {
 pub fn resolved(entry: &Entry, rows: &BTreeMap<Key, Row>) -> Entry {
     let mut entry = entry.clone();
     for command in &mut entry.commands {
-        if let Action::SetAside(items) = &mut command.action {
+        if let Action::SetAside(items) | Action::SetAsideFor(_, items) = &mut command.action {
             returning::resolve_holders(items, rows);
         }
         let Action::ReleaseGrant(ReleaseGrant {
@@ -132,7 +135,7 @@ pub fn history(batch: usize) -> BoxedStrategy<Vec<Step>> {
     let returned = option::weighted(
         0.4,
         (
-            returning::returning_owners(batch),
+            prop_oneof![returning::returning_owners(batch), reuse_last(batch)],
             any::<prop::sample::Index>(),
         ),
     );
@@ -265,7 +268,7 @@ fn action() -> BoxedStrategy<Action> {
         1 => mode().prop_map(|mode| Action::Adopt(Adopt::Begin { mode })),
         4 => held(),
         2 => Just(Action::Adopt(Adopt::End)),
-        1 => (0..5_u32).prop_map(|to| Action::RaiseRules(RaiseRules { to })),
+        1 => (0..6_u32).prop_map(|to| Action::RaiseRules(RaiseRules { to })),
         4 => lose_pod(),
         4 => of_agent(),
         1 => put_sessions(),

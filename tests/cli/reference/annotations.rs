@@ -23,7 +23,7 @@ const LAST_VALID: &str = "the last valid value";
 const REFUSED: &str = "the last valid version of the whole Egress";
 const POOLS: &str = "IPPool, ExternalIPPool";
 
-pub const ALL: [Annotation; 27] = [
+pub const ALL: [Annotation; 28] = [
     Annotation {
         name: annotations::POOLS,
         examples: &["pods", "pods,six"],
@@ -100,6 +100,14 @@ pub const ALL: [Annotation; 27] = [
                Keep it out of your manifests.",
         default: "none",
         fallback: "it is replaced",
+    },
+    Annotation {
+        name: annotations::ALLOCATION_ORDER,
+        examples: &["reuse-last", "lowest"],
+        objects: POOLS,
+        text: "Overrides the [allocation order](../statefulset-ips.md#allocation-order) for this pool.",
+        default: "the cluster's order",
+        fallback: "the cluster's order",
     },
     Annotation {
         name: annotations::COOL_DOWN,

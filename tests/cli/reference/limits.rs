@@ -89,6 +89,14 @@ fn the_page_is_current() {
             grouped(Extended::EXCLUDE_MAX),
         ),
         (
+            "Remembered IPs of a Namespace, or of all Egresses; the oldest are forgotten first",
+            grouped(holdfast_statemachine::remembered::PER_NAMESPACE_MAX),
+        ),
+        (
+            "IPs that the records of a Namespace set aside; further ones are ignored",
+            grouped(holdfast_statemachine::remembered::PER_NAMESPACE_MAX),
+        ),
+        (
             "VLAN ID of a pool",
             private("statemachine/src/pool_spec.rs", "MAX_VLAN"),
         ),

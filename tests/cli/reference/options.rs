@@ -39,6 +39,9 @@ fn settings() -> String {
     let setting = |arg: &Arg| {
         let default = match arg.get_long().expect("a flag") {
             "policy" => it.policy.to_string(),
+            "allocation-order" => {
+                holdfast_statemachine::row::AllocationOrder::default().to_string()
+            }
             "default-capacity" => it.default_capacity.to_string(),
             "history-rows" => it.history_rows.to_string(),
             "history-age" => duration::format(it.history_age),

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use holdfast_fake_api::{Api, sign};
 use holdfast_k8s_objects::crds;
+use holdfast_k8s_translate::annotations::POOLS;
 use holdfast_statemachine::attachment::{Attach, AttachClaim, AttachmentId, Detach, PutAgent};
 use holdfast_statemachine::row::PodRef;
-use holdfast_statemachine::set_aside::AttachRetained;
-use holdfast_statemachine::{Action, Command, Name, Source, rules};
+use holdfast_statemachine::set_aside::{AttachRetained, SetAsideReason};
+use holdfast_statemachine::{Action, Command, Family, Name, Source, rules};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -25,8 +26,8 @@ use crate::session::{Options, Unfit, run};
 
 const NETWORK_STATUS: &str = "k8s.v1.cni.cncf.io/network-status";
 
-/// One IP of an owner: the owner's name, and the ordinal.
-pub type Slot = (String, u32);
+/// One IP of an owner: the owner's name, the ordinal, and the family.
+pub type Slot = (String, u32, Family);
 
 pub struct Cluster {
     pub ledger: InMemory,
@@ -58,9 +59,17 @@ pub fn list_slots(object: &Value) -> Vec<Slot> {
     let count = object["spec"]["replicas"]
         .as_u64()
         .map_or(1, |it| u32::try_from(it).unwrap());
+    let pod = object.pointer("/spec/template").unwrap_or(object);
+    let is_dual_stack = pod["metadata"]["annotations"][POOLS] == "pods,pods6";
+    let families = &Family::ALL[..=usize::from(is_dual_stack)];
+
     (ordinal..ordinal + count)
         .filter(|_| !owner.is_empty())
-        .map(|ordinal| (owner.to_owned(), ordinal))
+        .flat_map(|ordinal| {
+            families
+                .iter()
+                .map(move |family| (owner.to_owned(), ordinal, *family))
+        })
         .collect()
 }
 
@@ -110,6 +119,15 @@ impl Cluster {
         );
         self.bridge = Some(tokio::spawn(bridge));
         sleep(Duration::from_secs(5)).await;
+    }
+
+    /// Another Raft cluster takes over, once the Lease has expired. Returns the previous one's ledger.
+    pub async fn replace_ledger(&mut self, ledger: InMemory) -> InMemory {
+        self.bridge.take().unwrap().abort();
+        self.pods = Arc::default();
+        let previous = std::mem::replace(&mut self.ledger, ledger);
+        self.start().await;
+        previous
     }
 
     /// Creates an object, after its Namespace. Like a restore, it skips one that exists.
@@ -188,8 +206,16 @@ impl Cluster {
             .list("Egress")
             .into_iter()
             .map(|it| (self.read_egress_ip(&it), it));
+        let second_ips = self
+            .list("Pod")
+            .into_iter()
+            .map(|pod| (text(&pod, "/status/podIPs/1/ip").parse().ok(), pod));
         pods.chain(egresses)
-            .filter_map(|(ip, object)| Some((list_slots(&object).pop()?, ip?)))
+            .chain(second_ips)
+            .filter_map(|(ip, object)| {
+                let (owner, ordinal, _) = list_slots(&object).pop()?;
+                Some(((owner, ordinal, Family::of(ip?)), ip?))
+            })
             .collect()
     }
 
@@ -239,7 +265,7 @@ impl Cluster {
 
     fn create_stateful_set_pods(&mut self) {
         for set in self.list("StatefulSet") {
-            for (name, ordinal) in list_slots(&set) {
+            for (name, ordinal, _) in list_slots(&set) {
                 let mut metadata = set["spec"]["template"]["metadata"].clone();
                 let pod_name = format!("{name}-{ordinal}");
                 metadata["namespace"] = set["metadata"]["namespace"].clone();
@@ -298,9 +324,10 @@ impl Cluster {
                 continue;
             }
 
-            let Some(ip) = self.attach(&pod, is_secondary).await else {
+            let Some(ips) = self.attach(&pod, is_secondary).await else {
                 continue;
             };
+            let ip = ips[0];
             self.api.put(&path(&pod), |pod| {
                 let primary = if is_secondary {
                     format!("192.168.0.{}", self.paths.len())
@@ -309,6 +336,9 @@ impl Cluster {
                 };
                 pod["status"] =
                     json!({"phase": "Running", "podIP": primary, "podIPs": [{"ip": primary}]});
+                if let [four, six] = ips[..] {
+                    pod["status"]["podIPs"] = json!([{"ip": four}, {"ip": six}]);
+                }
                 if is_secondary {
                     let status = json!([{"name": "db/lan", "interface": "net1", "ips": [ip]}]);
                     pod["metadata"]["annotations"][NETWORK_STATUS] = status.to_string().into();
@@ -318,7 +348,7 @@ impl Cluster {
     }
 
     /// One attempt at a CNI ADD, in the steps of the leader's `Agent` service.
-    async fn attach(&self, pod: &Value, is_secondary: bool) -> Option<IpAddr> {
+    async fn attach(&self, pod: &Value, is_secondary: bool) -> Option<Vec<IpAddr>> {
         let [namespace, name, uid] = ["namespace", "name", "uid"]
             .map(|key| Name::from(text(pod, &format!("/metadata/{key}"))));
         let pod = PodRef {
@@ -334,7 +364,8 @@ impl Cluster {
             .ok()?;
         let preferences = self.ledger.read(|ledger| resolved.list_preferences(ledger));
         if !preferences.is_empty() {
-            self.propose(Action::SetAside(preferences)).await;
+            self.propose(Action::SetAsideFor(SetAsideReason::Record, preferences))
+                .await;
         }
 
         let request = resolved.request;
@@ -388,8 +419,18 @@ impl Cluster {
             (None, None) => Action::Attach(attach),
         };
         self.propose(action).await;
-        self.ledger
-            .read(|ledger| Some(ledger.tables().attachments().get(&id)?.addresses[0].address))
+        self.ledger.read(|ledger| {
+            Some(
+                ledger
+                    .tables()
+                    .attachments()
+                    .get(&id)?
+                    .addresses
+                    .iter()
+                    .map(|attached| attached.address)
+                    .collect(),
+            )
+        })
     }
 
     async fn propose(&self, action: Action) -> bool {

@@ -30,6 +30,10 @@ pub struct Owner {
     pub namespace: &'static str,
     pub name: String,
     pub replicas: u32,
+    /// Whether it also names the pool `pods6`, if it names `pods`.
+    pub is_dual_stack: bool,
+    /// Whether it has `when-deleted`, if it is a StatefulSet.
+    pub has_retention: bool,
 }
 
 impl Owner {
@@ -55,12 +59,18 @@ impl Owner {
             namespace: NAMESPACES.choose(rng).unwrap(),
             name,
             replicas,
+            is_dual_stack: false,
+            has_retention: true,
         }
     }
 
     /// Whether its manifest asks to keep its IPs after a deletion.
     pub fn retains_ips(&self) -> bool {
-        !matches!(self.kind, OwnerKind::Vm | OwnerKind::Egress)
+        match self.kind {
+            OwnerKind::StatefulSet | OwnerKind::StatefulSetOnNetwork => self.has_retention,
+            OwnerKind::NamedPod | OwnerKind::RenamedPod => true,
+            OwnerKind::Vm | OwnerKind::Egress => false,
+        }
     }
 
     pub fn pool(&self) -> &'static str {
@@ -77,15 +87,21 @@ impl Owner {
         let name = &self.name;
         let labels = json!({"owner": name});
         let metadata = |name: &str, annotations: Value| json!({"name": name, "namespace": self.namespace, "labels": labels, "annotations": annotations});
+        let pools = if self.is_dual_stack {
+            "pods,pods6"
+        } else {
+            "pods"
+        };
+        let retention = if self.has_retention { "1h" } else { "release" };
         let network = if self.pool() == "pods" {
-            json!({POOLS: "pods"})
+            json!({POOLS: pools})
         } else {
             json!({NETWORKS: "db/lan"})
         };
 
         match self.kind {
             OwnerKind::StatefulSet | OwnerKind::StatefulSetOnNetwork => json!({
-                "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata(name, json!({WHEN_DELETED: "1h"})),
+                "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata(name, json!({WHEN_DELETED: retention})),
                 "spec": {
                     "replicas": self.replicas,
                     "template": {"metadata": {"labels": labels, "annotations": network}, "spec": {}},
@@ -93,7 +109,7 @@ impl Owner {
             }),
             OwnerKind::NamedPod => pod(&metadata(
                 &format!("{name}-1"),
-                json!({POOLS: "pods", WHEN_DELETED: "1h"}),
+                json!({POOLS: pools, WHEN_DELETED: "1h"}),
             )),
             OwnerKind::RenamedPod => {
                 let annotations = json!({NETWORKS: "db/lan", WHEN_DELETED: "1h", IDENTITY: name});
@@ -113,6 +129,12 @@ impl Owner {
 
 pub fn pod(metadata: &Value) -> Value {
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {}})
+}
+
+/// Pods without a static identity, such as those of a backup tool, in each IPPool.
+pub fn bystanders(generation: u32) -> [Value; 2] {
+    [("velero", json!({POOLS: "pods,pods6"})), ("csi", json!({NETWORKS: "db/lan"}))].map(|(name, annotations)| {
+pod(&json!({"name": format!("{name}{generation}"), "namespace": "tools", "annotations": annotations})) })
 }
 
 pub fn namespace(name: &str) -> Value {
@@ -141,6 +163,10 @@ pub fn infrastructure(imports: bool) -> Vec<Value> {
             "spec": {"ipRanges": ranges(net), "subnetInfo": {"gateway": format!("{net}.1"), "prefixLength": 24}},
         })
     };
+    let mut six = pool("pods6", "");
+    six["spec"] = json!({
+        "ipRanges": [{"start": "fd00::a", "end": "fd00::5a"}], "subnetInfo": {"gateway": "fd00::1", "prefixLength": 64},
+    });
     let external = json!({
         "apiVersion": "crd.antrea.io/v1beta1", "kind": "ExternalIPPool", "metadata": {"name": "out"},
         "spec": {"ipRanges": ranges("10.3.0"), "nodeSelector": {}},
@@ -157,6 +183,7 @@ pub fn infrastructure(imports: bool) -> Vec<Value> {
         pool("lan", "10.2.0"),
         external,
         network,
+        six,
     ]
 }
 

@@ -1,5 +1,5 @@
 //! Generated restores, imports and re-creations: each owner ends with its IPs, or with a Warning if
-//! nothing could have known them.
+//! nothing could have known them. Under `reuse-last`, nobody gets the IP of an owner that has gone.
 //!
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORIES` their number.
 
@@ -10,8 +10,10 @@ mod manifests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_k8s_translate::annotations::QUOTA;
 use holdfast_statemachine::command::RaiseRules;
-use holdfast_statemachine::{Action, Command, Source, rules};
+use holdfast_statemachine::row::AllocationOrder;
+use holdfast_statemachine::{Action, Family, rules};
 use holdfast_test_size::choose_size;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -34,6 +36,15 @@ enum Operation {
     Import,
     /// Some owners and pools are deleted and created again.
     Recreate,
+    /// As `RestoreObjects`, but the pools and Pods without a static identity come first.
+    RestoreIntoLivePools,
+    /// Some owners vanish, as in an unnoticed restore of etcd, and return without their records or not at
+    /// all.
+    Vanish,
+    /// An empty ledger takes over the running cluster.
+    EmptyLedger,
+    /// An empty ledger serves some newcomers, and the previous one then takes over again.
+    OlderLedger,
 }
 
 /// A cluster in the middle of an operation.
@@ -47,6 +58,13 @@ struct Transition {
 
 struct History {
     rng: StdRng,
+    order: AllocationOrder,
+    /// Whether there are dual-stack owners, StatefulSets without a retention, and quotas.
+    is_varied: bool,
+    /// The IPs that owners have left for good, as far as the ledger in charge has seen.
+    departed: BTreeMap<IpAddr, Slot>,
+    /// How many IPs the owners so far need in all, by pool and Namespace.
+    needs: BTreeMap<(&'static str, &'static str), u32>,
     owners: Vec<Owner>,
     /// The number of owners so far, including those that were given up.
     created: usize,
@@ -63,8 +81,16 @@ impl History {
         for number in self.created - count..self.created {
             // Names decide the order of a batch.
             let letter = self.rng.random_range('a'..='z');
-            self.owners
-                .push(Owner::generate(&mut self.rng, format!("{letter}{number}")));
+            let mut owner = Owner::generate(&mut self.rng, format!("{letter}{number}"));
+            if self.is_varied {
+                owner.is_dual_stack = self.rng.random();
+                owner.has_retention = self.rng.random();
+            }
+            *self
+                .needs
+                .entry((owner.pool(), owner.namespace))
+                .or_default() += owner.replicas;
+            self.owners.push(owner);
         }
         self.owners[first..]
             .iter()
@@ -73,7 +99,7 @@ impl History {
     }
 
     async fn create_cluster(&mut self) -> Cluster {
-        let mut cluster = Cluster::new(new_ledger().await);
+        let mut cluster = Cluster::new(new_ledger(self.order, self.generation));
         cluster.start().await;
         for object in [manifests::node(), manifests::service()]
             .into_iter()
@@ -116,11 +142,14 @@ impl History {
         missing.extend(manifests::infrastructure(false));
         missing.push(manifests::node());
 
-        let has_snapshot = operation != Operation::RestoreObjects;
+        let has_snapshot = matches!(
+            operation,
+            Operation::RestoreSnapshot | Operation::RestoreBoth
+        );
         let mut cluster = Cluster::new(if has_snapshot {
             old.ledger.restore_copy()
         } else {
-            new_ledger().await
+            new_ledger(self.order, self.generation)
         });
         let mut unknown = BTreeSet::new();
         if has_snapshot {
@@ -128,6 +157,23 @@ impl History {
         } else {
             cluster.create(manifests::service());
             unknown.extend(self.owners.iter().map(|owner| owner.name.clone()));
+        }
+        if operation == Operation::RestoreIntoLivePools {
+            cluster.start().await;
+            let infrastructure = missing.extract_if(.., |object| list_slots(object).is_empty());
+            for object in infrastructure.chain(manifests::bystanders(self.generation)) {
+                cluster.create(object);
+            }
+            cluster.run_for(10).await;
+            assert_eq!(
+                cluster.ledger.read(|ledger| ledger.tables().grants().len()),
+                3
+            );
+            return Transition {
+                cluster,
+                missing,
+                unknown,
+            };
         }
 
         self.start(Transition {
@@ -160,7 +206,7 @@ impl History {
     }
 
     async fn begin_import(&mut self, old: Cluster) -> Transition {
-        let mut cluster = Cluster::new(new_ledger().await);
+        let mut cluster = Cluster::new(new_ledger(self.order, self.generation));
         let mut missing = manifests::infrastructure(true);
         let mut unknown = BTreeSet::new();
         cluster.create(manifests::node());
@@ -194,7 +240,7 @@ impl History {
         .await
     }
 
-    async fn begin_recreation(&mut self, mut cluster: Cluster) -> Transition {
+    async fn begin_recreation(&mut self, mut cluster: Cluster, has_backup: bool) -> Transition {
         cluster.forget_warnings();
         let backup = self.back_up_owners(&cluster);
         let mut doomed = Vec::new();
@@ -203,10 +249,13 @@ impl History {
         for owner in self.owners.iter().filter(|_| self.rng.random()) {
             let is_own = |object: &Value| text(object, "/metadata/labels/owner") == owner.name;
             doomed.extend(list_owned_objects(&cluster).into_iter().filter(is_own));
-            if owner.retains_ips() {
+            if owner.retains_ips() || !has_backup {
                 missing.push(owner.manifest(self.generation));
             } else {
-                unknown.insert(owner.name.clone());
+                // Under `reuse-last`, the ledger remembers it.
+                if self.order == AllocationOrder::Lowest {
+                    unknown.insert(owner.name.clone());
+                }
                 missing.extend(backup.iter().filter(|it| is_own(it)).cloned());
             }
         }
@@ -232,12 +281,82 @@ impl History {
         }
     }
 
+    async fn begin_vanishing(&mut self, cluster: Cluster) -> Transition {
+        let had = cluster.read_ips();
+        let mut transition = self.begin_recreation(cluster, false).await;
+        transition.cluster.run_for(120).await;
+
+        let leaves =
+            |object: &mut Value| !list_slots(object).is_empty() && self.rng.random_ratio(1, 3);
+        for slot in transition
+            .missing
+            .extract_if(.., leaves)
+            .flat_map(|object| list_slots(&object))
+        {
+            self.owners.retain(|owner| owner.name != slot.0);
+            self.departed.insert(had[&slot], slot);
+        }
+        transition
+    }
+
+    /// Returns while the new ledger still waits for the Lease.
+    async fn begin_takeover(
+        &mut self,
+        mut cluster: Cluster,
+        operation: Operation,
+        had: &mut BTreeMap<Slot, IpAddr>,
+    ) -> Transition {
+        cluster.forget_warnings();
+        let first = cluster
+            .replace_ledger(new_ledger(self.order, self.generation))
+            .await;
+
+        if operation == Operation::OlderLedger {
+            for object in self.add_owners(4) {
+                cluster.create(object);
+            }
+            self.set_quotas(&cluster, &mut []);
+            cluster.run_for(70).await;
+            for (slot, ip) in cluster.read_ips() {
+                had.entry(slot).or_insert(ip);
+            }
+            cluster.replace_ledger(first).await;
+        }
+        cluster.run_for(self.rng.random_range(20..40)).await;
+        Transition {
+            cluster,
+            missing: Vec::new(),
+            unknown: BTreeSet::new(),
+        }
+    }
+
+    /// Gives the present and missing IPPools the lowest quota that serves every Namespace.
+    fn set_quotas(&self, cluster: &Cluster, missing: &mut [Value]) {
+        let set_quota = |pool: &mut Value| {
+            let name = text(pool, "/metadata/name").trim_end_matches('6');
+            let needs = self.needs.iter().filter(|((pool, _), _)| *pool == name);
+            let quota = needs.map(|(_, count)| *count).max().unwrap_or(1);
+            pool["metadata"]["annotations"][QUOTA] = quota.to_string().into();
+        };
+
+        if self.is_varied {
+            for pool in cluster.list("IPPool") {
+                cluster.edit(&pool, set_quota);
+            }
+            missing
+                .iter_mut()
+                .filter(|object| object["kind"] == "IPPool")
+                .for_each(set_quota);
+        }
+    }
+
     /// Creates the missing objects and some newcomers. Returns the slots whose IPs were taken
     /// before anything knew them.
     async fn create_missing(
         &mut self,
         transition: &mut Transition,
         had: &BTreeMap<Slot, IpAddr>,
+        newcomers: usize,
     ) -> BTreeSet<Slot> {
         let Transition {
             cluster,
@@ -247,12 +366,13 @@ impl History {
         let mut unknown: BTreeSet<Slot> = missing
             .iter()
             .flat_map(list_slots)
-            .filter(|(owner, _)| unknown.contains(owner))
+            .filter(|(owner, ..)| unknown.contains(owner))
             .collect();
         for slot in list_owned_objects(cluster).iter().flat_map(list_slots) {
             unknown.remove(&slot);
         }
-        missing.extend(self.add_owners(4));
+        missing.extend(self.add_owners(newcomers));
+        self.set_quotas(cluster, missing);
         missing.shuffle(&mut self.rng);
 
         let mut taken = BTreeSet::new();
@@ -300,16 +420,36 @@ impl History {
         old: Cluster,
         operation: Operation,
     ) -> Result<Cluster, String> {
-        let had = old.read_ips();
+        let mut had = old.read_ips();
         self.generation += 1;
         self.log.push(format!("{operation:?} from {had:?}"));
 
         let mut transition = match operation {
             Operation::Import => self.begin_import(old).await,
-            Operation::Recreate => self.begin_recreation(old).await,
+            Operation::Recreate => self.begin_recreation(old, true).await,
+            Operation::Vanish => self.begin_vanishing(old).await,
+            Operation::EmptyLedger | Operation::OlderLedger => {
+                self.begin_takeover(old, operation, &mut had).await
+            }
             _ => self.begin_restore(old, operation).await,
         };
-        let taken = self.create_missing(&mut transition, &had).await;
+        if !matches!(
+            operation,
+            Operation::Recreate
+                | Operation::Vanish
+                | Operation::RestoreSnapshot
+                | Operation::RestoreBoth
+        ) {
+            self.departed.clear();
+        }
+
+        // Without new static owners, only one that was displaced to the top before may lose its IP.
+        let has_newcomers = operation != Operation::RestoreIntoLivePools;
+        let mut taken = self
+            .create_missing(&mut transition, &had, if has_newcomers { 4 } else { 0 })
+            .await;
+        taken.retain(|slot| has_newcomers || is_in_upper_half(had[slot]));
+
         let mut cluster = transition.cluster;
         cluster.run_for(40).await;
         self.check_owners(&cluster, &had, &taken)?;
@@ -319,7 +459,7 @@ impl History {
         let has = cluster.read_ips();
         self.log.push("all Pods restart".to_owned());
         self.owners
-            .retain(|owner| has.contains_key(&(owner.name.clone(), 0)));
+            .retain(|owner| has.contains_key(&(owner.name.clone(), 0, Family::V4)));
         for object in cluster
             .list("Egress")
             .iter()
@@ -358,6 +498,12 @@ impl History {
         let has = cluster.read_ips();
         let mut users = BTreeMap::from([(SERVICE_IP.to_owned(), "the Service".to_owned())]);
         for (slot, ip) in &has {
+            let of_present = had
+                .iter()
+                .find(|(other, old)| *old == ip && *other != slot && !taken.contains(other));
+            if let Some(other) = self.departed.get(ip).or(of_present.map(|(other, _)| other)) {
+                return Err(format!("{slot:?} was given {ip}, which {other:?} had"));
+            }
             if let Some(other) = users.insert(ip.to_string(), format!("{slot:?}")) {
                 return Err(format!("{slot:?} and {other} both have {ip}"));
             }
@@ -365,7 +511,7 @@ impl History {
 
         for owner in &self.owners {
             let warnings = cluster.list_warnings(&owner.name);
-            for slot in (0..owner.replicas).map(|ordinal| (owner.name.clone(), ordinal)) {
+            for slot in list_slots(&owner.manifest(0)) {
                 let is_warned = |reason: &str, ips: &[&IpAddr]| {
                     warnings.iter().any(|(given, note)| {
                         given.contains(reason)
@@ -400,22 +546,19 @@ impl History {
     }
 }
 
-async fn new_ledger() -> InMemory {
-    let ledger = InMemory::new();
-    for to in 2..=rules::NEWEST {
-        let action = Action::RaiseRules(RaiseRules { to });
-        let outcomes = ledger
-            .propose(vec![Command {
-                source: Source::Api,
-                only_in_term: None,
-                action,
-            }])
-            .await;
-        assert!(
-            outcomes.is_ok_and(|it| it[0].is_ok()),
-            "cluster version {to}"
-        );
+fn is_in_upper_half(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => ip.octets()[3] > 50,
+        IpAddr::V6(ip) => ip.octets()[15] > 50,
     }
+}
+
+fn new_ledger(order: AllocationOrder, generation: u32) -> InMemory {
+    let ledger = InMemory::with_cluster_id(&format!("c{generation}"));
+    ledger.apply(vec![
+        Action::RaiseRules(RaiseRules { to: rules::NEWEST }),
+        Action::PutAllocationOrder(order),
+    ]);
     ledger
 }
 
@@ -423,13 +566,22 @@ fn list_owned_objects(cluster: &Cluster) -> Vec<Value> {
     ["StatefulSet", "Pod", "IPAMClaim", "Egress"]
         .into_iter()
         .flat_map(|kind| cluster.list(kind))
+        .filter(|object| !list_slots(object).is_empty())
         .collect()
 }
 
 /// Runs operations on a generated cluster. Returns what went wrong, after the steps that led to it.
-async fn run_history(seed: u64, operations: &[Operation]) -> Result<(), String> {
+async fn run_history(
+    seed: u64,
+    order: AllocationOrder,
+    operations: &[Operation],
+) -> Result<(), String> {
     let mut history = History {
         rng: StdRng::seed_from_u64(seed),
+        order,
+        is_varied: !seed.is_multiple_of(4),
+        departed: BTreeMap::new(),
+        needs: BTreeMap::new(),
         owners: Vec::new(),
         created: 0,
         generation: 0,
@@ -459,17 +611,34 @@ fn list_seeds() -> std::ops::Range<u64> {
 
 /// Each history has this operation, and then a random one.
 async fn check_operation(first: Operation) {
-    use Operation::{Import, Recreate, RestoreBoth, RestoreObjects, RestoreSnapshot};
+    use Operation::{
+        EmptyLedger, Import, OlderLedger, Recreate, RestoreBoth, RestoreIntoLivePools,
+        RestoreObjects, RestoreSnapshot, Vanish,
+    };
+    let all = [
+        RestoreSnapshot,
+        RestoreObjects,
+        RestoreBoth,
+        Import,
+        Recreate,
+        EmptyLedger,
+        OlderLedger,
+        RestoreIntoLivePools,
+        Vanish,
+    ];
+
     let mut faults = Vec::new();
     for seed in list_seeds() {
-        let second = [
-            RestoreSnapshot,
-            RestoreObjects,
-            RestoreBoth,
-            Import,
-            Recreate,
-        ][usize::try_from(seed % 5).unwrap()];
-        faults.extend(run_history(seed, &[first, second]).await.err());
+        let operations = [first, all[usize::try_from(seed).unwrap() % all.len()]];
+        let needs_order = operations
+            .iter()
+            .any(|operation| matches!(operation, RestoreIntoLivePools | Vanish));
+        let order = if needs_order || seed % 2 == 1 {
+            AllocationOrder::ReuseLast
+        } else {
+            AllocationOrder::Lowest
+        };
+        faults.extend(run_history(seed, order, &operations).await.err());
     }
     assert!(
         faults.is_empty(),
@@ -504,8 +673,46 @@ async fn owners_keep_their_ips_through_a_recreation() {
     check_operation(Operation::Recreate).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn owners_keep_their_ips_through_a_restore_into_live_pools() {
+    check_operation(Operation::RestoreIntoLivePools).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn owners_keep_their_ips_when_they_vanish() {
+    check_operation(Operation::Vanish).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn owners_keep_their_ips_when_an_empty_ledger_takes_over() {
+    check_operation(Operation::EmptyLedger).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn owners_keep_their_ips_when_an_older_ledger_takes_over() {
+    check_operation(Operation::OlderLedger).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_order_lowest_gives_owners_each_others_ips() {
+    for operation in [Operation::RestoreIntoLivePools, Operation::Vanish] {
+        let mut is_seen = false;
+        for seed in 1..=10 {
+            let result = run_history(seed, AllocationOrder::Lowest, &[operation]).await;
+            is_seen = result.is_err_and(|fault| fault.contains(" was given "));
+            if is_seen {
+                break;
+            }
+        }
+        assert!(is_seen, "{operation:?}");
+    }
+}
+
 /// In this history, a claim and its network are there before the pool that imports its VM.
 #[tokio::test(start_paused = true)]
 async fn a_claim_that_waits_for_its_pool_takes_over_the_imported_ip() {
-    assert_eq!(run_history(104, &[Operation::Import]).await, Ok(()));
+    assert_eq!(
+        run_history(104, AllocationOrder::Lowest, &[Operation::Import]).await,
+        Ok(())
+    );
 }

@@ -84,7 +84,7 @@ fn status_schema() -> Value {
                 "Blocks of consecutive addresses for consecutive ordinals. At most 100 are listed.",
             ),
             "blockCount": described(integer(), "Total number of blocks."),
-            "headroom": described(text(), "Free addresses set aside for scaling up."),
+            "headroom": described(text(), "Free addresses left for scaling up."),
             "retained": described(
                 object(&[], retained),
                 "Ordinals that are no longer needed but retain their addresses.",
@@ -125,7 +125,7 @@ fn printer_columns() -> Value {
         age_column(),
         {
             "name": "Headroom", "type": "string", "jsonPath": ".status.headroom", "priority": 1,
-            "description": "Free addresses set aside for scaling up",
+            "description": "Free addresses left for scaling up",
         },
         {
             "name": "Message", "type": "string", "jsonPath": granted("message"), "priority": 1,

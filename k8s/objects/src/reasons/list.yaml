@@ -499,12 +499,12 @@ events:
   - reason: AddressConflict
     type: Warning
     object: Pod
-    meaning: Another host answered the probe for the Pod's IP, so its sandbox was not created. An IP that is not fixed is replaced.
+    meaning: Another host answered the probe for the Pod's IP, so its sandbox was not created. An IP that is not fixed, and that its owner has never used, is replaced.
     remedy: Find the host by its MAC address, and renumber it or add its IP to the pool's `holdfast.dev/exclude`.
   - reason: AddressNotUsed
     type: Warning
     object: Pod
-    meaning: The Pod runs with IPs other than its reserved ones.
+    meaning: The Pod runs with IPs other than its reserved or recorded ones.
     remedy: Check that the network's IPAM uses the pool, then delete the Pod.
   - reason: DuplicateAddress
     type: Warning

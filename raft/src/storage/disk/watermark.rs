@@ -152,6 +152,7 @@ fn is_allowed_on_low_disk(action: &Action) -> bool {
             | Action::Decline(_)
             | Action::ReleaseSetAside(_)
             | Action::Withhold(_)
+            | Action::Confirm(_)
     )
 }
 

@@ -1,8 +1,9 @@
 //! Address conflicts that keep a Pod from starting: another host or Pod uses the IP.
 
+use holdfast_statemachine::address_user::{AddressUser, Withhold};
 use holdfast_statemachine::attachment::{Attach, Decline, Detach};
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Action, Ledger, Name, Rejection, address, rules};
+use holdfast_statemachine::{Action, Family, Ledger, Name, Rejection, address, rules};
 
 /// Six pairs of hexadecimal digits. The text ends up in Events and on terminals.
 fn is_mac(text: &str) -> bool {
@@ -45,6 +46,21 @@ pub fn build_decline_actions<'a>(
     declines.sort_by_key(|it| it.address);
     declines.dedup_by_key(|it| it.address);
     declines.into_iter().map(Action::Decline).collect()
+}
+
+/// The command that withholds those IPs of a running sandbox for which it has no attachment.
+pub fn build_report(ledger: &Ledger, running: &Attach) -> Action {
+    let Attach { id, pod, .. } = running;
+    let mut addresses = running.addresses.clone();
+    addresses.retain(|address| {
+        ledger
+            .attachments_of(*address)
+            .all(|(other, _)| other != id)
+    });
+    addresses.truncate(Family::ALL.len());
+
+    let sandbox = AddressUser::for_sandbox(id.node.clone(), id.fingerprint(), pod);
+    Action::Withhold(Withhold::new(sandbox, addresses))
 }
 
 /// Explains why a Pod's IPAMClaim has another IP than the Pod requests.

@@ -21,7 +21,7 @@ use holdfast_k8s_translate::annotations;
 use holdfast_raft::Node;
 use holdfast_statemachine::attachment::{Attach, DeleteAgent, Detach, PutAgent};
 use holdfast_statemachine::command::StatefulSetId;
-use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, SetAside};
+use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, SetAside, SetAsideReason};
 use holdfast_statemachine::{
     Action, Command, Ledger, Mode, Name, Rejection, Source, Waiting, rules,
 };
@@ -453,6 +453,22 @@ impl AgentService {
         })
     }
 
+    /// Keeps the IPs of a running sandbox from other owners, whatever became of its Attach: R25.21.
+    async fn withhold_unattached(&self, call: &AgentCall, running: &Attach) -> Result<(), Status> {
+        let action = self
+            .node
+            .read(|ledger| conflicts::build_report(ledger, running));
+        let command = call.build_command(action);
+        if self
+            .node
+            .preview(&command)
+            .is_ok_and(|changes| !changes.is_empty())
+        {
+            self.propose(call, vec![command]).await?;
+        }
+        Ok(())
+    }
+
     /// Proposes an attachment as soon as the ledger accepts it. Waits for at most `ATTACH_WAIT`.
     /// Returns whether it has an IPAMClaim's addresses for the target of a live migration.
     async fn propose_attach(
@@ -464,7 +480,9 @@ impl AgentService {
         let until = call.deadline.min(Instant::now() + ATTACH_WAIT);
         let facts = self.fill_attach_from_pod(call, &mut attach, in_use).await?;
         if !facts.preferences.is_empty() && !in_use {
-            self.propose_actions(call, [Action::SetAside(facts.preferences.clone())])
+            let action = Action::SetAsideFor(SetAsideReason::Record, facts.preferences.clone());
+            let version = self.node.read(|ledger| ledger.tables().clock().rules);
+            self.propose_actions(call, [rules::fitted(action, version)])
                 .await?;
         }
 
@@ -618,11 +636,14 @@ impl Agent for AgentService {
         let attach =
             messages::parse_attach_request(&call.agent, request.get_ref()).map_err(invalid)?;
         let id = attach.id.clone();
+        let running = request.get_ref().in_use.then(|| attach.clone());
+        let attached = self.propose_attach(&call, attach, running.is_some()).await;
+        if let Some(running) = running {
+            self.withhold_unattached(&call, &running).await?;
+        }
+
         let mut response = v1::AttachResponse::default();
-        match self
-            .propose_attach(&call, attach, request.get_ref().in_use)
-            .await
-        {
+        match attached {
             Ok(is_migration_target) => {
                 let row = self
                     .node

@@ -122,13 +122,12 @@ async fn everything_is_found_by_its_name() {
         (
             "10.0.2.10",
             "Address",
-            "in IPPool cooling is free, and in cool-down until",
+            "in IPPool cooling is free, but set aside for former until",
         ),
-        ("10.0.2.10", "Address", "former held it"),
         (
             "10.0.4.10",
             "Address",
-            "in IPPool strict is reserved for its previous holder, late, and in cool-down until",
+            "in IPPool strict is set aside for late until",
         ),
         ("198.51.100.1", "Address", "is held by Egress out since"),
         ("198.51.100.1", "Address", "it is on Node a since revision"),

@@ -45,7 +45,7 @@ impl OwnerKey {
 type ByOwner = PackedSet<(OwnerKey, IpAddr)>;
 
 /// The address that sorts before all others.
-const LOWEST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+pub(super) const LOWEST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 fn addresses_of(all: &ByOwner, owner: OwnerKey) -> impl Iterator<Item = IpAddr> {
     all.iter_from(&(owner.clone(), LOWEST))

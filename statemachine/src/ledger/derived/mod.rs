@@ -8,6 +8,7 @@
 pub(super) mod bindings;
 pub(super) mod holders;
 pub(super) mod lost;
+pub(super) mod previous_owners;
 pub(super) mod runs;
 mod sets;
 mod shares;
@@ -26,9 +27,10 @@ use crate::kinds::Kind;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
 use crate::packed::{PackedSet, pack_enum};
 use crate::row::{
-    AdoptionRow, AgentRow, AttachmentRow, CoolingRow, EgressItemRow, EgressRest, EgressRow,
-    EgressSpread, GrantRow, IdentityRow, LostRow, NodeRow, OrdinalRow, PlacementRow, PoolRow,
-    PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow, RunningRow,
+    AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, ConfirmedRow, CoolingRow, EgressItemRow,
+    EgressRest, EgressRow, EgressSpread, GrantRow, IdentityRow, LostRow, NodeRow, OrdinalRow,
+    PlacementRow, PoolOptions, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow,
+    RunningRow,
 };
 use crate::scheduler::{AddressInput, NodeInput, Scheduler};
 use crate::session::{ExclusionRow, Liveness, Session};
@@ -39,6 +41,7 @@ use crate::{Family, Millis, Name, Revision, Tables, pool_spec};
 use bindings::Bindings;
 use holders::Holders;
 use lost::LostPods;
+use previous_owners::{PreviousOwners, list_changes};
 use sets::{insert_into, remove_from};
 use shares::NamespaceUsage;
 use spaces::{Spaces, Tail};
@@ -51,6 +54,7 @@ pub(super) struct Derived {
     /// The free, cooling and headroom addresses of each pool, and the held ones of retired pools.
     pub(super) spaces: Spaces,
     pub(super) holders: Holders,
+    pub(super) previous_owners: PreviousOwners,
     pub(super) bindings: Bindings,
     /// Each Namespace's usage of each pool.
     pub(super) shares: NamespaceUsage,
@@ -87,6 +91,10 @@ pub(super) enum Deadline {
     LostPods(IpAddr),
     /// The first attachment of a Node without an agent.
     Attachments(Name),
+    /// The memory of an address.
+    Remembered(IpAddr),
+    /// The mark of a displaced owner.
+    Displaced(StatefulSetId),
 }
 
 pack_enum!(Deadline {
@@ -94,6 +102,8 @@ pack_enum!(Deadline {
     1 => CoolDown(address: plain),
     2 => LostPods(address: plain),
     3 => Attachments(node: plain),
+    4 => Remembered(address: plain),
+    5 => Displaced(id: plain),
 });
 
 /// The objects that reference each pool.
@@ -163,7 +173,32 @@ macro_rules! nothing_is_derived_from {
     )* };
 }
 
-nothing_is_derived_from!(PoolUse, EgressRest, RunningRow);
+nothing_is_derived_from!(PoolUse, EgressRest, RunningRow, ConfirmedRow);
+
+/// The order decides whether a waiter gets back an address that a Service names: R25.17.
+impl Derive for AllocationOrder {
+    fn update_indexes(
+        derived: &mut Derived,
+        _: &Tables,
+        (): &(),
+        _: Option<&Self>,
+        _: Option<&Self>,
+    ) {
+        derived.waiters.requeue_all();
+    }
+}
+
+impl Derive for PoolOptions {
+    fn update_indexes(
+        derived: &mut Derived,
+        _: &Tables,
+        _: &PoolId,
+        _: Option<&Self>,
+        _: Option<&Self>,
+    ) {
+        derived.waiters.requeue_all();
+    }
+}
 
 impl Derive for Settings {
     fn update_indexes(
@@ -396,6 +431,15 @@ impl Derive for CoolingRow {
             derived.spaces.start_cooling(*address, row);
         }
         derived.requeue_if_named(*address);
+
+        for (row, is_added) in list_changes(old, new) {
+            derived.previous_owners.index_set_aside(
+                *address,
+                row,
+                tables.reasons().get(address),
+                is_added,
+            );
+        }
 
         let closed = [old, new].map(|row| row.filter(|row| row.is_closed()));
         for row in closed.iter().flatten() {

@@ -150,6 +150,13 @@ impl Spaces {
         }
     }
 
+    pub(super) fn set_remembered(&mut self, address: IpAddr, is_remembered: bool) {
+        let pool = self.effective.pool_containing(address);
+        if let Some(space) = pool.and_then(|pool| self.pools.get_mut(pool)) {
+            space.set_remembered(address, is_remembered);
+        }
+    }
+
     /// Moves or removes the headroom of a reservation's block.
     pub(super) fn set_tail(&mut self, id: &StatefulSetId, family: Family, tail: Option<Tail>) {
         let key = (id.clone(), family);
@@ -232,6 +239,9 @@ impl Spaces {
         for range in now {
             for (address, row) in tables.cooling().range(range.first()..=range.last()) {
                 mark_cooling_or_closed(&mut space, address, &row);
+            }
+            for address in tables.remembered().keys_in(range.first()..=range.last()) {
+                space.set_remembered(address, true);
             }
         }
         if now.is_empty() {

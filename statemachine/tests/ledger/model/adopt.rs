@@ -74,7 +74,7 @@ impl Model {
         let out_of_turn = match action {
             Action::Adopt(Adopt::Held(items)) if self.is_held_at_any_time(items) => false,
             Action::Adopt(Adopt::Held(_) | Adopt::Revoke(_)) => !self.adopting(),
-            Action::Adopt(Adopt::End) => self.adoption.is_none(),
+            Action::Adopt(Adopt::End | Adopt::Reopen) => self.adoption.is_none(),
             _ => false,
         };
         if out_of_turn {
@@ -100,7 +100,10 @@ impl Model {
             | Action::AttachClaim(_)
             | Action::AttachRetained(_)
             | Action::Detach(_) => Some("holdfast-ipam"),
-            Action::SetAside(_) => Some("SetAside"),
+            Action::Confirm(_) => Some("Confirm"),
+            Action::Adopt(Adopt::Reopen) => Some("Adopt"),
+            Action::PutAllocationOrder(_) => Some("PutAllocationOrder"),
+            Action::SetAside(_) | Action::SetAsideFor(..) => Some("SetAside"),
             Action::RetainPod(_) => Some("RetainPod"),
             Action::Withhold(_) => Some("Withhold"),
             Action::Decline(_) => Some("holdfast-announce"),
@@ -126,6 +129,17 @@ impl Model {
             Adopt::Begin { mode } => self.begin(*mode),
             Adopt::Held(items) => self.adopt_items(source, items),
             Adopt::Revoke(used) => self.revoke(used),
+            Adopt::Reopen => {
+                if self
+                    .adoption
+                    .take_if(|row| row.complete || !row.restored)
+                    .is_some()
+                {
+                    self.begin(Mode::Standalone)?;
+                    self.adoption.as_mut().expect("it was begun").restored = true;
+                }
+                Ok(Outcome::default())
+            }
             Adopt::End => {
                 if self.adopting() {
                     let row = self.adoption.as_mut().expect("it was begun");
@@ -271,7 +285,7 @@ impl Model {
                 notes.push(Note::Conflict(conflict));
             }
             if !self.is_in_use(address) {
-                self.cooling.remove(&address);
+                self.uncool(address);
             }
         }
         self.let_pools_go_on();

@@ -2,13 +2,16 @@
 
 use std::net::IpAddr;
 
+use holdfast_statemachine::address_user::UserKind;
 use holdfast_statemachine::attachment::{
     AgentRow, Attach, AttachClaim, AttachmentId, AttachmentRow, DeleteAgent, Detach,
     InterfaceAddress, PutAgent,
 };
 use holdfast_statemachine::command::{Grant, Kubelet, Owner, PodOwner, StatefulSetId};
 use holdfast_statemachine::row::{Holder, PodRef, Stamp};
-use holdfast_statemachine::{Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source};
+use holdfast_statemachine::{
+    Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source, Withheld,
+};
 
 use super::node::unknown;
 use super::outcome::malformed;
@@ -105,6 +108,9 @@ impl Model {
                 detached,
                 stamp: Stamp::default(),
             };
+            if old.is_some_and(|row| row.boot != boot) {
+                self.end_reports(&node, "");
+            }
             self.agents.insert(node.clone(), row);
             self.emit(Event::AgentAccepted { node, boot });
         }
@@ -135,6 +141,7 @@ impl Model {
     pub(super) fn remove_agent(&mut self, node: &Name) {
         if self.agents.remove(node).is_some() {
             self.emit(Event::AgentRemoved { node: node.clone() });
+            self.end_reports(node, "");
         }
     }
 
@@ -173,6 +180,7 @@ impl Model {
                         && other.interface == id.interface
                         && row.pod.uid == attach.pod.uid
                 });
+        let is_new = own.iter().all(|(_, row)| row.network != attach.network);
         let addresses = match own
             .into_iter()
             .find(|(_, row)| row.network == attach.network)
@@ -196,6 +204,22 @@ impl Model {
                     address: one.address,
                     by: by.clone(),
                     pod: row.pod.clone(),
+                });
+            }
+
+            // R25.22
+            let itself = format!(
+                "Pod {}/{} on Node {}",
+                attach.pod.namespace, attach.pod.name, id.node
+            );
+            if let Some(user) = self
+                .users_naming(one.address)
+                .into_iter()
+                .find(|user| is_new && user.kind == UserKind::Sandbox && user.to_string() != itself)
+            {
+                return Err(Rejection::AddressWithheld {
+                    address: one.address,
+                    why: Withheld::NamedBy(user),
                 });
             }
         }
@@ -527,6 +551,7 @@ impl Model {
                 had: None,
             });
         }
+        self.end_reports(&id.node, &format!("{:016x}", id.fingerprint()));
         Ok(Outcome::default())
     }
 

@@ -17,6 +17,8 @@ enum Passed {
     CoolDown(IpAddr),
     LostPods(IpAddr),
     Attachment(AttachmentId),
+    Remembered(IpAddr),
+    Displaced(StatefulSetId),
 }
 
 impl Model {
@@ -46,6 +48,7 @@ impl Model {
                 .chain(cool_downs)
                 .chain(lost)
                 .chain(abandoned)
+                .chain(self.ends_of_memories())
                 .filter(|(until, _)| *until <= self.time())
                 .min()
             {
@@ -54,9 +57,32 @@ impl Model {
                 Some((_, Passed::CoolDown(address))) => self.end_cooling(address),
                 Some((_, Passed::LostPods(address))) => self.end_lost_pods(address),
                 Some((_, Passed::Attachment(id))) => self.end_attachment(&id),
+                Some((_, Passed::Remembered(address))) => {
+                    self.remembered.remove(&address);
+                    self.spent += 1;
+                }
+                Some((_, Passed::Displaced(id))) => {
+                    self.displaced.remove(&id);
+                    self.spent += 1;
+                }
             }
             self.consequences();
         }
+    }
+
+    /// R28.5
+    fn ends_of_memories(&self) -> impl Iterator<Item = (Millis, Passed)> {
+        let remembered = self.remembered.iter().map(|(address, row)| {
+            (
+                row.since.saturating_add(7 * 24 * 3_600_000),
+                Passed::Remembered(*address),
+            )
+        });
+        remembered.chain(
+            self.displaced
+                .iter()
+                .map(|(id, row)| (row.until, Passed::Displaced(id.clone()))),
+        )
     }
 
     /// R6.11, R6.12
@@ -137,6 +163,7 @@ impl Model {
             .chain(cool_downs)
             .chain(self.ends_of_lost_pods().map(|(end, _)| end))
             .chain(abandoned)
+            .chain(self.ends_of_memories().map(|(end, _)| end))
             .min()
     }
 

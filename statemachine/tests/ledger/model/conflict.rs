@@ -7,7 +7,9 @@ use holdfast_statemachine::adopt::Mode;
 use holdfast_statemachine::attachment::Decline;
 use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, PutNode, PutPool};
 use holdfast_statemachine::outcome::Note;
-use holdfast_statemachine::row::{CoolingRow, Holder, NodeAddresses, PoolExclusions, RunningRow};
+use holdfast_statemachine::row::{
+    CoolingRow, Holder, NodeAddresses, PoolExclusions, PoolOptions, RunningRow, SetAsideReason,
+};
 use holdfast_statemachine::{Action, Event, Family, Outcome, PoolId, Range, Source, Withheld};
 
 use super::outcome::malformed;
@@ -16,7 +18,7 @@ use super::usable::parsed_subnet;
 use super::{Model, Verdict};
 
 impl Model {
-    fn pool_giving(&self, address: IpAddr) -> Option<&PoolId> {
+    pub(super) fn pool_giving(&self, address: IpAddr) -> Option<&PoolId> {
         self.pools.keys().find(|pool| self.gives(pool, address))
     }
 
@@ -67,7 +69,7 @@ impl Model {
             .map(Withheld::NamedBy)
     }
 
-    fn users_naming(&self, address: IpAddr) -> Vec<AddressUser> {
+    pub(super) fn users_naming(&self, address: IpAddr) -> Vec<AddressUser> {
         self.named
             .iter()
             .filter(|(_, row)| row.addresses.contains(&address))
@@ -81,7 +83,7 @@ impl Model {
             .filter(|_| !self.adopting() && !self.is_closed(address))
     }
 
-    fn withheld_from(&self, address: IpAddr, owner: &Holder) -> Option<Withheld> {
+    pub(super) fn withheld_from(&self, address: IpAddr, owner: &Holder) -> Option<Withheld> {
         let why = self.withheld(address)?;
         if !matches!(why, Withheld::NamedBy(_)) {
             return Some(why);
@@ -89,8 +91,30 @@ impl Model {
 
         let users = self.users_naming(address);
         let admits = |user: &AddressUser| match (user.kind, owner) {
-            (UserKind::Service, Holder::Named { name, .. }) => {
+            (UserKind::Service | UserKind::ServiceSpec, Holder::Named { name, .. }) => {
                 *name == format!("Service {}/{}", user.namespace, user.name)
+            }
+            (UserKind::ServiceSpec, _) => self
+                .remembered
+                .get(&address)
+                .is_some_and(|row| super::same_owner(&row.owner, owner)),
+            (UserKind::Sandbox, Holder::Pod { pod, .. }) => {
+                user.qualified_name() == format!("{}/{}", pod.namespace, pod.name)
+            }
+            (UserKind::Sandbox, Holder::Ordinal { id, .. }) => {
+                user.qualified_name()
+                    .rsplit_once('-')
+                    .is_some_and(|(set, _)| set == format!("{}/{}", id.namespace, id.set_name()))
+                    || (user
+                        .qualified_name()
+                        .starts_with(&format!("{}/", id.namespace))
+                        && id.claim_name().is_some_and(|claim| {
+                            users.contains(&AddressUser::new(
+                                UserKind::IpamClaim,
+                                id.namespace.clone(),
+                                claim.into(),
+                            ))
+                        }))
             }
             (UserKind::CiliumPolicy, Holder::Egress { name }) => name.starts_with("cilium:"),
             (UserKind::IpamClaim, Holder::Ordinal { id, .. }) => users.iter().any(|it| {
@@ -122,6 +146,17 @@ impl Model {
     ) -> Verdict {
         if addresses.len() > 256 {
             return Err(malformed("addresses"));
+        }
+
+        // R25.21
+        let is_running = self.agents.get(&user.namespace).is_some_and(|agent| {
+            !agent
+                .detached
+                .iter()
+                .any(|ended| user.name.starts_with(&format!("{ended:016x}")))
+        });
+        if user.kind == UserKind::Sandbox && !is_running {
+            return Ok(Outcome::default());
         }
 
         let old = self
@@ -181,6 +216,7 @@ impl Model {
         source: &Source,
         put: &PutPool,
         exclude: &[Range],
+        options: &PoolOptions,
     ) -> Verdict {
         if exclude.len() > 1_024 {
             return Err(malformed("exclude"));
@@ -200,7 +236,11 @@ impl Model {
                 },
             );
         }
-        if old != exclude && self.clock.revision == revision {
+        let old_options = self.pool_options.remove(&put.pool).unwrap_or_default();
+        if *options != PoolOptions::default() {
+            self.pool_options.insert(put.pool.clone(), options.clone());
+        }
+        if (old != exclude || old_options != *options) && self.clock.revision == revision {
             self.emit(Event::Put(ObjectId::Pool(put.pool.clone())));
         }
         Ok(outcome)
@@ -351,11 +391,22 @@ impl Model {
             }
             Some(_) => false,
         };
+        let is_confirmed = self.confirmed.contains(&address)
+            || (holder.is_none()
+                && self
+                    .remembered
+                    .get(&address)
+                    .is_some_and(|row| row.was_confirmed));
+        let is_excluded = |pool: &PoolId| {
+            self.pool_exclusions
+                .get(pool)
+                .is_some_and(|row| row.ranges.iter().any(|range| range.contains(address)))
+        };
         let is_in_use = self.is_attached(address) || self.lost.contains_key(&address);
         let Some(pool) = self
             .pool_giving(address)
             .cloned()
-            .filter(|_| may_go && !is_in_use)
+            .filter(|pool| may_go && !is_in_use && (!is_confirmed || is_excluded(pool)))
         else {
             self.emit(Event::Declined {
                 address,
@@ -366,16 +417,25 @@ impl Model {
             });
             return Ok(Outcome::default());
         };
+        let earlier = self
+            .remembered
+            .get(&address)
+            .filter(|row| row.was_confirmed)
+            .cloned();
         if holder.is_some() {
-            self.identities.remove(&address);
-            self.free(address);
+            self.free_at_once(address);
+        }
+        self.remembered
+            .retain(|other, row| *other != address || row.was_confirmed);
+        if let Some(earlier) = earlier {
+            self.remembered.entry(address).or_insert(earlier);
         }
         let since = self.time();
         let until = Some(self.time() + 24 * 3_600_000);
         let former = Holder::Observed {
             owner: format!("host {mac}").into(),
         };
-        self.cooling.insert(
+        self.cool(
             address,
             CoolingRow {
                 since,
@@ -384,6 +444,7 @@ impl Model {
                 former,
                 pool,
             },
+            SetAsideReason::Conflict,
         );
         self.emit(Event::Declined {
             address,

@@ -301,6 +301,7 @@ impl Model {
                 };
                 let wanted = Wanted {
                     owner,
+                    goes_down: self.goes_down(owner, identity, &open),
                     count: 1,
                     headroom: 0,
                     block_required: false,
@@ -320,7 +321,7 @@ impl Model {
         let addresses: Vec<IpAddr> = found.iter().map(|(_, address)| *address).collect();
         self.judge(&addresses, owner);
         for (pool, address) in found {
-            self.take(address, &pool, owner);
+            self.take_as(address, &pool, owner, identity);
         }
         Ok(Outcome::default())
     }
@@ -572,6 +573,7 @@ impl Model {
         }
         let wanted = Wanted {
             owner: &owner,
+            goes_down: self.goes_down(&owner, None, std::slice::from_ref(pool)),
             count: 1,
             headroom: 0,
             block_required: false,

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::Mode;
 use holdfast_statemachine::command::{Fence, Kubelet, LosePod};
-use holdfast_statemachine::row::{CoolingRow, Holder, LostPod, LostRow, PodRef};
+use holdfast_statemachine::row::{CoolingRow, Holder, LostPod, LostRow, PodRef, SetAsideReason};
 use holdfast_statemachine::{Event, Family, Millis, Name, Outcome, Rejection};
 
 use super::outcome::malformed;
@@ -157,7 +157,7 @@ impl Model {
             .cloned();
         let mut cooling_until = None;
         if let Some(row) = kept {
-            self.cooling.remove(&address);
+            self.uncool(address);
             let pool = self
                 .pools
                 .values()
@@ -170,7 +170,7 @@ impl Model {
                 let since = self.time();
                 let until = cooling_until;
                 let strict = wanted.strict;
-                self.cooling.insert(
+                self.cool(
                     address,
                     CoolingRow {
                         since,
@@ -178,6 +178,7 @@ impl Model {
                         strict,
                         ..row
                     },
+                    SetAsideReason::CoolDown,
                 );
             }
         }

@@ -14,6 +14,7 @@ mod grant;
 mod lost;
 mod network;
 mod node;
+mod order;
 mod outcome;
 mod placement;
 mod plan;
@@ -29,15 +30,16 @@ mod witness;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use holdfast_statemachine::address_user::{AddressUser, NamedAddresses};
+use holdfast_statemachine::address_user::{AddressUser, NamedAddresses, UserKind};
 use holdfast_statemachine::adopt::Adopt;
 use holdfast_statemachine::attachment::{AgentRow, AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{Extended, ObjectId, StatefulSetId};
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{
-    AdoptionRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread, GrantRow, Holder,
-    IdentityRow, LostRow, NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions,
-    PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow, RunningRow, Settings, Stamp,
+    AdoptionRow, AllocationOrder, Clock, ConfirmedRow, CoolingRow, DisplacedRow, EgressRest,
+    EgressRow, EgressSpread, GrantRow, Holder, IdentityRow, LostRow, NodeAddresses, NodeRow,
+    OrdinalRow, PlacementRow, PoolExclusions, PoolOptions, PoolRow, PoolUse, PoolWork,
+    RememberedRow, ReservationRow, RetiredRow, RunningRow, SetAsideReason, Settings, Stamp,
 };
 use holdfast_statemachine::session::{ExclusionRow, Liveness, Session};
 use holdfast_statemachine::witness::Witnesses;
@@ -86,6 +88,12 @@ pub struct Model {
     spreads: BTreeSet<Name>,
     identities: BTreeMap<IpAddr, IdentityRow>,
     named: BTreeMap<AddressUser, NamedAddresses>,
+    order: Option<AllocationOrder>,
+    confirmed: BTreeSet<IpAddr>,
+    pool_options: BTreeMap<PoolId, PoolOptions>,
+    reasons: BTreeMap<IpAddr, SetAsideReason>,
+    remembered: BTreeMap<IpAddr, RememberedRow>,
+    displaced: BTreeMap<StatefulSetId, DisplacedRow>,
     /// The log index of the entry being applied.
     index: u64,
     changes: Vec<Change>,
@@ -263,6 +271,39 @@ impl Machine for Model {
                 Row::NamedAddresses(r.clone()),
             )
         }));
+        rows.extend(
+            self.order
+                .map(|r| (Key::DefaultOrder(()), Row::DefaultOrder(r))),
+        );
+        rows.extend(
+            self.confirmed
+                .iter()
+                .map(|k| (Key::Confirmed(*k), Row::Confirmed(ConfirmedRow::default()))),
+        );
+        rows.extend(
+            self.pool_options
+                .clone()
+                .into_iter()
+                .map(|(k, r)| (Key::PoolOptions(k), Row::PoolOptions(r))),
+        );
+        rows.extend(
+            self.reasons
+                .clone()
+                .into_iter()
+                .map(|(k, r)| (Key::Reason(k), Row::Reason(r))),
+        );
+        rows.extend(
+            self.remembered
+                .clone()
+                .into_iter()
+                .map(|(k, r)| (Key::Remembered(k), Row::Remembered(r))),
+        );
+        rows.extend(
+            self.displaced
+                .clone()
+                .into_iter()
+                .map(|(k, r)| (Key::Displaced(k), Row::Displaced(r))),
+        );
         rows
     }
 
@@ -339,6 +380,16 @@ impl Model {
                 (Key::NamedAddresses(key), Row::NamedAddresses(row)) => {
                     drop(model.named.insert(key, row));
                 }
+                (Key::DefaultOrder(()), Row::DefaultOrder(row)) => model.order = Some(row),
+                (Key::Confirmed(key), Row::Confirmed(_)) => _ = model.confirmed.insert(key),
+                (Key::PoolOptions(key), Row::PoolOptions(row)) => {
+                    _ = model.pool_options.insert(key, row);
+                }
+                (Key::Reason(key), Row::Reason(row)) => _ = model.reasons.insert(key, row),
+                (Key::Remembered(key), Row::Remembered(row)) => {
+                    _ = model.remembered.insert(key, row);
+                }
+                (Key::Displaced(key), Row::Displaced(row)) => _ = model.displaced.insert(key, row),
                 (key, row) => panic!("{key:?} does not name {row:?}"),
             }
         }
@@ -416,7 +467,9 @@ impl Model {
         self.refuse_below_version(action)?;
         self.refuse_in_adoption(action)?;
         match action {
-            Action::PutPool(put) => self.put_pool_excluding(source, put, &[]),
+            Action::PutPool(put) => {
+                self.put_pool_excluding(source, put, &[], &PoolOptions::default())
+            }
             Action::DeletePool(delete) => self.delete_pool(source, delete),
             Action::Reserve(reserve) => self.reserve(source, reserve),
             Action::ReleaseReservation(release) => self.release_reservation(source, release),
@@ -454,14 +507,22 @@ impl Model {
             Action::PutWitnesses(put) => self.put_witnesses(put),
             Action::PutExclusions(put) => self.put_exclusions(put),
             Action::Extended(Extended::Pool { put, exclude }) => {
-                self.put_pool_excluding(source, put, exclude)
+                self.put_pool_excluding(source, put, exclude, &PoolOptions::default())
             }
             Action::Extended(Extended::Node { put, addresses }) => {
                 self.put_node_at(source, put, addresses)
             }
             Action::Extended(Extended::ZonalEgress(put)) => self.put_egress(source, put, true),
             Action::Decline(decline) => self.decline(decline),
-            Action::SetAside(items) => self.set_aside(items),
+            Action::SetAside(items) => self.set_aside(items, SetAsideReason::Unknown),
+            Action::SetAsideFor(reason, items) => self.set_aside(items, *reason),
+            Action::Confirm(addresses) => self.confirm(addresses),
+            Action::PutAllocationOrder(order) => Ok(self.put_order(*order)),
+            Action::Extended(Extended::PoolWithOptions {
+                put,
+                exclude,
+                options,
+            }) => self.put_pool_excluding(source, put, exclude, options),
             Action::ReleaseSetAside(addresses) => self.release_set_aside(addresses),
             Action::AttachRetained(attach) => self.attach_retained(source, attach),
             Action::RetainPod(retain) => self.retain_pod(retain),
@@ -483,6 +544,19 @@ impl Model {
             Action::ReleaseSetAside(_) => ("ReleaseSetAside", 4),
             Action::AttachRetained(_) => ("AttachRetained", 4),
             Action::RetainPod(_) => ("RetainPod", 4),
+            Action::SetAsideFor(..) => ("SetAside", 5),
+            Action::Confirm(_) => ("Confirm", 5),
+            Action::PutAllocationOrder(_) => ("PutAllocationOrder", 5),
+            Action::Adopt(Adopt::Reopen) => ("Adopt", 5),
+            Action::Extended(Extended::PoolWithOptions { .. }) => ("PutPool with options", 5),
+            Action::Withhold(withhold)
+                if matches!(
+                    withhold.user.kind,
+                    UserKind::ServiceSpec | UserKind::Sandbox
+                ) =>
+            {
+                ("Withhold", 5)
+            }
             Action::Withhold(_) => ("Withhold", 4),
             _ => return Ok(()),
         };

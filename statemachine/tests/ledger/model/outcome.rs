@@ -61,7 +61,8 @@ pub fn not_held(stands: Option<(Name, Revision)>) -> Outcome {
 pub fn cause(command: &Command) -> Cause {
     let none: Name = "".into();
     let (name, object): (&str, Name) = match &command.action {
-        Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) => {
+        Action::PutPool(put)
+        | Action::Extended(Extended::Pool { put, .. } | Extended::PoolWithOptions { put, .. }) => {
             ("PutPool", put.pool.name.clone())
         }
         Action::DeletePool(delete) => ("DeletePool", delete.pool.name.clone()),
@@ -120,7 +121,9 @@ pub fn cause(command: &Command) -> Cause {
             "Attach",
             format!("{}/{}", attach.pod.namespace, attach.pod.name).into(),
         ),
-        Action::SetAside(_) => ("SetAside", none),
+        Action::Confirm(_) => ("Confirm", none),
+        Action::PutAllocationOrder(_) => ("PutAllocationOrder", none),
+        Action::SetAside(_) | Action::SetAsideFor(..) => ("SetAside", none),
         Action::ReleaseSetAside(_) => ("ReleaseSetAside", none),
         Action::AttachRetained(it) => (
             "AttachRetained",

@@ -341,6 +341,9 @@ impl Model {
         }
         let wanted = Wanted {
             owner: &owner,
+            goes_down: needs
+                .iter()
+                .any(|ordinal| self.goes_down(&holder(id, *ordinal, false), None, &pools)),
             count: needs.len(),
             headroom: spec.headroom as usize,
             block_required: spec.contiguity == Contiguity::Required,

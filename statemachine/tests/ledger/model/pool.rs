@@ -393,6 +393,7 @@ impl Model {
         let row = self.pools.remove(id).expect("it is there");
         self.uses.remove(id);
         self.pool_exclusions.remove(id);
+        self.pool_options.remove(id);
         let old = self.retired_ranges(id);
         let left = self
             .grants

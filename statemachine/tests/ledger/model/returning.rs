@@ -4,13 +4,15 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use holdfast_statemachine::command::{Labels, ObjectId, ReserveSpec, StatefulSetId};
-use holdfast_statemachine::row::{CoolingRow, Holder, IdentityRow, PodRef};
+use holdfast_statemachine::address_user::UserKind;
+use holdfast_statemachine::command::{Contiguity, Labels, ObjectId, ReserveSpec, StatefulSetId};
+use holdfast_statemachine::row::{CoolingRow, Holder, IdentityRow, PodRef, SetAsideReason};
 use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, RetainPod, SetAside};
 use holdfast_statemachine::{Event, Family, Mode, Name, Outcome, PoolId, Rejection, Source};
 
+use super::order::succeeds;
 use super::outcome::{malformed, not_held};
-use super::search::{ip_pool, is_leaving, same_owner};
+use super::search::{ip_pool, is_leaving};
 use super::{Model, Verdict};
 
 /// R27.10
@@ -31,54 +33,77 @@ impl Model {
         self.is_attached(address) || self.lost.contains_key(&address)
     }
 
-    /// Whether an address is set aside for an owner: R27.3, R27.4.
-    fn is_set_aside_for(&self, address: IpAddr, owner: &Holder, identity: Option<&Name>) -> bool {
+    /// Whether an address that `former` had may return to an owner: R27.3, R27.4.
+    pub(super) fn may_return(
+        &self,
+        address: IpAddr,
+        former: &Holder,
+        owner: &Holder,
+        identity: Option<&Name>,
+    ) -> bool {
         let is_own_attachment = |pod: &PodRef| {
             self.attachments.values().any(|row| {
                 row.pod.uid == pod.uid && row.addresses.iter().any(|it| it.address == address)
             })
         };
-        match (&self.cooling[&address].former, owner) {
+        match (former, owner) {
             (_, Holder::Pod { pod, .. }) if is_own_attachment(pod) => false,
-            (
-                Holder::Ordinal { id, ordinal, .. },
-                Holder::Ordinal {
-                    id: of, ordinal: n, ..
-                },
-            ) => (id, ordinal) == (of, n),
-            (Holder::Ordinal { id, ordinal, .. }, Holder::Pod { pod, .. }) => {
-                let set = id.name.split('@').next().expect("there is a first part");
-                id.namespace == pod.namespace && pod.name == format!("{set}-{ordinal}")
-            }
-            (Holder::Pod { pod: former, .. }, Holder::Pod { pod, .. }) => {
-                former.namespace == pod.namespace
-                    && former.name == *identity.unwrap_or(&pod.name)
-                    && (identity.is_some() || !self.is_attached(address))
-            }
-            (former, owner) => same_owner(former, owner),
+            (Holder::Pod { .. }, _) if identity.is_none() && self.is_attached(address) => false,
+            _ => succeeds(former, owner, identity),
         }
     }
 
     /// The address that an owner gets back from these pools: R27.1, R27.2.
     pub(super) fn returning(
         &self,
-        (owner, identity): (&Holder, Option<&Name>),
+        claimant: (&Holder, Option<&Name>),
         labels: &Labels,
         pools: &[PoolId],
         asked: Option<IpAddr>,
     ) -> Option<(PoolId, IpAddr)> {
+        self.returning_where(claimant, labels, pools, |address| {
+            asked.is_none_or(|asked| asked == address)
+        })
+    }
+
+    fn returning_where(
+        &self,
+        (owner, identity): (&Holder, Option<&Name>),
+        labels: &Labels,
+        pools: &[PoolId],
+        admits: impl Fn(IpAddr) -> bool,
+    ) -> Option<(PoolId, IpAddr)> {
+        let cooling = self
+            .cooling
+            .iter()
+            .map(|(address, row)| (*address, &row.former, row.since, false));
+        let remembered = self
+            .remembered_for(owner, identity)
+            .into_iter()
+            .filter(|(address, _)| {
+                !self.grants.contains_key(address) && !self.cooling.contains_key(address)
+            })
+            .map(|(address, row)| (address, &row.owner, row.since, true));
+
         let mut found = Vec::new();
-        for (&address, row) in self.cooling.iter().filter(|_| self.returns_addresses()) {
+        for (address, former, since, is_remembered) in cooling
+            .chain(remembered)
+            .filter(|_| self.returns_addresses())
+        {
             let Some(pool) = pools.iter().find(|pool| self.gives(pool, address)) else {
                 continue;
             };
             let is_barred = owner
                 .namespace()
                 .is_some_and(|namespace| self.barred(pool, namespace, labels, 1).is_some());
-            let is_available = self.withheld(address).is_none()
+            let is_available = self.withheld_from(address, former).is_none()
+                && self
+                    .users_naming(address)
+                    .iter()
+                    .all(|user| matches!(user.kind, UserKind::ServiceSpec | UserKind::Sandbox))
                 && !is_leaving(&self.leaving(), address)
                 && !is_barred;
-            let is_other_interface = match (&row.former, owner) {
+            let is_other_interface = match (former, owner) {
                 (Holder::Pod { pod: former, .. }, Holder::Pod { pod, .. }) => {
                     former.interface != pod.interface
                 }
@@ -88,14 +113,16 @@ impl Model {
                 _ => false,
             };
 
-            if self.is_set_aside_for(address, owner, identity)
-                && asked.is_none_or(|asked| asked == address)
-                && (row.is_closed() || is_available)
+            if self.may_return(address, former, owner, identity)
+                && admits(address)
+                && (self.is_closed(address) || is_available)
             {
                 found.push((
                     is_other_interface,
-                    !row.is_closed(),
-                    Reverse(row.since),
+                    !self.is_closed(address),
+                    is_remembered,
+                    Reverse(since),
+                    is_remembered && matches!(former, Holder::Ordinal { former: true, .. }),
                     address,
                     pool.clone(),
                 ));
@@ -136,7 +163,29 @@ impl Model {
             .filter(|(_, pools, fixed)| !pools.is_empty() && *fixed > 0);
         let served = limits.map(|(.., fixed)| *fixed).min().unwrap_or(usize::MAX);
 
-        for ordinal in (spec.start..spec.start + spec.replicas).take(served) {
+        let ordinals = (spec.start..spec.start + spec.replicas).take(served);
+        let is_in_need = |model: &Model, ordinal, family| {
+            let mut held = model
+                .current(id, ordinal, family)
+                .into_iter()
+                .chain(model.former(id, ordinal, family));
+            !held.any(|address| model.is_right(spec, ordinal, address))
+        };
+        let follows_preferences = families.each_ref().map(|(family, pools, _)| {
+            let needs = ordinals
+                .clone()
+                .filter(|ordinal| is_in_need(self, *ordinal, *family));
+            let needs: Vec<Holder> = needs
+                .map(|ordinal| Holder::Ordinal {
+                    id: id.clone(),
+                    ordinal,
+                    former: false,
+                })
+                .collect();
+            spec.contiguity == Contiguity::Preferred || self.keeps_contiguity(spec, &needs, pools)
+        });
+
+        for ordinal in ordinals {
             let owner = Holder::Ordinal {
                 id: id.clone(),
                 ordinal,
@@ -144,12 +193,15 @@ impl Model {
             };
             for (family, pools, _) in families.iter().filter(|(.., fixed)| *fixed == 0) {
                 let current = self.current(id, ordinal, *family);
-                let mut held = current.into_iter().chain(self.former(id, ordinal, *family));
-                if held.any(|address| self.is_right(spec, ordinal, address)) {
+                if !is_in_need(self, ordinal, *family) {
                     continue;
                 }
+                let admits = |address| {
+                    follows_preferences[*family as usize]
+                        || (self.cooling.contains_key(&address) && !self.is_recorded(address))
+                };
                 let Some((pool, address)) =
-                    self.returning((&owner, None), &spec.namespace_labels, pools, None)
+                    self.returning_where((&owner, None), &spec.namespace_labels, pools, admits)
                 else {
                     continue;
                 };
@@ -174,13 +226,20 @@ impl Model {
     }
 
     /// R27.6, R27.7
-    pub(super) fn set_aside(&mut self, items: &[SetAside]) -> Verdict {
+    pub(super) fn set_aside(&mut self, items: &[SetAside], reason: SetAsideReason) -> Verdict {
         if items.len() > 256 || items.iter().any(|item| item.duration == 0) {
             return Err(malformed("addresses"));
         }
 
         let mut reservations = BTreeSet::new();
         for item in items {
+            let admitted = if reason == SetAsideReason::Record {
+                self.admit_record(item)
+            } else {
+                Some(item.clone())
+            };
+            let Some(item) = &admitted else { continue };
+
             let holder = self.grants.get(&item.address).map(|row| row.holder.clone());
             let former = self
                 .cooling
@@ -194,13 +253,12 @@ impl Model {
                 continue;
             }
 
-            self.identities.remove(&item.address);
             match holder {
                 Some(Holder::Egress { name }) => self.remove_egress(&name),
-                Some(_) => self.free(item.address),
+                Some(_) => self.free_at_once(item.address),
                 None => {}
             }
-            self.cool_for(item);
+            self.cool_for(item, reason);
 
             for holder in [item.from.clone(), Some(item.owner.clone())] {
                 if let Some(Holder::Ordinal { id, .. }) = holder {
@@ -223,7 +281,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    pub(super) fn cool_for(&mut self, item: &SetAside) {
+    pub(super) fn cool_for(&mut self, item: &SetAside, reason: SetAsideReason) {
         let SetAside {
             address,
             pool,
@@ -240,7 +298,7 @@ impl Model {
             former: owner.clone(),
             pool: pool.clone(),
         };
-        self.cooling.insert(address, row);
+        self.cool(address, row, reason);
         self.emit(Event::SetAside {
             address,
             pool,
@@ -252,15 +310,29 @@ impl Model {
 
     /// R4.6, R27.8
     pub(super) fn end_cooling(&mut self, address: IpAddr) {
-        let row = self.cooling.remove(&address).expect("it cools");
+        let row = self.cooling[&address].clone();
+        if row.strict
+            && matches!(
+                self.reasons.get(&address),
+                Some(SetAsideReason::Retention | SetAsideReason::Restore)
+            )
+        {
+            self.remember(
+                address,
+                row.former.clone(),
+                self.has_used(address, &row.former, None),
+            );
+        }
+        self.uncool(address);
         if self.is_in_use(address) {
-            self.cooling.insert(
+            self.cool(
                 address,
                 CoolingRow {
                     until: None,
                     strict: false,
                     ..row
                 },
+                SetAsideReason::InUse,
             );
         }
         self.emit(Event::Cooled { address });
@@ -341,10 +413,10 @@ impl Model {
     }
 
     /// R27.13
-    pub(super) fn take_retention(&mut self, address: IpAddr) -> Option<SetAside> {
+    pub(super) fn plan_retention(&self, address: IpAddr) -> Option<SetAside> {
         let PodIdentity {
             name, retention, ..
-        } = self.identities.remove(&address)?.identity;
+        } = self.identities.get(&address)?.identity.clone();
         let row = self.grants[&address].clone();
         let Holder::Pod { pod, source } = row.holder else {
             unreachable!("a Pod holds it")

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_statemachine::address::offset;
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::{Contiguity, StatefulSetId};
 use holdfast_statemachine::outcome::{Note, PoolRoom};
-use holdfast_statemachine::row::{CoolingRow, GrantRow, Holder, Stamp};
-use holdfast_statemachine::{Event, Family, PoolId, PoolKind, Range};
+use holdfast_statemachine::row::{CoolingRow, GrantRow, Holder, SetAsideReason, Stamp};
+use holdfast_statemachine::{Event, Family, Name, PoolId, PoolKind, Range};
 
 use super::Model;
+use super::order::succeeds;
 use super::usable::{list, usable};
 use holdfast_statemachine::change::MoveReason;
 
@@ -19,6 +20,7 @@ pub struct Wanted<'a> {
     pub count: usize,
     pub headroom: usize,
     pub block_required: bool,
+    pub goes_down: bool,
 }
 
 /// Whether an address that `former` held is open to `owner` while it cools: R4.4, R9.7.
@@ -53,8 +55,26 @@ impl Model {
 
     /// R4.1, R4.7
     pub(super) fn take(&mut self, address: IpAddr, pool: &PoolId, holder: &Holder) {
+        self.take_as(address, pool, holder, None);
+    }
+
+    /// R25.19, R28.5
+    pub(super) fn take_as(
+        &mut self,
+        address: IpAddr,
+        pool: &PoolId,
+        holder: &Holder,
+        identity: Option<&Name>,
+    ) {
         assert!(!self.grants.contains_key(&address), "{address} is held");
-        self.cooling.remove(&address);
+        if self.has_used(address, holder, identity) {
+            self.confirmed.insert(address);
+        }
+        if identity.is_some() || !matches!(holder, Holder::Pod { .. }) {
+            self.remembered
+                .retain(|other, row| *other != address || !succeeds(&row.owner, holder, identity));
+        }
+        self.uncool(address);
         let row = GrantRow {
             pool: pool.clone(),
             holder: holder.clone(),
@@ -86,7 +106,21 @@ impl Model {
 
     /// R4.2, R4.3, R4.5, R3.30, R4.21, R10.19, R19.9, R27.14
     pub(super) fn free(&mut self, address: IpAddr) {
-        let retention = self.take_retention(address);
+        let retention = self.plan_retention(address);
+        self.free_at_once(address);
+        if let Some(retention) = retention {
+            self.cool_for(&retention, SetAsideReason::Retention);
+        }
+    }
+
+    /// The same without the retention of an identity.
+    pub(super) fn free_at_once(&mut self, address: IpAddr) {
+        let was_confirmed = self.confirmed.remove(&address);
+        if let Some(owner) = self.static_owner(address) {
+            self.remember(address, owner, was_confirmed);
+        }
+        self.identities.remove(&address);
+
         self.unplace(address, MoveReason::AddressGone);
         let GrantRow { pool, holder, .. } = self
             .grants
@@ -113,7 +147,7 @@ impl Model {
             let since = self.time();
             let former = holder.clone();
             let pool = pool.clone();
-            self.cooling.insert(
+            self.cool(
                 address,
                 CoolingRow {
                     since,
@@ -121,6 +155,11 @@ impl Model {
                     strict,
                     former,
                     pool,
+                },
+                if is_egress_outside {
+                    SetAsideReason::PoolChange
+                } else {
+                    SetAsideReason::CoolDown
                 },
             );
         }
@@ -141,9 +180,6 @@ impl Model {
                 held: held as u64,
             });
         }
-        if let Some(retention) = retention {
-            self.cool_for(&retention);
-        }
     }
 
     /// R4.8, R19.11
@@ -160,6 +196,8 @@ impl Model {
         self.cooling.retain(|address, row| {
             row.until.is_none() || ranges.iter().any(|range| range.contains(*address))
         });
+        self.reasons
+            .retain(|address, _| self.cooling.contains_key(address));
     }
 
     /// Whether an address is held, closed or withheld, and so open to nobody: R4.22, R25.2.
@@ -286,9 +324,19 @@ impl Model {
 
     /// Whether a block may grow to an address: R5.21.
     pub(super) fn open_to(&self, address: IpAddr, owner: &Holder) -> bool {
+        // R27.20
+        let Holder::Ordinal { id, .. } = owner else {
+            unreachable!("only a reservation grows")
+        };
+        let is_promised = || {
+            self.spec(id)
+                .is_some_and(|spec| spec.headroom > 0 || spec.contiguity == Contiguity::Required)
+        };
+
         !self.is_taken(&address)
             && !is_leaving(&self.leaving(), address)
-            && !self.cools_for_others(address, owner)
+            && (!self.cools_for_others(address, owner)
+                || (self.is_recorded(address) && is_promised()))
             && !self.others_headroom(owner).contains_key(&address)
     }
 
@@ -337,6 +385,15 @@ impl Model {
                         1 | 2 => lowest,
                         _ => self.longest_cooled(&lowest, wanted.count),
                     });
+                }
+                if pass <= 2 && self.reuses_last(pool) {
+                    let preferred = self.search_reusing_last(wanted, pool, pass, &open);
+                    assert_eq!(
+                        preferred.is_some(),
+                        found.is_some(),
+                        "the order is only a preference"
+                    );
+                    found = preferred;
                 }
                 if let Some(addresses) = found {
                     return Some(

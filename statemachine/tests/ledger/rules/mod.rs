@@ -15,6 +15,7 @@ mod lost;
 mod names;
 mod networks;
 mod operators;
+mod order;
 mod placement;
 mod pools;
 mod readiness;

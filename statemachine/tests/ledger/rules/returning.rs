@@ -40,7 +40,7 @@ fn fixture<M: Machine>() -> Fixture<M> {
     fixture
 }
 
-fn for_ordinal(address: &str, name: &str, ordinal: u32) -> SetAside {
+pub fn for_ordinal(address: &str, name: &str, ordinal: u32) -> SetAside {
     SetAside::new(
         ip(address),
         ip_pool("p"),
@@ -52,14 +52,14 @@ fn for_ordinal(address: &str, name: &str, ordinal: u32) -> SetAside {
     )
 }
 
-fn retained(sandbox: &Attach) -> Action {
+pub fn retained(sandbox: &Attach) -> Action {
     Action::AttachRetained(AttachRetained::new(
         sandbox.clone(),
         PodIdentity::new("db".into(), 5_000),
     ))
 }
 
-fn delete_pod(sandbox: &Attach) -> Action {
+pub fn delete_pod(sandbox: &Attach) -> Action {
     let owner = OwnerRef::Pod("n".into(), sandbox.pod.name.clone());
     Action::ReleaseGrant(ReleaseGrant {
         owner,
@@ -68,7 +68,7 @@ fn delete_pod(sandbox: &Attach) -> Action {
     })
 }
 
-fn holder_of<M: Machine>(fixture: &Fixture<M>, address: &str) -> String {
+pub fn holder_of<M: Machine>(fixture: &Fixture<M>, address: &str) -> String {
     fixture
         .holder(address)
         .map_or_else(String::new, |holder| holder.to_string())

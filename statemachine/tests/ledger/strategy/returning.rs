@@ -55,7 +55,7 @@ pub fn resolve_holders(items: &mut [SetAside], rows: &BTreeMap<Key, Row>) {
     }
 }
 
-fn set_aside() -> BoxedStrategy<Action> {
+pub fn set_aside() -> BoxedStrategy<Action> {
     let pod =
         (one_of(&["s-2", "s-3", "db"]), one_of(&["eth0", "net1"])).prop_map(|(pod, interface)| {
             let mut pod = attach("node3", "c", &pod, "previous").pod;
@@ -181,9 +181,7 @@ fn retained_pod() -> BoxedStrategy<Vec<Action>> {
         .boxed()
 }
 
-/// Addresses are set aside, released and named, while owners of every kind and their pools come and
-/// go.
-pub fn returning_owners(batch: usize) -> BoxedStrategy<Vec<Step>> {
+pub fn episode() -> BoxedStrategy<Vec<Action>> {
     let delete_pool = select(vec![ip_pool("a"), external("x")]).prop_map(|pool| {
         Action::DeletePool(DeletePool {
             pool,
@@ -198,15 +196,20 @@ pub fn returning_owners(batch: usize) -> BoxedStrategy<Vec<Step>> {
         3 => prop_oneof![put_pool(), extended(), delete_pool, small_budget()],
         2 => action(),
     ];
-    let episode = prop_oneof![
+    prop_oneof![
         10 => single.prop_map(|action| vec![action]),
         4 => retained_pod(),
         3 => withhold(),
         2 => (0..4_u32, 1..3_u32).prop_flat_map(|(n, generation)| life(n, generation)),
         1 => virtual_machine(),
-    ];
+    ]
+    .boxed()
+}
 
-    (select(&[0, 0, 1_000][..]), vec((after(), episode), 6..24))
+/// Addresses are set aside, released and named, while owners of every kind and their pools come and
+/// go.
+pub fn returning_owners(batch: usize) -> BoxedStrategy<Vec<Step>> {
+    (select(&[0, 0, 1_000][..]), vec((after(), episode()), 6..24))
         .prop_map(move |(cool_down, episodes)| {
             let four = pool(ip_pool("a"), "10.0.0.1/24", &["10.0.0.10-10.0.0.17"]);
             let six = pool(ip_pool("c"), "fd00::1/64", &["fd00::10-fd00::17"]);

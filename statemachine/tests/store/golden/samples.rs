@@ -23,10 +23,12 @@ use holdfast_statemachine::outcome::{
     Granted, Ineligible, Move, Need, Note, Outcome, PoolRoom, Rejection, Waiting,
 };
 use holdfast_statemachine::row::{
-    AdoptionRow, BoundPod, Clock, CoolingRow, CreationKey, EgressItemRow, EgressRest, EgressRow,
-    EgressSpread, GrantRow, Holder, LostPod, LostRow, NodeAddresses, NodeRow, OrdinalRow, Pending,
-    PlacementRow, PodRef, Policy, PoolExclusions, PoolId, PoolKind, PoolRow, PoolUse, PoolUser,
-    PoolWork, ReservationRow, Retained, RetiredRow, RunningRow, Settings, Stamp,
+    AdoptionRow, AllocationOrder, BoundPod, Clock, ConfirmedRow, CoolingRow, CreationKey,
+    DisplacedRow, EgressItemRow, EgressRest, EgressRow, EgressSpread, GrantRow, Holder, LostPod,
+    LostRow, NodeAddresses, NodeRow, OrdinalRow, Pending, PlacementRow, PodRef, Policy,
+    PoolExclusions, PoolId, PoolKind, PoolOptions, PoolRow, PoolUse, PoolUser, PoolWork,
+    RememberedRow, ReservationRow, Retained, RetiredRow, RunningRow, SetAsideReason, Settings,
+    Stamp,
 };
 use holdfast_statemachine::session::{
     ExclusionRow, Liveness, PutExclusions, PutSessions, Session, SessionState,
@@ -54,13 +56,15 @@ variants!(KEYS, Key: Key::Clock(..), Key::Settings(..), Key::Pool(..), Key::Pool
     Key::Placement(..), Key::Node(..), Key::Adoption(..), Key::PoolWork(..), Key::Lost(..), Key::Agent(..),
     Key::Attachment(..), Key::Liveness(..), Key::Session(..), Key::Witnesses(..), Key::Exclusion(..),
     Key::PoolExclusions(..), Key::NodeAddresses(..), Key::Running(..), Key::EgressSpread(..), Key::Identity(..),
-    Key::NamedAddresses(..));
+    Key::NamedAddresses(..),
+    Key::DefaultOrder(..), Key::PoolOptions(..), Key::Reason(..), Key::Remembered(..), Key::Displaced(..), Key::Confirmed(..));
 variants!(ROWS, Row: Row::Clock(..), Row::Settings(..), Row::Pool(..), Row::PoolUse(..), Row::Retired(..),
     Row::Grant(..), Row::Cooling(..), Row::Reservation(..), Row::Ordinal(..), Row::Egress(..), Row::EgressRest(..),
     Row::Placement(..), Row::Node(..), Row::Adoption(..), Row::PoolWork(..), Row::Lost(..), Row::Agent(..),
     Row::Attachment(..), Row::Liveness(..), Row::Session(..), Row::Witnesses(..), Row::Exclusion(..),
     Row::PoolExclusions(..), Row::NodeAddresses(..), Row::Running(..), Row::EgressSpread(..), Row::Identity(..),
-    Row::NamedAddresses(..));
+    Row::NamedAddresses(..),
+    Row::DefaultOrder(..), Row::PoolOptions(..), Row::Reason(..), Row::Remembered(..), Row::Displaced(..), Row::Confirmed(..));
 variants!(HOLDERS, Holder: Holder::Ordinal { .. }, Holder::Named { .. }, Holder::Pod { .. }, Holder::Egress { .. },
     Holder::Observed { .. });
 variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::Reserve(..),
@@ -71,7 +75,8 @@ variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::
     Action::ReleaseRetained(..), Action::PutAgent(..), Action::DeleteAgent(..), Action::Attach(..), Action::Detach(..),
     Action::PutSessions(..), Action::PutWitnesses(..), Action::PutExclusions(..),
     Action::Extended(..), Action::Decline(..), Action::AttachClaim(..), Action::SetAside(..),
-    Action::ReleaseSetAside(..), Action::AttachRetained(..), Action::RetainPod(..), Action::Withhold(..));
+    Action::ReleaseSetAside(..), Action::AttachRetained(..), Action::RetainPod(..), Action::Withhold(..),
+    Action::PutAllocationOrder(..), Action::SetAsideFor(..), Action::Confirm(..));
 variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }, Event::Met { .. },
     Event::Granted { .. }, Event::Transferred { .. }, Event::Released { .. }, Event::Bound { .. },
     Event::Unbound { .. }, Event::Retained { .. }, Event::Cooled { .. }, Event::Placed { .. },
@@ -333,7 +338,19 @@ pub fn keys() -> Vec<Key> {
         Key::EgressSpread(n("out")),
         Key::Identity(set_aside().address),
         Key::NamedAddresses(service()),
+        Key::DefaultOrder(()),
+        Key::PoolOptions(set_aside().pool),
+        Key::Reason(v4()),
+        Key::Remembered(v4()),
+        Key::Displaced(StatefulSetId::for_claim("shop", "vm")),
+        Key::Confirmed(v4()),
     ]
+}
+
+fn pool_options() -> PoolOptions {
+    let mut options = PoolOptions::default();
+    options.allocation_order = Some(AllocationOrder::ReuseLast);
+    options
 }
 
 fn cooling() -> CoolingRow {
@@ -595,6 +612,12 @@ pub fn rows() -> Vec<Row> {
         Row::EgressSpread(EgressSpread::Zones),
         Row::Identity(IdentityRow::new("shop".into(), identity())),
         Row::NamedAddresses(NamedAddresses::new(vec![set_aside().address])),
+        Row::DefaultOrder(AllocationOrder::ReuseLast),
+        Row::PoolOptions(pool_options()),
+        Row::Reason(SetAsideReason::Unknown),
+        Row::Remembered(RememberedRow::new(ordinal(), 7, true)),
+        Row::Displaced(DisplacedRow::new(7)),
+        Row::Confirmed(ConfirmedRow::default()),
     ]
 }
 
@@ -732,6 +755,11 @@ pub fn actions() -> Vec<Action> {
         Action::AttachRetained(AttachRetained::new(retained_attach(), identity())),
         Action::RetainPod(RetainPod::new(retained_attach().pod, Some(identity()))),
         Action::Withhold(Withhold::new(service(), vec![set_aside().address])),
+        Action::PutAllocationOrder(AllocationOrder::ReuseLast),
+        Action::SetAsideFor(SetAsideReason::Record, vec![set_aside()]),
+        Action::Confirm(vec![(v4(), 7)]),
+        Action::Adopt(Adopt::Reopen),
+        Action::pool_with_options(put_pool(set_aside().pool), Vec::new(), pool_options()),
     ]);
     actions
 }
