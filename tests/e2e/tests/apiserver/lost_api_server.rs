@@ -45,7 +45,7 @@ async fn forward(mut here: TcpStream, mut there: TcpStream, mut is_open: watch::
     }
 }
 
-async fn expect_new_pool_is_served(fixture: &Fixture, number: u8) {
+pub async fn expect_new_pool_is_served(fixture: &Fixture, number: u8) {
     let name = format!("pool-{number}");
     let address = |last: u8| format!("10.2.{number}.{last}");
     let object = pool(&name, &[range(&address(10), &address(19))], &address(1), 24);

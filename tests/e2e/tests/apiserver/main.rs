@@ -23,6 +23,7 @@ mod ipam_claims;
 mod kubectl;
 mod lanes;
 mod large;
+mod late_disks;
 mod lost_api_server;
 mod lost_pods;
 mod metrics;
