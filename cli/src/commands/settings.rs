@@ -224,7 +224,7 @@ fn version_hold_warning(
 pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), Failure> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Settings {
+    struct Shown {
         header: Json,
         settings: Json,
         allocation_order: String,
@@ -273,7 +273,7 @@ pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), 
     }
     output::print_value(
         arguments.output,
-        &Settings {
+        &Shown {
             header: Json::from_message(&header),
             settings: Json::from_message(&settings),
             allocation_order: order,

@@ -59,7 +59,7 @@ impl FreeSpace {
         let fresh: Vec<_> = self
             .spans
             .iter()
-            .map(|span| span.fresh_in_pass(pass))
+            .map(|span| span.fresh_for_owner(pass, own))
             .collect();
         if let Some(block) = find_block(&fresh) {
             return Some(block);

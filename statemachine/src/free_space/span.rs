@@ -64,9 +64,9 @@ impl PartialEq for Span {
             && layers(self) == layers(other)
             && self.remembered.runs().eq(other.remembered.runs())
             && self
-                .fresh_in_pass(Pass::Clear)
+                .fresh_for_owner(Pass::Clear, Own::default())
                 .runs()
-                .eq(other.fresh_in_pass(Pass::Clear).runs())
+                .eq(other.fresh_for_owner(Pass::Clear, Own::default()).runs())
     }
 }
 
@@ -164,15 +164,15 @@ impl Span {
         Cow::Owned(whole)
     }
 
-    /// The addresses that a pass may take for any owner, and that are not remembered.
-    pub(super) fn fresh_in_pass(&self, pass: Pass) -> Cow<'_, RunSet> {
-        let layer = self.allocatable_in_pass(pass);
-        match &self.fresh {
-            None => Cow::Borrowed(layer),
-            Some(fresh) if pass == Pass::Clear => Cow::Borrowed(fresh),
-            Some(_) => {
+    /// The addresses that a pass may take for an owner, and that are neither remembered nor cooling.
+    pub(super) fn fresh_for_owner(&self, pass: Pass, own: Own<'_>) -> Cow<'_, RunSet> {
+        let layer = self.allocatable_for_owner(pass, Own { cooled: &[], ..own });
+        match (&self.fresh, &layer) {
+            (None, _) => layer,
+            (Some(fresh), Cow::Borrowed(_)) if pass == Pass::Clear => Cow::Borrowed(fresh),
+            (Some(_), _) => {
                 let mut fresh = RunSet::new();
-                self.insert_unremembered(&mut fresh, layer, 0, u128::MAX);
+                self.insert_unremembered(&mut fresh, &layer, 0, u128::MAX);
                 Cow::Owned(fresh)
             }
         }

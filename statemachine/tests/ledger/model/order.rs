@@ -166,12 +166,10 @@ impl Model {
         open: &dyn Fn(&IpAddr) -> bool,
     ) -> Option<Vec<IpAddr>> {
         let row = &self.pools[pool];
-        let all_headroom = self.others_headroom(&Holder::Observed { owner: "".into() });
         let is_fresh = |address: &IpAddr| {
             open(address)
                 && !self.remembered.contains_key(address)
                 && !self.cooling.contains_key(address)
-                && (pass == 2 || !all_headroom.contains_key(address))
         };
         let subnet = row
             .wanted
