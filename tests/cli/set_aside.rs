@@ -1,6 +1,6 @@
 //! IPs that wait for their owners, and input that must not release any.
 
-use holdfast_test_support::{Dev, manifests, run};
+use holdfast_test_support::{Dev, LocalCluster, manifests, run};
 
 const POOL: &str = "---\napiVersion: crd.antrea.io/v1beta1\nkind: IPPool\n\
     metadata: {name: p, annotations: {holdfast.dev/cool-down: 1h, holdfast.dev/strict-cool-down: 'true'}}\n\
@@ -54,6 +54,14 @@ fn an_owner_gets_its_ip_back_until_an_operator_releases_it() {
     assert!(grant("c").contains("10.1.0.12"), "a lower IP is free");
     assert_eq!(list_set_aside(&dev), ["10.1.0.11"]);
 
+    dev.holdfast(&["set-aside", "release", "--all", "--reason", "restore"])
+        .expect(0);
+    let listed = dev.holdfast(&["set-aside", "list"]).expect(0).out;
+    assert!(
+        listed.contains("10.1.0.11") && listed.contains("cool-down"),
+        "{listed}"
+    );
+
     dev.holdfast(&["set-aside", "release", "--all"]).expect(0);
     assert_eq!(list_set_aside(&dev), [""; 0]);
 }
@@ -76,4 +84,24 @@ fn a_stateful_set_keeps_its_block_if_its_namespace_is_not_in_the_input() {
         .expect(0)
         .json();
     assert_eq!(held["items"].as_array().map(Vec::len), Some(3));
+}
+
+#[test]
+fn the_flag_sets_the_allocation_order_only_at_bootstrap() {
+    let mut group = LocalCluster::start(1, &["--allocation-order=reuse-last"]);
+    let read_order = |group: &LocalCluster| {
+        group
+            .holdfast(&["settings", "get", "-o", "json"])
+            .expect(0)
+            .json()["allocationOrder"]
+            .clone()
+    };
+    assert_eq!(read_order(&group), "reuse-last");
+
+    group
+        .holdfast(&["settings", "set", "--allocation-order=lowest"])
+        .expect(0);
+    group.kill(0);
+    group.start_replica(0);
+    assert_eq!(read_order(&group), "lowest");
 }

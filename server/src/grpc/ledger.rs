@@ -410,6 +410,13 @@ impl<R: Replica> Service for LedgerService<R> {
         request: Request<v1::GetSettingsRequest>,
     ) -> RpcResult<v1::GetSettingsResponse> {
         let (metadata, _, request) = request.into_parts();
+        // A new ledger gets its order together with its first version.
+        if !request.read.as_ref().is_some_and(|read| read.stale) {
+            self.replica
+                .first_version(request_deadline(&metadata))
+                .await;
+        }
+
         let (header, (put, order)) = self
             .read_ledger(&metadata, request.read, |ledger| {
                 (

@@ -29,3 +29,26 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: holdfast
+---
+# An empty replica checks whether its PVC has had a ledger: see docs/operations/failure-modes.md#empty-replicas.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: holdfast-own-volume
+rules:
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames: [data-holdfast-0, data-holdfast-1, data-holdfast-2, data-holdfast-3, data-holdfast-4]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: holdfast-own-volume
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: holdfast-own-volume
+subjects:
+  - kind: ServiceAccount
+    name: holdfast
