@@ -74,6 +74,22 @@ pub fn solicitation(mac: [u8; 6], source: IpAddr, target: IpAddr) -> io::Result<
     }
 }
 
+/// A solicitation from `source`, or else a probe, that only `host` gets (RFC 1122, 2.3.2.1, and RFC
+/// 6085).
+pub(crate) fn unicast_request(
+    mac: [u8; 6],
+    source: Option<Ipv6Addr>,
+    host: [u8; 6],
+    address: IpAddr,
+) -> io::Result<Vec<u8>> {
+    let mut frame = match source {
+        Some(source) => solicitation(mac, source.into(), address)?,
+        None => probe(mac, address)?,
+    };
+    frame[..host.len()].copy_from_slice(&host);
+    Ok(frame)
+}
+
 fn solicited_group(address: Ipv6Addr) -> Ipv6Addr {
     SOLICITED_NODES | Ipv6Addr::from_bits(address.to_bits() & 0xff_ffff)
 }

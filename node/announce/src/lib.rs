@@ -3,7 +3,9 @@
 
 pub mod frame;
 pub mod probe;
+pub mod suspects;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -40,6 +42,36 @@ impl Lan {
                 .into_iter()
                 .map(|(interface, frame, address)| (interface, move |mac| frame(mac, address))),
         )
+    }
+
+    /// Asks each host, by its MAC address, whether it has an address. Returns the first error.
+    pub fn ask_hosts(&self, requests: &[(&str, [u8; 6], IpAddr)]) -> io::Result<()> {
+        if requests.is_empty() {
+            return Ok(());
+        }
+        let own = getifaddrs()?
+            .filter_map(|it| Some((it.interface_name, it.address?.as_sockaddr_in6()?.ip())));
+        let link_locals: BTreeMap<_, _> = own
+            .filter(|(_, address)| address.is_unicast_link_local())
+            .collect();
+
+        // IPv6 answers a probe by multicast, which such a switch may drop. It answers a solicitation
+        // to its source, which may be missing or still tentative. So both are sent.
+        let frames = requests.iter().flat_map(|&(interface, host, address)| {
+            let link_local = link_locals
+                .get(interface)
+                .copied()
+                .filter(|_| address.is_ipv6());
+            [None]
+                .into_iter()
+                .chain(link_local.map(Some))
+                .map(move |source| {
+                    (interface, move |mac| {
+                        frame::unicast_request(mac, source, host, address)
+                    })
+                })
+        });
+        self.send_built(frames)
     }
 
     /// Like [`Lan::send`], with a function that builds each frame from its interface's MAC address.

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use holdfast_announce::suspects::{Evidence, Suspects};
 use holdfast_announce::{Frame, frame};
 
 use super::continuity::Continuity;
@@ -33,6 +34,12 @@ pub enum Phase {
     Hosted(u8),
 }
 
+pub enum Outgoing {
+    Broadcast(Frame),
+    /// A request to the host in whose name a probe was answered.
+    Unicast(Mac),
+}
+
 pub struct Claim {
     pub epoch: u64,
     pub phase: Phase,
@@ -49,6 +56,7 @@ pub struct Claim {
     pub continuity: Continuity,
     /// Another host that has claimed the hosted IP, and when it last did.
     duplicate: Option<(Mac, Instant)>,
+    suspects: Suspects,
     last_frame_at: Option<Instant>,
     next_frame_at: Instant,
 }
@@ -68,6 +76,7 @@ impl Claim {
             blocker: None,
             continuity: Continuity::default(),
             duplicate: None,
+            suspects: Suspects::default(),
             last_frame_at: None,
             next_frame_at: now,
         }
@@ -87,8 +96,15 @@ impl Claim {
     }
 
     /// The frame to send now.
-    pub fn next_frame(&mut self, now: Instant) -> Option<Frame> {
+    pub fn next_frame(&mut self, now: Instant) -> Option<Outgoing> {
         self.next_deadline().filter(|due| *due <= now)?;
+        if !self.may_be_installed()
+            && let Some(host) = self.suspects.next_request()
+        {
+            self.next_frame_at = now + self.probe_timeout;
+            return Some(Outgoing::Unicast(host));
+        }
+
         let (phase, pause, frame): (_, _, Option<Frame>) = match self.phase {
             Phase::Probing(0) | Phase::Clear => (Phase::Clear, Duration::ZERO, None),
             Phase::Probing(left) => (
@@ -105,20 +121,26 @@ impl Claim {
         self.phase = phase;
         self.last_frame_at = Some(now);
         self.next_frame_at = now + pause;
-        frame
+        frame.map(Outgoing::Broadcast)
     }
 
     /// Records that another host claims the address. Returns whether it is a new duplicate of a
     /// hosted IP.
     pub fn handle_conflict(&mut self, mac: Mac, now: Instant) -> bool {
         if !self.is_hosted() {
-            let mac = format_mac(mac);
-            self.block(
-                format!(
-                    "address conflict: the host with MAC address {mac} already answers for this IP"
-                ),
-                now,
-            );
+            match self.suspects.handle_answer(mac) {
+                Evidence::Cached => {}
+                Evidence::Suspected => self.phase = Claim::PROBING,
+                _ => {
+                    let mac = format_mac(mac);
+                    self.block(format!("address conflict: the host with MAC address {mac} already answers for this IP"), now);
+                }
+            }
+            return false;
+        }
+
+        // A slow switch may still be answering the probes.
+        if matches!(self.phase, Phase::Hosted(..=FRAME_COUNT)) && self.suspects.is_cached(mac) {
             return false;
         }
 
@@ -205,17 +227,20 @@ fn an_address_is_clear_after_three_probes_that_nobody_answers() {
         ..Claim::new(1, Claim::PROBING, start)
     };
     let mut sent = Vec::new();
-    for millis in 0..=1_260 {
+    for millis in 0..=1_360 {
         let now = start + Duration::from_millis(millis);
         assert!(!claim.may_be_installed(), "at {millis} ms");
-        if millis == 110 {
+        if [10, 60].contains(&millis) {
             claim.handle_conflict([2, 0, 0, 0, 0, 0xab], now);
         }
         sent.extend(claim.next_frame(now).map(|_| millis));
     }
     assert_eq!(
         (sent, claim.phase),
-        (vec![0, 50, 100, 1_110, 1_160, 1_210], Phase::Clear)
+        (
+            vec![0, 50, 1_060, 1_110, 1_160, 1_210, 1_260, 1_310],
+            Phase::Clear
+        )
     );
     assert!(
         claim

@@ -10,7 +10,7 @@ use holdfast_api::v1;
 use tracing::debug;
 
 use super::advertiser::Advertiser;
-use super::announce::{Claim, PROBE_TIMEOUT, Phase};
+use super::announce::{Claim, Outgoing, PROBE_TIMEOUT, Phase};
 use super::desired_state::DesiredState;
 use super::fence::Epochs;
 use super::lifetimes::LinkAddresses;
@@ -272,6 +272,7 @@ impl Claims {
     /// Sends the probes and announcements that are due. Returns whether a claim has become clear.
     pub fn send_frames(&mut self, lan: &Lan, now: Instant, which: fn(&Claim) -> bool) -> bool {
         let mut frames = Vec::new();
+        let mut requests = Vec::new();
         let mut has_cleared = false;
         for (address, claim) in self
             .all
@@ -280,16 +281,19 @@ impl Claims {
         {
             let frame = claim.next_frame(now);
             has_cleared |= claim.phase == Phase::Clear;
-            frames.extend(
-                claim
-                    .interface
-                    .as_deref()
-                    .zip(frame)
-                    .map(|(interface, frame)| (interface, frame, *address)),
-            );
+            match claim.interface.as_deref().zip(frame) {
+                Some((interface, Outgoing::Broadcast(frame))) => {
+                    frames.push((interface, frame, *address));
+                }
+                Some((interface, Outgoing::Unicast(host))) => {
+                    requests.push((interface, host, *address));
+                }
+                None => {}
+            }
         }
-        if !frames.is_empty()
-            && let Err(error) = lan.send(frames)
+
+        if !(frames.is_empty() && requests.is_empty())
+            && let Err(error) = lan.send(frames).and(lan.ask_hosts(&requests))
         {
             // A frame that the fence drops also fails like this.
             debug!(%error, "failed to send an ARP or NDP frame");
