@@ -5,7 +5,6 @@
 //! or a drain, because connections survive those, but would break if the Pod switched to another
 //! egress IP.
 
-use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
@@ -115,14 +114,22 @@ impl Balancer {
     }
 
     pub fn remove_pod(&mut self, source: IpAddr, pod: IpAddr) {
-        let Entry::Occupied(mut users) = self.users.entry(source) else {
-            return;
-        };
-        users.get_mut().count -= 1;
-        users.get_mut().blocks.release_block(pod);
-        if users.get().count == 0 {
-            users.remove();
+        if let Some(users) = self.users.get_mut(&source) {
+            users.count -= 1;
+            users.blocks.release_block(pod);
         }
+    }
+
+    /// An IP without Pods keeps the order of its released blocks for as long as it is available.
+    pub fn forget_unused_ips(&mut self) {
+        let available: HashSet<IpAddr> = self
+            .sources
+            .values()
+            .flatten()
+            .map(|exit| exit.address)
+            .collect();
+        self.users
+            .retain(|address, users| users.count > 0 || available.contains(address));
     }
 
     /// Returns 0 if the Pod has no block.

@@ -98,7 +98,7 @@ fn select_excluded_nodes<'a>(
         let is_faulty = match health.latest_report(node) {
             // A new leader has not seen a lost gateway for long enough.
             Some(_) if is_gateway_unreachable && was_excluded() => true,
-            Some(_) => health.find_pool_fault(node, &pool.name, now).is_some(),
+            Some(_) => health.should_exclude(node, &pool.name, now),
             // An agent that restarts has not checked its Node yet.
             None => !host.is_cordoned && !agent.is_of_earlier_release() && was_excluded(),
         };

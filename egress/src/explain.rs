@@ -253,7 +253,7 @@ impl Explainer<'_> {
         destination: Option<IpAddr>,
     ) -> impl Iterator<Item = String> {
         let faults = self.traffic.faults_of(source).filter(move |it| {
-            !it.kind.is_outage() && it.pod_node.as_ref().is_none_or(|it| it == node)
+            !self.traffic.is_outage(source, it) && it.pod_node.as_ref().is_none_or(|it| it == node)
         });
         let peer = destination
             .and_then(|to| self.routes.pod_name(to))

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use holdfast_api::v1;
 use holdfast_statemachine::Name;
 
+use crate::damping::Damping;
+
 /// An agent that has not reported for this long may have missed probes, too.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Missed probes count against the tunnel once the agents at both ends have reported for this long.
@@ -49,6 +51,7 @@ pub struct Health {
     reports: HashMap<Name, Report>,
     /// For each pool, the Nodes that have it on a local subnet.
     on_lan: HashMap<String, Lan>,
+    damping: Damping,
 }
 
 #[derive(Default)]
@@ -133,13 +136,22 @@ impl Health {
 
     /// Whether any Node reports a fault. Their effects depend on the time and on the Pods.
     pub fn has_faults(&self) -> bool {
-        let has_gateway_fault = |it: &Report| {
-            it.health
-                .gateway_faults
-                .values()
-                .any(|fault| !fault.is_empty())
-        };
-        self.faulty_nodes().next().is_some() || self.reports.values().any(has_gateway_fault)
+        let all = self
+            .reports
+            .values()
+            .flat_map(|it| &it.health.gateway_faults);
+        let pools: BTreeSet<&String> = all
+            .filter(|(_, fault)| !fault.is_empty())
+            .map(|(pool, _)| pool)
+            .collect();
+        self.faulty_nodes().next().is_some() || pools.iter().any(|pool| self.has_way_out(pool))
+    }
+
+    /// Whether any Node has a way out for a pool. Some sites have none, and only talk to their LAN.
+    fn has_way_out(&self, pool: &str) -> bool {
+        self.reports
+            .values()
+            .any(|it| it.find_gateway_state(pool, true).is_some())
     }
 
     /// The Nodes whose Pods may be unable to reach an Egress Node.
@@ -234,11 +246,29 @@ impl Health {
             })
     }
 
-    /// Whether a pool's gateway does not answer a Node, for however long.
+    /// Whether a Node lacks the way out that another has for a pool, for however long.
     pub fn is_gateway_unreachable(&self, node: &str, pool: &str) -> bool {
         self.reports
             .get(node)
             .is_some_and(|it| it.find_gateway_state(pool, false).is_some())
+            && self.has_way_out(pool)
+    }
+
+    /// Whether a fault should cost a Node a pool's IPs now. The status shows it sooner.
+    pub fn should_exclude(&self, node: &str, pool: &str, now: Instant) -> bool {
+        let Some(fault) = self.find_pool_fault(node, pool, now) else {
+            return false;
+        };
+        let since = self.reports[node].find_gateway_state(pool, false);
+        self.find_gateway_fault(node, pool, now) != Some(&fault)
+            || since.is_some_and(|since| now >= since + self.damping.wait_for(pool, now))
+    }
+
+    /// Records that an exclusion moves a pool's IPs off a Node.
+    pub fn record_move(&mut self, node: &str, pool: &Name, now: Instant) {
+        if self.find_gateway_fault(node, pool, now).is_some() {
+            self.damping.record_move(pool, now);
+        }
     }
 
     /// The fault of a Node that has lost a pool's gateway while another Node reaches its own. If

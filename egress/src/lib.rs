@@ -17,7 +17,7 @@
 //! | `metrics`, `moves` | the metrics; planned moves, and the hand-over of connections |
 //! | `sessions` | failure detection and assignment |
 //! | `features` | the pools that agents of an earlier release cannot serve |
-//! | `health`, `exclusions` | Node faults that agents report, and the resulting pool exclusions |
+//! | `health`, `damping`, `exclusions` | Node faults that agents report, and the resulting pool exclusions |
 //! | `topology` | topology distribution to Nodes |
 //! | `ports`, `balancer` | the source ports and the egress IP of each Pod |
 //! | `routed_pod`, `routes` | the route of each Pod, and its distribution to Nodes |
@@ -38,6 +38,7 @@ mod balancer;
 mod bgp;
 #[doc(hidden)]
 mod coordinator;
+mod damping;
 mod exclusions;
 mod explain;
 mod features;

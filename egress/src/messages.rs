@@ -63,6 +63,8 @@ pub struct Turn {
 }
 
 pub enum Output {
+    /// A Pod lies outside all exempt ranges, or none does any more.
+    PodRangeWarning(Option<String>),
     /// Stream outputs pass through the renewer, in order.
     Stream(u64, StreamOutput),
     /// The runtime retries it until its outcome is certain. There is one at a time for each kind of

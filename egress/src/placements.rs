@@ -234,6 +234,12 @@ impl Placements {
                 .map(IpNet::to_string)
                 .collect(),
             pools: self.fenced.iter().map(IpNet::to_string).collect(),
+            static_ips: self
+                .addresses
+                .iter()
+                .filter(|it| matches!(it.place, Place::Static(_)))
+                .map(|it| it.address.to_string())
+                .collect(),
             named_pools: self.pools.iter().map(|pool| pool.message.clone()).collect(),
         }
     }

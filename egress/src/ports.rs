@@ -3,7 +3,7 @@
 //!
 //! Block 2^d + i is part i of 2^d equal parts, so the halves of block b are 2b and 2b + 1.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 
 use holdfast_api::gateway::{PORT_DEPTH_MAX, SHARED_BLOCK};
@@ -104,6 +104,8 @@ impl SharedPorts {
 /// The blocks of one egress IP.
 pub struct PortBlocks {
     free: BTreeSet<u32>,
+    /// The released blocks, oldest first. Servers may still send to them, so they are given last.
+    cooling: VecDeque<u32>,
     used: BTreeMap<u32, IpAddr>,
     of_pod: BTreeMap<IpAddr, u32>,
 }
@@ -112,6 +114,7 @@ impl Default for PortBlocks {
     fn default() -> PortBlocks {
         PortBlocks {
             free: LARGEST_BLOCKS.collect(),
+            cooling: VecDeque::new(),
             used: BTreeMap::new(),
             of_pod: BTreeMap::new(),
         }
@@ -126,6 +129,16 @@ impl PortBlocks {
     /// Gives a Pod the block that it had under an earlier leader. Returns `false` if that is not
     /// free.
     pub fn claim_block(&mut self, pod: IpAddr, block: u32) -> bool {
+        let contains = |outer: u32, inner: u32| (0..=PORT_DEPTH_MAX).any(|up| inner >> up == outer);
+        while block != 0
+            && let Some(place) = self
+                .cooling
+                .iter()
+                .position(|other| contains(*other, block) || contains(block, *other))
+        {
+            self.end_cool_down(place);
+        }
+
         let ancestors = (0..=PORT_DEPTH_MAX).map(|up| block >> up);
         let Some(up) = ancestors
             .clone()
@@ -140,9 +153,13 @@ impl PortBlocks {
         true
     }
 
-    /// Gives a Pod the largest free block, or else half of the largest block. Returns the Pod that
-    /// has lost that half. Beyond 1,024 Pods it gives nothing.
+    /// Gives a Pod the largest free block, or else the one that was released first, or else half
+    /// of the largest block. Returns the Pod that has lost that half.
+    /// Beyond 1,024 Pods it gives nothing.
     pub fn allocate_block(&mut self, pod: IpAddr) -> Option<IpAddr> {
+        if self.free.is_empty() {
+            self.end_cool_down(0);
+        }
         if let Some(&block) = self.free.first() {
             // So the first eight Pods take nothing from each other.
             self.claim_block(
@@ -166,10 +183,22 @@ impl PortBlocks {
     }
 
     pub fn release_block(&mut self, pod: IpAddr) {
-        let Some(mut block) = self.of_pod.remove(&pod) else {
+        let Some(block) = self.of_pod.remove(&pod) else {
             return;
         };
         self.used.remove(&block);
+        self.cooling.push_back(block);
+
+        // Small blocks must merge again when the Pods get fewer.
+        while self.cooling.len() > self.used.len().max(2 * LARGEST_BLOCKS.len()) {
+            self.end_cool_down(0);
+        }
+    }
+
+    fn end_cool_down(&mut self, place: usize) {
+        let Some(mut block) = self.cooling.remove(place) else {
+            return;
+        };
         while !LARGEST_BLOCKS.contains(&block) && self.free.remove(&(block ^ 1)) {
             block /= 2;
         }
@@ -232,5 +261,23 @@ fn no_two_pods_share_a_port_and_1024_fit() {
     assert_eq!(ranges.len(), 1_024);
     assert!(ranges.into_iter().flatten().eq(1_024..33_280));
     (0..3_000).for_each(|number| blocks.release_block(pod(number)));
+    (0..8).for_each(|_| blocks.end_cool_down(0));
     assert!(blocks.used.is_empty() && blocks.free.into_iter().eq(LARGEST_BLOCKS));
+}
+
+#[test]
+fn a_released_block_is_the_last_to_be_given_again() {
+    let mut blocks = PortBlocks::default();
+    let pod = IpAddr::from([10, 0, 0, 1]);
+    let given = [(); 16].map(|()| {
+        blocks.release_block(pod);
+        blocks.allocate_block(pod);
+        blocks.block_of(pod).unwrap()
+    });
+    assert!(
+        given
+            .windows(8)
+            .all(|window| BTreeSet::from_iter(window).len() == 8),
+        "{given:?}"
+    );
 }

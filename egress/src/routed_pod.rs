@@ -14,6 +14,8 @@ pub struct RoutedPod {
     pub selection: PodAddress,
     /// One path for each Egress of the selection, sorted by name.
     pub paths: Vec<PodPath>,
+    /// For each path, the Egress Node in the rules of the Pod's Node. Empty if that is not known.
+    pub programmed: Vec<Option<Name>>,
 }
 
 /// A Pod's path through one Egress.
@@ -31,7 +33,7 @@ pub struct PodPath {
 
 impl RoutedPod {
     /// Keeps the `previous` paths whose Egress still selects the Pod.
-    pub fn new(selection: PodAddress, previous: &[PodPath]) -> RoutedPod {
+    pub fn new(selection: PodAddress, previous: Option<&RoutedPod>) -> RoutedPod {
         let others = selection
             .by_destination
             .iter()
@@ -43,15 +45,34 @@ impl RoutedPod {
             exit: None,
             outdated_node: None,
         };
-        let paths = egresses
+        let paths: Vec<PodPath> = egresses
             .into_iter()
             .map(|it| {
-                find_egress_path(previous, it)
+                previous
+                    .and_then(|previous| previous.find_path(it))
                     .cloned()
                     .unwrap_or_else(|| new(it))
             })
             .collect();
-        RoutedPod { selection, paths }
+
+        let unchanged =
+            previous.filter(|it| it.selection.node == selection.node && it.paths == paths);
+        let programmed = unchanged
+            .map(|it| it.programmed.clone())
+            .unwrap_or_default();
+        RoutedPod {
+            selection,
+            paths,
+            programmed,
+        }
+    }
+
+    pub fn record_programmed(&mut self) {
+        self.programmed = self
+            .paths
+            .iter()
+            .map(|path| Some(path.exit.as_ref()?.node.clone()))
+            .collect();
     }
 
     pub fn find_path(&self, egress: &Name) -> Option<&PodPath> {

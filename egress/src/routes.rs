@@ -93,12 +93,7 @@ impl Routes {
         });
         self.update_indexes(address, false);
         let before = self.pods.remove(&address);
-        let now = pod.map(|pod| {
-            RoutedPod::new(
-                pod,
-                before.as_ref().map_or(&[][..], |it| it.paths.as_slice()),
-            )
-        });
+        let now = pod.map(|pod| RoutedPod::new(pod, before.as_ref()));
         let [had, has] =
             [&before, &now].map(|pod| pod.as_ref().map(RoutedPod::source_ips).unwrap_or_default());
         for source in had.difference(&has) {
@@ -322,6 +317,7 @@ impl Routes {
         }
         let next = RoutedPod {
             selection: pod.selection.clone(),
+            programmed: pod.programmed.clone(),
             paths,
         };
         let had = pod.source_ips();
@@ -488,13 +484,51 @@ impl Routes {
 
     /// Records that a Node has programmed the routes of all orders up to `number`.
     pub fn mark_applied(&mut self, node: &Name, number: u64) {
-        self.unapplied
-            .entry(node.clone())
-            .or_default()
-            .retain(|_, sent| *sent > number);
-        if number != 0 {
-            self.unconfirmed.remove(node);
+        let unapplied = self.unapplied.entry(node.clone()).or_default();
+        let mut applied: Vec<IpAddr> = unapplied
+            .extract_if(.., |_, sent| *sent <= number)
+            .map(|(pod, _)| pod)
+            .collect();
+        if number != 0 && self.unconfirmed.remove(node) {
+            applied.extend(self.pods_by_node.get(node));
         }
+
+        for address in applied {
+            if self.is_applied(node, address) == Some(true)
+                && let Some(pod) = self
+                    .pods
+                    .get_mut(&address)
+                    .filter(|pod| pod.selection.node == *node)
+            {
+                pod.record_programmed();
+            }
+        }
+    }
+
+    /// The egress IPs that some Pod of a Node cannot reach by the last routes that its agent has
+    /// programmed. Where this leader has not seen those, `has_moved` decides.
+    pub fn list_stale_ips(
+        &self,
+        node: &Name,
+        has_moved: impl Fn(IpAddr) -> bool,
+    ) -> BTreeSet<IpAddr> {
+        let addresses = self.pods_by_node.get(node);
+        let pods = addresses
+            .iter()
+            .filter_map(|address| self.pods.get(address))
+            .filter(|pod| pod.selection.node == *node);
+
+        let mut stale = BTreeSet::new();
+        for pod in pods {
+            for (place, path) in pod.paths.iter().enumerate() {
+                let is_stale = |exit: &&Exit| match pod.programmed.get(place) {
+                    Some(programmed) => programmed.as_ref() != Some(&exit.node),
+                    None => has_moved(exit.address),
+                };
+                stale.extend(path.exit.as_ref().filter(is_stale).map(|exit| exit.address));
+            }
+        }
+        stale
     }
 
     pub fn is_connected(&self, node: &Name) -> bool {
@@ -516,6 +550,7 @@ impl Routes {
         for egress in changed_keys(&self.balancer.sources, &sources) {
             self.set_exits(&egress, sources.remove(&egress).unwrap_or_default());
         }
+        self.balancer.forget_unused_ips();
     }
 
     /// Replaces the available addresses of one Egress. One that is deleted has none.

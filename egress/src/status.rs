@@ -252,6 +252,7 @@ impl AddressStates {
             ),
             ..v1::NodeSession::default()
         };
+        let tied = sessions.list_tied_ips(placements);
         let address = |((egress, address), it): (&(Name, IpAddr), &AddressStatus)| {
             let (node, why_not) = match it.state.to_realised(*address) {
                 Realised::On(node) => (node.to_string(), String::new()),
@@ -264,6 +265,7 @@ impl AddressStates {
                 .get(&*node)
                 .and_then(|agent| agent.carried.get(address));
             let (packets, bytes) = carried.map(|it| (it.packets, it.bytes)).unwrap_or_default();
+            let is_tied_to_node = tied.contains(&(egress, *address));
             let egress = egress.to_string();
             let address = address.to_string();
             let warnings = it
@@ -281,6 +283,7 @@ impl AddressStates {
                 packets,
                 bytes,
                 warnings,
+                is_tied_to_node,
             }
         };
         let addresses = self.all.as_ref()?.iter().map(address).collect();

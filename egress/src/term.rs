@@ -1,12 +1,13 @@
 //! The runtime of one Raft term. The renewer runs on the caller's thread, and the coordinator on
 //! one of its own.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_raft::Node;
-use holdfast_statemachine::Revision;
+use holdfast_statemachine::{Name, Revision, Store};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking, yield_now};
 use tokio::time::{MissedTickBehavior, interval};
@@ -27,6 +28,8 @@ use crate::watchlist::SMALL_CLUSTER;
 const QUEUE_MAX: usize = 65_536;
 /// The most changes of the ledger that are inspected. After more, it is read again in any case.
 const CHANGES_MAX: usize = 1_024;
+/// A new leader looks this many times as far back for ended sessions.
+const HISTORY_PAGES: u64 = 32;
 
 enum Request {
     Input(Input),
@@ -220,11 +223,18 @@ impl Term {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut coordinator = self.start_coordinator();
+        let store = node.store().clone();
+        let mut history = JoinSet::new();
+        history.spawn_blocking(move || list_ended_sessions(&store, revision));
         while !requests.is_closed() {
             let first = tokio::select! {
                 () = self.urgent_request.notified() => None,
                 Some(update) = updates.recv() => Some(Request::Input(Input::Kubernetes(update))),
                 Some(Ok((rows, ended))) = proposals.join_next() => Some(Request::Input(Input::ProposalEnded(rows, ended))),
+                Some(Ok(ended)) = history.join_next() => {
+                    coordinator.set_ended_sessions(ended);
+                    None
+                }
                 Ok(()) = revisions.changed() => None,
                 _ = ticks.tick() => None,
             };
@@ -334,10 +344,29 @@ impl Term {
                 proposals.spawn(async move { (rows, propose(&node, term, *action).await) });
             }
             Output::Status(states) => self.gateway.view.publish(self.number, states),
+            Output::PodRangeWarning(text) => self.gateway.view.publish_pod_range_warning(text),
             Output::Notice(notice) => self.gateway.view.notify(notice),
             Output::FailoverBlocker(why) => self.gateway.set_failover_blocker(why),
         }
     }
+}
+
+/// The revision at which each Node's last session ended, as far as the latest changes show.
+fn list_ended_sessions(store: &Store, newest: Revision) -> BTreeMap<Name, Revision> {
+    let mut ended = BTreeMap::new();
+    let pages = (1..=HISTORY_PAGES)
+        .map(|page| page * CHANGES_MAX as u64)
+        .take_while(|back| *back < newest + CHANGES_MAX as u64);
+    for changes in
+        pages.map_while(|back| store.changes(newest.saturating_sub(back), CHANGES_MAX).ok())
+    {
+        for change in changes.into_iter().rev() {
+            if let holdfast_statemachine::Event::SessionEnded { node } = change.event {
+                ended.entry(node).or_insert(change.revision);
+            }
+        }
+    }
+    ended
 }
 
 /// A failpoint of debug builds, by which agents idle and skip heartbeats in a test's small cluster.

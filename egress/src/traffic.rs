@@ -42,6 +42,8 @@ pub struct Traffic {
     /// confirm.
     suspected: HashMap<(Name, Option<IpAddr>), Instant>,
     faults: BTreeMap<IpAddr, BTreeSet<Fault>>,
+    /// The Nodes without an agent whose rules lead past an IP's Node, each with that IP.
+    stranded: BTreeSet<(Name, IpAddr)>,
 }
 
 impl Traffic {
@@ -78,10 +80,12 @@ impl Traffic {
     }
 
     /// Returns whether the faults have changed. `hosts` has the Node of each hosted IP.
+    /// `has_moved` returns whether an IP was placed after a Node's last session had ended.
     pub fn update_faults<'a>(
         &mut self,
         hosts: &HashMap<IpAddr, &Name>,
         agentless: impl Iterator<Item = &'a Name>,
+        has_moved: impl Fn(&Name, IpAddr) -> bool,
         routes: &Routes,
         now: Instant,
     ) -> bool {
@@ -98,16 +102,25 @@ impl Traffic {
         let agentless = agentless
             .filter(|node| has_lasted(((*node).clone(), None)))
             .map(|node| (node, None));
+        self.stranded.clear();
         for (node, error) in agentless.chain(
             self.rule_errors
                 .iter()
                 .map(|(node, error)| (node, Some(error))),
         ) {
-            let fault = describe_missing_rules(node, error);
-            routes
-                .ips_used_on(node)
-                .for_each(|address| _ = faults.entry(address).or_default().insert(fault.clone()));
+            let stale = routes.list_stale_ips(node, |address| has_moved(node, address));
+            for address in routes.ips_used_on(node) {
+                let mut fault = describe_missing_rules(node, error);
+                if error.is_none() && stale.contains(&address) {
+                    fault.message = format!(
+                        "Pods on Node {node} have no way out, because its agent is not connected and their egress IP has moved"
+                    );
+                    self.stranded.insert((node.clone(), address));
+                }
+                faults.entry(address).or_default().insert(fault);
+            }
         }
+
         let find_host = |address: &str| {
             hosts
                 .get_key_value(&address.parse().ok()?)
@@ -175,6 +188,13 @@ impl Traffic {
     /// The faults of an egress IP, the worst first.
     pub fn faults_of(&self, address: IpAddr) -> impl Iterator<Item = &Fault> {
         self.faults.get(&address).into_iter().flatten()
+    }
+
+    /// Whether a fault of an egress IP certainly stops traffic.
+    pub fn is_outage(&self, address: IpAddr, fault: &Fault) -> bool {
+        fault.kind.is_outage()
+            || (fault.kind == TrafficFault::AgentMissing
+                && self.stranded.contains(&(fault.node.clone(), address)))
     }
 
     pub fn rule_error(&self, node: &str) -> Option<&String> {

@@ -518,14 +518,7 @@ fn the_settings_for_each_cni_are_printed() {
             0,
             &["warning Calico", six],
         ),
-        (
-            pools,
-            0,
-            &[
-                "warning Pod CIDRs",
-                r"HOLDFAST_EGRESS_EXCEPT=10.89.0.0/16\,fd89::/48",
-            ],
-        ),
+        (pools, 0, &[]),
         (
             with_daemon("kube-router", &[]),
             0,

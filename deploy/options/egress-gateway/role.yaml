@@ -5,6 +5,20 @@
     apiGroups: [networking.k8s.io]
     resources: [servicecidrs]
     verbs: [list]
+# So is traffic to Pods. Calico and Cilium keep their ranges in objects of their own.
+- op: add
+  path: /rules/-
+  value:
+    apiGroups: [crd.projectcalico.org, projectcalico.org]
+    resources: [ippools]
+    verbs: [list]
+- op: add
+  path: /rules/-
+  value:
+    apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [cilium-config]
+    verbs: [get]
 # The controller sets the gateway of a Cilium policy that names a pool.
 - op: add
   path: /rules/-

@@ -295,7 +295,7 @@ impl Coordinator {
                 Some(
                     self.traffic
                         .faults_of(it.address)
-                        .find(|it| it.kind.is_outage())?
+                        .find(|fault| self.traffic.is_outage(it.address, fault))?
                         .message
                         .clone(),
                 )

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_bridge::gateway::{Cluster, Update};
 use holdfast_statemachine::session::Liveness;
-use holdfast_statemachine::{Ledger, Name};
+use holdfast_statemachine::{Ledger, Name, Revision};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -100,6 +100,9 @@ pub struct Coordinator {
     states: AddressStates,
     traffic: Traffic,
     calico_warnings: BTreeMap<Name, String>,
+    node_with_unknown_range: Option<Name>,
+    /// The revision at which a Node without an agent lost its session under an earlier leader.
+    ended_sessions: BTreeMap<Name, Revision>,
 
     /// Whether the IPs must be reassigned, and the Nodes that may have a pending order.
     has_changed: bool,
@@ -168,6 +171,8 @@ impl Coordinator {
             states: AddressStates::default(),
             traffic: Traffic::default(),
             calico_warnings: BTreeMap::new(),
+            node_with_unknown_range: None,
+            ended_sessions: BTreeMap::new(),
             has_changed: true,
             due: BTreeSet::new(),
             has_deferred_change: false,
@@ -251,6 +256,10 @@ impl Coordinator {
             self.ledger_copy = LedgerCopy::Stale;
             self.is_round_due = true;
         }
+    }
+
+    pub(crate) fn set_ended_sessions(&mut self, ended: BTreeMap<Name, Revision>) {
+        self.ended_sessions = ended;
     }
 
     pub fn needs_ledger(&self) -> bool {

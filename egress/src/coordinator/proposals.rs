@@ -106,6 +106,16 @@ impl Coordinator {
             if added.peek().is_none() {
                 continue;
             }
+            for pool in added.clone() {
+                if self
+                    .placements
+                    .list_placed()
+                    .any(|(it, host)| host == node && it.pool.as_ref() == Some(pool))
+                {
+                    self.health.record_move(node, pool, now);
+                }
+            }
+
             let why = match added.find_map(|pool| self.health.find_pool_fault(node, pool, now)) {
                 Some(why) => format!("the Node cannot serve the pool: {why}"),
                 None if self

@@ -26,9 +26,18 @@ impl Coordinator {
             .nodes
             .iter()
             .filter(|(node, host)| host.is_ready && !is_reporting(node));
+        self.ended_sessions.retain(|node, _| !is_reporting(node));
+        let has_moved = |node: &Name, address| {
+            self.ended_sessions.get(node).is_some_and(|ended| {
+                self.placements
+                    .list_placed()
+                    .any(|(it, _)| it.address == address && it.assignment.epoch > *ended)
+            })
+        };
         self.has_changed |= self.traffic.update_faults(
             &self.states.hosts_by_ip(),
             agentless.map(|(node, _)| node),
+            has_moved,
             &self.routes,
             now,
         );
@@ -36,7 +45,33 @@ impl Coordinator {
             self.outputs.push(Output::Notice(Notice::BgpConflicts(
                 self.bgp.find_conflicts(),
             )));
+            self.review_pod_ranges();
         }
+    }
+
+    /// The text names one Pod. It stays while that Node has any, so that churn writes no status.
+    fn review_pod_ranges(&mut self) {
+        let find_warning = |node: &Name| {
+            Some(&self.health.latest_report(node)?.unknown_pod_range)
+                .filter(|text| !text.is_empty())
+        };
+        if self
+            .node_with_unknown_range
+            .as_ref()
+            .and_then(find_warning)
+            .is_some()
+        {
+            return;
+        }
+
+        let found = self
+            .streams
+            .keys()
+            .find_map(|node| Some((node, find_warning(node)?)));
+        self.node_with_unknown_range = found.map(|(node, _)| node.clone());
+        self.outputs.push(Output::PodRangeWarning(
+            found.map(|(node, text)| format!("on Node {node}, {text}")),
+        ));
     }
 
     /// Finds the Nodes on which Calico has autodetected an egress IP as the Node's IP.

@@ -1,7 +1,7 @@
 //! Decides which Node is assigned each egress IP. A Node gets an IP only when no other Node can
 //! still hold it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::Instant;
 
@@ -81,6 +81,33 @@ impl Sessions {
             agent.set_assignments(assignments, self.moves.list_departures(node));
         }
         states
+    }
+
+    /// The static IPs, each with its Egress, that would have no Node if theirs were drained.
+    pub fn list_tied_ips<'a>(&self, placements: &'a Placements) -> BTreeSet<(&'a Name, IpAddr)> {
+        let listings = self.list_own_addresses(placements);
+        let has_successor = |address: IpAddr, owner: &Owner| {
+            let Ok((host, _)) = Sessions::find_static_host(address, owner, placements, &listings)
+            else {
+                return false;
+            };
+            let others = listings[&address]
+                .iter()
+                .copied()
+                .filter(|(node, _)| *node != host);
+            Sessions::find_static_host(
+                address,
+                owner,
+                placements,
+                &Listings::from([(address, others.collect())]),
+            )
+            .is_ok()
+        };
+
+        let tied = placements.addresses.iter().filter(
+            |it| matches!(&it.place, Place::Static(owner) if !has_successor(it.address, owner)),
+        );
+        tied.map(|it| (&it.egress, it.address)).collect()
     }
 
     fn list_holders(&self) -> Holders {

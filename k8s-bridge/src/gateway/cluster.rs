@@ -17,7 +17,7 @@ const SHUTTING_DOWN: &str = "node is shutting down";
 pub struct Cluster {
     /// The Nodes by name.
     pub nodes: BTreeMap<Name, ClusterNode>,
-    /// The `podCIDRs` of all Nodes and the Service CIDRs, ascending.
+    /// The `podCIDRs` of all Nodes, the CNI's own ranges and the Service CIDRs, ascending.
     pub networks: Vec<IpNet>,
     /// The Service CIDRs, ascending.
     pub services: Vec<IpNet>,
@@ -45,6 +45,7 @@ pub struct ClusterParts {
     nodes: BTreeMap<Name, (ClusterNode, Vec<IpNet>)>,
     services: Vec<IpNet>,
     static_nodes: BTreeMap<Name, Name>,
+    cni_ranges: BTreeSet<IpNet>,
     has_changed: bool,
 }
 
@@ -100,6 +101,18 @@ impl ClusterParts {
         self.services = networks;
     }
 
+    /// Whether a Node has an address in this range.
+    pub fn has_node_in(&self, range: IpNet) -> bool {
+        let mut addresses = self.nodes.values().flat_map(|(node, _)| &node.addresses);
+        addresses.any(|address| range.contains(address))
+    }
+
+    /// Replaces the CNI's own Pod ranges.
+    pub fn put_cni_ranges(&mut self, ranges: BTreeSet<IpNet>) {
+        self.has_changed |= self.cni_ranges != ranges;
+        self.cni_ranges = ranges;
+    }
+
     /// Sets or clears the value of an Egress's `holdfast.dev/static-node` annotation.
     pub fn put_static_node(&mut self, egress: &Name, node: Option<&Name>) {
         let before = match node {
@@ -117,7 +130,11 @@ impl ClusterParts {
     /// Builds the current [`Cluster`].
     pub fn snapshot(&self) -> Cluster {
         let of_pods = self.nodes.values().flat_map(|(_, networks)| networks);
-        let networks: BTreeSet<IpNet> = of_pods.chain(&self.services).map(IpNet::trunc).collect();
+        let networks: BTreeSet<IpNet> = of_pods
+            .chain(&self.cni_ranges)
+            .chain(&self.services)
+            .map(IpNet::trunc)
+            .collect();
         let nodes = self
             .nodes
             .iter()

@@ -24,6 +24,7 @@ pub struct GatewayStatus {
     realised: ByEgress<Realisations>,
     older: ByEgress<BTreeSet<Name>>,
     selected: ByEgress<u32>,
+    pod_range_warning: Mutex<Option<String>>,
 }
 
 impl GatewayStatus {
@@ -35,6 +36,7 @@ impl GatewayStatus {
             realised: Mutex::default(),
             older: Mutex::default(),
             selected: Mutex::default(),
+            pod_range_warning: Mutex::default(),
         }
     }
 
@@ -51,6 +53,11 @@ impl GatewayStatus {
     /// The number of Pods that an Egress applies to. `None` until the Pods are listed.
     pub fn selected(&self, egress: &Name) -> Option<u32> {
         find_for_egress(&self.selected, egress)
+    }
+
+    /// The warning of a Pod outside all exempt ranges.
+    pub fn pod_range_warning(&self) -> Option<String> {
+        self.pod_range_warning.lock().clone()
     }
 
     /// Updates the Pod counts of some Egresses. After the first call, every other Egress counts 0.
@@ -89,6 +96,15 @@ impl GatewayStatus {
         while published.changed().await.is_ok() {
             let latest = published.borrow_and_update().clone();
             if let Some((_, realised)) = latest.filter(|(of, _)| *of == term) {
+                let warning = view.pod_range_warning.lock().clone();
+                if std::mem::replace(&mut *self.pod_range_warning.lock(), warning.clone())
+                    != warning
+                {
+                    self.queues
+                        .mirror
+                        .add_all(self.objects.cache.keys(Kind::Egress));
+                }
+
                 self.replace_and_enqueue(&self.realised, realised);
                 // Any number of them may share the IP of one Egress.
                 self.queues

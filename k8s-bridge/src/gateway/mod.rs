@@ -8,6 +8,7 @@
 //! | `cluster` | holds Node IPs and the cluster's CIDRs |
 //! | `count_rate_limit` | rate-limits changes to `status.selectedPods` |
 //! | `service_cidrs` | lists the Service CIDRs |
+//! | `pod_ranges` | lists the CNI's own Pod ranges |
 //! | `speaker_config` | the configuration of one Node's BGP speaker |
 //! | `view` | the state shared by a replica's bridge and gateway |
 //! | `pod_queries` | the gateway's queries about Pods |
@@ -25,6 +26,7 @@ mod cluster;
 mod count_rate_limit;
 mod egress_status;
 mod pod_queries;
+mod pod_ranges;
 mod service_cidrs;
 mod speaker_config;
 mod tracker;

@@ -24,6 +24,7 @@ use super::cluster::ClusterParts;
 use super::count_rate_limit::CountRateLimit;
 use super::egress_status::GatewayStatus;
 use super::pod_queries::ExplainRequest;
+use super::pod_ranges::{poll_pod_ranges, select_ranges_in_use};
 use super::service_cidrs::poll_service_cidrs;
 use super::view::{GatewayView, Source, Update};
 use crate::ledger::term_ledger::TermLedger;
@@ -90,6 +91,8 @@ impl Tracker {
     ) {
         let mut revision = self.ledger.revision();
         let mut subscribed = self.view.watch_new_subscribers();
+        let mut polled_ranges = poll_pod_ranges(client.clone()).boxed();
+        let mut pod_ranges = None;
         let mut services = poll_service_cidrs(client).boxed();
         // Without waiting for the first attempt, each new leader would briefly withdraw the Service
         // CIDRs.
@@ -111,6 +114,7 @@ impl Tracker {
                         self.cluster.put_services(networks);
                     }
                 }
+                Some(ranges) = polled_ranges.next() => pod_ranges = Some(ranges),
                 Some(request) = requests.recv() => self.handle_explain_request(request),
                 () = sleep_until(counts_at.unwrap_or_else(Instant::now)), if counts_at.is_some() => {}
                 Ok(()) = revision.changed() => {}
@@ -131,7 +135,16 @@ impl Tracker {
                 consume_budget().await;
             }
             // Until its import ends, a restored ledger has the selectors of its backup.
-            if services_were_tried && self.unlisted.is_empty() && !is_importing {
+            if services_were_tried
+                && self.unlisted.is_empty()
+                && !is_importing
+                && let Some(ranges) = &pod_ranges
+            {
+                self.cluster.put_cni_ranges(select_ranges_in_use(
+                    ranges,
+                    &self.selection,
+                    &self.cluster,
+                ));
                 if !std::mem::replace(&mut has_sent, true) {
                     self.find_orphans(began);
                 }

@@ -56,6 +56,7 @@ pub struct GatewayView {
     subscribed: watch::Sender<()>,
     published: watch::Sender<Published>,
     pub(super) bgp_conflicts: watch::Sender<BgpConflicts>,
+    pub(super) pod_range_warning: Mutex<Option<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -105,6 +106,14 @@ impl GatewayView {
             if published.as_ref().is_none_or(|(latest, _)| *latest <= term) {
                 *published = Some((term, by_egress));
             }
+        });
+    }
+
+    /// Shows on every Egress that a Pod lies outside all exempt ranges, or that none does.
+    pub fn publish_pod_range_warning(&self, text: Option<String>) {
+        self.published.send_if_modified(|_| {
+            let mut shown = self.pod_range_warning.lock();
+            std::mem::replace(&mut *shown, text) != *shown
         });
     }
 

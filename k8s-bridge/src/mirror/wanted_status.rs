@@ -9,7 +9,7 @@ use holdfast_k8s_status::{
     IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff,
     addresses_were_chosen, compare, cut_to_size, egress_status, external_ip_pool_status,
     ip_pool_status, loses_pods, pool_changed, pool_entries, put_duplicate, realised_status, refuse,
-    steered,
+    steered, warn_of_pod_range,
 };
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Name, PoolId, PoolKind};
@@ -63,6 +63,9 @@ pub fn wanted_status(
             Some(findings) => {
                 wanted_egress_status(ledger, key, live, Some(&findings.realised(&key.name)?)).map(
                     |mut wanted| {
+                        if let Some(text) = findings.pod_range_warning() {
+                            warn_of_pod_range(&mut wanted.status, text, now);
+                        }
                         loses_pods(
                             &mut wanted.status,
                             findings.older(&key.name).as_ref(),

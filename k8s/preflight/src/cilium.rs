@@ -11,6 +11,8 @@ use super::check::Check;
 use super::finding::Finding;
 
 const ABOUT: &str = "Cilium's gateway";
+/// In another Namespace, a tenant could write a `cilium-config` that exempts any destination.
+pub const TRUSTED_NAMESPACE: &str = "kube-system";
 
 /// Cilium may be installed in any Namespace.
 pub async fn list_configs(client: &Client) -> Result<Vec<ConfigMap>, RequestError> {
@@ -20,6 +22,12 @@ pub async fn list_configs(client: &Client) -> Result<Vec<ConfigMap>, RequestErro
             .await?
             .items,
     )
+}
+
+pub fn list_pool_cidrs(config: &ConfigMap) -> impl Iterator<Item = &str> {
+    let keys = ["cluster-pool-ipv4-cidr", "cluster-pool-ipv6-cidr"].into_iter();
+    keys.filter_map(|key| config.data.as_ref()?.get(key))
+        .flat_map(|list| list.split_whitespace())
 }
 
 pub fn read_flag(config: &BTreeMap<String, String>, key: &str, default: bool) -> bool {

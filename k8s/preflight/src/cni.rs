@@ -108,16 +108,11 @@ async fn check_cilium(client: &Client) -> Result<Requirements, RequestError> {
         );
         (!values.is_empty()).then(|| Finding::failed(ABOUT, found, todo))
     });
-    let settings = configs.iter().filter_map(|it| it.data.as_ref()).flatten();
-    let pools = settings.filter(|(key, _)| {
-        matches!(
-            key.as_str(),
-            "cluster-pool-ipv4-cidr" | "cluster-pool-ipv6-cidr"
-        )
-    });
-    let cidrs = pools
-        .flat_map(|(_, list)| list.split_whitespace())
-        .collect();
+    // The controller learns the others by itself.
+    let untrusted = configs
+        .iter()
+        .filter(|config| config.namespace().as_deref() != Some(cilium::TRUSTED_NAMESPACE));
+    let cidrs = untrusted.flat_map(cilium::list_pool_cidrs).collect();
     Ok(Requirements {
         bypass,
         settings: Vec::from_iter(advise_exemption("Cilium", &cidrs)),
@@ -156,7 +151,7 @@ fn cilium_bypasses(
 }
 
 /// Calico stores its objects in the first group, or with `useV3CRDs` in the second.
-async fn list_calico_objects(
+pub(super) async fn list_calico_objects(
     client: &Client,
     kind: &str,
 ) -> Result<Vec<DynamicObject>, RequestError> {
@@ -208,21 +203,12 @@ async fn check_calico(client: &Client) -> Result<Requirements, RequestError> {
             "switch Calico to its iptables or nftables data plane",
         )
     });
-    // A disabled pool often only names an outside network that is reached without NAT.
-    let enabled = pools
-        .iter()
-        .map(|it| &it.data["spec"])
-        .filter(|spec| spec["disabled"] != true);
-    let exemption = advise_exemption(
-        "Calico",
-        &enabled.filter_map(|spec| spec["cidr"].as_str()).collect(),
-    );
     let autodetection = (node.is_some() || !pools.is_empty())
         .then(|| check_autodetection(node.as_ref()))
         .flatten();
     Ok(Requirements {
         bypass,
-        settings: exemption.into_iter().chain(autodetection).collect(),
+        settings: Vec::from_iter(autodetection),
     })
 }
 

@@ -19,6 +19,7 @@
 //! | `nodes` | schedulable Nodes, kernels and container runtimes |
 //! | `pod_security` | whether Pod Security admission accepts the Pods |
 //! | `cilium` | Cilium's settings, and its own egress gateway |
+//! | [`pod_ranges`] | the CNI's own Pod ranges |
 //! | `cni` | CNI modes that bypass netfilter, and the settings for each CNI |
 
 mod antrea;
@@ -34,6 +35,7 @@ mod finding;
 pub mod group_lease;
 mod nodes;
 mod plan;
+pub mod pod_ranges;
 mod pod_security;
 mod rbac;
 mod server;

@@ -274,6 +274,12 @@ impl Selection {
         self.groups.take_overlaps()
     }
 
+    /// The lowest address in the status of any Pod, from `first` on.
+    pub fn find_pod_ip_from(&self, first: IpAddr) -> Option<IpAddr> {
+        let mut following = self.claims.range((first, Name::default())..);
+        following.next().map(|(address, _)| *address)
+    }
+
     /// The Egresses that have rules, and the addresses that are attached.
     pub fn known_egresses_and_addresses(&self) -> (BTreeSet<Name>, BTreeSet<IpAddr>) {
         (

@@ -129,6 +129,29 @@ pub fn put_duplicate(status: &mut Value, message: String, now: &str) {
     put_condition(status, ConditionType::AddressesUnique, &refusal, now);
 }
 
+/// Adds to the condition `TrafficPasses` of an Egress that a Pod lies outside all exempt ranges.
+pub fn warn_of_pod_range(status: &mut Value, message: String, now: &str) {
+    let shown = ConditionType::TrafficPasses;
+    let mut conditions = status["conditions"].as_array_mut().into_iter().flatten();
+    if let Some(measured) =
+        conditions.find(|condition| condition["type"] == shown.to_string().as_str())
+    {
+        measured["message"] = format!(
+            "{}; {message}",
+            measured["message"].as_str().unwrap_or_default()
+        )
+        .into();
+        return;
+    }
+
+    let refusal = Refusal {
+        reason: ConditionReason::UNKNOWN_POD_RANGE,
+        message,
+        generation: None,
+    };
+    put_condition(status, shown, &refusal, now);
+}
+
 /// Sets the condition `AppliedToAll` of an Egress that loses Pods to the `older` ones. If `older`
 /// is `None`, the condition is copied from the current status `there`.
 pub fn loses_pods(status: &mut Value, older: Option<&BTreeSet<Name>>, there: &Value, now: &str) {

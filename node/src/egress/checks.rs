@@ -193,6 +193,11 @@ impl Plan<'_> {
                 .chain(unfenced)
                 .chain(of_mode.into_iter().flatten())
                 .collect(),
+            unknown_pod_range: settings
+                .forwarding
+                .as_ref()
+                .and_then(|_| self.check_pod_cidrs())
+                .unwrap_or_default(),
             tunnel_port: self.options.tunnel_port.into(),
             except: self.options.except.iter().map(IpNet::to_string).collect(),
             bridged_pods: bridged.map(|(address, _)| address.to_string()).collect(),
@@ -209,6 +214,22 @@ impl Plan<'_> {
             it.vlan
                 .is_none_or(|id| vlans.is_some_and(|all| all.contains(&id)))
         })
+    }
+
+    /// Warns of a bridge on which the rules would drop some of its Pods' traffic.
+    pub fn check_bridge_uplinks(&self) -> Option<String> {
+        let selected = self.local_pods().filter(|(_, pod)| pod.is_selected());
+        let mut links =
+            selected.filter_map(|(address, _)| Some(self.network.route_to(address)?.link));
+        let bridge = links.find_map(|link| {
+            self.bridge_at(link)
+                .filter(|_| self.network.outward_ports(link).next().is_none())
+        })?;
+        Some(format!(
+            "no port of the bridge {} is known as its uplink, so selected Pods may not reach Services: check that a \
+             gateway or another Node answers there",
+            bridge.name
+        ))
     }
 
     /// Warns of a Pod whose IP is from a pool of the CNI that the agent does not know.

@@ -1,13 +1,15 @@
 //! Reconciles conntrack with the plan. A tracked connection keeps its original SNAT source even
 //! after the rules change.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
-use tracing::warn;
+use tracing::{info, warn};
 
+use super::cooling_ports::{Budget, build_placeholder, is_placeholder};
 use super::plan::{Path, Plan, Pod, Verdict};
 use super::ruleset::{self, SelectedTraffic};
 use crate::netlink::conntrack::{Connection, Entry};
@@ -43,6 +45,8 @@ struct Mapping {
     host_node: Option<String>,
     /// The Pod's egress IP when it last had a `host_node`.
     egress_ip: Option<IpAddr>,
+    /// Whether its ports are not mapped. The next Pod may then need the very same ones.
+    keeps_ports: bool,
 }
 
 /// The action for a conntrack entry.
@@ -80,6 +84,7 @@ impl Mapping {
             source,
             host_node,
             egress_ip: None,
+            keeps_ports: path.ports.shared == 0,
         };
         let previous = before
             .filter(|it| mapping.has_same_egress(it))
@@ -143,6 +148,7 @@ impl ConntrackSweeper {
             source,
             host_node: None,
             egress_ip: None,
+            keeps_ports: true,
         };
         let mappings = claimed
             .iter()
@@ -268,10 +274,19 @@ impl ConntrackSweeper {
     pub fn sweep(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
         let now = self.build_mappings(plan);
         let changed = self.changed_traffic(&now);
+        let fenced = LazyCell::new(|| plan.fenced_networks());
         let is_affected = |it: &Connection| {
-            look_up_connection(&changed, it) == Some(&true) && !is_exempt(plan, it)
+            let source = it.source.ip();
+            let is_unplanned = || {
+                source != it.client.ip()
+                    && fenced.contains(source)
+                    && look_up_connection(&now, it).is_none_or(Option::is_none)
+            };
+            is_placeholder(it)
+                || ((look_up_connection(&changed, it) == Some(&true) || is_unplanned())
+                    && !is_exempt(plan, it))
         };
-        let entries = if changed.is_empty() {
+        let entries = if changed.is_empty() && !self.needs_full_sweep {
             Vec::new()
         } else {
             Entry::list(netlink, is_affected)?
@@ -281,8 +296,16 @@ impl ConntrackSweeper {
         let mut ended = Vec::new();
         let mut tickled = Vec::new();
         let mut resetting = BTreeSet::new();
+        let mut budget = Budget::from_plan(plan);
+        let mut may_cool =
+            |it: &Connection| plan.exits.contains_key(&it.source.ip()) && budget.admit(it);
         for entry in entries {
             let connection = entry.connection;
+            if is_placeholder(&connection) {
+                ended.extend((!may_cool(&connection)).then_some(entry));
+                continue;
+            }
+
             let pod = entry.connection.client.ip();
             let [mapping, before] = [&now, &self.mappings]
                 .map(|all| look_up_connection(all, &connection).and_then(Option::as_ref));
@@ -310,7 +333,13 @@ impl ConntrackSweeper {
                         resetting.insert(pod);
                         tickled.push(connection);
                     }
-                    ended.push(entry);
+                    let placeholder = before
+                        .filter(|before| !before.keeps_ports)
+                        .and_then(|_| build_placeholder(&connection));
+                    match placeholder.filter(&mut may_cool) {
+                        Some(placeholder) => rewritten.push((entry, placeholder)),
+                        None => ended.push(entry),
+                    }
                     continue;
                 }
             }
@@ -335,6 +364,30 @@ impl ConntrackSweeper {
         };
         Ok(())
     }
+}
+
+/// Removes the entries that are left from an earlier time at which this Node hosted these IPs. They
+/// have missed packets since, so TCP's window check would reject all further ones. A local Pod's
+/// entries have missed none.
+pub fn remove_leftovers(
+    netlink: &Netlink,
+    plan: &Plan,
+    arriving: &BTreeSet<IpAddr>,
+) -> io::Result<()> {
+    let leftovers = Entry::list(netlink, |it| {
+        let source = it.source.ip();
+        arriving.contains(&source)
+            && match plan.pods.get(&it.client.ip()) {
+                Some(pod) => !pod.is_local && !is_exempt(plan, it),
+                // Other programs use a static IP, too.
+                None => plan.orders.assignments[&source].epoch != 0 && !is_placeholder(it),
+            }
+    })?;
+
+    if !leftovers.is_empty() {
+        info!(addresses = ?arriving, connections = leftovers.len(), "removing leftover conntrack entries");
+    }
+    Entry::remove_all(netlink, &leftovers)
 }
 
 /// The value for a connection's Pod, and its destination after DNAT.
@@ -387,6 +440,7 @@ fn a_connection_survives_only_if_its_server_sees_the_same_source() {
         source: pod,
         host_node,
         egress_ip: Some(ours),
+        keeps_ports: false,
     };
     let direct = Mapping {
         source: ours,

@@ -20,6 +20,8 @@ pub struct DesiredState {
     pub networks: Vec<IpNet>,
     pub pools: Vec<IpNet>,
     pub named_pools: Vec<Pool>,
+    /// The IPs of all static Egresses.
+    pub static_ips: Vec<IpAddr>,
     pub routes: BTreeMap<IpAddr, v1::PodRoute>,
     /// Whether a selected Pod is about to start on this Node, or was a moment ago.
     pub awaits_pods: bool,
@@ -93,6 +95,7 @@ impl DesiredState {
                 .collect();
             self.networks = parse_all(&topology.networks);
             self.pools = parse_all(&topology.pools);
+            self.static_ips = parse_all(&topology.static_ips);
             let pool = |it: v1::topology::Pool| Pool {
                 addresses: parse_all(&it.addresses),
                 gateway: it.gateway.parse().ok(),

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use super::checks::Forwarding;
 use super::claims::Claims;
-use super::connections::ConntrackSweeper;
+use super::connections::{self, ConntrackSweeper};
 use super::desired_state::DesiredState;
 use super::holds::Holds;
 use super::plan::{FullBlock, Plan};
@@ -31,6 +31,10 @@ const FIREWALLD: TableId = TableId(NetfilterProtoFamily::Inet, "firewalld");
 pub struct Forwarder {
     state: Arc<State>,
     sweeper: ConntrackSweeper,
+    /// The egress IPs whose conntrack entries are those of the present hosting.
+    carried: BTreeSet<IpAddr>,
+    /// Whether the last pass got through its sweep, which leaves no entry of a pool's other IPs.
+    is_swept: bool,
     holds: Holds,
     monitor: TargetSender,
     full_blocks: BTreeSet<FullBlock>,
@@ -45,6 +49,11 @@ impl Forwarder {
         Forwarder {
             state,
             sweeper: ConntrackSweeper::from_inherited(&ruleset::read_selected_traffic(inherited)),
+            carried: inherited
+                .set_elements("carried")
+                .map(|(address, _)| address)
+                .collect(),
+            is_swept: false,
             holds: Holds::default(),
             monitor,
             full_blocks: BTreeSet::new(),
@@ -68,6 +77,26 @@ impl Forwarder {
         self.state.time_step("conntrack", || {
             hand_over::export_connections(netfilter, addresses, is_local)
         })
+    }
+
+    /// Clears conntrack for the IPs that the plan begins to use. Call it before the import.
+    pub fn remove_leftovers(&mut self, netfilter: &Netlink, plan: &Plan) -> io::Result<()> {
+        let carried: BTreeSet<IpAddr> = plan.exits.keys().copied().collect();
+        let mut arriving = &carried - &self.carried;
+        if std::mem::take(&mut self.is_swept) {
+            // A failover does not wait for a listing that would find nothing.
+            arriving.retain(|address| plan.orders.assignments[address].epoch == 0);
+        } else {
+            self.sweeper.request_full_sweep();
+        }
+
+        if !arriving.is_empty() {
+            self.state.time_step("conntrack", || {
+                connections::remove_leftovers(netfilter, plan, &arriving)
+            })?;
+        }
+        self.carried = carried;
+        Ok(())
     }
 
     /// Imports the pending connections of the IPs that the plan uses. Returns whether there were
@@ -173,6 +202,7 @@ impl Forwarder {
     ) -> io::Result<()> {
         self.state
             .time_step("conntrack", || self.sweeper.sweep(netfilter, plan))?;
+        self.is_swept = true;
 
         if std::mem::take(&mut self.deselected)
             .keys()

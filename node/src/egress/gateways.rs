@@ -1,25 +1,31 @@
-//! Probes the pools' gateways with ARP or neighbour solicitations.
+//! Checks that each pool on a LAN has a way out: a route, and a gateway that hears this Node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_announce::{Lan, frame};
+use ipnet::IpNet;
 use tracing::debug;
 
 use super::desired_state::Pool;
 use super::plan::Plan;
-use super::probes::Probes;
-use super::routing::choose_link;
+use super::routing::{choose_link, leaves_cluster};
 use crate::netlink::ip::Family;
+use crate::netlink::network::Route;
 
-/// The timeout of a probe, and the interval while every gateway has answered or is known to be
-/// unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
+/// The pause while no probe is being repeated.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// So many Nodes probe the gateway of their own LAN without hosting an IP. Each probe is a
-/// broadcast.
+/// A gateway is silent after missing this many probes in a row.
+const MISSES_MAX: u8 = 3;
+/// An Egress Node repeats a probe for longer than the leader waits, because a router that polices
+/// ARP answers only some.
+const REPEATS_MAX: u8 = 32;
+/// So many Nodes check their own LAN without hosting an IP. Each probe is a broadcast.
 const OBSERVERS_MAX: usize = 64;
+/// The most routes of one pool whose gateways are probed.
+const ROUTES_MAX: usize = 8;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Target {
@@ -30,152 +36,315 @@ struct Target {
     source: Option<IpAddr>,
 }
 
+/// How a pool's traffic leaves this Node.
+enum WayOut {
+    Missing(Family),
+    /// By a route without a gateway to probe.
+    Direct,
+    /// One that answers is enough.
+    Gateways(Vec<Target>),
+}
+
+impl WayOut {
+    fn targets(&self) -> &[Target] {
+        match self {
+            WayOut::Gateways(targets) => targets,
+            WayOut::Missing(_) | WayOut::Direct => &[],
+        }
+    }
+}
+
+#[derive(Default)]
+struct Gateway {
+    has_answered: bool,
+    /// The probes since its last answer, of which the latest may still be on its way.
+    unanswered: u8,
+    /// The hosted egress IPs whose traffic it may forward.
+    egress_ips: BTreeSet<IpAddr>,
+}
+
+impl Gateway {
+    fn record_answer(&mut self) {
+        self.has_answered = true;
+        self.unanswered = 0;
+    }
+
+    fn is_silent(&self) -> bool {
+        self.unanswered > MISSES_MAX
+    }
+
+    fn needs_repeat(&self) -> bool {
+        let limit = if self.egress_ips.is_empty() {
+            MISSES_MAX
+        } else {
+            REPEATS_MAX
+        };
+        (1..=limit).contains(&self.unanswered)
+    }
+}
+
+/// The results so far.
+pub struct Findings {
+    /// As in `NodeHealth.gateway_faults`.
+    pub faults: BTreeMap<String, String>,
+    /// The gateways on whose network the Node may not be at all.
+    pub unconfirmed: Vec<String>,
+}
+
 #[derive(Default)]
 pub struct Gateways {
-    by_pool: BTreeMap<String, Target>,
-    probes: Probes,
+    by_pool: BTreeMap<String, WayOut>,
+    probed: BTreeMap<Target, Gateway>,
+    /// The families in which the Node has had a default route. No narrower one replaces that.
+    had_default: BTreeSet<Family>,
     last_round: Option<Instant>,
 }
 
 impl Gateways {
     pub fn choose_targets(&mut self, node: &str, plan: &Plan) {
-        // A Node that has lost its gateway goes on, or it would look healthy as soon as its IPs
+        // A Node that has lost its way out goes on, or it would look healthy as soon as its IPs
         // have left.
-        let probes_own_lan = plan.leased_ips().next().is_some()
+        let checks_own_lan = plan.leased_ips().next().is_some()
             || plan
                 .orders
                 .nodes
                 .keys()
                 .take(OBSERVERS_MAX)
                 .any(|name| name == node)
-            || !self.unreachable().is_empty();
+            || self
+                .list_findings()
+                .faults
+                .values()
+                .any(|fault| !fault.is_empty());
 
-        let targets = plan
-            .orders
-            .named_pools
+        let defaults = plan
+            .network
+            .main_routes
             .iter()
-            .filter_map(|pool| Some((pool.name.clone(), find_target(plan, pool)?)));
-        let targets = targets
-            .filter(|(_, it)| probes_own_lan || it.source.is_none())
-            .collect();
-        if self.by_pool != targets {
-            self.by_pool = targets;
-            self.last_round = None;
+            .filter(|route| is_default(route));
+        self.had_default
+            .extend(defaults.map(|route| Family::from_address(route.destination.addr())));
+
+        let mut previous = std::mem::take(&mut self.probed);
+        self.by_pool.clear();
+        for pool in &plan.orders.named_pools {
+            let is_wanted = |way: &WayOut| {
+                checks_own_lan || way.targets().iter().any(|target| target.source.is_none())
+            };
+            let Some(way) = find_way_out(plan, pool, &self.had_default).filter(is_wanted) else {
+                continue;
+            };
+
+            for target in way.targets() {
+                let gateway = self.probed.entry(target.clone()).or_insert_with(|| {
+                    let known = previous.remove(target);
+                    self.last_round.take_if(|_| known.is_none());
+                    Gateway {
+                        egress_ips: BTreeSet::new(),
+                        ..known.unwrap_or_default()
+                    }
+                });
+                gateway.egress_ips.extend(list_ips_routed_like(plan, pool));
+            }
+            self.by_pool.insert(pool.name.clone(), way);
         }
     }
 
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
-        let pause = if self.probes.has_pending_probe() {
+        let pause = if self.probed.values().any(Gateway::needs_repeat) {
             PROBE_TIMEOUT
         } else {
             PROBE_INTERVAL
         };
-        self.last_round.map_or(Some(now), |last| {
-            Some(last + pause).filter(|_| !self.by_pool.is_empty())
-        })
+        (!self.probed.is_empty()).then(|| self.last_round.map_or(now, |last| last + pause))
     }
 
-    pub fn send_probes(&mut self, lan: &Lan, now: Instant) {
+    /// `list_answered` returns the egress IPs that have just got replies from beyond their LAN.
+    /// Those prove a gateway as its own answer would.
+    pub fn send_probes(
+        &mut self,
+        lan: &Lan,
+        now: Instant,
+        list_answered: impl FnOnce() -> BTreeSet<IpAddr>,
+    ) {
         if self.next_deadline(now).is_none_or(|due| due > now) {
             return;
         }
-
-        let targets: BTreeSet<&Target> = self.by_pool.values().collect();
         self.last_round = Some(now);
-        self.probes
-            .record_round(&targets.iter().map(|it| it.gateway.to_string()).collect());
 
-        let frames = targets.into_iter().map(|it| {
-            let build = |mac| {
-                it.source.map_or_else(
-                    || frame::probe(mac, it.gateway),
-                    |own| frame::solicitation(mac, own, it.gateway),
-                )
+        let is_in_doubt =
+            |gateway: &Gateway| gateway.unanswered >= MISSES_MAX && !gateway.egress_ips.is_empty();
+        let answered = self
+            .probed
+            .values()
+            .any(is_in_doubt)
+            .then(list_answered)
+            .unwrap_or_default();
+        for gateway in self.probed.values_mut() {
+            if gateway.egress_ips.is_disjoint(&answered) {
+                gateway.unanswered = gateway.unanswered.saturating_add(1);
+            } else {
+                gateway.record_answer();
+            }
+        }
+
+        let frames = self.probed.keys().map(|target| {
+            let build = |mac| match target.source {
+                Some(own) => frame::solicitation(mac, own, target.gateway),
+                None => frame::probe(mac, target.gateway),
             };
-            (it.interface.as_str(), build)
+            (target.interface.as_str(), build)
         });
         if let Err(error) = lan.send_built(frames) {
             debug!(%error, "failed to send a gateway probe");
         }
     }
 
-    pub fn handle_reply(&mut self, address: IpAddr) {
-        if self.by_pool.values().any(|it| it.gateway == address) {
-            self.probes.record_reply(&address.to_string());
+    /// Only a reply to this Node shows that the gateway hears it. But a solicitation without a
+    /// source can only be answered by multicast.
+    pub fn handle_claim(&mut self, address: IpAddr, is_reply: bool) {
+        for (target, gateway) in &mut self.probed {
+            if target.gateway == address
+                && (is_reply || (address.is_ipv6() && target.source.is_none()))
+            {
+                gateway.record_answer();
+            }
         }
     }
 
-    pub fn unreachable(&self) -> Vec<String> {
-        self.probes.unreachable()
+    pub fn list_silent(&self) -> Vec<IpAddr> {
+        let silent = self
+            .probed
+            .iter()
+            .filter(|(_, gateway)| gateway.is_silent());
+        silent.map(|(target, _)| target.gateway).collect()
     }
 
-    /// The unreachable gateways in whose subnet the Node has no address. It may never have been on
-    /// their network.
-    pub fn list_unconfirmed(&self) -> Vec<String> {
-        let is_foreign = |gateway: &String| {
-            self.by_pool
-                .values()
-                .any(|it| it.source.is_none() && it.gateway.to_string() == *gateway)
-        };
-        self.unreachable().into_iter().filter(is_foreign).collect()
-    }
-
-    /// The others, as in `NodeHealth.gateway_faults`.
-    pub fn describe_faults(&self) -> BTreeMap<String, String> {
-        let reachable = self.probes.reachable();
-        let unreachable = self.probes.unreachable();
-
-        let describe = |Target {
-                            gateway, interface, ..
-                        }: &Target| {
-            if unreachable.contains(&gateway.to_string()) {
-                Some(format!(
-                    "the gateway {gateway} does not answer on {interface}, although it answers other Nodes"
-                ))
+    pub fn list_findings(&self) -> Findings {
+        let unconfirmed = self.probed.iter().filter(|(target, gateway)| {
+            let limit = if gateway.has_answered {
+                REPEATS_MAX
             } else {
-                reachable.contains(&gateway.to_string()).then(String::new)
+                MISSES_MAX
+            };
+            target.source.is_none() && gateway.unanswered > limit
+        });
+        Findings {
+            faults: self
+                .by_pool
+                .iter()
+                .filter_map(|(pool, way)| Some((pool.clone(), self.describe_fault(way)?)))
+                .collect(),
+            unconfirmed: unconfirmed
+                .map(|(target, _)| target.gateway.to_string())
+                .collect(),
+        }
+    }
+
+    /// Empty if there is none, and `None` while that is not known.
+    fn describe_fault(&self, way: &WayOut) -> Option<String> {
+        let targets = match way {
+            WayOut::Missing(family) => {
+                let version = family.pick("IPv4", "IPv6");
+                return Some(format!(
+                    "the Node has no {version} route out of the cluster, although other Nodes have one"
+                ));
             }
+            WayOut::Direct => return Some(String::new()),
+            WayOut::Gateways(targets) => targets,
         };
-        let on_own_lan = self.by_pool.iter().filter(|(_, it)| it.source.is_some());
-        on_own_lan
-            .filter_map(|(pool, it)| Some((pool.clone(), describe(it)?)))
-            .collect()
+
+        let mut heard = targets
+            .iter()
+            .map(|target| &self.probed[target])
+            .filter(|gateway| !gateway.is_silent())
+            .peekable();
+        if heard.peek().is_some() {
+            return heard.any(|gateway| gateway.has_answered).then(String::new);
+        }
+
+        let target = targets
+            .iter()
+            .find(|target| target.source.is_some() || self.probed[*target].has_answered)?;
+        Some(format!(
+            "the gateway {} does not answer on {}, although it answers other Nodes",
+            target.gateway, target.interface
+        ))
     }
 }
 
-/// The gateway of a pool on a LAN: its own, or else that of the Node's only default route. A routed
-/// pool has its BGP sessions instead.
-fn find_target(plan: &Plan, pool: &Pool) -> Option<Target> {
+fn list_ips_routed_like<'a>(plan: &'a Plan, pool: &'a Pool) -> impl Iterator<Item = IpAddr> {
+    plan.leased_ips().filter(|address| {
+        pool.addresses
+            .first()
+            .is_some_and(|first| first.is_ipv4() == address.is_ipv4())
+            && plan.orders.assignments[address].gateway.parse().ok() == pool.gateway
+    })
+}
+
+/// A pool leaves by its own gateway, or else by the Node's routes. `None` for a routed pool, which
+/// has its BGP sessions instead.
+fn find_way_out(plan: &Plan, pool: &Pool, had_default: &BTreeSet<Family>) -> Option<WayOut> {
     let network = plan.network;
     let address = *pool.addresses.first()?;
     let link = choose_link(network, plan.options, address, pool.gateway, pool.vlan).ok()?;
 
-    let (gateway, link) = if let Some(gateway) = pool.gateway {
-        (gateway.addr(), link)
-    } else {
-        let everywhere = Family::from_address(address).default_route();
-        let defaults: Vec<_> = network
-            .main_routes
-            .iter()
-            .filter(|it| it.destination == everywhere)
-            .collect();
-        let [only] = defaults[..] else { return None };
-        (only.gateway?, only.link)
+    let build_target = |gateway: IpAddr, link: u32| {
+        // A route's gateway may be link-local, or outside every subnet.
+        let is_near = |own: &IpNet| {
+            own.contains(&gateway)
+                || (pool.gateway.is_none() && own.addr().is_ipv4() == gateway.is_ipv4())
+        };
+        let source = network
+            .node_addresses()
+            .find(|own| own.link == link && is_near(&own.network));
+        Some(Target {
+            gateway,
+            interface: network.links.get(&link)?.name.clone(),
+            source: source.map(|own| own.network.addr()),
+        })
     };
+    if let Some(gateway) = pool.gateway {
+        return Some(WayOut::Gateways(vec![build_target(gateway.addr(), link)?]));
+    }
 
-    // A default gateway may be link-local, or outside every subnet.
-    let is_near = |own: &ipnet::IpNet| {
-        own.contains(&gateway)
-            || (pool.gateway.is_none() && own.addr().is_ipv4() == gateway.is_ipv4())
-    };
-    let source = network
-        .node_addresses()
-        .find(|it| it.link == link && is_near(&it.network))
-        .map(|it| it.network.addr());
-    let interface = network.links.get(&link)?.name.clone();
-    (source.is_some() || pool.gateway.is_some()).then_some(Target {
-        gateway,
-        interface,
-        source,
-    })
+    let family = Family::from_address(address);
+    let mut routes = list_widest_routes_out(plan, family);
+    routes.retain(|route| is_default(route) || !had_default.contains(&family));
+    if routes.is_empty() {
+        return Some(WayOut::Missing(family));
+    }
+    let targets = routes.iter().map(|route| {
+        build_target(route.gateway?, route.link).filter(|target| target.source.is_some())
+    });
+    Some(
+        targets
+            .collect::<Option<_>>()
+            .map_or(WayOut::Direct, WayOut::Gateways),
+    )
+}
+
+/// The default routes, or what comes closest. A host route, as DHCP adds for a resolver, is none.
+fn list_widest_routes_out<'a>(plan: &Plan<'a>, family: Family) -> Vec<&'a Route> {
+    let routes = plan.network.main_routes.iter().filter(|route| {
+        let destination = route.destination;
+        let is_remote_network =
+            route.gateway.is_some() && destination.prefix_len() < destination.max_prefix_len();
+        Family::from_address(destination.addr()) == family
+            && (is_default(route) || (is_remote_network && leaves_cluster(route, &plan.internal)))
+    });
+
+    let shortest = routes
+        .clone()
+        .map(|route| route.destination.prefix_len())
+        .min();
+    routes
+        .filter(|route| Some(route.destination.prefix_len()) == shortest)
+        .take(ROUTES_MAX)
+        .collect()
+}
+
+/// VPNs split the default route in two, and IPv6 may have 2000::/3 instead.
+fn is_default(route: &Route) -> bool {
+    route.destination.prefix_len() <= 3
 }

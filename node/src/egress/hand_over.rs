@@ -8,6 +8,7 @@ use holdfast_api::gateway::is_in_block;
 use tracing::warn;
 
 use super::continuity::Continuity;
+use super::cooling_ports::is_placeholder;
 use super::plan::{Plan, Verdict};
 use crate::netlink::conntrack::{Connection, Entry};
 use crate::netlink::socket::Netlink;
@@ -61,6 +62,7 @@ pub fn import_connections(
                 && continuity.may_import(it, path.ports.shared)
         });
         match pod {
+            None if is_placeholder(it) => added.push(*it),
             None => import.skipped += 1,
             Some(pod) if pod.is_local => {
                 _ = of_local_pods.insert((it.protocol, it.client, it.server), *it);

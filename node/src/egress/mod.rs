@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `options`, `failpoints`, `state` | configuration, test hooks, and the state shared with the rest of the agent |
 //! | `fence` | makes the kernel enforce the lease |
+//! | `cooling_ports` | keeps the ports of ended flows from other Pods |
 //! | `continuity` | carries connections through a move, and decides which shared ports are safe |
 //! | `desired_state`, `backlog` | accumulate the leader's updates, and rate-limit Pod churn |
 //! | `routing` | programs the tunnel, routes and policy routing rules |
@@ -38,6 +39,7 @@ mod cleanup;
 mod cold_start;
 mod connections;
 mod continuity;
+mod cooling_ports;
 mod data_plane;
 mod desired_state;
 mod failpoints;

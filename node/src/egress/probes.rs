@@ -1,4 +1,4 @@
-//! Reachability of probed peers: Nodes through the tunnel, or gateways on a LAN.
+//! Reachability of the Nodes that are probed through the tunnel.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,13 +32,6 @@ impl Probes {
                 unanswered: 0,
             };
         }
-    }
-
-    /// Whether a peer has an unanswered probe, but does not count as unreachable yet.
-    pub fn has_pending_probe(&self) -> bool {
-        self.0
-            .values()
-            .any(|peer| (1..=MISSES_MAX).contains(&peer.unanswered))
     }
 
     pub fn reachable(&self) -> Vec<String> {

@@ -13,8 +13,7 @@ use crate::netlink::nft::{self, KernelTable, Transaction};
 use crate::netlink::socket::Netlink;
 
 /// The kernel loads these on demand, unless they are built in.
-const MODULES: &str =
-    "nf_tables nft_ct nft_nat nft_chain_nat nft_fib_inet nft_reject_inet nft_limit nft_meta_bridge";
+const MODULES: &str = "nf_tables nft_ct nft_nat nft_chain_nat nft_fib_inet nft_reject_inet nft_limit nft_meta_bridge nft_socket";
 
 /// The data plane's part of the fence.
 pub fn read_fence_checks(netlink: &Netlink) -> io::Result<KernelTable> {

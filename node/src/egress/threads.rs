@@ -60,9 +60,7 @@ pub async fn run(
     let on_claim = to_plane.clone();
     let changed = to_plane.clone();
     let check_fence = to_writer.clone();
-    neighbours::listen(&move |address, mac| {
-        on_claim.send(Event::AddressClaimed(address, mac)).is_ok()
-    })?;
+    neighbours::listen(&move |claim| on_claim.send(Event::AddressClaimed(claim)).is_ok())?;
     monitor::listen(&move || {
         drop(check_fence.send(None));
         changed.send(Event::KernelChanged).is_ok()

@@ -93,6 +93,15 @@ impl Api {
         self.shown_host(IPS - 1)
     }
 
+    /// Whether the status says that an IP is on `host`, but of no use to the Pods of `node`.
+    pub fn shows_stranded(&self, ip: u8, host: &Name, node: &Name) -> bool {
+        let state = self
+            .status
+            .get(&(self.egress_name(ip), egress_ip(ip)))
+            .map(|it| &it.state);
+        matches!(state, Some(Realised::Impaired(on, why)) if on == host && why.contains(&format!("Node {node} have no way out")))
+    }
+
     /// The Node that the status or the policy shows as an IP's host.
     pub fn shown_host(&self, ip: u8) -> Option<Name> {
         if let Some(gateway) = self

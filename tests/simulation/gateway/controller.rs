@@ -417,6 +417,7 @@ impl Controller {
                 }
                 Output::Status(status) => api.status = status,
                 Output::Stream(..) | Output::Notice(_) => {}
+                Output::PodRangeWarning(text) => assert_eq!(text, None),
                 Output::FailoverBlocker(why) => self.failover_blocker = why,
             }
         }

@@ -181,13 +181,17 @@ impl World {
             .machines
             .iter()
             .filter(|it| it.has_agent() && it.faults.is_empty());
+        // A dead Node stays Ready here.
+        let mut absent = self
+            .machines
+            .iter()
+            .filter(|it| !it.has_agent() || !it.faults.is_empty());
+        let is_shown = self.api.shown_host(ip).as_ref() == Some(name)
+            || absent.any(|it| self.api.shows_stranded(ip, name, &it.name));
         let is_routed = self.api.is_of_policy(ip)
             || running
                 .all(|it| has_route(it, &it.name) && has_route(&self.machines[host], &it.name));
-        (is_routed
-            && self.machines[host].has_agent()
-            && self.api.shown_host(ip).as_ref() == Some(name))
-        .then_some(host)
+        (is_routed && self.machines[host].has_agent() && is_shown).then_some(host)
     }
 
     pub fn hosts_all_ips(&self) -> bool {

@@ -125,6 +125,8 @@ reasons! {
     PORTS_EXHAUSTED = "PortsExhausted";
     /// A ready Node has selected Pods, and no agent.
     AGENT_MISSING = "AgentMissing";
+    /// A Pod lies outside all exempt ranges.
+    UNKNOWN_POD_RANGE = "UnknownPodRange";
     /// Connections stop on their Pod's Node, or a few on the Egress Node.
     FILTERED = "Filtered";
     /// Connections leave, and get no answer.

@@ -162,8 +162,14 @@ conditions:
     object: Egress
     status: "False"
     reason: AgentMissing
-    meaning: A ready Node has selected Pods but no agent, so they may leave with its IP.
+    meaning: A ready Node has selected Pods but no agent, so they may leave with its IP. Once their egress IP has moved, they have no way out, and `IPAssigned` is false too.
     remedy: Run the agent there. This is normal for a moment after a Node fails.
+  - condition: TrafficPasses
+    object: Egress
+    status: "False"
+    reason: UnknownPodRange
+    meaning: A Pod's IP is in no known Pod range, so selected Pods reach it from their egress IP.
+    remedy: Add the CNI's Pod CIDR to the agents' `--egress-except`.
   - condition: TrafficPasses
     object: Egress
     status: "False"

@@ -34,20 +34,23 @@ use super::failpoints::Failpoints;
 use super::forwarder::Forwarder;
 use super::gateways::Gateways;
 use super::options::GatewayOptions;
-use super::ruleset::INET;
+use super::ruleset::{ANSWERED, INET};
 use super::saved_routes::SavedRoutes;
 use super::state::State;
 use super::status::{DataPlaneStatus, OrderId, Reporter};
 use super::traffic::{Measurements, spawn_monitor};
-use crate::netlink::ip::Mac;
+use crate::netlink::neighbours::{AddressClaim, Addressee};
 use crate::netlink::network::Network;
-use crate::netlink::nft::KernelTable;
+use crate::netlink::nft::{self, KernelTable};
 use crate::netlink::socket::Netlink;
+
+/// How long a next hop may take to answer. No notification tells that it has.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub enum Event {
     Order(OrderId, Box<v1::NodeOrder>),
     /// A host on the LAN has claimed an IP by ARP or NDP.
-    AddressClaimed(IpAddr, Mac),
+    AddressClaimed(AddressClaim),
     /// The lease has expired, or is valid again.
     Leased(bool),
     /// The leader's lease duration.
@@ -92,6 +95,8 @@ pub struct DataPlane {
     last_flush: Option<Instant>,
 
     network: Network,
+    /// Since when a bridge has had no known uplink.
+    resolving_since: Option<Instant>,
     claims: Claims,
     gateways: Gateways,
     dead_links: BTreeSet<u32>,
@@ -157,6 +162,7 @@ impl DataPlane {
             last_flush: None,
             network,
             claims,
+            resolving_since: None,
             gateways: Gateways::default(),
             dead_links: BTreeSet::new(),
             cold_start,
@@ -178,7 +184,7 @@ impl DataPlane {
         };
 
         let now = Instant::now();
-        let silent_gateways = self.gateways.unreachable();
+        let silent_gateways = self.gateways.list_silent();
         let mut has_news = now >= due;
         for event in first.into_iter().chain(events.try_iter()) {
             has_news |= self.handle_event(event, now)?;
@@ -187,7 +193,7 @@ impl DataPlane {
         self.dequeue_orders(now);
         self.send_probes(now);
 
-        if now >= self.schedule.due || silent_gateways != self.gateways.unreachable() {
+        if now >= self.schedule.due || silent_gateways != self.gateways.list_silent() {
             self.run_pass(now);
             has_news = true;
         }
@@ -227,8 +233,8 @@ impl DataPlane {
                 self.backlog.push(*order, &self.orders, now);
                 self.received = id;
             }
-            Event::AddressClaimed(address, mac) => {
-                return Continue(self.handle_address_claim(address, mac, now));
+            Event::AddressClaimed(claim) => {
+                return Continue(self.handle_address_claim(claim, now));
             }
             Event::Leased(is_leased) => {
                 self.is_leased = is_leased;
@@ -246,16 +252,26 @@ impl DataPlane {
     }
 
     /// Returns whether another host has claimed one of this Node's addresses.
-    fn handle_address_claim(&mut self, address: IpAddr, mac: Mac, now: Instant) -> bool {
-        self.gateways.handle_reply(address);
-
-        let is_foreign = || {
+    fn handle_address_claim(&mut self, claim: AddressClaim, now: Instant) -> bool {
+        let AddressClaim {
+            address,
+            mac,
+            addressee,
+        } = claim;
+        let is_own = |mac| {
             self.network
                 .links
                 .values()
-                .all(|link| link.mac != Some(mac))
+                .any(|link| link.mac == Some(mac))
         };
-        let Some(claim) = self.claims.all.get_mut(&address).filter(|_| is_foreign()) else {
+        let is_reply = match addressee {
+            Addressee::Everyone => false,
+            Addressee::Host(mac) => is_own(mac),
+            Addressee::ThisNode => true,
+        };
+        self.gateways.handle_claim(address, is_reply);
+
+        let Some(claim) = self.claims.all.get_mut(&address).filter(|_| !is_own(mac)) else {
             return false;
         };
         if claim.handle_conflict(mac, now) {
@@ -318,7 +334,9 @@ impl DataPlane {
     }
 
     fn send_probes(&mut self, now: Instant) {
-        self.gateways.send_probes(&self.lan, now);
+        let traffic = self.reporter.next.report.traffic.as_ref();
+        self.gateways
+            .send_probes(&self.lan, now, || list_answered(&self.netfilter, traffic));
 
         // All replies up to now have been handled, so a claim that is clear now had no conflict.
         if self.is_leased && self.claims.send_frames(&self.lan, now, |_| true) {
@@ -337,6 +355,12 @@ impl DataPlane {
         let is_broken = self
             .schedule
             .record_pass(now, now.elapsed(), error.is_some());
+        if self
+            .resolving_since
+            .is_some_and(|since| now < since + RESOLVE_TIMEOUT)
+        {
+            self.schedule.advance_to(now + RESOLVE_TIMEOUT / 10);
+        }
         if let Some(due) = self.claims.advertiser.next_deadline(now) {
             self.schedule.advance_to(due);
         }
@@ -354,4 +378,17 @@ fn list_unanswered(report: &v1::TrafficReport) -> BTreeSet<(IpAddr, &str, Step)>
     unanswered
         .filter_map(|it| Some((it.address.parse().ok()?, it.pod_node.as_str(), it.step())))
         .collect()
+}
+
+/// The egress IPs that have just got a reply from beyond their LAN. While new connections get none,
+/// it may be a retransmission of a server that no longer hears the Pod.
+fn list_answered(netfilter: &Netlink, traffic: Option<&v1::TrafficReport>) -> BTreeSet<IpAddr> {
+    // An agent that does not forward has no such set.
+    let mut answered = nft::read_expiries(netfilter, INET, ANSWERED).unwrap_or_default();
+    for (address, _, step) in traffic.into_iter().flat_map(list_unanswered) {
+        if step == Step::Answered {
+            answered.remove(&address);
+        }
+    }
+    answered.into_keys().collect()
 }

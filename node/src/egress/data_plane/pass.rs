@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tracing::info;
 
-use super::DataPlane;
+use super::{DataPlane, RESOLVE_TIMEOUT};
 use crate::egress::announce::{Claim, Phase};
 use crate::egress::checks::{self, Settings};
 use crate::egress::desired_state::DesiredState;
@@ -157,6 +157,11 @@ impl DataPlane {
         network
             .outward_veths
             .extend(self.network.outward_veths.iter().filter(is_port));
+        self.is_settled &= network.outward_veths == self.network.outward_veths;
+
+        let is_resolving = bridge_ports::resolve_next_hops(&network, &nodes);
+        self.resolving_since =
+            is_resolving.then(|| self.resolving_since.unwrap_or_else(Instant::now));
         self.network = network;
         Ok(())
     }
@@ -301,12 +306,15 @@ impl DataPlane {
     }
 
     fn import_connections(&mut self, plan: &mut Plan, taken: &[IpAddr]) -> io::Result<()> {
-        let Some(forwarder) = &self.forwarder else {
+        let Some(forwarder) = &mut self.forwarder else {
             return Ok(());
         };
+        forwarder.remove_leftovers(&self.netfilter, plan)?;
 
-        if forwarder.import_connections(&self.netfilter, plan, &mut self.claims)? {
-            self.stop_at_failpoint("imported", taken);
+        if forwarder.import_connections(&self.netfilter, plan, &mut self.claims)?
+            && !taken.is_empty()
+        {
+            self.failpoints.stop_if_set("imported");
         }
         forwarder.choose_ports(plan, &mut self.claims);
         Ok(())
@@ -388,10 +396,11 @@ impl DataPlane {
 
     fn check_health(&mut self, plan: &Plan, routing: &Routing) -> io::Result<()> {
         self.gateways.choose_targets(&self.node, plan);
+        let gateways = self.gateways.list_findings();
         let tunnel_error = routing.tunnel.as_ref().and_then(|it| it.as_ref().err());
         let settings = Settings {
             sysctl: &checks::read_sysctl,
-            silent_gateways: &self.gateways.list_unconfirmed(),
+            silent_gateways: &gateways.unconfirmed,
             advertising: self.claims.advertiser.status(Instant::now()),
             forwarding: self
                 .forwarder
@@ -408,7 +417,13 @@ impl DataPlane {
             .report
             .health
             .insert(plan.check_health(&self.node, &settings));
-        health.gateway_faults = self.gateways.describe_faults();
+        health.gateway_faults = gateways.faults;
+        if self
+            .resolving_since
+            .is_none_or(|since| since.elapsed() > RESOLVE_TIMEOUT)
+        {
+            health.warnings.extend(plan.check_bridge_uplinks());
+        }
         health
             .warnings
             .extend(self.claims.describe_duplicates(Instant::now()));

@@ -21,6 +21,8 @@ use crate::netlink::{tunnel, vlan};
 /// a reply takes the CNI's route, until the Pod sends again.
 const TO_NODE: &str = "connections-to-node";
 const TO_NODE_TIMEOUT: Duration = Duration::from_mins(5);
+/// Bits of `ct state`.
+const NEW_OR_INVALID: [u8; 4] = 0b1001u32.to_ne_bytes();
 const RESETTING: &str = "resetting";
 /// The set of the egress IPs whose replies have come to this Node by mistake, and the chain that
 /// drops those.
@@ -148,6 +150,7 @@ impl Plan<'_> {
             .equals(Field::Direction, ORIGINAL)
             .jump("to-node");
         self.add_vip_chains(table);
+        self.add_static_guard(table);
         let input = foreign
             .into_iter()
             .chain([to_node])
@@ -202,6 +205,36 @@ impl Plan<'_> {
             .chain(redirects)
             .chain(tickles.concat());
         table.add_chain("raw-output", Some(Hook::Reroute(-300)), rules.chain(errors));
+    }
+
+    /// Another program moves a static egress IP, so a Node has it before it has its connections. It
+    /// must neither reset those nor track them as inbound ones.
+    fn add_static_guard(&self, table: &mut Table) {
+        if self.orders.static_ips.is_empty() {
+            return;
+        }
+
+        table.add_set("static", self.orders.static_ips.iter().copied());
+        let unknown = for_both_families(|rule| {
+            rule.has_any_of(Field::State, NEW_OR_INVALID)
+                .in_set(Destination, "static")
+                .not_in_set(Source, "internal")
+                .goto("to-socket")
+        });
+        // IPVS has neither sockets nor conntrack entries, and takes its packets at priority 99.
+        table.add_chain("static-guard", Some(Hook::Filter(LocalIn, 110)), unknown);
+        table.add_chain(
+            "to-socket",
+            None,
+            [
+                Rule::any().has_socket().accept(),
+                Rule::any()
+                    .l4proto(TCP)
+                    .has_none_of(TCP_FLAGS, SYN)
+                    .discard(),
+                Rule::any().l4proto(UDP).discard(),
+            ],
+        );
     }
 
     /// Lets the Pods of other Nodes reach this Node's other addresses, such as a VIP, which their

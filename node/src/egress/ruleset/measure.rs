@@ -1,7 +1,7 @@
 //! Counts new connections where they enter this Node, where they leave it, and when they are
 //! answered.
 //!
-//! The packets of established connections reach none of these rules: they pass no NAT chain, and
+//! The packets of established connections reach no counter: they pass no NAT chain, and
 //! the other chains branch here only until conntrack calls a connection assured.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use netlink_packet_netfilter::nftables::MetaKey;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
-use super::{CONFIRMED, RELATED, REPLY, for_both_families};
+use super::{ASSURED, CONFIRMED, RELATED, REPLY, for_both_families};
 use crate::bgp;
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, Verdict};
@@ -39,6 +39,10 @@ pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// session.
 pub const BGP_ROUTERS: &str = "bgp-routers";
 pub const BGP_ROUTER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The set of the egress IPs that have just got a reply from beyond their LAN.
+pub const ANSWERED: &str = "answered";
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The traffic of one Node's Pods through one egress IP. This Node is the Pods' Node, the Egress
 /// Node, or both.
@@ -80,6 +84,35 @@ impl Plan<'_> {
             .flat_map(|pod| pod.paths.values().map(move |path| (pod, path)));
         all.filter_map(|(pod, path)| Some((PathId::from_path(pod, path)?, path.is_realised)))
             .collect()
+    }
+
+    /// Returns the rules for replies that fill [`ANSWERED`].
+    pub(super) fn add_answer_chain(&self, table: &mut Table) -> [Rule; 2] {
+        let subnets = self.leased_ips().filter_map(|address| {
+            let of_pool = self.orders.assignments[&address].gateway.parse().ok();
+            of_pool
+                .or_else(|| Some(self.network.find_lan_address(address)?.network))
+                .as_ref()
+                .map(ipnet::IpNet::trunc)
+        });
+        table.add_interval_set("on-link", &subnets.collect());
+        table.add_map(ANSWERED, SetKind::Dynamic, []);
+
+        // A server may stream UDP for ever without hearing the Pod.
+        let record = |rule: Rule| {
+            rule.not_in_set(Field::Source, "on-link")
+                .has_none_of(Field::State, RELATED)
+                .add_to_set(ReplyDestination, ANSWERED, Some(ANSWER_TIMEOUT))
+        };
+        let of_tcp = for_both_families(|rule| record(rule.l4proto(TCP)));
+        let early = for_both_families(|rule| record(rule.has_none_of(Field::Status, ASSURED)));
+        table.add_chain("record-answer", None, [of_tcp, early].concat());
+
+        for_both_families(|rule| {
+            rule.in_set(ReplyDestination, "held")
+                .not_in_set(ReplyDestination, ANSWERED)
+                .jump("record-answer")
+        })
     }
 
     pub(super) fn add_counters(&self, table: &mut Table) {

@@ -30,7 +30,7 @@ use netlink_packet_netfilter::NetfilterProtoFamily;
 use self::dispatch::BYPASS_CHAIN;
 pub use self::guard::{MISDIRECTED, MISDIRECTED_TIMEOUT, build_nat_hook_table, build_reset_set};
 pub use self::measure::{
-    ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, PathId,
+    ANSWERED, ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, PathId,
 };
 pub use self::ports::could_burst_overflow_block;
 pub use self::unknown::{

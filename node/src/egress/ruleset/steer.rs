@@ -9,6 +9,7 @@ use super::{
     ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED,
     accept_unselected_pods, exit_chain_name, for_both_families,
 };
+use crate::egress::cooling_ports;
 use crate::egress::options::RouteClass;
 use crate::egress::plan::{Path, Plan, Verdict};
 use crate::netlink::conntrack::TCP;
@@ -107,7 +108,21 @@ impl Plan<'_> {
                 .not_in_set(OriginalSource, "fenced")
                 .goto("stray")
         });
-        table.add_chain("replies", None, [remote, local, former].concat());
+        table.add_interval_set(
+            "placeholders",
+            &cooling_ports::CLIENTS.into_iter().collect(),
+        );
+        let late = for_both_families(|rule| {
+            rule.in_set(ReplyDestination, "carried")
+                .in_set(Destination, "placeholders")
+                .discard()
+        });
+        let answers = self.add_answer_chain(table);
+        table.add_chain(
+            "replies",
+            None,
+            [answers, remote, local, late, former].concat(),
+        );
 
         let mut rules = vec![Rule::any().equals(Field::Direction, REPLY).accept()];
         // A connection to a VIP of this Node never leaves it, so it must not count as one that

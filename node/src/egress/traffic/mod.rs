@@ -20,6 +20,7 @@ use tracing::warn;
 
 use self::daemons::Daemons;
 use self::paths::{Counts, Example, PathTracker, STALL_EXPIRY, STALL_GRACE};
+use super::cooling_ports::is_placeholder;
 use super::plan::{FullBlock, Plan};
 use super::ruleset::{
     ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, INET,
@@ -27,7 +28,7 @@ use super::ruleset::{
 };
 use super::state::State;
 use crate::bgp;
-use crate::netlink::conntrack::{self, Connection};
+use crate::netlink::conntrack::{self, Connection, Entry};
 use crate::netlink::nft;
 use crate::netlink::nft::Count;
 use crate::netlink::ranges::Ranges;
@@ -327,6 +328,14 @@ impl Monitor {
         } else {
             Connection::list(netlink, is_relevant)?
         };
+        let crowded = ports::find_crowded_placeholders(&connections);
+        if !crowded.is_empty() {
+            let must_go = |it: &Connection| {
+                is_placeholder(it) && crowded.contains(&(it.source.ip(), it.server))
+            };
+            Entry::remove_all(netlink, &Entry::list(netlink, must_go)?)?;
+        }
+
         self.latest.full_blocks = ports::find_full_blocks(&connections, &targets.blocks);
         let has_failures = self
             .nat_failures

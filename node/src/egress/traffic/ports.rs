@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
+use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts, is_in_block};
 use holdfast_api::v1::traffic_report::Exhaustion;
 
+use crate::egress::cooling_ports::is_placeholder;
 use crate::egress::plan::FullBlock;
 use crate::egress::ruleset::could_burst_overflow_block;
 use crate::netlink::conntrack::Connection;
@@ -13,6 +14,8 @@ use crate::netlink::ranges::Ranges;
 
 /// NAT tries only some ports of a range, and begins to fail at this percentage.
 const USABLE_PERCENT: usize = 80;
+/// Half of the shared ports that a Node uses.
+const CROWDED: usize = 8_064;
 
 /// `blocks` has the block of each local Pod, by destination.
 pub fn find_full_blocks(
@@ -36,6 +39,17 @@ pub fn find_full_blocks(
                 .or_default() += 1;
         }
     }
+
+    let placeholders = connections.iter().filter(|it| is_placeholder(it));
+    let cooling: BTreeSet<_> = placeholders
+        .map(|it| (it.server, it.source.port()))
+        .collect();
+    for ((_, server, range), count) in &mut used {
+        *count += cooling
+            .range((*server, *range.start())..=(*server, *range.end()))
+            .count();
+    }
+
     let full = used
         .into_iter()
         .filter(|((.., range), count)| could_burst_overflow_block(range, *count));
@@ -83,4 +97,22 @@ pub fn find_exhausted(connections: &[Connection], hosted: &BTreeSet<IpAddr>) -> 
             })
         });
     exhausted.collect()
+}
+
+/// The egress IPs and servers whose shared ports are too scarce for their placeholders.
+pub fn find_crowded_placeholders(
+    connections: &[Connection],
+) -> BTreeSet<(IpAddr, std::net::SocketAddr)> {
+    let shared = connections
+        .iter()
+        .filter(|it| is_in_block(it.source.port(), SHARED_BLOCK));
+    let mut used = HashMap::<_, usize>::new();
+    for it in shared.clone() {
+        *used.entry((it.source.ip(), it.server)).or_default() += 1;
+    }
+
+    let cooling = shared
+        .filter(|it| is_placeholder(it))
+        .map(|it| (it.source.ip(), it.server));
+    cooling.filter(|key| used[key] >= CROWDED).collect()
 }

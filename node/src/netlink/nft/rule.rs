@@ -199,6 +199,15 @@ impl Rule {
         self.load(field).dynset(NFT_DYNSET_OP_DELETE, set, None)
     }
 
+    /// `socket transparent <= 1`, which holds for any socket, including one that listens.
+    pub fn has_socket(self) -> Rule {
+        self.push_raw(
+            "socket",
+            vec![u32_attribute(1, 0), u32_attribute(2, NFT_REG_1)],
+        )
+        .compare(Operator::LessThanEqual, [1])
+    }
+
     pub fn l4proto(self, protocol: u8) -> Rule {
         self.equals(Field::Meta(MetaKey::L4Proto), [protocol])
     }
