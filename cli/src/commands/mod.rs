@@ -350,7 +350,7 @@ impl Verb {
             Verb::History(it) => history::run(&it.arguments, it.verb).await,
             Verb::Explain(it) => explain::run(&it.arguments, it.verb).await,
             Verb::Watch(it) => watch::run(&it.arguments, it.verb).await,
-            Verb::Drain(it) => it.verb.run(&it.arguments).await,
+            Verb::Drain(it) => operate::drain_node(it.verb, &it.arguments).await,
             Verb::Undrain(it) => it.verb.run(&it.arguments).await,
             Verb::Pin(it) => it.verb.run(&it.arguments).await,
             Verb::Unpin(it) => it.verb.run(&it.arguments).await,

@@ -4,8 +4,14 @@ use std::net::IpAddr;
 
 use clap::Args;
 use holdfast_api::v1::{self, command::Action};
+use holdfast_api::{Client, ClientError};
 
+use super::arguments::{ClientArguments, ReadOptions};
+use super::gateway::leader_client;
 use super::names::parse_address;
+use super::output;
+use super::proposal::{Target, WithDryRun};
+use crate::failure::Failure;
 
 /// See `holdfast drain --help`.
 #[derive(Args, Clone, Debug)]
@@ -23,6 +29,70 @@ impl From<DrainArgs> for Action {
             node: args.node,
             force: args.force,
         })
+    }
+}
+
+/// The ledger refuses a drain that strands an IP of a pool. Only the leader knows where static IPs
+/// are, so it is asked first.
+pub async fn drain_node(
+    drain: WithDryRun<DrainArgs>,
+    arguments: &ClientArguments,
+) -> Result<(), Failure> {
+    let client = arguments.client().await?;
+    let DrainArgs { node, force } = drain.args.clone();
+    let tied = list_tied_ips(
+        &leader_client(arguments, &client, ReadOptions::default()),
+        &node,
+    )
+    .await;
+    let warning = match &tied {
+        Ok(ips) => (!ips.is_empty()).then(|| {
+            format!(
+                "no other Node can host static egress IP {}, so a drain stops its traffic",
+                ips.join(", ")
+            )
+        }),
+        // A drain is also the remedy for a gateway that is stuck.
+        Err(error) => Some(format!("static egress IPs were not checked: {error}")),
+    };
+
+    let mut target = Target::new(client, drain.dry_run).await?;
+    let results = match warning {
+        Some(why) if tied.is_ok() && !force => vec![build_refusal(node, &why)],
+        warning => {
+            let results = target.propose(drain.args.into()).await?;
+            if let Some(text) = warning {
+                output::eprint_line(format_args!("warning: {text}"));
+            }
+            results
+        }
+    };
+    target.print_outcome(arguments.output, &results, |result| result.text.clone())
+}
+
+async fn list_tied_ips(leader: &Client, node: &str) -> Result<Vec<String>, ClientError> {
+    let addresses = leader.describe(v1::DescribeRequest {}).await?.addresses;
+    let tied = addresses
+        .iter()
+        .filter(|ip| ip.is_tied_to_node && ip.node == node);
+    Ok(tied
+        .map(|ip| format!("{} (Egress {})", ip.address, ip.egress))
+        .collect())
+}
+
+fn build_refusal(node: String, why: &str) -> v1::CommandResult {
+    let text = format!("{why}: move the IP to another Node first, or pass --force");
+    v1::CommandResult {
+        kind: "Node".to_owned(),
+        name: node,
+        result: "refused".to_owned(),
+        refusal: Some(v1::Reason {
+            code: "NoRoom".to_owned(),
+            text: text.clone(),
+            ..v1::Reason::default()
+        }),
+        text,
+        ..v1::CommandResult::default()
     }
 }
 
