@@ -40,7 +40,35 @@ fn render_copies(sh: &Shell) -> Result<Vec<(String, String)>> {
             format!("# `cargo xtask generate` copies this from deploy/{source}.\n{text}"),
         ))
     };
-    sources.lines().map(render).collect()
+    sources
+        .lines()
+        .map(render)
+        .chain([render_variables(sh)])
+        .collect()
+}
+
+/// The variables that each value of the chart can set, so that it can warn of a misplaced one.
+fn render_variables(sh: &Shell) -> Result<(String, String)> {
+    let source = "docs/reference/options.md";
+    let page = sh.read_file(source)?;
+
+    let mut lines = vec![format!(
+        "# `cargo xtask generate` takes these from {source}."
+    )];
+    for (value, title) in [("options", "Controller\n"), ("agent.options", "Agent\n")] {
+        let section = page
+            .split("\n## ")
+            .filter(|section| section.starts_with(title));
+        let cells = section
+            .flat_map(str::lines)
+            .filter_map(|row| row.split(" | ").nth(1));
+        let variables = cells
+            .map(|cell| cell.trim_matches('`'))
+            .filter(|name| name.starts_with("HOLDFAST_"));
+        lines.push(format!("{value}:"));
+        lines.extend(variables.map(|name| format!("  - {name}")));
+    }
+    Ok((format!("{FILES}/variables.yaml"), lines.join("\n") + "\n"))
 }
 
 /// Writes the copies.

@@ -488,6 +488,32 @@ fn an_upgrade_keeps_the_claim_template() {
 }
 
 #[test]
+fn a_variable_of_the_other_program_gets_a_warning() {
+    let control_plane = new_control_plane();
+    let operator = Operator {
+        control_plane: &control_plane,
+        helm: HELMS[0],
+    };
+    let values = [
+        "options.HOLDFAST_EGRESS_EXCEPT=10.0.0.0/8",
+        "options.HOLDFAST_POLICY=spread",
+        "agent.options.HOLDFAST_POLICY=spread",
+    ]
+    .join(",");
+    let notes = operator.run(&format!("{INSTALL} --set agent.enabled=true,{values}"));
+    let warned = notes
+        .lines()
+        .filter_map(|line| Some(line.split_once(" has no effect there")?.0));
+    assert_eq!(
+        Vec::from_iter(warned),
+        [
+            "WARNING: agent.options.HOLDFAST_POLICY",
+            "WARNING: options.HOLDFAST_EGRESS_EXCEPT"
+        ]
+    );
+}
+
+#[test]
 fn networks_without_ipam_get_a_warning_and_the_replicas_stay_in_the_host_network() {
     let control_plane = new_control_plane();
     let operator = Operator {

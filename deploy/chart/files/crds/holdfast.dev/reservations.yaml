@@ -43,7 +43,7 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Free addresses set aside for scaling up
+    - description: Free addresses left for scaling up
       jsonPath: .status.headroom
       name: Headroom
       priority: 1
@@ -111,7 +111,7 @@ spec:
                   type: object
                 type: array
               headroom:
-                description: Free addresses set aside for scaling up.
+                description: Free addresses left for scaling up.
                 type: string
               holdfast:
                 description: The ledger version that this status reflects.
