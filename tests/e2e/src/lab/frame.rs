@@ -5,8 +5,9 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::time::SystemTime;
 
 use etherparse::PacketBuilder;
+use holdfast_announce::frame;
 
-use super::host::{PARTNER, is_of_pools, mac};
+use super::host::{Host, PARTNER, is_of_pools, mac};
 
 const OBSERVER: [u8; 6] = mac(9);
 const ROUTER: [u8; 6] = mac(0);
@@ -120,4 +121,15 @@ pub fn question(address: IpAddr) -> Vec<u8> {
             frame
         }
     }
+}
+
+/// What a router sends whether or not it hears a Node: it asks for an absent host, and advertises
+/// itself.
+pub fn build_router_chatter() -> [Vec<u8>; 2] {
+    let [four, six] = Host::Router.addresses();
+    [
+        frame::solicitation(ROUTER, four, IpAddr::from([10, 88, 9, 9])),
+        frame::announcement(ROUTER, six),
+    ]
+    .map(|built| built.expect("it is short"))
 }

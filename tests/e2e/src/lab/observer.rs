@@ -10,7 +10,7 @@ use nix::sys::socket::{
 };
 use nix::sys::time::TimeSpec;
 
-use super::frame::{Content, Frame, question};
+use super::frame::{Content, Frame, build_router_chatter, question};
 use super::host::{MAIN, is_of_pools, mac};
 use super::ticker::Ticker;
 use super::wait::{as_soon_as, until};
@@ -137,6 +137,11 @@ impl State {
             socket::send(self.socket.as_raw_fd(), frame, MsgFlags::empty()).is_ok()
         };
         let has_asked = self.questions.iter().all(is_sent);
+        if self.rounds.is_multiple_of(100) {
+            for frame in &build_router_chatter() {
+                is_sent(frame);
+            }
+        }
         self.rounds += u64::from(has_asked);
         self.receive();
         self.pause

@@ -6,9 +6,11 @@
 
 mod addresses;
 mod bgp;
+mod chaos;
 mod cilium;
 mod connections;
 mod explain;
+mod fabric;
 mod fencing;
 mod health;
 mod hosts;
@@ -152,6 +154,18 @@ const NETWORKS: &[Case<Lab>] = &[
     case!(cilium::a_policy_names_only_the_node_that_hosts_its_ip),
 ];
 
+const SITES: &[Case<Lab>] = &[
+    case!(fabric::a_switch_that_answers_for_a_dead_host_blocks_nothing),
+    case!(fabric::an_ip_leaves_a_node_without_a_route_but_not_one_with_two),
+    case!(fabric::forwarded_replies_prove_a_gateway_that_ignores_probes),
+    case!(fabric::a_connection_survives_the_return_to_a_node_that_died_before_its_sweep),
+    case!(fabric::a_new_pod_gets_no_port_of_a_deleted_one),
+    case!(fabric::a_vip_moves_under_a_download_and_a_drain_does_not_take_it),
+    case!(fabric::ready_is_false_while_a_missing_agent_strands_its_pods),
+    case!(fabric::calicos_pools_are_exempt_unless_they_are_disabled_and_empty),
+    case!(chaos::traffic_and_status_survive_random_faults),
+];
+
 /// These bound the time of a move, with all the agents' work. Beside another suite on two cores, a
 /// data plane waits four times as long for a core as it runs.
 const TIMED: &[Case<Lab>] = &[
@@ -165,6 +179,7 @@ fn main() -> ExitCode {
         Suite::new("traffic", TRAFFIC),
         Suite::new("failover", FAILOVER),
         Suite::new("networks", NETWORKS),
+        Suite::new("sites", SITES),
         Suite::new("timed", TIMED).alone(),
     ])
 }

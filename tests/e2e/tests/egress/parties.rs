@@ -13,7 +13,7 @@ use holdfast_e2e::lab::wait::until;
 use serde_json::json;
 
 /// Adds an nftables table with one rule, until the change is undone.
-fn add_rule(lab: &mut Lab, host: Host, table: &str, hook: &str, rule: &str) {
+pub fn add_rule(lab: &mut Lab, host: Host, table: &str, hook: &str, rule: &str) {
     let add = format!("nft 'table {table} {{ chain c {{ type {hook}; {rule}; }}; }}'");
     lab.change(host, &add, &format!("nft delete table {table}"));
 }

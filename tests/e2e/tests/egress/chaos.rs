@@ -1,0 +1,273 @@
+//! Random faults under TCP and UDP flows of both families, behind a switch that suppresses ARP.
+//!
+//! After each fault, the Nodes have taken turns with each IP, no reply has reached another Pod, the
+//! connections of the Pods that were not struck make progress, and `Ready` matches the traffic.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::{SocketAddr, UdpSocket};
+use std::time::{Duration, Instant};
+
+use holdfast_e2e::harness::Kind;
+use holdfast_e2e::lab::Lab;
+use holdfast_e2e::lab::cut::Cut;
+use holdfast_e2e::lab::host::Host::{Outside, Pod};
+use holdfast_e2e::lab::host::{NODES, PARTNER, SECOND, SELECTED};
+use holdfast_e2e::lab::route::{Connection, Route, expect_sources, expect_usual_sources};
+use holdfast_e2e::lab::ticker::Ticker;
+use holdfast_e2e::lab::wait::until;
+use holdfast_test_support::seed;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+
+use crate::fabric::{expect_ready, suppress_arp};
+
+/// Two Pods with one block of ports would share several.
+const FLOWS_PER_FAMILY: usize = 100;
+/// How long a server goes on sending to a silent client.
+const LATE_REPLIES: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Drain,
+    /// At a failpoint of the Node that gives the IP up, or of the one that takes it.
+    KillGiver(&'static str),
+    KillTaker(&'static str),
+    PowerCut,
+    Partition,
+    AbsentAgent,
+    RecreatedPod,
+}
+
+const FAULTS: [Fault; 11] = [
+    Fault::Drain,
+    Fault::KillGiver("released"),
+    Fault::KillGiver("unmapped"),
+    Fault::KillTaker("mapped"),
+    Fault::KillTaker("addressed"),
+    Fault::KillTaker("announced"),
+    Fault::PowerCut,
+    Fault::Partition,
+    Fault::AbsentAgent,
+    Fault::RecreatedPod,
+    Fault::RecreatedPod,
+];
+
+/// A Node, and how often its Pod was recreated.
+type Tag = [u8; 2];
+type LastHeard = HashMap<(SocketAddr, Tag), Instant>;
+
+struct Flow {
+    socket: UdpSocket,
+    tag: Tag,
+    answered_at: Option<Instant>,
+}
+
+struct Datagrams {
+    /// Each with the clients that it has heard lately.
+    servers: [(UdpSocket, LastHeard); 2],
+    flows: Vec<Flow>,
+    misdelivered: Vec<(Tag, Tag)>,
+}
+
+impl Datagrams {
+    fn exchange(&mut self) -> Duration {
+        let mut tag = Tag::default();
+        for flow in &mut self.flows {
+            while flow.socket.recv(&mut tag).is_ok() {
+                flow.answered_at = Some(Instant::now());
+                self.misdelivered
+                    .extend((tag != flow.tag).then_some((tag, flow.tag)));
+            }
+
+            drop(flow.socket.send(&flow.tag));
+            for (server, clients) in &mut self.servers {
+                while let Ok((_, source)) = server.recv_from(&mut tag) {
+                    clients.insert((source, tag), Instant::now());
+                }
+            }
+        }
+
+        for (server, clients) in &mut self.servers {
+            clients.retain(|_, heard| heard.elapsed() < LATE_REPLIES);
+            for (source, tag) in clients.keys() {
+                drop(server.send_to(tag, source));
+            }
+        }
+        Duration::from_millis(300)
+    }
+}
+
+struct Run<'a> {
+    lab: &'a mut Lab,
+    random: StdRng,
+    datagrams: Ticker<Datagrams>,
+    /// By the Node of their Pod.
+    connections: BTreeMap<u8, Vec<Connection>>,
+    recreations: BTreeMap<u8, u8>,
+}
+
+fn bind(address: std::net::IpAddr) -> UdpSocket {
+    let socket = UdpSocket::bind((address, 0)).expect("binds");
+    socket.set_nonblocking(true).expect("it need not block");
+    socket
+}
+
+impl Run<'_> {
+    fn start_flows(&mut self, node: u8) {
+        let pod = Pod(node, 'a');
+        expect_sources(&[pod], SECOND);
+        self.connections.insert(
+            node,
+            Route::to_partner(&[pod])
+                .into_iter()
+                .map(Route::connect)
+                .collect(),
+        );
+
+        let tag = [node, self.recreations.get(&node).copied().unwrap_or(0)];
+        let Datagrams { servers, flows, .. } = &mut *self.datagrams.state();
+        let ends = servers
+            .iter()
+            .zip(pod.addresses())
+            .cycle()
+            .take(2 * FLOWS_PER_FAMILY);
+        pod.enter(|| {
+            for ((server, _), own) in ends {
+                let socket = bind(own);
+                socket
+                    .connect(server.local_addr().expect("it is bound"))
+                    .expect("it has a route");
+                flows.push(Flow {
+                    socket,
+                    tag,
+                    answered_at: None,
+                });
+            }
+        });
+    }
+
+    fn stop_flows(&mut self, node: u8) {
+        self.connections.remove(&node);
+        self.datagrams
+            .state()
+            .flows
+            .retain(|flow| flow.tag[0] != node);
+    }
+
+    fn strike(&mut self, fault: Fault) {
+        let address = SECOND[self.random.random_range(0..2)];
+        let host = self.lab.replicas.carriers()[&address];
+        let other = (host + self.random.random_range(0..3_u8)) % 4 + 1;
+        println!("{fault:?}: {address} is on node{host}, and the other is node{other}");
+
+        let expect_move = |lab: &Lab| lab.replicas.expect_realised(&SECOND, |node| node != host);
+        match fault {
+            Fault::Drain => {
+                self.lab.replicas.holdfast(&format!("drain node{host}"));
+                expect_move(self.lab);
+                self.lab.replicas.holdfast(&format!("undrain node{host}"));
+            }
+            Fault::KillGiver(step) | Fault::KillTaker(step) => {
+                let victim = if matches!(fault, Fault::KillGiver(_)) {
+                    host
+                } else {
+                    other
+                };
+                self.lab.agent(victim).stop_at(step);
+                self.lab.replicas.pin("second", &[address], other);
+                self.lab.agent(victim).expect_stopped();
+                self.lab.agent(victim).kill();
+                self.lab.replicas.holdfast("unpin second");
+            }
+            Fault::PowerCut => {
+                // The switch's port stays up, as a VM's does.
+                self.stop_flows(host);
+                self.lab.agent(host).power_off();
+                expect_move(self.lab);
+            }
+            Fault::Partition => {
+                let cut = Cut::off_the_group(host);
+                expect_move(self.lab);
+                cut.mend();
+            }
+            Fault::AbsentAgent => {
+                self.lab.agent(host).kill();
+                expect_move(self.lab);
+                Route::new(Pod(host, 'a'), Outside, usize::from(address.is_ipv6()))
+                    .expect_dropped();
+                self.lab
+                    .objects
+                    .expect_denied("second", &["have no way out"]);
+                expect_ready(self.lab, "second", "False");
+            }
+            Fault::RecreatedPod => {
+                let node = self.random.random_range(1..=4);
+                let pod = Pod(node, 'a');
+                self.stop_flows(node);
+                self.lab.objects.delete(Kind::Pod, &pod.to_string());
+                expect_usual_sources(&[pod]);
+                self.lab
+                    .objects
+                    .create_pod(&pod.to_string(), pod, &pod.addresses());
+                *self.recreations.entry(node).or_default() += 1;
+            }
+        }
+    }
+
+    fn check_recovery(&mut self) {
+        self.lab.revive();
+        self.lab.expect_working_links();
+        self.lab.replicas.expect_realised(&SECOND, |_| true);
+        for node in NODES {
+            if !self.connections.contains_key(&node) {
+                self.start_flows(node);
+            }
+        }
+
+        // This is more than a window, so that an entry which misses it is of no use afterwards.
+        for connection in self.connections.values().flatten() {
+            connection.upload(300_000);
+            connection.download(300_000);
+        }
+        let now = Some(Instant::now());
+        let find_stuck = || {
+            self.datagrams
+                .state()
+                .flows
+                .iter()
+                .find(|flow| flow.answered_at < now)
+                .map(|flow| (flow.tag, flow.socket.local_addr()))
+        };
+        until("every flow is answered", find_stuck, Option::is_none);
+
+        assert_eq!(self.datagrams.state().misdelivered.first(), None);
+        expect_ready(self.lab, "second", "True");
+        self.lab.judge();
+    }
+}
+
+pub fn traffic_and_status_survive_random_faults(lab: &mut Lab) {
+    suppress_arp(lab);
+    lab.objects.create_egress("second", &SELECTED, SECOND);
+    let datagrams = Datagrams {
+        servers: PARTNER.map(|address| (Outside.enter(|| bind(address)), HashMap::new())),
+        flows: Vec::new(),
+        misdelivered: Vec::new(),
+    };
+    let mut run = Run {
+        lab,
+        random: StdRng::seed_from_u64(seed()),
+        datagrams: Ticker::start(datagrams, Datagrams::exchange),
+        connections: BTreeMap::new(),
+        recreations: BTreeMap::new(),
+    };
+    run.check_recovery();
+
+    let mut faults = FAULTS.repeat(2);
+    faults.shuffle(&mut run.random);
+    for fault in faults {
+        run.strike(fault);
+        run.check_recovery();
+    }
+}

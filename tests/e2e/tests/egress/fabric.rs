@@ -1,0 +1,293 @@
+//! Switches that suppress ARP, routers that are half deaf, and what a move leaves behind.
+
+use std::net::UdpSocket;
+use std::time::Duration;
+
+use holdfast_e2e::harness::Kind;
+use holdfast_e2e::lab::Lab;
+use holdfast_e2e::lab::host::Host::{self, Neighbour, Node, Outside, Pod, Router};
+use holdfast_e2e::lab::host::{Dual, MAIN, MANY, SECOND, SELECTED, V4, V6, ip};
+use holdfast_e2e::lab::objects::condition;
+use holdfast_e2e::lab::route::{Route, expect_sources, expect_usual_sources};
+use holdfast_e2e::lab::ticker::Ticker;
+use holdfast_e2e::lab::wait::until;
+use serde_json::json;
+
+use crate::parties::add_rule;
+
+const CLIENT: Host = Pod(1, 'a');
+
+/// The switch then answers from the router's cache. It would answer the observer, too, so use other
+/// IPs than those of `main`.
+pub fn suppress_arp(lab: &mut Lab) {
+    let [on, off] = ["on", "off"].map(|state| format!("for port in node{{1..4}} neighbour; do bridge link set dev $port neigh_suppress {state}; done"));
+    for address in MAIN {
+        Router.shell(&format!("ip neighbour flush {address}"));
+    }
+    lab.change(Router, &on, &off);
+}
+
+#[track_caller]
+pub fn expect_ready(lab: &Lab, egress: &str, status: &str) {
+    let ready = || condition(&lab.objects.get(Kind::Egress, egress), "Ready");
+    until(&format!("Ready is {status}"), ready, |it| {
+        it["status"] == status
+    });
+}
+
+/// How many of the addresses the probe of `holdfast-announce` finds on another host.
+fn count_conflicts(addresses: Dual) -> usize {
+    Pod(3, 'b').enter(|| {
+        holdfast_announce::probe::probe("eth0", &addresses, Duration::from_millis(150))
+            .expect("root may probe")
+            .1
+            .len()
+    })
+}
+
+pub fn a_switch_that_answers_for_a_dead_host_blocks_nothing(lab: &mut Lab) {
+    suppress_arp(lab);
+    Neighbour.change_addresses("add", SECOND);
+    for address in SECOND {
+        Route::to(Router, Neighbour, address).connect();
+    }
+    assert_eq!(count_conflicts(SECOND), 2);
+    lab.objects.create_egress("second", &[CLIENT], SECOND);
+    for address in SECOND {
+        lab.replicas.expect_obstacle(address, "02:88:00:00:00:05");
+    }
+
+    lab.objects.delete(Kind::Egress, "second");
+    expect_usual_sources(&[CLIENT]);
+    Neighbour.change_addresses("delete", SECOND);
+    assert_eq!(count_conflicts(SECOND), 0);
+
+    lab.objects.create_egress("second", &[CLIENT], SECOND);
+    lab.replicas.move_to("second", &SECOND, 2);
+    expect_sources(&[CLIENT], SECOND);
+    lab.agent(2).kill();
+    lab.replicas.expect_realised(&SECOND, |node| node != 2);
+    expect_sources(&[CLIENT], SECOND);
+}
+
+pub fn an_ip_leaves_a_node_without_a_route_but_not_one_with_two(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    let placed = lab.replicas.placements();
+    lab.change(
+        Node(2),
+        "ip route add ::/0 via fd88::dead metric 2000",
+        "ip route delete ::/0 via fd88::dead",
+    );
+    lab.change(
+        Node(2),
+        "ip route delete default",
+        "ip route add default via 10.88.0.1",
+    );
+
+    lab.replicas.expect_realised(&[MAIN[V4]], |node| node != 2);
+    expect_sources(&[CLIENT], MAIN);
+    lab.observer.watch_for(Duration::from_secs(4));
+    assert_eq!(lab.replicas.placements()[&MAIN[V6]], placed[&MAIN[V6]]);
+    assert_eq!(lab.replicas.warnings(2, &["no IPv4 route"]).len(), 1);
+
+    lab.undo_changes();
+    until(
+        "node2 has a route",
+        || lab.replicas.warnings(2, &["route"]),
+        Vec::is_empty,
+    );
+}
+
+pub fn forwarded_replies_prove_a_gateway_that_ignores_probes(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    let placed = lab.replicas.placements();
+    let chat = Ticker::start(Route::new(CLIENT, Outside, V6).connect(), |connection| {
+        connection.upload(1);
+        Duration::from_millis(200)
+    });
+
+    let probes = "ether saddr 02:88:00:00:00:02 ip6 daddr ff00::/8 drop";
+    add_rule(
+        lab,
+        Router,
+        "ip6 police",
+        "filter hook input priority 0",
+        probes,
+    );
+    lab.observer.watch_for(Duration::from_secs(18));
+    chat.state().download(1);
+    assert_eq!(lab.replicas.placements(), placed);
+}
+
+pub fn a_connection_survives_the_return_to_a_node_that_died_before_its_sweep(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    let connection = Route::new(CLIENT, Outside, V4).connect();
+    lab.agent(2).stop_at("unmapped");
+    lab.replicas.pin("main", &[MAIN[V4]], 3);
+    lab.agent(2).expect_stopped();
+    lab.agent(2).kill();
+
+    lab.revive();
+    lab.replicas.expect_realised(&[MAIN[V4]], |node| node == 3);
+    connection.upload(1 << 20);
+    connection.download(1 << 20);
+    lab.replicas.move_to("main", &MAIN, 2);
+    connection.upload(1);
+    connection.download(1);
+}
+
+/// Each Pod overflows its block, so the two compete for the shared ports.
+pub fn a_new_pod_gets_no_port_of_a_deleted_one(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    let servers = Outside.addresses().map(|address| {
+        Outside
+            .enter(|| UdpSocket::bind((address, 0)))
+            .expect("binds")
+    });
+    let open_flows = |pod: Host| {
+        let mut sources = std::collections::BTreeSet::new();
+        for (server, own) in servers.iter().zip(pod.addresses()) {
+            server
+                .set_read_timeout(Some(Duration::from_secs(5)))
+                .expect("Linux has it");
+            pod.enter(|| {
+                for port in 20_000..22_600 {
+                    let client = UdpSocket::bind((own, port)).expect("binds");
+                    client
+                        .send_to(b"x", server.local_addr().expect("it is bound"))
+                        .expect("sends");
+                    sources.insert(server.recv_from(&mut [0]).expect("no flow is refused").1);
+                }
+            });
+        }
+        sources
+    };
+
+    let before = open_flows(CLIENT);
+    lab.objects.delete(Kind::Pod, "pod1a");
+    lab.objects.relabel(Pod(2, 'b'), "pod1a");
+    expect_sources(&[Pod(2, 'b')], MAIN);
+    lab.agent(2).expect_renewals(2);
+    assert_eq!(open_flows(Pod(2, 'b')).intersection(&before).count(), 0);
+}
+
+pub fn a_vip_moves_under_a_download_and_a_drain_does_not_take_it(lab: &mut Lab) {
+    let vips = ["10.88.50.1", "fd88::50:1"].map(ip);
+    Node(2).change_addresses("add", vips);
+    lab.objects
+        .create_egress_with("static", &[Pod(3, 'a')], json!({"egressIPs": vips}));
+    expect_sources(&[Pod(3, 'a')], vips);
+    expect_ready(lab, "static", "True");
+    for words in [&["drain", "node2"][..], &["drain", "node2", "--dry-run"]] {
+        let refusal = lab.replicas.group.holdfast(words).expect(1).err;
+        assert!(refusal.contains("10.88.50.1"), "{refusal}");
+    }
+
+    // The server's data arrives before the next Node's agent can act.
+    let connections = [V4, V6].map(|family| Route::new(Pod(3, 'a'), Outside, family).connect());
+    lab.agent(1).stop_at("answered");
+    lab.agent(1).expect_stopped();
+    Node(2).change_addresses("delete", vips);
+    Node(1).change_addresses("add", vips);
+    Router.shell("ip neighbour flush 10.88.50.1; ip neighbour flush fd88::50:1");
+    std::thread::scope(|scope| {
+        for connection in &connections {
+            scope.spawn(|| connection.download(100_000));
+        }
+        lab.observer.watch(20);
+        lab.agent(1).process().go_on();
+    });
+
+    for vip in vips {
+        Route::to(Outside, Node(1), vip).connect().upload(1);
+    }
+    lab.replicas.holdfast("drain node1 --force");
+    lab.replicas.expect_obstacle(vips[V4], "is drained");
+}
+
+pub fn ready_is_false_while_a_missing_agent_strands_its_pods(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    lab.agent(1).expect_renewals(2);
+    lab.agent(1).kill();
+    lab.objects.expect_fault("main", "AgentMissing");
+    expect_ready(lab, "main", "True");
+    expect_sources(&SELECTED, MAIN);
+
+    lab.replicas.move_to("main", &MAIN, 3);
+    Route::new(CLIENT, Outside, V4).expect_dropped();
+    lab.objects
+        .expect_denied("main", &["node1 have no way out"]);
+    expect_ready(lab, "main", "False");
+
+    lab.replicas.kill_all();
+    lab.replicas.heal();
+    until(
+        "the next leader knows it",
+        || lab.replicas.describe().addresses,
+        |all| all.iter().any(|it| it.why_not.contains("no way out")),
+    );
+    lab.revive();
+    expect_ready(lab, "main", "True");
+}
+
+pub fn calicos_pools_are_exempt_unless_they_are_disabled_and_empty(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    lab.objects.create_pod("foreign", MANY, &[ip("172.20.0.7")]);
+    assert!(
+        lab.objects
+            .expect_fault("main", "UnknownPodRange")
+            .contains("172.20.0.7")
+    );
+
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let spec = json!({
+        "group": "crd.projectcalico.org",
+        "scope": "Cluster",
+        "names": {"kind": "IPPool", "plural": "ippools"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+    });
+    lab.objects.create(
+        Kind::Definition,
+        &json!({"metadata": {"name": "ippools.crd.projectcalico.org"}, "spec": spec}),
+    );
+    until(
+        "the CRD is served",
+        || {
+            condition(
+                &lab.objects
+                    .get(Kind::Definition, "ippools.crd.projectcalico.org"),
+                "Established",
+            )
+        },
+        |it| it["status"] == "True",
+    );
+
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for (name, cidr, disabled) in [
+        ("outside", "203.0.113.0/24", true),
+        ("new", "172.21.0.0/16", false),
+        ("old", "172.20.0.0/16", true),
+    ] {
+        let pool = json!({
+            "apiVersion": "crd.projectcalico.org/v1",
+            "kind": "IPPool",
+            "metadata": {"name": name},
+            "spec": {"cidr": cidr, "disabled": disabled},
+        });
+        std::fs::write(&file, pool.to_string()).expect("writes");
+        lab.control_plane
+            .kubectl(&[
+                "create",
+                "--raw=/apis/crd.projectcalico.org/v1/ippools",
+                "-f",
+                &file.path().to_string_lossy(),
+            ])
+            .expect(0);
+    }
+
+    lab.objects.expect_no_fault("main");
+    Node(2).shell("nft get element inet holdfast internal4 { 172.21.0.9 }");
+    expect_sources(&SELECTED, MAIN);
+    lab.objects
+        .delete(Kind::Definition, "ippools.crd.projectcalico.org");
+}
