@@ -96,7 +96,7 @@ pub fn no_other_node_blocks_or_captures_a_static_address(lab: &mut Lab) {
     // node2 is the incumbent until it has reported that it has obeyed.
     let has_rules = || {
         Node(2)
-            .shell("nft list ruleset")
+            .shell("nft list set inet holdfast carried4")
             .contains(&addresses[V4].to_string())
     };
     until("node2 has given the address up", has_rules, |it| !it);
@@ -106,7 +106,7 @@ pub fn no_other_node_blocks_or_captures_a_static_address(lab: &mut Lab) {
         .expect_obstacle(addresses[V4], "several Nodes have");
     lab.replicas.holdfast("drain node2");
     expect_on(lab, Some(1));
-    lab.replicas.holdfast("drain node1");
+    lab.replicas.holdfast("drain node1 --force");
     expect_on(lab, None);
     Route::new(Pod(3, 'a'), Outside, V4).expect_dropped();
 }

@@ -178,7 +178,9 @@ impl Run<'_> {
                 self.lab.replicas.pin("second", &[address], other);
                 self.lab.agent(victim).expect_stopped();
                 self.lab.agent(victim).kill();
-                self.lab.replicas.holdfast("unpin second");
+                self.lab
+                    .replicas
+                    .holdfast(&format!("unpin second --address {address}"));
             }
             Fault::PowerCut => {
                 // The switch's port stays up, as a VM's does.

@@ -179,7 +179,8 @@ fn main() -> ExitCode {
         Suite::new("traffic", TRAFFIC),
         Suite::new("failover", FAILOVER),
         Suite::new("networks", NETWORKS),
-        Suite::new("sites", SITES),
+        // A fourth lab beside those would starve all of them on two cores.
+        Suite::new("sites", SITES).alone(),
         Suite::new("timed", TIMED).alone(),
     ])
 }
