@@ -152,9 +152,15 @@ impl VersionUpgrader {
             .collect();
         match self
             .proposer
-            .propose_as_leader(commands, Instant::now() + self.timeout)
+            .propose_upgrade(to, commands, Instant::now() + self.timeout)
             .await
         {
+            Ok(ref proposed)
+                if let Some(Err(error)) =
+                    proposed.outcomes.iter().find(|outcome| outcome.is_err()) =>
+            {
+                tracing::warn!(rules = to, %error, "a command of the version upgrade was rejected");
+            }
             Ok(_) => {
                 tracing::info!(
                     rules = to,

@@ -6,6 +6,7 @@ use std::time::Instant;
 use holdfast_api::raft::v1 as pb;
 use holdfast_statemachine::Command;
 use holdfast_statemachine::codec::{self, Kind};
+use holdfast_statemachine::rules::Rules;
 use tokio::sync::watch;
 
 use super::gated::GatedCommands;
@@ -65,9 +66,35 @@ impl Proposer {
             .await
     }
 
+    /// As `propose_as_leader`, for the entry that raises the cluster version to `version`. All
+    /// members have said that they support it, so the entry may contain its commands.
+    pub(crate) async fn propose_upgrade(
+        &self,
+        version: Rules,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
+        let bytes = self.encode_within_limits(&commands)?.len();
+        self.propose_at_version(version, Arc::new(commands), bytes, deadline)
+            .await
+    }
+
     /// As `propose_as_leader`, for commands whose encoding is `bytes` long.
     pub(crate) async fn propose_encoded(
         &self,
+        commands: Arc<Vec<Command>>,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
+        let version = self.applied.borrow().rules;
+        self.propose_at_version(version, commands, bytes, deadline)
+            .await
+    }
+
+    /// Rejects the commands that are newer than `version`, and proposes the others.
+    async fn propose_at_version(
+        &self,
+        version: Rules,
         commands: Arc<Vec<Command>>,
         bytes: usize,
         deadline: Instant,
@@ -81,7 +108,7 @@ impl Proposer {
             });
         }
         self.watermark.check_space_for(&commands)?;
-        let gated = GatedCommands::new(&commands, self.applied.borrow().rules);
+        let gated = GatedCommands::new(&commands, version);
         let mut proposed = self
             .group_commit
             .propose(gated.remove_from(commands), bytes, deadline)
