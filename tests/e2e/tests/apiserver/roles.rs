@@ -184,6 +184,7 @@ async fn each_role_reaches_what_it_needs_and_no_agent_or_other_key() {
         "agent",
         "certs",
         "operator",
+        "own-volume",
         "self-repair",
         "viewer",
     ]
@@ -195,6 +196,15 @@ async fn each_role_reaches_what_it_needs_and_no_agent_or_other_key() {
         .expect("is there");
     let own_daemon_set = json!({"apiGroups": ["apps"], "resources": ["daemonsets"], "resourceNames": ["holdfast-agent"], "verbs": ["get"]});
     assert_eq!(of_agents["rules"], json!([own_daemon_set]));
+
+    let own_volume = of_kind("Role")
+        .find(|role| role["metadata"]["name"] == "holdfast-own-volume")
+        .expect("is there");
+    let claims: Vec<String> = (0..5)
+        .map(|ordinal| format!("data-holdfast-{ordinal}"))
+        .collect();
+    let rule = json!({"apiGroups": [""], "resources": ["persistentvolumeclaims"], "resourceNames": claims, "verbs": ["get"]});
+    assert_eq!(own_volume["rules"], json!([rule]));
 
     // The CA's key is read only on the Nodes of the replicas.
     let pod = |kind| {

@@ -225,8 +225,8 @@ async fn each_ordinal_has_its_address(replicas: &mut Pods) {
     cluster.apply(&[pod("single", "web-4", "")]);
     assert_eq!(
         cluster.running("single").await,
-        ["10.88.101.32"],
-        "it leaves the headroom alone"
+        ["10.88.101.99"],
+        "a new install allocates to such Pods from the top"
     );
     cluster.apply(&set(22));
     check(20..22).await;
@@ -412,8 +412,10 @@ async fn what_another_host_has_is_not_taken(replicas: &mut Pods) {
         }
     };
     router("add");
+    let mut crowded = pool("crowded", "10.88.1.1", "10.88.1.3", LAN);
+    crowded["metadata"]["annotations"]["holdfast.dev/allocation-order"] = json!("lowest");
     cluster.apply(&[
-        pool("crowded", "10.88.1.1", "10.88.1.3", LAN),
+        crowded,
         pool("shared-4", "10.88.103.1", "10.88.103.9", LAN),
         pool("shared-6", "fd88::103:1", "fd88::103:9", "fd88::1/64"),
     ]);
