@@ -696,3 +696,39 @@ async fn everything_is_written_though_every_third_write_is_refused_at_first() {
     recorder.never_fell();
     harness.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_are_written_unless_the_flag_turns_them_off() {
+    for is_enabled in [true, false] {
+        let harness = Fixture::empty()
+            .await
+            .start_group(&[&format!("--write-records={is_enabled}")]);
+        let _kubelet = Kubelet::of_harnesses(harness.api.client.clone(), Addresses::Reserved);
+        let space = harness.namespace("records").await;
+        let api = &harness.api;
+
+        api.create(
+            Kind::IpPool,
+            &pool("lan", &[cidr("10.2.2.0/24")], "10.2.2.1", 24),
+        )
+        .await;
+        api.create(Kind::StatefulSet, &set(&space, "db", 1, "lan"))
+            .await;
+        harness.runs(&space, "db", 0..1).await;
+        harness
+            .marker(&space, &format!("marker-{is_enabled}"))
+            .await;
+
+        for (kind, name) in [(Kind::StatefulSet, "db"), (Kind::Pod, "db-0")] {
+            let is_expected = |object: &Value| {
+                object["metadata"]["annotations"]["holdfast.dev/recorded-ips"].is_string()
+                    == is_enabled
+            };
+            api.until(kind, &space, name, "a record only if enabled", |object| {
+                object.is_some_and(is_expected)
+            })
+            .await;
+        }
+        harness.end().await;
+    }
+}

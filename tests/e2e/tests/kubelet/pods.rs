@@ -264,15 +264,15 @@ async fn other_main_plugins_and_a_second_network_work(replicas: &mut Pods) {
     assert!(reaches(cluster, 2, &cluster.running("macvlan-0").await[0]));
     assert_eq!(
         cluster.running("ptp-0").await,
-        ["10.90.0.2"],
+        ["10.90.0.9"],
         "the network's pools count, and not the Pod's"
     );
-    assert!(reaches(cluster, 1, "10.90.0.2"));
-    assert!(reaches(cluster, 2, &cluster.running("two-0").await[0]) && is_reachable("10.89.0.2"));
+    assert!(reaches(cluster, 1, "10.90.0.9"));
+    assert!(reaches(cluster, 2, &cluster.running("two-0").await[0]) && is_reachable("10.89.0.9"));
     let listed = replicas.holdfast("node attachments node1").expect(0).out;
     println!("{listed}");
     assert!(listed.lines().any(|line| {
-        ["two-0", "eth1", "storage", "10.89.0.2"]
+        ["two-0", "eth1", "storage", "10.89.0.9"]
             .iter()
             .all(|it| line.contains(it))
     }));
