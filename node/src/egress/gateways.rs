@@ -344,7 +344,7 @@ fn list_widest_routes_out<'a>(plan: &Plan<'a>, family: Family) -> Vec<&'a Route>
         .collect()
 }
 
-/// VPNs split the default route in two, and IPv6 may have 2000::/3 instead.
+/// VPNs split the default route in two, and IPv6 may have `2000::/3` instead.
 fn is_default(route: &Route) -> bool {
     route.destination.prefix_len() <= 3
 }

@@ -505,7 +505,7 @@ fn a_variable_of_the_other_program_gets_a_warning() {
         .lines()
         .filter_map(|line| Some(line.split_once(" has no effect there")?.0));
     assert_eq!(
-        Vec::from_iter(warned),
+        warned.collect::<Vec<_>>(),
         [
             "WARNING: agent.options.HOLDFAST_POLICY",
             "WARNING: options.HOLDFAST_EGRESS_EXCEPT"
