@@ -89,7 +89,9 @@ impl Mapping {
         let previous = before
             .filter(|it| mapping.has_same_egress(it))
             .and_then(|it| it.egress_ip);
-        mapping.egress_ip = if mapping.host_node.is_some() {
+        // An agent that starts during a move has only the plan to tell which IP the Pod had.
+        let is_inherited = pod.is_local && before.is_some_and(|it| it.uid.is_none());
+        mapping.egress_ip = if mapping.host_node.is_some() || is_inherited {
             path.source
         } else {
             previous
