@@ -151,7 +151,9 @@ pub fn a_new_pod_gets_no_port_of_a_deleted_one(lab: &mut Lab) {
                 .set_read_timeout(Some(Duration::from_secs(5)))
                 .expect("Linux has it");
             pod.enter(|| {
-                for port in 20_000..22_600 {
+                // The kernel keeps a port that is in the block, and gives up its search for a free
+                // one in a long run of used ones. So these are spread out, as ephemeral ports are.
+                for port in (1_024..).step_by(23).take(2_600) {
                     let client = UdpSocket::bind((own, port)).expect("binds");
                     client
                         .send_to(b"x", server.local_addr().expect("it is bound"))
