@@ -9,10 +9,12 @@ use serde_json::{Value, json};
 const PAGE: &str = include_str!("../../docs/reference/limits.md");
 
 /// The beginnings of the rows that bound no single declaration.
-const OTHERS: [&str; 11] = [
+const OTHERS: [&str; 13] = [
     "StatefulSets with reservations",
     "IPs of one Pod",
     "Attachments",
+    "Remembered IPs",
+    "IPs that the records",
     "Usable IPs of one range",
     "Size of an IPPool's status",
     "Blocks listed",
