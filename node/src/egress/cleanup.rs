@@ -28,6 +28,8 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     network
         .agent_addresses()
         .try_for_each(|it| routing::remove_address(&route, it.link, it.network.addr()))?;
+    // Without the tables, the packets that other Nodes still send here would leave without SNAT.
+    tunnel::remove(&route, &network)?;
     [BRIDGE, INET, TUNNEL].into_iter().try_for_each(remove)?;
     let pods: BTreeSet<_> = inet.set_elements(SELECTED).map(|(pod, _)| pod).collect();
     // A connection to a Service needs its entry, and has none of ours unless its source is
@@ -46,7 +48,6 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
         .our_routes
         .iter()
         .try_for_each(|it| routing::remove_route(&route, it))?;
-    tunnel::remove(&route, &network)?;
     route_link::remove(&route, &mut network)?;
     vlan::reconcile_links(&route, &mut network, None, &BTreeSet::new())?;
     Advertiser::remove_saved_config(run_dir)?;
