@@ -76,6 +76,28 @@ fn find_waiting_ordinal(
     })
 }
 
+/// Whether an address is set aside for a Pod's ordinal, which gets it once its other pools exist.
+/// An ordinal takes over a Pod's own addresses only when that Pod is bound, and not afterwards.
+fn is_kept_for_ordinal(ledger: &Ledger, address: IpAddr, pod_uid: &Name) -> bool {
+    let tables = ledger.tables();
+    let kept = tables.cooling().get(&address).filter(|row| row.strict);
+    let Some(Holder::Ordinal { id, .. }) = kept.as_ref().map(|row| &row.former) else {
+        return false;
+    };
+
+    let is_missing = |name: &Name| {
+        !tables.pools().contains_key(&PoolId {
+            kind: PoolKind::IpPool,
+            name: name.clone(),
+        })
+    };
+    let spec = tables
+        .reservations()
+        .get(id)
+        .and_then(|row| row.spec.as_ref());
+    ledger.is_bound_in(id, pod_uid) && spec.is_some_and(|spec| spec.pools.iter().any(is_missing))
+}
+
 impl Reconciler {
     /// The IPs that running Pods report in a pool that is about to import them. They are set aside
     /// before the pool is declared, because the same log entry serves the requests that wait for
@@ -172,6 +194,7 @@ impl Reconciler {
                     .is_some_and(|row| row.mode == Mode::Standalone);
                 // A restored Pod still has the annotation of its former sandbox.
                 let is_free = !tables.grants().contains_key(&shown.address)
+                    && !is_kept_for_ordinal(ledger, shown.address, &live.uid)
                     && (pod.has_sandbox() || !tables.cooling().contains_key(&shown.address));
                 let may =
                     is_standalone && is_free && rules::reserves_by_network(tables.clock().rules);
