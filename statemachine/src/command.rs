@@ -63,6 +63,8 @@ pub struct PutPool {
 pub struct PoolOptions {
     /// Overrides the ledger's allocation order: R28.1.
     pub allocation_order: Option<AllocationOrder>,
+    /// Whether tenants may take an ExternalIPPool's IPs as floating IPs: R29.2.
+    pub is_floating: bool,
 }
 
 /// The Namespaces that may allocate from a pool, and their quota: R20.1.
@@ -231,6 +233,18 @@ impl ReserveSpec {
             .iter()
             .map(|name| PoolId {
                 kind: PoolKind::IpPool,
+                name: name.clone(),
+            })
+            .collect()
+    }
+
+    /// The same for this reservation, which may be a floating one.
+    pub fn pools_for(&self, id: &StatefulSetId) -> Vec<PoolId> {
+        let kind = id.pool_kind();
+        self.pools
+            .iter()
+            .map(|name| PoolId {
+                kind,
                 name: name.clone(),
             })
             .collect()

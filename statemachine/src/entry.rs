@@ -16,6 +16,7 @@ use crate::command::{
     PoolOptions, PutEgress, PutNode, PutPool, PutSettings, RaiseRules, Rebalance, ReleaseGrant,
     ReleaseReservation, ReleaseRetained, Reserve, Sweep, Undrain, Unpin,
 };
+use crate::floating::Float;
 use crate::object::Source;
 use crate::session::{PutExclusions, PutSessions};
 use crate::set_aside::{AttachRetained, RetainPod, SetAside, SetAsideReason};
@@ -142,6 +143,8 @@ pub enum Action {
     /// Records that Pods have run with these addresses, each with the revision of its grant. Since
     /// cluster version 5.
     Confirm(Vec<(IpAddr, Revision)>),
+    /// Gives a Pod its floating IPs, and records where it runs. Since cluster version 5.
+    Float(Float),
     /// Changes nothing. A mock next cluster version introduces it, for the tests of upgrades.
     #[cfg(feature = "next-rules")]
     Remark(crate::next_rules::Remark),
@@ -235,6 +238,7 @@ impl Action {
             | Action::Decline(Decline { pod, .. }) => {
                 format!("{}/{}", pod.namespace, pod.name)
             }
+            Action::Float(Float { pod, .. }) => format!("{}/{}", pod.namespace, pod.name),
             Action::Detach(detach) => detach.id.node.to_string(),
             Action::Pin(pin) => pin.egress.to_string(),
             Action::Unpin(unpin) => unpin.egress.to_string(),

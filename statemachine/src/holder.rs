@@ -64,6 +64,15 @@ pub enum Holder {
 }
 
 impl Holder {
+    /// Whether it holds its address as a floating IP.
+    pub fn is_floating(&self) -> bool {
+        match self {
+            Holder::Ordinal { id, .. } => id.is_floating(),
+            Holder::Pod { pod, .. } => pod.interface.as_deref() == Some(crate::floating::LABEL),
+            Holder::Named { .. } | Holder::Egress { .. } | Holder::Observed { .. } => false,
+        }
+    }
+
     /// Whether `next` gets back what this owner had: R27.3. `identity` is the name of its identity,
     /// if it is a Pod that has one.
     pub(crate) fn is_succeeded_by(&self, next: &Holder, identity: Option<&Name>) -> bool {

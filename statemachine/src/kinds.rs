@@ -19,7 +19,7 @@ use crate::object::{ObjectId, PoolId, Source, StatefulSetId};
 use crate::packed::{Pack, PackedMap};
 use crate::row::{
     AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, Clock, ConfirmedRow, CoolingRow,
-    DisplacedRow, EgressRest, EgressRow, EgressSpread, GrantRow, IdentityRow, LostRow,
+    DisplacedRow, EgressRest, EgressRow, EgressSpread, FloatingRow, GrantRow, IdentityRow, LostRow,
     NamedAddresses, NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions, PoolOptions,
     PoolRow, PoolUse, PoolWork, RememberedRow, ReservationRow, RetiredRow, RunningRow,
     SetAsideReason,
@@ -284,6 +284,8 @@ row_kinds! {
     32 Displaced(StatefulSetId) displaced: DisplacedRow in BTreeMap;
     /// The held addresses that their owners have used, since cluster version 5.
     33 Confirmed(IpAddr) confirmed: ConfirmedRow in PackedMap;
+    /// The scheduled Pods with floating IPs, by UID, since cluster version 5.
+    34 Floating(Name) floating: FloatingRow in BTreeMap;
 }
 
 impl Tables {

@@ -17,7 +17,7 @@ use crate::Rules;
 use crate::codec::{self, CodecError, Kind};
 use crate::row::{
     AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, Clock, ConfirmedRow, CoolingRow,
-    DisplacedRow, EgressRest, EgressRow, EgressSpread, GrantRow, IdentityRow, LostRow,
+    DisplacedRow, EgressRest, EgressRow, EgressSpread, FloatingRow, GrantRow, IdentityRow, LostRow,
     NamedAddresses, NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions, PoolOptions,
     PoolRow, PoolUse, PoolWork, RememberedRow, ReservationRow, RetiredRow, RunningRow,
     SetAsideReason,
@@ -112,6 +112,7 @@ layouts! {
     RememberedRow: 5;
     DisplacedRow: 5;
     ConfirmedRow: 5;
+    FloatingRow: 5;
 }
 
 /// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 6.

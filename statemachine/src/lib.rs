@@ -26,6 +26,7 @@ pub mod command;
 mod conflict;
 mod dry_run;
 mod entry;
+pub mod floating;
 pub mod free_space;
 mod holder;
 mod keys;

@@ -52,6 +52,20 @@ pub struct StatefulSetId {
 }
 
 impl StatefulSetId {
+    /// Whether this reservation is of floating IPs: R29.1.
+    pub fn is_floating(&self) -> bool {
+        self.network() == Some(crate::floating::LABEL)
+    }
+
+    /// The kind of the pools that this reservation draws from.
+    pub fn pool_kind(&self) -> PoolKind {
+        if self.is_floating() {
+            PoolKind::ExternalIpPool
+        } else {
+            PoolKind::IpPool
+        }
+    }
+
     /// The reservation of an IPAMClaim.
     pub fn for_claim(namespace: &str, claim: &str) -> StatefulSetId {
         StatefulSetId {

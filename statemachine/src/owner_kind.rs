@@ -59,3 +59,15 @@ impl<'a> EgressOwner<'a> {
         }
     }
 }
+
+const FLOATING_PREFIX: &str = "floating:";
+
+/// The name under which the gateway reports a Pod's floating IPs, in the place of an Egress's.
+pub fn name_floating_owner(namespace: &str, pod: &str) -> crate::Name {
+    format!("{FLOATING_PREFIX}{namespace}/{pod}").into()
+}
+
+/// The Namespace and the Pod in such a name.
+pub fn parse_floating_owner(name: &str) -> Option<(&str, &str)> {
+    name.strip_prefix(FLOATING_PREFIX)?.split_once('/')
+}

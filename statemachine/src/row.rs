@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::address_user::NamedAddresses;
 pub use crate::attachment::{AgentRow, AttachmentRow};
 pub use crate::command::PoolOptions;
+pub use crate::floating::FloatingRow;
 pub use crate::holder::{Holder, PodRef};
 pub use crate::object::{PoolId, PoolKind};
 pub use crate::remembered::{ConfirmedRow, DisplacedRow, RememberedRow};

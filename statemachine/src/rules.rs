@@ -132,6 +132,7 @@ pub fn gate(action: &Action, in_force: Rules) -> Result<(), Rejection> {
         Action::Extended(Extended::Node { .. }) => "PutNode with addresses",
         Action::Extended(Extended::ZonalEgress(_)) => "PutEgress with zones",
         Action::Extended(Extended::PoolWithOptions { .. }) => "PutPool with options",
+        Action::Reserve(_) => "a floating reservation",
         _ => action.name(),
     };
     Err(Rejection::NotYet {
@@ -170,6 +171,8 @@ impl Action {
             Action::Extended(Extended::PoolWithOptions { .. }) => ("PutPool", 5),
             Action::SetAsideFor(..) => ("SetAside", 5),
             Action::Confirm(_) => ("Confirm", 5),
+            Action::Float(_) => ("Float", 5),
+            Action::Reserve(reserve) if reserve.id.is_floating() => ("Reserve", 5),
             Action::Adopt(Adopt::Reopen) => ("Adopt", 5),
             Action::Withhold(withhold) if withhold.user.kind >= UserKind::ServiceSpec => {
                 ("Withhold", 5)

@@ -37,6 +37,14 @@ pub enum Barred {
         /// The number of additional addresses requested.
         needed: u32,
     },
+    /// The pool has not opted in to floating IPs. Since cluster version 5.
+    #[error(
+        "{pool} gives no floating IPs, because it lacks the annotation holdfast.dev/floating: \"true\""
+    )]
+    NotFloating {
+        /// The pool.
+        pool: PoolId,
+    },
 }
 
 impl Barred {
@@ -45,6 +53,7 @@ impl Barred {
         match self {
             Barred::NotForNamespace { .. } => "NotForNamespace",
             Barred::OverQuota { .. } => "OverQuota",
+            Barred::NotFloating { .. } => "NotFloating",
         }
     }
 }

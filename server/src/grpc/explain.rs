@@ -305,7 +305,7 @@ fn explain_reservation(ledger: &Ledger, id: &StatefulSetId) -> Option<v1::Explan
     let row = ledger.tables().reservations().get(id)?;
     let shown = views::encode_reservation(ledger, id, row);
     let named = shown.pools.iter().map(|name| PoolId {
-        kind: PoolKind::IpPool,
+        kind: id.pool_kind(),
         name: name.as_str().into(),
     });
     let pools = named

@@ -190,6 +190,7 @@ fn encode_extended(extended: &Extended) -> v1::command::Action {
         } => v1::command::Action::PutPoolWithOptions(v1::PutPoolWithOptions {
             put: Some(encode_pool(put, exclude)),
             allocation_order: options.allocation_order.to_message(),
+            floating: options.is_floating,
         }),
         Extended::Node { put, addresses } => v1::command::Action::PutNode(v1::PutNode {
             addresses: addresses.to_message(),
@@ -218,6 +219,7 @@ fn parse_pool(message: v1::PutPool, options: PoolOptions) -> Result<Action, Inva
 
 fn parse_pool_with_options(message: v1::PutPoolWithOptions) -> Result<Action, Invalid> {
     let mut options = PoolOptions::default();
+    options.is_floating = message.floating;
     options.allocation_order =
         Wire::from_message(message.allocation_order).within("allocation_order")?;
     parse_pool(required("put", message.put)?, options).within("put")

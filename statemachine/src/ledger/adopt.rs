@@ -77,6 +77,7 @@ impl Ledger {
             | Action::Attach(_)
             | Action::AttachClaim(_)
             | Action::AttachRetained(_)
+            | Action::Float(_)
                 if self.is_adopting() =>
             {
                 return Err(Rejection::NotAdopted);
@@ -129,6 +130,8 @@ impl Ledger {
             | Action::Adopt(Adopt::Reopen)
             | Action::RetainPod(_)
             | Action::Withhold(_) => (action.name(), "antrea-agent allocates Pod IPs"),
+            Action::Float(_) => ("a floating IP", placed),
+            Action::Reserve(reserve) if reserve.id.is_floating() => ("a floating IP", placed),
             Action::Decline(_) => ("holdfast-announce", "antrea-agent allocates Pod IPs"),
             Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => {
                 ("the Egress gateway", "antrea-agent hosts the egress IPs")

@@ -160,6 +160,9 @@ impl Ledger {
         }
 
         self.remove::<GrantRow>(&address);
+        if let Holder::Pod { pod, .. } = &holder {
+            self.end_floating_if_unused(&pod.uid);
+        }
         self.remove::<IdentityRow>(&address);
         if is_kept || until.is_some() {
             let reason = match holder {

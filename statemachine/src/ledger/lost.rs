@@ -51,6 +51,10 @@ impl Ledger {
         addresses.extend(self.granted_to_pod(&namespace, &name, &uid));
         addresses.sort_unstable();
         addresses.dedup();
+        // The lease fences these: R29.7.
+        let floating = self.list_floating_ips_of(&namespace, &name, &uid);
+        addresses.retain(|address| !floating.contains(address));
+
         if rules::keeps_pod_lost_until_own_attach(self.now.rules) {
             // The Pod's own attachment keeps the address, and shows exactly when its use ends:
             // R19.14.

@@ -23,6 +23,7 @@ mod check;
 mod derived;
 mod egresses;
 mod exclusions;
+mod floating;
 mod grants;
 mod holding;
 mod identities;
@@ -436,6 +437,7 @@ impl Ledger {
             Action::PutAllocationOrder(order) => Ok(self.put_allocation_order(*order)),
             Action::ReleaseSetAside(addresses) => self.release_set_aside(addresses),
             Action::AttachRetained(attach) => self.attach_retained(source, attach),
+            Action::Float(float) => self.float_pod(source, float),
             Action::RetainPod(retain) => self.retain_pod(retain),
             Action::Withhold(withhold) => self.withhold(withhold),
             #[cfg(feature = "next-rules")]

@@ -7,7 +7,7 @@ use crate::attachment::Attach;
 use crate::command::{Owner, PodOwner};
 use crate::holder::Holder;
 use crate::mode::Mode;
-use crate::object::{PoolKind, Source, StatefulSetId};
+use crate::object::{Source, StatefulSetId};
 use crate::outcome::Rejection;
 use crate::row::BoundPod;
 use crate::{Family, Name, rules};
@@ -74,6 +74,7 @@ impl Ledger {
     /// The bindings whose addresses an interface may get: R24.4, R24.5.
     pub(super) fn bindings_for_interface(&self, attach: &Attach) -> Vec<(Ordinal, BoundPod)> {
         let mut all = self.bindings_of(&attach.pod.uid);
+        all.retain(|((id, _), _)| !id.is_floating());
         if !rules::reserves_by_network(self.now.rules) {
             return all;
         }
@@ -156,7 +157,7 @@ impl Ledger {
                     .and_then(|row| row.spec.as_ref());
                 let fits = Family::of(*address) == family
                     && (&by.uid, asked) == (&pod.uid, source)
-                    && row.pool.kind == PoolKind::IpPool
+                    && row.pool.kind == id.pool_kind()
                     && pools.contains(&row.pool.name)
                     && self.is_in_effective_ranges(&row.pool, *address)
                     && spec

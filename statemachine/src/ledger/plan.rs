@@ -88,16 +88,11 @@ impl Ledger {
         }
         let empty = Holdings::default();
         let holdings = self.holders().reservation_holdings(id).unwrap_or(&empty);
-        let mut families = self.family_plans(holdings, spec, &mut plan);
+        let mut families = self.family_plans(id, holdings, spec, &mut plan);
         plan.restored
             .sort_by_key(|(ordinal, address)| (*ordinal, Family::of(*address)));
-        let unknown: Vec<PoolId> = spec
-            .named_pools()
-            .into_iter()
-            .filter(|pool| !self.tables().pools().contains_key(pool))
-            .collect();
-        if !unknown.is_empty() {
-            plan.waiting.push(Waiting::UnknownPool { pools: unknown });
+        if let Some(waiting) = self.find_unusable_pools(id, spec) {
+            plan.waiting.push(waiting);
             return plan;
         }
         let (served, missing) = Self::allocatable_ordinals(spec, &families);
@@ -146,6 +141,7 @@ impl Ledger {
         let empty = Holdings::default();
         let mut restored = Plan::default();
         let families = self.family_plans(
+            id,
             self.holders().reservation_holdings(id).unwrap_or(&empty),
             spec,
             &mut restored,
@@ -175,6 +171,7 @@ impl Ledger {
     /// ones, and are added to `plan.restored`: R5.11, R5.13.
     fn family_plans<'a>(
         &self,
+        id: &StatefulSetId,
         holdings: &'a Holdings,
         spec: &'a ReserveSpec,
         plan: &mut Plan,
@@ -182,7 +179,7 @@ impl Ledger {
         let mut families = Vec::new();
         for family in Family::ALL {
             let of_family = |pool: &PoolId| self.family_of(pool) == Some(family);
-            let pools: Vec<PoolId> = spec.named_pools().into_iter().filter(of_family).collect();
+            let pools: Vec<PoolId> = spec.pools_for(id).into_iter().filter(of_family).collect();
             if pools.is_empty() {
                 continue;
             }
@@ -569,15 +566,12 @@ impl Ledger {
         let empty = Holdings::default();
         let mut restored = Plan::default();
         let mut families = self.family_plans(
+            id,
             self.holders().reservation_holdings(id).unwrap_or(&empty),
             spec,
             &mut restored,
         );
-        let unknown = spec.pools.is_empty()
-            || spec
-                .named_pools()
-                .iter()
-                .any(|pool| !self.tables().pools().contains_key(pool));
+        let unknown = spec.pools.is_empty() || self.find_unusable_pools(id, spec).is_some();
         if unknown || Self::find_fixed_address_without_pool(spec, &families).is_some() {
             return vec![Condition::Never];
         }

@@ -122,6 +122,7 @@ impl Ledger {
         if !self.reported_addresses(&key, &pod.uid).is_empty() {
             self.remove::<RunningRow>(&key);
         }
+        let uid = pod.uid.clone();
         row.stamp = self.emit(Event::Unbound {
             id: id.clone(),
             ordinal,
@@ -129,6 +130,7 @@ impl Ledger {
         });
         self.stamp_ordinal_pools(id, ordinal, row.stamp);
         self.put(key, row);
+        self.end_floating_if_unused(&uid);
     }
 
     /// Ends all bindings of a Pod, and releases the addresses that only it kept: R7.4, R24.3.

@@ -11,7 +11,7 @@ use crate::set_aside::{AttachRetained, PodIdentity, RetainPod, SetAside};
 use crate::{Event, Outcome, Rejection, Source};
 
 /// R27.10
-fn check_identity(identity: &PodIdentity) -> Result<(), Rejection> {
+pub(super) fn check_identity(identity: &PodIdentity) -> Result<(), Rejection> {
     if identity.retention == 0 {
         return Err(malformed("holdfast.dev/when-deleted", "0", "at least 1 ms"));
     }
@@ -67,7 +67,7 @@ impl Ledger {
         })
     }
 
-    fn set_identity(&mut self, pod: &PodRef, identity: Option<&PodIdentity>) {
+    pub(super) fn set_identity(&mut self, pod: &PodRef, identity: Option<&PodIdentity>) {
         for address in self.granted_to_pod(&pod.namespace, &pod.name, &pod.uid) {
             match identity {
                 Some(identity) => self.put(
@@ -80,7 +80,11 @@ impl Ledger {
     }
 
     /// The holder of the lowest address that another Pod holds under an identity.
-    fn find_other_pod_with_identity(&self, pod: &PodRef, identity: &PodIdentity) -> Option<PodRef> {
+    pub(super) fn find_other_pod_with_identity(
+        &self,
+        pod: &PodRef,
+        identity: &PodIdentity,
+    ) -> Option<PodRef> {
         let addresses = self
             .derived()
             .addresses_by_identity

@@ -153,13 +153,9 @@ impl Ledger {
         id: &StatefulSetId,
         spec: &ReserveSpec,
     ) -> bool {
-        let pools = spec.named_pools();
-        let knows_pools = pools
-            .iter()
-            .all(|pool| self.tables().pools().contains_key(pool));
         if !self.returns_addresses()
             || self.is_adopting()
-            || !knows_pools
+            || self.find_unusable_pools(id, spec).is_some()
             || !self.may_have_candidates(id)
         {
             return true;

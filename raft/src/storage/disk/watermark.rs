@@ -153,6 +153,7 @@ fn is_allowed_on_low_disk(action: &Action) -> bool {
             | Action::ReleaseSetAside(_)
             | Action::Withhold(_)
             | Action::Confirm(_)
+            | Action::Float(_)
     )
 }
 

@@ -22,6 +22,7 @@ use std::ops::Bound;
 
 use crate::address_user::AddressUser;
 use crate::attachment::AttachmentId;
+use crate::floating::FloatingRow;
 use crate::holder::Holder;
 use crate::kinds::Kind;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
@@ -111,7 +112,7 @@ pack_enum!(Deadline {
 pub(super) struct PoolUsers(BTreeMap<PoolId, BTreeSet<PoolUser>>);
 
 impl PoolUsers {
-    /// Reservations by ID for an IPPool, and Egresses by creation key for an ExternalIPPool.
+    /// Reservations by ID, and then Egresses by creation key.
     pub(super) fn users(&self, pool: &PoolId) -> impl Iterator<Item = &PoolUser> {
         self.0.get(pool).into_iter().flatten()
     }
@@ -173,7 +174,7 @@ macro_rules! nothing_is_derived_from {
     )* };
 }
 
-nothing_is_derived_from!(PoolUse, EgressRest, RunningRow, ConfirmedRow);
+nothing_is_derived_from!(PoolUse, EgressRest, RunningRow, ConfirmedRow, FloatingRow);
 
 /// The order decides whether a waiter gets back an address that a Service names: R25.17.
 impl Derive for AllocationOrder {
@@ -570,9 +571,7 @@ impl Derive for ReservationRow {
             let user = || PoolUser::Reservation(id.clone());
             let before = before.as_ref().map(|spec| (user(), spec.pools.iter()));
             let now = now.as_ref().map(|spec| (user(), spec.pools.iter()));
-            derived
-                .pool_users
-                .update_user(PoolKind::IpPool, before, now);
+            derived.pool_users.update_user(id.pool_kind(), before, now);
         }
 
         let is_to_plan = |row: Option<&ReservationRow>| {
@@ -925,15 +924,12 @@ impl Derived {
             .free_space(pool)?
             .range_of(block.first)?
             .contains(block.last);
-        (want > 0
-            && in_one_range
-            && pool.kind == PoolKind::IpPool
-            && spec.pools.contains(&pool.name))
-        .then(|| Tail {
-            pool: pool.clone(),
-            last: block.last,
-            want,
-        })
+        (want > 0 && in_one_range && pool.kind == id.pool_kind() && spec.pools.contains(&pool.name))
+            .then(|| Tail {
+                pool: pool.clone(),
+                last: block.last,
+                want,
+            })
     }
 
     fn sync_scheduler_node(&mut self, tables: &Tables, name: &Name) {

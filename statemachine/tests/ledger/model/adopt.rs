@@ -67,6 +67,7 @@ impl Model {
                 | Action::Attach(_)
                 | Action::AttachClaim(_)
                 | Action::AttachRetained(_)
+                | Action::Float(_)
         );
         if self.adopting() && chooses {
             return Err(Rejection::NotAdopted);
@@ -100,6 +101,8 @@ impl Model {
             | Action::AttachClaim(_)
             | Action::AttachRetained(_)
             | Action::Detach(_) => Some("holdfast-ipam"),
+            Action::Float(_) => Some("a floating IP"),
+            Action::Reserve(it) if it.id.is_floating() => Some("a floating IP"),
             Action::Confirm(_) => Some("Confirm"),
             Action::Adopt(Adopt::Reopen) => Some("Adopt"),
             Action::PutAllocationOrder(_) => Some("PutAllocationOrder"),

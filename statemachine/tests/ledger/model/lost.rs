@@ -52,6 +52,7 @@ impl Model {
                     .filter_map(|family| self.pod_uses(&id, ordinal, family)),
             );
         }
+        addresses.retain(|address| !self.grants[address].holder.is_floating());
         if self.clock.rules >= 3 {
             let own = self
                 .attachments

@@ -10,6 +10,7 @@ mod budget;
 mod conflict;
 mod egress;
 mod exclusion;
+mod floating;
 mod grant;
 mod lost;
 mod network;
@@ -34,6 +35,7 @@ use holdfast_statemachine::address_user::{AddressUser, NamedAddresses, UserKind}
 use holdfast_statemachine::adopt::Adopt;
 use holdfast_statemachine::attachment::{AgentRow, AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{Extended, ObjectId, StatefulSetId};
+use holdfast_statemachine::floating::FloatingRow;
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{
     AdoptionRow, AllocationOrder, Clock, ConfirmedRow, CoolingRow, DisplacedRow, EgressRest,
@@ -94,6 +96,7 @@ pub struct Model {
     reasons: BTreeMap<IpAddr, SetAsideReason>,
     remembered: BTreeMap<IpAddr, RememberedRow>,
     displaced: BTreeMap<StatefulSetId, DisplacedRow>,
+    floating: BTreeMap<Name, FloatingRow>,
     /// The log index of the entry being applied.
     index: u64,
     changes: Vec<Change>,
@@ -304,6 +307,12 @@ impl Machine for Model {
                 .into_iter()
                 .map(|(k, r)| (Key::Displaced(k), Row::Displaced(r))),
         );
+        rows.extend(
+            self.floating
+                .clone()
+                .into_iter()
+                .map(|(k, r)| (Key::Floating(k), Row::Floating(r))),
+        );
         rows
     }
 
@@ -389,6 +398,7 @@ impl Model {
                 (Key::Remembered(key), Row::Remembered(row)) => {
                     _ = model.remembered.insert(key, row);
                 }
+                (Key::Floating(key), Row::Floating(row)) => _ = model.floating.insert(key, row),
                 (Key::Displaced(key), Row::Displaced(row)) => _ = model.displaced.insert(key, row),
                 (key, row) => panic!("{key:?} does not name {row:?}"),
             }
@@ -525,6 +535,7 @@ impl Model {
             }) => self.put_pool_excluding(source, put, exclude, options),
             Action::ReleaseSetAside(addresses) => self.release_set_aside(addresses),
             Action::AttachRetained(attach) => self.attach_retained(source, attach),
+            Action::Float(float) => self.float(source, float),
             Action::RetainPod(retain) => self.retain_pod(retain),
             Action::Withhold(withhold) => self.withhold(withhold),
         }
@@ -545,6 +556,8 @@ impl Model {
             Action::AttachRetained(_) => ("AttachRetained", 4),
             Action::RetainPod(_) => ("RetainPod", 4),
             Action::SetAsideFor(..) => ("SetAside", 5),
+            Action::Float(_) => ("Float", 5),
+            Action::Reserve(it) if it.id.is_floating() => ("a floating reservation", 5),
             Action::Confirm(_) => ("Confirm", 5),
             Action::PutAllocationOrder(_) => ("PutAllocationOrder", 5),
             Action::Adopt(Adopt::Reopen) => ("Adopt", 5),

@@ -57,6 +57,7 @@ impl Model {
     /// R24.4, R24.5
     pub(super) fn serving(&self, attach: &Attach) -> Vec<(StatefulSetId, u32)> {
         let mut all = self.all_bound_where(|bound| bound.pod.uid == attach.pod.uid);
+        all.retain(|(id, _)| !id.is_floating());
         if self.clock.rules < 2 {
             return all;
         }
@@ -128,7 +129,7 @@ impl Model {
                 let is_own = by.uid == pod.uid && asked == source && Family::of(address) == family;
                 let is_given = pools
                     .iter()
-                    .any(|name| super::search::ip_pool(name) == row.pool);
+                    .any(|name| *name == row.pool.name && row.pool.kind == id.pool_kind());
                 let is_default = id.name.contains('@') && by.interface.as_deref() == Some("eth0");
                 if is_own && is_given && self.gives(&row.pool, address) && !is_default {
                     candidates.push((by.interface != pod.interface, by.interface.clone(), address));

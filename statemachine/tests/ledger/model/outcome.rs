@@ -133,6 +133,10 @@ pub fn cause(command: &Command) -> Cause {
             "RetainPod",
             format!("{}/{}", it.pod.namespace, it.pod.name).into(),
         ),
+        Action::Float(it) => (
+            "Float",
+            format!("{}/{}", it.pod.namespace, it.pod.name).into(),
+        ),
         Action::Withhold(it) => ("Withhold", it.user.qualified_name().into()),
         Action::Detach(detach) => ("Detach", detach.id.node.clone()),
     };

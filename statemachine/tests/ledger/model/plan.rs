@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use holdfast_statemachine::PoolKind;
 use holdfast_statemachine::address::offset;
 use holdfast_statemachine::command::{Contiguity, ObjectId, ReserveSpec, Retention, StatefulSetId};
 use holdfast_statemachine::row::{Holder, Retained};
@@ -9,7 +10,7 @@ use holdfast_statemachine::{Event, Family, PoolId, Waiting};
 
 use super::Model;
 use super::reservation::rule;
-use super::search::{Wanted, ip_pool};
+use super::search::Wanted;
 
 /// What was granted to a reservation, and what it waits for.
 pub(super) struct Served {
@@ -73,7 +74,9 @@ impl Model {
     /// R5.10
     pub(super) fn is_right(&self, spec: &ReserveSpec, ordinal: u32, address: IpAddr) -> bool {
         let pool = &self.pool_of(address);
-        let named = spec.pools.iter().any(|name| ip_pool(name) == *pool);
+        let named = spec.pools.contains(&pool.name)
+            && (pool.kind == PoolKind::ExternalIpPool)
+                == self.grants[&address].holder.is_floating();
         let fixed = fixed(spec, Family::of(address));
         let place = ordinal.wrapping_sub(spec.start) as usize;
         let as_fixed = fixed.is_empty()
@@ -123,7 +126,7 @@ impl Model {
         let Some(spec) = self.spec(id).filter(|spec| !spec.pools.is_empty()) else {
             return nothing;
         };
-        let named: Vec<PoolId> = spec.pools.iter().map(ip_pool).collect();
+        let named: Vec<PoolId> = spec.pools_for(id);
         let unknown: Vec<PoolId> = named
             .iter()
             .filter(|pool| !self.pools.contains_key(*pool))
@@ -134,6 +137,12 @@ impl Model {
                 count: 0,
                 waiting: vec![Waiting::UnknownPool { pools: unknown }],
                 stopped: false,
+            };
+        }
+        if let Some(barred) = self.not_floating(&named) {
+            return Served {
+                waiting: vec![Waiting::Barred(barred)],
+                ..nothing
             };
         }
         let families: Vec<Family> = Family::ALL

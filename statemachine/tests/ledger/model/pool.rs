@@ -8,7 +8,7 @@ use holdfast_statemachine::command::{
 };
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{
-    EgressRow, Holder, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow, Stamp,
+    EgressRow, Holder, PoolRow, PoolUse, PoolUser, PoolWork, RetiredRow, Stamp,
 };
 use holdfast_statemachine::{
     Event, Family, Millis, Name, Outcome, PoolId, PoolKind, Range, Rejection, Revision, Source,
@@ -410,30 +410,27 @@ impl Model {
 
     /// Everyone who names a pool, in order: R18.26.
     fn users_of(&self, id: &PoolId) -> BTreeSet<PoolUser> {
-        match id.kind {
-            PoolKind::IpPool => {
-                let names = |row: &ReservationRow| {
-                    row.spec
-                        .as_ref()
-                        .is_some_and(|spec| spec.pools.contains(&id.name))
-                };
-                let naming = self.reservations.iter().filter(|(_, row)| names(row));
-                naming
-                    .map(|(id, _)| PoolUser::Reservation(id.clone()))
-                    .collect()
-            }
-            PoolKind::ExternalIpPool => {
-                let names = |row: &EgressRow| {
-                    row.items
-                        .iter()
-                        .any(|item| item.pool.as_ref() == Some(&id.name))
-                };
-                let naming = self.egresses.values().filter(|row| names(row));
-                naming
-                    .map(|row| PoolUser::Egress(row.created.clone()))
-                    .collect()
-            }
-        }
+        let reservations = self.reservations.iter().filter(|(of, row)| {
+            row.spec
+                .as_ref()
+                .is_some_and(|spec| spec.pools_for(of).contains(id))
+        });
+        let names = |row: &&EgressRow| {
+            id.kind == PoolKind::ExternalIpPool
+                && row
+                    .items
+                    .iter()
+                    .any(|item| item.pool.as_ref() == Some(&id.name))
+        };
+        let egresses = self
+            .egresses
+            .values()
+            .filter(names)
+            .map(|row| PoolUser::Egress(row.created.clone()));
+        reservations
+            .map(|(id, _)| PoolUser::Reservation(id.clone()))
+            .chain(egresses)
+            .collect()
     }
 
     /// R18.27, R18.28

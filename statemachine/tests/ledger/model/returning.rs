@@ -12,7 +12,7 @@ use holdfast_statemachine::{Event, Family, Mode, Name, Outcome, PoolId, Rejectio
 
 use super::order::succeeds;
 use super::outcome::{malformed, not_held};
-use super::search::{ip_pool, is_leaving};
+use super::search::is_leaving;
 use super::{Model, Verdict};
 
 /// R27.10
@@ -136,8 +136,9 @@ impl Model {
 
     /// R27.5. `false` if the budget was spent first.
     pub(super) fn return_to_ordinals(&mut self, id: &StatefulSetId, spec: &ReserveSpec) -> bool {
-        let named: Vec<PoolId> = spec.pools.iter().map(ip_pool).collect();
+        let named: Vec<PoolId> = spec.pools_for(id);
         if named.is_empty()
+            || self.not_floating(&named).is_some()
             || self.adopting()
             || named.iter().any(|pool| !self.pools.contains_key(pool))
         {
@@ -359,7 +360,7 @@ impl Model {
     }
 
     /// Whether that changed anything.
-    fn set_identity(&mut self, of: &PodRef, identity: Option<&PodIdentity>) -> bool {
+    pub(super) fn set_identity(&mut self, of: &PodRef, identity: Option<&PodIdentity>) -> bool {
         let before = self.identities.clone();
         for address in self.held_by_pod(&of.namespace, &of.name) {
             if matches!(&self.grants[&address].holder, Holder::Pod { pod, .. } if pod.uid == of.uid)

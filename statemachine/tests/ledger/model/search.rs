@@ -163,6 +163,7 @@ impl Model {
                 },
             );
         }
+        self.end_floating();
         self.emit(Event::Released {
             address,
             pool: pool.clone(),

@@ -9,6 +9,7 @@ mod closed;
 mod conflicts;
 mod exchange;
 mod exclusions;
+pub mod floating;
 mod grants;
 mod ipam_claims;
 mod lost;

@@ -2,7 +2,9 @@
 
 use holdfast_statemachine::address_user::{AddressUser, UserKind, Withhold};
 use holdfast_statemachine::attachment::Decline;
-use holdfast_statemachine::command::{Contiguity, ReleaseReservation, Reserve, ReserveSpec};
+use holdfast_statemachine::command::{
+    Contiguity, OwnerRef, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec,
+};
 use holdfast_statemachine::row::{AllocationOrder, Holder, PoolOptions, SetAsideReason};
 use holdfast_statemachine::set_aside::{RETURN_PERIOD, SetAside};
 use holdfast_statemachine::{Action, Adopt};
@@ -15,6 +17,7 @@ use super::returning::{episode, set_aside};
 use super::stories::batched;
 use super::{Step, V4, address_of, after, external_address, name, put_pool};
 use crate::fixture::{detach, external, ip_pool, pool, raise_rules, set, spec};
+use crate::rules::floating::{float, put_floating_pool};
 
 /// A StatefulSet may bring a record, is declared, and may be deleted again.
 fn come_and_go() -> BoxedStrategy<Vec<Action>> {
@@ -89,6 +92,42 @@ fn contested_address() -> BoxedStrategy<Vec<Action>> {
         .boxed()
 }
 
+fn floating_pods() -> BoxedStrategy<Vec<Action>> {
+    let id = || set("s@floating_ip");
+    let pod = (
+        select(&["s-0", "s-1", "pg1", "pg2"][..]),
+        1..3_u8,
+        select(&["node3", "node4"][..]),
+        0..3_u8,
+    )
+        .prop_map(|(pod, generation, node, step)| {
+            let mut float = float(pod, &format!("{pod}.{generation}"), node);
+            float
+                .pod_ips
+                .extend((step == 1).then_some(std::net::IpAddr::from([10, 9, 0, 1])));
+            let release = ReleaseGrant {
+                owner: OwnerRef::Pod(name("n"), name(pod)),
+                uid: float.pod.uid.clone(),
+                revision: None,
+            };
+            if step == 2 {
+                Action::ReleaseGrant(release)
+            } else {
+                Action::Float(float)
+            }
+        });
+    let action = prop_oneof![
+        8 => pod,
+        3 => prop::bool::weighted(0.8).prop_map(|is_open| put_floating_pool("1.1.1.1-1.1.1.3", is_open)),
+        3 => (0..4_u32, 0..2_u32).prop_map(move |(replicas, headroom)| {
+            let spec = ReserveSpec { headroom, ..spec(replicas, &["x"]) };
+            Action::Reserve(Reserve { id: id(), uid: name("u1"), spec })
+        }),
+        1 => Just(Action::ReleaseReservation(ReleaseReservation { id: id(), uid: name("u1") })),
+    ];
+    vec(action, 1..8).boxed()
+}
+
 fn single_action() -> BoxedStrategy<Action> {
     let order = || select(AllocationOrder::ALL);
     let with_order = (put_pool(), order()).prop_map(|(action, order)| {
@@ -127,6 +166,7 @@ pub fn reuse_last(batch: usize) -> BoxedStrategy<Vec<Step>> {
         5 => episode(),
         5 => come_and_go(),
         2 => contested_address(),
+        3 => floating_pods(),
         3 => single_action().prop_map(|action| vec![action]),
     ];
     let pause = prop_oneof![20 => after(), 1 => Just(RETURN_PERIOD)];

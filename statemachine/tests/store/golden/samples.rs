@@ -19,6 +19,7 @@ use holdfast_statemachine::command::{
     ReleaseGrant, ReleaseReservation, ReleaseRetained, Requirement, Reserve, ReserveSpec,
     Retention, Selector, Source, StatefulSetId, Subnet, Sweep, Tenants, Undrain, Unpin,
 };
+use holdfast_statemachine::floating::{Float, FloatingRow};
 use holdfast_statemachine::outcome::{
     Granted, Ineligible, Move, Need, Note, Outcome, PoolRoom, Rejection, Waiting,
 };
@@ -57,14 +58,14 @@ variants!(KEYS, Key: Key::Clock(..), Key::Settings(..), Key::Pool(..), Key::Pool
     Key::Attachment(..), Key::Liveness(..), Key::Session(..), Key::Witnesses(..), Key::Exclusion(..),
     Key::PoolExclusions(..), Key::NodeAddresses(..), Key::Running(..), Key::EgressSpread(..), Key::Identity(..),
     Key::NamedAddresses(..),
-    Key::DefaultOrder(..), Key::PoolOptions(..), Key::Reason(..), Key::Remembered(..), Key::Displaced(..), Key::Confirmed(..));
+    Key::DefaultOrder(..), Key::PoolOptions(..), Key::Reason(..), Key::Remembered(..), Key::Displaced(..), Key::Confirmed(..), Key::Floating(..));
 variants!(ROWS, Row: Row::Clock(..), Row::Settings(..), Row::Pool(..), Row::PoolUse(..), Row::Retired(..),
     Row::Grant(..), Row::Cooling(..), Row::Reservation(..), Row::Ordinal(..), Row::Egress(..), Row::EgressRest(..),
     Row::Placement(..), Row::Node(..), Row::Adoption(..), Row::PoolWork(..), Row::Lost(..), Row::Agent(..),
     Row::Attachment(..), Row::Liveness(..), Row::Session(..), Row::Witnesses(..), Row::Exclusion(..),
     Row::PoolExclusions(..), Row::NodeAddresses(..), Row::Running(..), Row::EgressSpread(..), Row::Identity(..),
     Row::NamedAddresses(..),
-    Row::DefaultOrder(..), Row::PoolOptions(..), Row::Reason(..), Row::Remembered(..), Row::Displaced(..), Row::Confirmed(..));
+    Row::DefaultOrder(..), Row::PoolOptions(..), Row::Reason(..), Row::Remembered(..), Row::Displaced(..), Row::Confirmed(..), Row::Floating(..));
 variants!(HOLDERS, Holder: Holder::Ordinal { .. }, Holder::Named { .. }, Holder::Pod { .. }, Holder::Egress { .. },
     Holder::Observed { .. });
 variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::Reserve(..),
@@ -76,7 +77,7 @@ variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::
     Action::PutSessions(..), Action::PutWitnesses(..), Action::PutExclusions(..),
     Action::Extended(..), Action::Decline(..), Action::AttachClaim(..), Action::SetAside(..),
     Action::ReleaseSetAside(..), Action::AttachRetained(..), Action::RetainPod(..), Action::Withhold(..),
-    Action::PutAllocationOrder(..), Action::SetAsideFor(..), Action::Confirm(..));
+    Action::PutAllocationOrder(..), Action::SetAsideFor(..), Action::Confirm(..), Action::Float(..));
 variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }, Event::Met { .. },
     Event::Granted { .. }, Event::Transferred { .. }, Event::Released { .. }, Event::Bound { .. },
     Event::Unbound { .. }, Event::Retained { .. }, Event::Cooled { .. }, Event::Placed { .. },
@@ -105,7 +106,7 @@ variants!(REJECTIONS, Rejection: Rejection::Malformed { .. }, Rejection::Immutab
     Rejection::NoAgent { .. }, Rejection::Detached { .. }, Rejection::OtherPod { .. }, Rejection::Unreserved { .. },
     Rejection::InUse { .. }, Rejection::AddressWithheld { .. });
 variants!(NEEDS, Need: Need::Pod(..), Need::Wanted, Need::Undeclared);
-variants!(BARRED, Barred: Barred::NotForNamespace { .. }, Barred::OverQuota { .. });
+variants!(BARRED, Barred: Barred::NotForNamespace { .. }, Barred::OverQuota { .. }, Barred::NotFloating { .. });
 variants!(CONFLICTS, ConflictReason: ConflictReason::Held { .. }, ConflictReason::UnknownPool, ConflictReason::Outside,
     ConflictReason::OrdinalHolds { .. }, ConflictReason::PodBound { .. }, ConflictReason::OrdinalBound { .. },
     ConflictReason::OwnerHolds { .. }, ConflictReason::Refused { .. }, ConflictReason::Revoked { .. });
@@ -344,6 +345,7 @@ pub fn keys() -> Vec<Key> {
         Key::Remembered(v4()),
         Key::Displaced(StatefulSetId::for_claim("shop", "vm")),
         Key::Confirmed(v4()),
+        Key::Floating(n("uid")),
     ]
 }
 
@@ -618,6 +620,7 @@ pub fn rows() -> Vec<Row> {
         Row::Remembered(RememberedRow::new(ordinal(), 7, true)),
         Row::Displaced(DisplacedRow::new(7)),
         Row::Confirmed(ConfirmedRow::default()),
+        Row::Floating(floating_row()),
     ]
 }
 
@@ -758,6 +761,7 @@ pub fn actions() -> Vec<Action> {
         Action::PutAllocationOrder(AllocationOrder::ReuseLast),
         Action::SetAsideFor(SetAsideReason::Record, vec![set_aside()]),
         Action::Confirm(vec![(v4(), 7)]),
+        Action::Float(float()),
         Action::Adopt(Adopt::Reopen),
         Action::pool_with_options(put_pool(set_aside().pool), Vec::new(), pool_options()),
     ]);
@@ -1248,12 +1252,13 @@ pub fn barred() -> Vec<Barred> {
             selector: n("team=web"),
         },
         Barred::OverQuota {
-            pool,
+            pool: pool.clone(),
             namespace,
             quota: 10,
             held: 8,
             needed: 3,
         },
+        Barred::NotFloating { pool },
     ]
 }
 
@@ -1428,4 +1433,24 @@ pub fn rejections() -> Vec<Rejection> {
         },
     ]);
     rejections
+}
+
+fn float() -> Float {
+    let mut float = Float::default();
+    float.pod.name = n("db-0");
+    float.pools = vec![n("lan")];
+    float.identity = Some(identity());
+    float.node = Some(n("node1"));
+    float.pod_ips = vec![v4()];
+    float
+}
+
+fn floating_row() -> FloatingRow {
+    let mut row = FloatingRow::default();
+    row.namespace = n("shop");
+    row.name = n("db-0");
+    row.node = n("node1");
+    row.pod_ips = vec![v4()];
+    row.changed = 7;
+    row
 }

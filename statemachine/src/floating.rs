@@ -1,0 +1,86 @@
+//! Floating IPs, which are hosted on the Node of their Pod (`spec/29-floating-ips.md`).
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::PodOwner;
+use crate::row::Stamp;
+use crate::set_aside::PodIdentity;
+use crate::{Name, PoolId, Revision};
+
+/// The network of a floating reservation, and the interface of a Pod's own floating IP. No
+/// Kubernetes object has an underscore in its name.
+pub const LABEL: &str = "floating_ip";
+
+/// The most floating IPs on one Node, beside its egress IPs.
+pub const PER_NODE_MAX: usize = 255;
+
+/// See [`Action::Float`](crate::Action::Float).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Float {
+    /// The Pod. Its ordinal, if it has one, is of a floating reservation.
+    pub pod: PodOwner,
+    /// The ExternalIPPools.
+    pub pools: Vec<Name>,
+    /// The addresses that a Pod without an ordinal requests.
+    pub addresses: Vec<IpAddr>,
+    /// The identity of such a Pod.
+    pub identity: Option<PodIdentity>,
+    /// `None` until it is scheduled.
+    pub node: Option<Name>,
+    /// The addresses of its present sandbox.
+    pub pod_ips: Vec<IpAddr>,
+}
+
+/// Where a Pod with floating IPs runs. The key is its UID.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FloatingRow {
+    /// Its Namespace.
+    pub namespace: Name,
+    /// Its name.
+    pub name: Name,
+    /// Its Node.
+    pub node: Name,
+    /// The addresses of its present sandbox.
+    pub pod_ips: Vec<IpAddr>,
+    /// When it was first recorded on that Node.
+    pub placed: Stamp,
+    /// The revision of the last change.
+    pub changed: Revision,
+}
+
+/// A floating IP whose Pod is scheduled.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct FloatingIp<'a> {
+    /// The IP.
+    pub address: IpAddr,
+    /// Its pool.
+    pub pool: PoolId,
+    /// The UID of its Pod.
+    pub uid: &'a Name,
+    /// Its Pod.
+    pub pod: &'a FloatingRow,
+    /// Its revision is the placement's epoch: R29.9.
+    pub placed: Stamp,
+    /// Why the Pod's Node may not host it.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// Why a Node may not host a floating IP: R29.8.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the messages describe them")]
+pub enum Obstacle {
+    #[error("the pool is deleted, or lacks the annotation holdfast.dev/floating: \"true\"")]
+    NotFloating,
+    #[error("the Node is not known")]
+    NodeGone,
+    #[error("the pool's nodeSelector does not select the Node: give the Pod the same selector")]
+    SelectorMismatch,
+    #[error("the Node has {PER_NODE_MAX} floating IPs already")]
+    AtCapacity,
+}

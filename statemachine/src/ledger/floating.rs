@@ -1,0 +1,265 @@
+//! `Float`, and the placement of floating IPs (`spec/29-floating-ips.md`).
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use super::Ledger;
+use super::grants::{check_pod, check_request_limits};
+use super::nodes::check_node_name;
+use super::rejections::malformed;
+use super::retained_pods::check_identity;
+use super::returning::Claimant;
+use super::tenants::Tenant;
+use crate::command::{ObjectId, Owner, PodOwner, ReserveSpec, StatefulSetId};
+use crate::floating::{Float, FloatingIp, FloatingRow, LABEL, Obstacle, PER_NODE_MAX};
+use crate::row::Holder;
+use crate::{Barred, Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source, Waiting};
+
+/// R29.3
+fn check_float(float: &Float) -> Result<(), Rejection> {
+    check_pod(&float.pod)?;
+    check_request_limits(&float.pools, &float.addresses)?;
+    check_request_limits(&[], &float.pod_ips)?;
+    float.identity.iter().try_for_each(check_identity)?;
+    float
+        .node
+        .iter()
+        .try_for_each(|node| check_node_name("node", node))?;
+
+    match &float.pod.ordinal {
+        _ if float.pools.is_empty() => Err(malformed("pools", "", "at least one pool")),
+        Some((id, _)) if !id.is_floating() => {
+            Err(malformed("ordinal", &id.name, "a floating reservation"))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl Ledger {
+    /// Whether the cluster version and the mode allow floating IPs.
+    pub fn supports_floating_ips(&self) -> bool {
+        self.remembers_owners()
+    }
+
+    /// Whether tenants may take a pool's IPs as floating IPs.
+    pub fn is_floating_pool(&self, pool: &PoolId) -> bool {
+        self.tables()
+            .pool_options()
+            .get(pool)
+            .is_some_and(|options| options.is_floating)
+    }
+
+    fn find_closed_pool(&self, pools: &[PoolId]) -> Option<Barred> {
+        let pool = pools
+            .iter()
+            .find(|pool| pool.kind == PoolKind::ExternalIpPool && !self.is_floating_pool(pool))?;
+        Some(Barred::NotFloating { pool: pool.clone() })
+    }
+
+    /// Why a reservation gets no address from any of its pools: R5.4, R29.2.
+    pub(super) fn find_unusable_pools(
+        &self,
+        id: &StatefulSetId,
+        spec: &ReserveSpec,
+    ) -> Option<Waiting> {
+        let named = spec.pools_for(id);
+        let unknown: Vec<PoolId> = named
+            .iter()
+            .filter(|pool| !self.tables().pools().contains_key(pool))
+            .cloned()
+            .collect();
+        if unknown.is_empty() {
+            self.find_closed_pool(&named).map(Waiting::Barred)
+        } else {
+            Some(Waiting::UnknownPool { pools: unknown })
+        }
+    }
+
+    /// R29.3 to R29.6
+    pub(super) fn float_pod(
+        &mut self,
+        source: &Source,
+        float: &Float,
+    ) -> Result<Outcome, Rejection> {
+        check_float(float)?;
+        let pod = &float.pod;
+
+        match &pod.ordinal {
+            Some(at) if self.is_bindable(source, pod, &at.0, at.1) => {
+                self.take_over_and_bind(source, pod, at, &float.pools)?;
+            }
+            _ if self.is_floating_pod(&pod.namespace, &pod.name, &pod.uid) => {}
+            Some((id, _)) => {
+                return Err(malformed(
+                    "ordinal",
+                    &id.name,
+                    "that of the Pod's other bindings",
+                ));
+            }
+            None => self.allocate_floating_ips(source, float)?,
+        }
+        if let Some(node) = &float.node {
+            self.record_floating_pod(float, node);
+        }
+        Ok(Outcome::default())
+    }
+
+    /// R29.5
+    fn allocate_floating_ips(&mut self, source: &Source, float: &Float) -> Result<(), Rejection> {
+        let pools = self.resolve_pools(PoolKind::ExternalIpPool, &float.pools)?;
+        if let Some(barred) = self.find_closed_pool(&pools) {
+            return Err(Rejection::Barred(barred));
+        }
+
+        // The bridge releases the Pod that has ended, and only then.
+        let pod = float.pod.to_pod_ref();
+        let identity = float.identity.as_ref();
+        let namesake = self
+            .pod_grants(&pod.namespace, &pod.name)
+            .into_iter()
+            .find_map(|(_, row)| match row.holder {
+                Holder::Pod { pod: other, .. } if other.uid != pod.uid => Some(other),
+                _ => None,
+            });
+        if let Some(other) = namesake.or_else(|| self.find_other_pod_with_identity(&pod, identity?))
+        {
+            return Err(Rejection::OtherPod { pod: other });
+        }
+
+        let owner = Owner::Pod(PodOwner {
+            interface: Some(LABEL.into()),
+            ..float.pod.clone()
+        });
+        let claimant = Claimant {
+            holder: &owner.holder(source),
+            tenant: Tenant::from_owner(&owner),
+            identity: identity.map(|identity| &identity.name),
+        };
+        self.allocate_for_new_owner(claimant, &pools, &float.addresses)?;
+        self.set_identity(&pod, identity);
+        Ok(())
+    }
+
+    /// R29.6
+    fn record_floating_pod(&mut self, float: &Float, node: &Name) {
+        let PodOwner {
+            namespace,
+            name,
+            uid,
+            ..
+        } = float.pod.clone();
+        let old = self
+            .tables()
+            .floating()
+            .get(&uid)
+            .filter(|row| row.node == *node);
+        if old.is_some_and(|row| row.pod_ips == float.pod_ips) {
+            return;
+        }
+
+        let placed = old.map(|row| row.placed);
+        let stamp = self.emit(Event::Put(ObjectId::Pod(namespace.clone(), name.clone())));
+        self.put(
+            uid,
+            FloatingRow {
+                namespace,
+                name,
+                node: node.clone(),
+                pod_ips: float.pod_ips.clone(),
+                placed: placed.unwrap_or(stamp),
+                changed: stamp.revision,
+            },
+        );
+    }
+
+    /// Call it after a Pod has lost a binding or an address: R29.7.
+    pub(super) fn end_floating_if_unused(&mut self, uid: &Name) {
+        if self
+            .tables()
+            .floating()
+            .get(uid)
+            .is_some_and(|row| !self.is_floating_pod(&row.namespace, &row.name, uid))
+        {
+            self.remove::<FloatingRow>(uid);
+        }
+    }
+
+    /// Whether a Pod has floating IPs, or is bound to an ordinal that waits for them.
+    pub fn is_floating_pod(&self, namespace: &Name, name: &Name, uid: &Name) -> bool {
+        self.bindings_of(uid)
+            .iter()
+            .any(|((id, _), _)| id.is_floating())
+            || !self.list_floating_ips_of(namespace, name, uid).is_empty()
+    }
+
+    /// A Pod's floating IPs, IPv4 first.
+    pub fn list_floating_ips_of(&self, namespace: &Name, name: &Name, uid: &Name) -> Vec<IpAddr> {
+        if let Some(((id, ordinal), _)) = self
+            .bindings_of(uid)
+            .iter()
+            .find(|((id, _), _)| id.is_floating())
+        {
+            return Family::ALL
+                .into_iter()
+                .filter_map(|family| self.address_used_by_pod(id, *ordinal, family))
+                .collect();
+        }
+
+        let own = self
+            .pod_grants(namespace, name)
+            .into_iter()
+            .filter(|(_, row)| {
+                row.pool.kind == PoolKind::ExternalIpPool
+                    && row.holder.is_floating()
+                    && matches!(&row.holder, Holder::Pod { pod, .. } if pod.uid == *uid)
+            });
+        own.map(|(address, _)| address).collect()
+    }
+
+    /// The floating IPs of all scheduled Pods, in the order of their epochs: R29.8, R29.9.
+    pub fn list_floating_ips(&self) -> Vec<FloatingIp<'_>> {
+        let mut all = Vec::new();
+        for (uid, pod) in self.tables().floating() {
+            for address in self.list_floating_ips_of(&pod.namespace, &pod.name, uid) {
+                all.extend(
+                    self.tables()
+                        .grants()
+                        .get(&address)
+                        .map(|grant| FloatingIp {
+                            address,
+                            uid,
+                            pod,
+                            placed: std::cmp::max_by_key(pod.placed, grant.stamp, |stamp| {
+                                stamp.revision
+                            }),
+                            obstacle: self.find_floating_obstacle(&grant.pool, &pod.node),
+                            pool: grant.pool,
+                        }),
+                );
+            }
+        }
+        all.sort_unstable_by_key(|ip| (ip.placed.revision, ip.address));
+
+        let mut loads = HashMap::<&Name, usize>::new();
+        for ip in all.iter_mut().filter(|ip| ip.obstacle.is_none()) {
+            let load = loads.entry(&ip.pod.node).or_default();
+            *load += 1;
+            ip.obstacle = (*load > PER_NODE_MAX).then_some(Obstacle::AtCapacity);
+        }
+        all
+    }
+
+    fn find_floating_obstacle(&self, pool: &PoolId, node: &Name) -> Option<Obstacle> {
+        let row = self
+            .tables()
+            .pools()
+            .get(pool)
+            .filter(|_| self.is_floating_pool(pool));
+        match (row, self.tables().nodes().get(node)) {
+            (None, _) => Some(Obstacle::NotFloating),
+            (_, None) => Some(Obstacle::NodeGone),
+            (Some(pool), Some(node)) => (!pool.wanted.node_selector.matches(&node.labels))
+                .then_some(Obstacle::SelectorMismatch),
+        }
+    }
+}

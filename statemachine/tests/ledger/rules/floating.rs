@@ -1,0 +1,131 @@
+//! Floating IPs.
+
+use holdfast_statemachine::command::Drain;
+use holdfast_statemachine::floating::{Float, Obstacle};
+use holdfast_statemachine::row::PoolOptions;
+use holdfast_statemachine::set_aside::PodIdentity;
+use holdfast_statemachine::{Action, Key, Ledger, Row};
+
+use super::returning::delete_pod;
+use crate::fixture::{Fixture, attach, external, on_both, pool, put_node, raise_rules, set, spec};
+use crate::machine::Machine;
+
+on_both!(
+    a_floating_ip_follows_its_pod,
+    the_older_pod_of_an_identity_keeps_its_floating_ip
+);
+
+const SET: &str = "s@floating_ip";
+
+pub fn put_floating_pool(range: &str, is_floating: bool) -> Action {
+    let mut options = PoolOptions::default();
+    options.is_floating = is_floating;
+    let mut put = pool(external("x"), "", &[range]);
+    put.uid = "u1".into();
+    Action::pool_with_options(put, Vec::new(), options)
+}
+
+/// `s-N` has an ordinal, and any other Pod the identity `main`.
+pub fn float(name: &str, uid: &str, node: &str) -> Float {
+    let mut float = Float::default();
+    float.pod.namespace = set(SET).namespace;
+    float.pod.name = name.into();
+    float.pod.uid = uid.into();
+    float.pod.ordinal = name
+        .strip_prefix("s-")
+        .map(|ordinal| (set(SET), ordinal.parse().unwrap()));
+    float.identity = float
+        .pod
+        .ordinal
+        .is_none()
+        .then(|| PodIdentity::new("main".into(), 5_000));
+    float.pools = vec!["x".into()];
+    float.node = Some(node.into());
+    float
+}
+
+fn fixture<M: Machine>(is_floating: bool) -> Fixture<M> {
+    let mut fixture = Fixture::new();
+    fixture.act(raise_rules(5));
+    fixture.node(put_node("a"));
+    fixture.node(put_node("b"));
+    fixture.act(put_floating_pool("1.1.1.1-1.1.1.9", is_floating));
+    fixture
+}
+
+fn find_node<M: Machine>(fixture: &Fixture<M>, uid: &str) -> Option<String> {
+    let Row::Floating(row) = fixture.row(&Key::Floating(uid.into()))? else {
+        panic!("its key is of this kind")
+    };
+    Some(row.node.to_string())
+}
+
+/// R29.1 to R29.4, R29.6, R29.7
+fn a_floating_ip_follows_its_pod<M: Machine>() {
+    let mut fixture = fixture::<M>(false);
+    fixture.reserve(SET, spec(2, &["x"]));
+    assert!(fixture.addresses(SET).is_empty());
+    fixture.act(put_floating_pool("1.1.1.1-1.1.1.9", true));
+    assert_eq!(fixture.addresses(SET), ["1.1.1.1", "1.1.1.2"]);
+
+    fixture.act(Action::Float(float("s-0", "old", "a")));
+    fixture.act(Action::Drain(Drain {
+        node: "a".into(),
+        force: false,
+    }));
+    assert_eq!(find_node(&fixture, "old").as_deref(), Some("a"));
+
+    fixture.act(Action::Float(float("s-0", "new", "b")));
+    assert_eq!(find_node(&fixture, "old"), None);
+    assert_eq!(find_node(&fixture, "new").as_deref(), Some("b"));
+}
+
+/// R29.5
+fn the_older_pod_of_an_identity_keeps_its_floating_ip<M: Machine>() {
+    let mut fixture = fixture::<M>(true);
+    fixture.act(Action::Float(float("pg1", "old", "a")));
+    assert_eq!(
+        fixture
+            .attempt(Action::Float(float("pg2", "new", "b")))
+            .unwrap_err()
+            .code(),
+        "OtherPod"
+    );
+
+    fixture.act(delete_pod(&attach("a", "c", "pg1", "old")));
+    fixture.act(Action::Float(float("pg2", "new", "b")));
+    let Some(Row::Grant(grant)) = fixture.row(&Key::Grant([1, 1, 1, 1].into())) else {
+        panic!("it is held")
+    };
+    assert!(grant.holder.to_string().contains("pg2"));
+    assert_eq!(find_node(&fixture, "old"), None);
+}
+
+/// R29.8, R29.9
+#[test]
+fn the_newest_floating_ip_of_a_full_node_waits() {
+    let mut fixture = fixture::<Ledger>(true);
+    fixture.act(put_floating_pool("1.1.1.1-1.1.2.9", true));
+    fixture.reserve(SET, spec(256, &["x"]));
+    for ordinal in (0..256).rev() {
+        fixture.act(Action::Float(float(
+            &format!("s-{ordinal}"),
+            &ordinal.to_string(),
+            "a",
+        )));
+    }
+    let list_waiting = |ledger: &Ledger| -> Vec<_> {
+        ledger
+            .list_floating_ips()
+            .iter()
+            .filter_map(|ip| Some((ip.uid.to_string(), ip.obstacle?)))
+            .collect()
+    };
+    assert_eq!(
+        list_waiting(&fixture.machine),
+        [("0".to_owned(), Obstacle::AtCapacity)]
+    );
+
+    fixture.act(put_floating_pool("1.1.1.1-1.1.2.9", false));
+    assert_eq!(list_waiting(&fixture.machine).len(), 256);
+}
