@@ -42,12 +42,31 @@ spec:
     - name: others
       expression: >-
         variables.named.split(',').map(name, name.trim()).filter(name, name != '' && !(name in variables.allowed))
+    - name: floatingNamed
+      expression: >-
+        (request.kind.kind == 'Pod' ? dyn(object) : dyn(object).spec.template)
+        .?metadata.?annotations[?'holdfast.dev/floating-ip-pools'].orValue('')
+    - name: floatingBefore
+      expression: >-
+        oldObject == null ? '' :
+        (request.kind.kind == 'Pod' ? dyn(oldObject) : dyn(oldObject).spec.template)
+        .?metadata.?annotations[?'holdfast.dev/floating-ip-pools'].orValue('')
+    - name: floatingOthers
+      expression: >-
+        variables.floatingNamed.split(',').map(name, name.trim()).filter(name, name != '' && !(name in variables.allowed))
   validations:
     - expression: >-
         variables.limit == '*' || variables.others.size() == 0 ||
         variables.named == variables.before
       messageExpression: >-
         'ipam.antrea.io/ippools names ' + variables.others.join(', ') + '; Namespace ' + namespaceObject.metadata.name
+        + ' may name: ' + variables.allowed.join(', ')
+      reason: Forbidden
+    - expression: >-
+        variables.limit == '*' || variables.floatingOthers.size() == 0 ||
+        variables.floatingNamed == variables.floatingBefore
+      messageExpression: >-
+        'holdfast.dev/floating-ip-pools names ' + variables.floatingOthers.join(', ') + '; Namespace ' + namespaceObject.metadata.name
         + ' may name: ' + variables.allowed.join(', ')
       reason: Forbidden
 ---

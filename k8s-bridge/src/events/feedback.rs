@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 
 use super::Event;
+use super::floating::FloatingStates;
 use super::unlisted::Unlisted;
 use crate::diagnostics::report::Report;
 use crate::events::Recorder;
@@ -30,6 +31,7 @@ pub struct Feedback {
     duplicates: Mutex<BTreeMap<Key, String>>,
     /// Reserved addresses that Antrea's agents cannot see yet.
     pub unlisted: Unlisted,
+    pub floating: FloatingStates,
 }
 
 impl Feedback {
@@ -40,6 +42,7 @@ impl Feedback {
             refusals: Mutex::default(),
             duplicates: Mutex::default(),
             unlisted: Unlisted::default(),
+            floating: FloatingStates::default(),
         }
     }
 

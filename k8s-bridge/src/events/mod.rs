@@ -16,6 +16,7 @@
 pub(crate) mod duplicates;
 mod event;
 pub(crate) mod feedback;
+pub mod floating;
 mod from_changes;
 pub(crate) mod node_problems;
 mod recorder;

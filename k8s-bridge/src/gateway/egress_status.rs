@@ -8,6 +8,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_selection::Overlaps;
 use holdfast_k8s_status::Realisations;
 use holdfast_statemachine::Name;
+use holdfast_statemachine::owner_kind::parse_floating_owner;
 use parking_lot::Mutex;
 
 use super::view::GatewayView;
@@ -24,6 +25,7 @@ pub struct GatewayStatus {
     realised: ByEgress<Realisations>,
     older: ByEgress<BTreeSet<Name>>,
     selected: ByEgress<u32>,
+    overridden: ByEgress<bool>,
     pod_range_warning: Mutex<Option<String>>,
 }
 
@@ -36,6 +38,7 @@ impl GatewayStatus {
             realised: Mutex::default(),
             older: Mutex::default(),
             selected: Mutex::default(),
+            overridden: Mutex::default(),
             pod_range_warning: Mutex::default(),
         }
     }
@@ -84,6 +87,19 @@ impl GatewayStatus {
         }
     }
 
+    /// Whether an Egress selects a Pod that has a floating IP.
+    pub fn is_overridden(&self, egress: &Name) -> bool {
+        find_for_egress(&self.overridden, egress) == Some(true)
+    }
+
+    /// Replaces the Egresses for which that holds.
+    pub fn put_overridden(&self, egresses: Vec<Name>) {
+        self.replace_and_enqueue(
+            &self.overridden,
+            egresses.into_iter().map(|egress| (egress, true)).collect(),
+        );
+    }
+
     /// Replaces all overlaps.
     pub fn put_overlaps(&self, overlaps: Overlaps) {
         self.replace_and_enqueue(&self.older, overlaps);
@@ -117,20 +133,30 @@ impl GatewayStatus {
 
     fn replace_and_enqueue<T: PartialEq>(&self, findings: &ByEgress<T>, now: BTreeMap<Name, T>) {
         let mut findings = findings.lock();
-        let changed: Vec<Key> = match &*findings {
-            None => self.objects.cache.keys(Kind::Egress),
-            Some(before) => {
-                let names = before
-                    .keys()
-                    .chain(now.keys())
-                    .filter(|name| before.get(*name) != now.get(*name));
-                names
-                    .map(|name| Key::cluster(Kind::Egress, name.clone()))
-                    .collect()
-            }
+        let mut egresses = if findings.is_none() {
+            self.objects.cache.keys(Kind::Egress)
+        } else {
+            Vec::new()
         };
-        *findings = Some(now);
-        self.queues.mirror.add_all(changed);
+        let before = findings.take().unwrap_or_default();
+        let now = findings.insert(now);
+
+        for name in before
+            .keys()
+            .chain(now.keys())
+            .filter(|name| before.get(*name) != now.get(*name))
+        {
+            match parse_floating_owner(name) {
+                Some((namespace, pod)) => self
+                    .queues
+                    .floating
+                    .add(Key::pod(&namespace.into(), &pod.into())),
+                None => egresses.push(Key::cluster(Kind::Egress, name.clone())),
+            }
+        }
+        if !egresses.is_empty() {
+            self.queues.mirror.add_all(egresses);
+        }
     }
 }
 

@@ -148,6 +148,7 @@ impl Tracker {
                 if !std::mem::replace(&mut has_sent, true) {
                     self.find_orphans(began);
                 }
+                self.review_floating_pods();
                 self.publish_pod_counts(&explainer);
                 self.send_update();
             }
@@ -186,6 +187,19 @@ impl Tracker {
             .map(|(egress, count)| (egress, count.unwrap_or_default()));
         self.findings
             .update_pod_counts(self.rate_limit.admit(counts, Instant::now()));
+    }
+
+    fn review_floating_pods(&mut self) {
+        let overridden = self.ledger.read(|ledger| {
+            self.selection
+                .enable_floating(ledger.supports_floating_ips());
+            self.selection.list_egresses_of_floating(|pod| {
+                !ledger
+                    .list_floating_ips_of(&pod.namespace, &pod.name, &pod.uid)
+                    .is_empty()
+            })
+        });
+        self.findings.put_overridden(overridden);
     }
 
     fn handle_explain_request(
@@ -448,6 +462,8 @@ impl Tracker {
             is_terminating: pod.metadata.deletion_timestamp.is_some(),
             created: created_at(&pod.metadata),
         };
+        self.selection
+            .set_floating(uid, translate::floating::is_requested(pod));
         self.selection.put_pod(running, labels);
         if translate::pod_is_gone(pod) {
             self.selection.delete_pod(uid);

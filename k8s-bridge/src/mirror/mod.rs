@@ -22,6 +22,7 @@
 mod affected;
 mod cilium;
 mod feed;
+pub mod floating;
 mod ipam_claim;
 mod object_state;
 mod other_writer;

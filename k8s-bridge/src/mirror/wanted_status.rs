@@ -9,7 +9,7 @@ use holdfast_k8s_status::{
     IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff,
     addresses_were_chosen, compare, cut_to_size, egress_status, external_ip_pool_status,
     ip_pool_status, loses_pods, pool_changed, pool_entries, put_duplicate, realised_status, refuse,
-    steered, warn_of_pod_range,
+    steered, warn_of_floating_pods, warn_of_pod_range,
 };
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Name, PoolId, PoolKind};
@@ -72,6 +72,9 @@ pub fn wanted_status(
                             &live.status,
                             now,
                         );
+                        if findings.is_overridden(&key.name) {
+                            warn_of_floating_pods(&mut wanted.status, now);
+                        }
                         wanted
                     },
                 )

@@ -208,10 +208,15 @@ impl Reconciler {
 
     fn compute_desired_for(&self, key: Key, live: &Arc<Live>) -> Option<Desired> {
         let (actions, unread) = self.translate_object(&key, live).unwrap_or_default();
+        let float = self.build_float_action(&key, live);
         let import = self.build_import_action(live);
         let retention = self.build_retention_action(&key, live, import.is_some());
         // The identity comes first, because the Pod's own action may release its addresses.
-        let actions = import.into_iter().chain(retention).chain(actions);
+        let actions = import
+            .into_iter()
+            .chain(retention)
+            .chain(actions)
+            .chain(float);
         if let Some(desired) =
             Desired::from_actions(key.clone(), Some(live.clone()), actions, unread)
         {
@@ -420,7 +425,10 @@ impl Reconciler {
             }
             (Some(action), _) => Some(action),
             (None, _) => {
-                self.clear_refusal(key);
+                // The outcome of its Float decides that.
+                if !matches!(object, Object::Pod(pod) if translate::floating::is_requested(pod)) {
+                    self.clear_refusal(key);
+                }
                 self.has_grants_on_fenced_node(key, live).then(|| {
                     build_deletion(
                         ObjectId::Pod(key.namespace.clone(), key.name.clone()),
@@ -446,6 +454,7 @@ impl Reconciler {
         let actions = action
             .into_iter()
             .chain(translated.further)
+            .filter(|action| self.is_action_supported(key, live, action))
             .map(|action| match action {
                 Action::Grant(grant) => Action::Grant(
                     self.without_known_addresses(self.without_forged_addresses(grant, object)),

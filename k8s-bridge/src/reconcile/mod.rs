@@ -24,6 +24,7 @@ mod addresses_at_risk;
 mod cilium;
 mod confirmed;
 mod desired;
+mod floating;
 mod import;
 mod ipam_claims;
 mod lost_pods;

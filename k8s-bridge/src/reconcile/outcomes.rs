@@ -39,6 +39,9 @@ impl Reconciler {
         match &live.object {
             Ok(Object::Pod(pod)) => {
                 self.warn_if_address_unused(&desired.key, live, pod);
+                if matches!(desired.action, Action::Float(_)) {
+                    self.queues.floating.add(desired.key.clone());
+                }
                 if matches!(desired.action, Action::Adopt(_)) {
                     self.queue_claims_of_vm(&pod.metadata);
                 }
@@ -176,6 +179,9 @@ impl Reconciler {
     }
 
     pub(super) fn forget_object(&self, key: &Key) {
+        if self.feedback.floating.contains(key) {
+            self.queues.floating.add(key.clone());
+        }
         self.misaddressed.remove(key);
         self.unobserved_pods.remove(key);
         self.importing.remove(key);
@@ -205,9 +211,12 @@ impl Reconciler {
         if pod.status.phase.as_deref() != Some("Running") || pod.status.pod_ips.is_empty() {
             return;
         }
-        let reserved = self
-            .ledger
-            .read(|ledger| ledger.addresses_of_pod(&key.namespace, &key.name, &live.uid));
+        let reserved = self.ledger.read(|ledger| {
+            let floating = ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid);
+            let mut all = ledger.addresses_of_pod(&key.namespace, &key.name, &live.uid);
+            all.retain(|address| !floating.contains(address));
+            all
+        });
         let used: Vec<IpAddr> = pod
             .reported_addresses()
             .into_iter()

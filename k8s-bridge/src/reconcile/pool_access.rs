@@ -3,14 +3,16 @@
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::Kind;
+use holdfast_k8s_translate::annotations::FLOATING;
 use holdfast_statemachine::command::{Labels, Tenants};
-use holdfast_statemachine::{Name, PoolId, Range, pool_spec};
+use holdfast_statemachine::{Name, PoolId, PoolKind, Range, pool_spec};
 
 use super::reconciler::Reconciler;
 
 pub(super) struct PoolAccess {
     pub(super) pool: PoolId,
     pub(super) tenants: Tenants,
+    pub(super) is_for_pods: bool,
     ranges: Vec<Range>,
 }
 
@@ -29,6 +31,7 @@ impl Reconciler {
             pools
                 .map(|(pool, row)| PoolAccess {
                     pool: pool.clone(),
+                    is_for_pods: pool.kind == PoolKind::IpPool || ledger.is_floating_pool(pool),
                     tenants: row.wanted.tenants.clone(),
                     ranges: row.ranges.clone(),
                 })
@@ -40,8 +43,17 @@ impl Reconciler {
             .flat_map(|kind| self.objects.cache.list(kind));
         all.extend(objects.filter_map(|(_, live)| {
             let put = live.desired_pool()?;
+            let floating = live
+                .object
+                .as_ref()
+                .ok()?
+                .metadata()
+                .annotations
+                .get(FLOATING);
             Some(PoolAccess {
                 ranges: pool_spec::usable(&put).ok()?,
+                is_for_pods: put.pool.kind == PoolKind::IpPool
+                    || floating.is_some_and(|value| value == "true"),
                 pool: put.pool,
                 tenants: put.tenants,
             })

@@ -107,7 +107,12 @@ pub fn limit_to_tenant(
         *count += 1;
 
         let tenants = &row.wanted.tenants;
-        pool.kind == PoolKind::IpPool
+        let is_open = if item.owner.is_floating() {
+            ledger.is_floating_pool(pool)
+        } else {
+            pool.kind == PoolKind::IpPool
+        };
+        is_open
             && labels.is_none_or(|it| tenants.namespaces.matches(it))
             && tenants.quota.is_none_or(|quota| *count <= quota)
     });

@@ -7,7 +7,7 @@ use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::set_aside::ADDRESSES_MAX;
-use holdfast_statemachine::{Action, Name, PoolKind};
+use holdfast_statemachine::{Action, Name};
 use tracing::info;
 
 use super::pool_access::{PoolAccess, find_pool};
@@ -66,7 +66,7 @@ impl Reconciler {
         };
         let is_closed = |access: &PoolAccess| {
             labels.as_ref().is_some_and(|labels| {
-                access.pool.kind != PoolKind::IpPool || !access.tenants.namespaces.matches(labels)
+                !access.is_for_pods || !access.tenants.namespaces.matches(labels)
             })
         };
 

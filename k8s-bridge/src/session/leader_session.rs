@@ -29,6 +29,7 @@ use crate::events::reminders::Reminders;
 use crate::events::{self, Recorder};
 use crate::gateway::{BgpController, GatewayStatus, Source, Tracker};
 use crate::ledger::term_ledger::TermLedger;
+use crate::mirror::floating::FloatingWriter;
 use crate::mirror::{Context, Feed, RecordWriter, Reservations, Standalone};
 use crate::pods::PodView;
 use crate::reconcile::{Readiness, Reconciler, Services};
@@ -132,6 +133,7 @@ impl LeaderSession {
 
         tasks.spawn(session.run_reservation_writer(&lists));
         tasks.spawn(session.build_services().run());
+        tasks.spawn(session.build_floating_writer(findings.clone()).run());
         if options.mode == Mode::Standalone {
             tasks.spawn(session.build_services().run_watch(reconciler.clone()));
             tasks.spawn(session.build_record_writer(extra).run());
@@ -276,6 +278,16 @@ impl LeaderSession {
             if wait_for_lists(addresses).await {
                 reservations.run().await;
             }
+        }
+    }
+
+    fn build_floating_writer(&self, gateway: Option<Arc<GatewayStatus>>) -> FloatingWriter {
+        FloatingWriter {
+            ledger: self.ledger.clone(),
+            objects: self.objects.clone(),
+            queues: self.queues.clone(),
+            feedback: self.feedback.clone(),
+            gateway,
         }
     }
 

@@ -35,6 +35,8 @@ pub struct WorkQueues {
     pub records: Queue,
     /// The same for Pods, of which there may be so many that the others would wait.
     pub pod_records: Queue,
+    /// The Pods whose floating IPs may have changed.
+    pub floating: Queue,
     /// The objects whose recorded IPs are set aside, by UID. Any other record must not be
     /// overwritten yet.
     pub read_records: SeenSet,

@@ -24,6 +24,10 @@ pub async fn list_configs(client: &Client) -> Result<Vec<ConfigMap>, RequestErro
     )
 }
 
+pub async fn get_trusted_config(client: &Client) -> Result<Option<ConfigMap>, RequestError> {
+    with_timeout(Api::namespaced(client.clone(), TRUSTED_NAMESPACE).get_opt("cilium-config")).await
+}
+
 pub fn list_pool_cidrs(config: &ConfigMap) -> impl Iterator<Item = &str> {
     let keys = ["cluster-pool-ipv4-cidr", "cluster-pool-ipv6-cidr"].into_iter();
     keys.filter_map(|key| config.data.as_ref()?.get(key))

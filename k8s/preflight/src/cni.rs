@@ -119,6 +119,19 @@ async fn check_cilium(client: &Client) -> Result<Requirements, RequestError> {
     })
 }
 
+/// The modes by which a Cilium in `kube-system` hides Pod traffic from netfilter, if any.
+pub async fn find_cilium_bypass(client: &Client) -> Result<Option<String>, RequestError> {
+    let settings = cilium::get_trusted_config(client)
+        .await?
+        .and_then(|config| config.data);
+    let modes: Vec<_> = settings
+        .iter()
+        .flat_map(cilium_bypasses)
+        .map(|(mode, _)| mode)
+        .collect();
+    Ok((!modes.is_empty()).then(|| modes.join(" and ")))
+}
+
 /// Each mode that is in effect, with the value of Cilium's chart that turns it off.
 fn cilium_bypasses(
     config: &BTreeMap<String, String>,

@@ -15,6 +15,7 @@
 //! | `api_services` | unavailable aggregated APIs |
 //! | `rbac` | the account's RBAC permissions |
 //! | `bgp` | the BGPPolicy CRD, and the permissions for it |
+//! | `floating` | the StatefulSets that ask for floating IPs |
 //! | `storage` | storage classes and volumes |
 //! | `nodes` | schedulable Nodes, kernels and container runtimes |
 //! | `pod_security` | whether Pod Security admission accepts the Pods |
@@ -32,6 +33,7 @@ mod claims;
 mod cni;
 mod crds;
 mod finding;
+mod floating;
 pub mod group_lease;
 mod nodes;
 mod plan;
@@ -47,6 +49,7 @@ use kube::Client;
 
 pub use check::Check;
 pub use claims::{check_claim, find_terminating_claims};
+pub use cni::find_cilium_bypass;
 pub use finding::Finding;
 pub use plan::{Plan, Storage};
 
@@ -93,6 +96,7 @@ pub async fn predict(
         Box::pin(bgp::check(client, plan)),
     );
     storage.required &= is_new;
+    let floating = Box::pin(floating::check(client, plan)).await;
 
     let checks = api
         .into_iter()
@@ -106,7 +110,12 @@ pub async fn predict(
         )
         .chain(nodes)
         .chain(pod_security);
-    checks.chain(cni).chain(service_cidrs).chain(bgp).collect()
+    checks
+        .chain(cni)
+        .chain(service_cidrs)
+        .chain(bgp)
+        .chain(floating)
+        .collect()
 }
 
 async fn check_api_server(

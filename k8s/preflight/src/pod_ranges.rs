@@ -1,8 +1,7 @@
 //! Reads the ranges from which a CNI gives Pods their IPs, where those are not the `podCIDRs`.
 
-use holdfast_k8s_client::{RequestError, with_timeout};
-use k8s_openapi::api::core::v1::ConfigMap;
-use kube::{Api, Client};
+use holdfast_k8s_client::RequestError;
+use kube::Client;
 
 use super::cilium;
 use super::cni::list_calico_objects;
@@ -45,8 +44,7 @@ pub async fn list_calico_ranges(client: &Client) -> Result<Vec<PodRange>, Reques
 
 /// The ranges of Cilium's cluster pool, if it is installed in `kube-system`.
 pub async fn list_cilium_ranges(client: &Client) -> Result<Vec<PodRange>, RequestError> {
-    let configs = Api::<ConfigMap>::namespaced(client.clone(), cilium::TRUSTED_NAMESPACE);
-    let config = with_timeout(configs.get_opt("cilium-config")).await?;
+    let config = cilium::get_trusted_config(client).await?;
     let find_block_size = |cidr: &str| {
         let (family, default) = if cidr.contains(':') {
             ("ipv6", 120)

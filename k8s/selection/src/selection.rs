@@ -13,6 +13,10 @@ use super::pod_selection::{PodSelection, explain};
 use super::precedence::{ByDestination, Winners};
 use super::rules::Rule;
 
+/// The Egress of a Pod that asks for a floating IP, where it has no other. It has no IP, so the
+/// traffic is dropped until the Pod's Node hosts the floating one.
+const FLOATING_PLACEHOLDER: &str = "(floating)";
+
 /// The Pod and the Egresses of one Pod IP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodAddress {
@@ -80,6 +84,9 @@ pub struct Selection {
     named: BTreeMap<IpAddr, PodAddress>,
     dirty: BTreeSet<IpAddr>,
     counts: PodCounts,
+    /// The Pods that ask for floating IPs, and whether the ledger can give any.
+    floating: BTreeSet<Name>,
+    is_floating_enabled: bool,
 }
 
 impl Selection {
@@ -101,6 +108,38 @@ impl Selection {
     /// Removes a Namespace. Its labels still apply to its remaining Pods.
     pub fn delete_namespace(&mut self, name: &Name) {
         self.groups.delete_namespace(name);
+    }
+
+    /// Records whether a Pod asks for floating IPs. Call it before [`Selection::put_pod`].
+    pub fn set_floating(&mut self, uid: &Name, is_requested: bool) {
+        if is_requested {
+            self.floating.insert(uid.clone());
+        } else {
+            self.floating.remove(uid);
+        }
+    }
+
+    /// Until this is on, such a request changes nothing.
+    pub fn enable_floating(&mut self, is_enabled: bool) {
+        if std::mem::replace(&mut self.is_floating_enabled, is_enabled) != is_enabled {
+            for uid in self.floating.clone() {
+                self.mark_pod_dirty(&uid);
+            }
+        }
+    }
+
+    /// The Egresses that select a Pod whose request is granted. They may repeat.
+    pub fn list_egresses_of_floating(&self, is_granted: impl Fn(&RunningPod) -> bool) -> Vec<Name> {
+        let selecting = self.floating.iter().filter_map(|uid| {
+            let member = self.members.get(uid)?;
+            let applied = &self.groups.precedence(&member.group)?.applied;
+            (!applied.is_empty() && is_granted(&member.pod)).then(|| applied.iter().cloned())
+        });
+        selecting.flatten().collect()
+    }
+
+    fn is_floating(&self, uid: &Name) -> bool {
+        self.is_floating_enabled && self.floating.contains(uid)
     }
 
     /// Adds or updates a Pod.
@@ -144,6 +183,7 @@ impl Selection {
         if !is_attached {
             self.groups.remove_pod(uid, &member.group);
             self.members.remove(uid);
+            self.floating.remove(uid);
         }
     }
 
@@ -303,7 +343,8 @@ impl Selection {
             default,
             by_destination,
         } = self.groups.precedence(group)?.winners(address);
-        let egress = default.clone();
+        let placeholder = || self.is_floating(uid).then(|| FLOATING_PLACEHOLDER.into());
+        let egress = default.clone().or_else(placeholder);
         let by_destination = by_destination.clone();
         Some(PodAddress {
             node: pod.node.clone(),
@@ -373,7 +414,7 @@ impl Selection {
             let egresses = self
                 .groups
                 .precedence(group)
-                .filter(|it| !it.applied.is_empty())?
+                .filter(|it| !it.applied.is_empty() || self.is_floating(uid))?
                 .applied
                 .clone();
             let may_get_address = pod.addresses.is_empty() || pod.needs_sandbox;

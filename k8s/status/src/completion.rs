@@ -131,7 +131,35 @@ pub fn put_duplicate(status: &mut Value, message: String, now: &str) {
 
 /// Adds to the condition `TrafficPasses` of an Egress that a Pod lies outside all exempt ranges.
 pub fn warn_of_pod_range(status: &mut Value, message: String, now: &str) {
-    let shown = ConditionType::TrafficPasses;
+    add_warning(
+        status,
+        ConditionType::TrafficPasses,
+        ConditionReason::UNKNOWN_POD_RANGE,
+        message,
+        now,
+    );
+}
+
+/// Adds to the condition `AppliedToAll` of an Egress that some of its Pods have floating IPs.
+pub fn warn_of_floating_pods(status: &mut Value, now: &str) {
+    let message = "some selected Pods leave from their floating IPs instead".to_owned();
+    add_warning(
+        status,
+        ConditionType::AppliedToAll,
+        ConditionReason::FLOATING_IP,
+        message,
+        now,
+    );
+}
+
+/// Makes a condition false, or extends its message if it is there.
+fn add_warning(
+    status: &mut Value,
+    shown: ConditionType,
+    reason: ConditionReason,
+    message: String,
+    now: &str,
+) {
     let mut conditions = status["conditions"].as_array_mut().into_iter().flatten();
     if let Some(measured) =
         conditions.find(|condition| condition["type"] == shown.to_string().as_str())
@@ -145,7 +173,7 @@ pub fn warn_of_pod_range(status: &mut Value, message: String, now: &str) {
     }
 
     let refusal = Refusal {
-        reason: ConditionReason::UNKNOWN_POD_RANGE,
+        reason,
         message,
         generation: None,
     };

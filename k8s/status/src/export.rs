@@ -143,6 +143,15 @@ pub fn pool_annotations(tables: &Tables, id: &PoolId) -> BTreeMap<&'static str, 
             ),
             "",
         ),
+        (
+            annotations::FLOATING,
+            tables
+                .pool_options()
+                .get(id)
+                .is_some_and(|options| options.is_floating)
+                .to_string(),
+            "false",
+        ),
         (annotations::EXCLUDE, join(excluded), ""),
         (
             annotations::NAMESPACES,

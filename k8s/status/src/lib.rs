@@ -39,7 +39,7 @@ mod tests;
 pub use awaited::{Awaited, awaited};
 pub use completion::{
     Observed, Refusal, complete, is_newer, is_newer_in, is_up_to_date, loses_pods, put_duplicate,
-    put_egress_ready, refuse, spec_is_not_written, warn_of_pod_range,
+    put_egress_ready, refuse, spec_is_not_written, warn_of_floating_pods, warn_of_pod_range,
 };
 pub use egress::{egress_spec, egress_status};
 pub use egress_addresses::{

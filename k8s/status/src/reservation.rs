@@ -143,7 +143,7 @@ pub fn reservation_status(
     let spec = row.spec.as_ref().filter(|spec| !spec.pools.is_empty());
     let (phase, mut granted) = compute_phase(ledger, id, row, spec, &holdings, times.waiting_since);
     let mut addresses = summarize_blocks(&blocks);
-    if let Some(network) = id.network().map(network_name) {
+    if let Some(network) = id.network().filter(|_| !id.is_floating()).map(network_name) {
         if phase != "Granted" {
             granted.message = cut_message(format!("network {network}: {}", granted.message));
         }
@@ -170,6 +170,40 @@ pub fn reservation_status(
 }
 
 impl ReservationStatus {
+    /// Adds the condition `Hosted`, from the state of each Pod that has floating IPs or asks for them.
+    pub fn put_hosted(&mut self, pods: &[(Name, Result<(), String>)], now: Millis) {
+        if pods.is_empty() {
+            return;
+        }
+        let failing = pods
+            .iter()
+            .filter_map(|(pod, state)| Some(format!("{pod}: {}", state.as_ref().err()?)));
+        let mut why: Vec<String> = failing.take(NAMED_MAX).collect();
+        let replicas = self.replicas.unwrap_or(0) as usize;
+        why.extend((pods.len() < replicas).then(|| {
+            format!(
+                "only {} of {replicas} Pods exist and ask for a floating IP",
+                pods.len()
+            )
+        }));
+
+        let (reason, message) = if why.is_empty() {
+            (
+                ConditionReason::HOSTED,
+                "every Pod's floating IPs are hosted on its Node".to_owned(),
+            )
+        } else {
+            (ConditionReason::NOT_HOSTED, cut_message(why.join("; ")))
+        };
+        self.conditions.push(Condition::new(
+            ConditionType::Hosted,
+            why.is_empty(),
+            now,
+            reason,
+            message,
+        ));
+    }
+
     /// Merges this status with that of the StatefulSet's reservation on another network.
     #[must_use]
     pub fn joined(mut self, other: ReservationStatus) -> ReservationStatus {

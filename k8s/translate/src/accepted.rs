@@ -21,6 +21,7 @@ pub struct Accepted {
     /// The reservations on networks that a StatefulSet of this name has, whatever its UID.
     pub(super) networks: Vec<(StatefulSetId, ReservationRow)>,
     pub(super) exclude: Option<Vec<Range>>,
+    pub(super) is_floating: bool,
 }
 
 impl Accepted {
@@ -76,6 +77,9 @@ impl Accepted {
                     .get(&id)
                     .map(|row| row.ranges.clone());
                 accepted.exclude = row.map(|_| excluded.unwrap_or_default());
+                accepted.is_floating = row
+                    .and(tables.pool_options().get(&id))
+                    .is_some_and(|options| options.is_floating);
                 accepted.tenants = row.map(|row| row.wanted.tenants.clone());
             }
             Object::IpamClaim(_) => {

@@ -57,6 +57,12 @@ pub const COOL_DOWN: &str = "holdfast.dev/cool-down";
 pub const STRICT: &str = "holdfast.dev/strict-cool-down";
 /// Overrides the allocation order for a pool.
 pub const ALLOCATION_ORDER: &str = "holdfast.dev/allocation-order";
+/// Whether tenants may take an ExternalIPPool's IPs as floating IPs.
+pub const FLOATING: &str = "holdfast.dev/floating";
+/// The ExternalIPPools of a Pod's floating IPs.
+pub const FLOATING_POOLS: &str = "holdfast.dev/floating-ip-pools";
+/// A Pod's floating IPs, as the controller writes them.
+pub const FLOATING_IPS: &str = "holdfast.dev/floating-ips";
 /// The BGP router ID of a Node.
 pub const ROUTER_ID: &str = "node.antrea.io/bgp-router-id";
 /// Addresses in a pool's ranges that must not be allocated.
@@ -121,7 +127,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// Every supported annotation, with its valid locations and their description. Fixed addresses are
 /// valid on Pods only for Antrea's agents, so that they cause no warning in mode `antrea`.
-const SUPPORTED: [(&str, &[Site], &str); 28] = [
+const SUPPORTED: [(&str, &[Site], &str); 31] = [
     (
         POOLS,
         &[
@@ -181,9 +187,20 @@ const SUPPORTED: [(&str, &[Site], &str); 28] = [
     (STRICT, POOL_KINDS, "IPPools and ExternalIPPools"),
     (ALLOCATION_ORDER, POOL_KINDS, "IPPools and ExternalIPPools"),
     (EXCLUDE, POOL_KINDS, "IPPools and ExternalIPPools"),
-    (NAMESPACES, &[Site::Object(Kind::IpPool)], "IPPools"),
-    (QUOTA, &[Site::Object(Kind::IpPool)], "IPPools"),
+    (NAMESPACES, POOL_KINDS, "IPPools and ExternalIPPools"),
+    (QUOTA, POOL_KINDS, "IPPools and ExternalIPPools"),
     (IMPORT, &[Site::Object(Kind::IpPool)], "IPPools"),
+    (
+        FLOATING,
+        &[Site::Object(Kind::ExternalIpPool)],
+        "ExternalIPPools",
+    ),
+    (
+        FLOATING_POOLS,
+        &[Site::PodTemplate, Site::Object(Kind::Pod)],
+        "Pod templates (spec.template.metadata) and Pods",
+    ),
+    (FLOATING_IPS, &[Site::Object(Kind::Pod)], "Pods"),
     (STATIC_NODE, &[Site::Object(Kind::Egress)], "Egresses"),
     (DESTINATIONS, &[Site::Object(Kind::Egress)], "Egresses"),
     (

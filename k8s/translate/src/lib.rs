@@ -15,6 +15,7 @@ pub mod annotations;
 mod cilium;
 pub mod duration;
 mod egress;
+pub mod floating;
 mod identity;
 mod ipam_claim;
 mod namespace;
@@ -232,6 +233,7 @@ pub fn translate_among(
     diagnostics.check_names(object);
     diagnostics.check_annotations(object);
     let excluded = accepted.exclude.clone();
+    let was_floating = accepted.is_floating;
     let action = match object {
         Object::Namespace(namespace) => {
             diagnostics.check_namespace(namespace);
@@ -260,10 +262,11 @@ pub fn translate_among(
                 &mut diagnostics,
             )))
         }
-        Object::ExternalIpPool(pool) => Some(Action::PutPool(pool::translate_external_ip_pool(
-            pool,
-            &mut diagnostics,
-        ))),
+        Object::ExternalIpPool(pool) => {
+            let mut put = pool::translate_external_ip_pool(pool, &mut diagnostics);
+            put.tenants = pool::parse_tenants(&pool.metadata, accepted.tenants, &mut diagnostics);
+            Some(Action::PutPool(put))
+        }
         Object::Node(node) => Some(Action::PutNode(node::translate_node(
             node,
             &mut diagnostics,
@@ -287,6 +290,15 @@ pub fn translate_among(
             extension.exclude =
                 pool::parse_exclusions(object.metadata(), put, excluded, &mut diagnostics);
             extension.options = pool::parse_options(object.metadata(), &mut diagnostics);
+            extension.options.is_floating = object.kind()
+                == holdfast_k8s_objects::Kind::ExternalIpPool
+                && diagnostics.parse_or_last_accepted(
+                    "metadata",
+                    &object.metadata().annotations,
+                    annotations::FLOATING,
+                    annotations::strict,
+                    Some(was_floating),
+                ) == Some(true);
         }
         (Object::Node(node), _) => extension.addresses = node::node_ips(node),
         (Object::Egress(egress), Some(Action::PutEgress(put))) => {

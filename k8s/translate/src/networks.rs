@@ -217,8 +217,10 @@ impl Layout {
     /// Whether a reservation on a network stays although it is not in this layout, because a
     /// mistake may hide it.
     pub fn keeps_reservation(&self, id: &StatefulSetId) -> bool {
-        id.network()
-            .is_some_and(|label| self.is_partial || self.undecided.iter().any(|it| it == label))
+        !id.is_floating()
+            && id
+                .network()
+                .is_some_and(|label| self.is_partial || self.undecided.iter().any(|it| it == label))
     }
 
     fn warn_of_ignored_network(&mut self, label: &str, why: &str) {
@@ -354,9 +356,14 @@ fn choose_label(
 
 /// An annotation that resembles one which names pools or networks and is missing, with that one.
 pub(super) fn find_misspelt_key(all: &BTreeMap<Name, Name>) -> Option<(&Name, &'static str)> {
-    let missing = [annotations::POOLS, NETWORKS, DEFAULT_NETWORK]
-        .into_iter()
-        .filter(|it| !all.contains_key(*it));
+    let missing = [
+        annotations::POOLS,
+        annotations::FLOATING_POOLS,
+        NETWORKS,
+        DEFAULT_NETWORK,
+    ]
+    .into_iter()
+    .filter(|it| !all.contains_key(*it));
     let is_known = |key: &str| {
         annotations::names()
             .chain([NETWORKS, DEFAULT_NETWORK, NETWORK_STATUS])

@@ -459,7 +459,10 @@ pub fn find_ordinal(metadata: &ObjectMeta) -> Option<(Name, u32)> {
 
 /// The StatefulSet that is about to adopt a Pod, and its ordinal. A restore drops a Pod's owner,
 /// but keeps its labels.
-fn find_ordinal_of_orphan(pod: &ObjectMeta, lookup: &dyn ObjectLookup) -> Option<(Name, u32)> {
+pub(super) fn find_ordinal_of_orphan(
+    pod: &ObjectMeta,
+    lookup: &dyn ObjectLookup,
+) -> Option<(Name, u32)> {
     let is_orphan = pod.controller().is_none() && pod.labels.get(POD_NAME_LABEL) == Some(&pod.name);
     let (name, ordinal) = split_pod_name(&pod.name).filter(|_| is_orphan)?;
 

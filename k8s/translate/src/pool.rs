@@ -40,7 +40,7 @@ pub(super) fn translate_ip_pool(
 
 /// Parses the Namespace selector and the quota. Egresses are cluster-scoped, so an ExternalIPPool
 /// has no tenants.
-fn parse_tenants(
+pub(super) fn parse_tenants(
     metadata: &ObjectMeta,
     accepted: Option<Tenants>,
     diagnostics: &mut Diagnostics,

@@ -238,13 +238,19 @@ pub fn format(object: &ObjectMeta, record: &Record) -> Option<String> {
 /// The addresses of a record, each to be set aside for the object's holder of its slot.
 pub fn list_preferences(object: &Object, record: &Record) -> Vec<SetAside> {
     let preference = |(slot, (address, pool)): (&Slot, &(IpAddr, Option<Name>))| {
+        let owner = slot.holder_in(object)?;
+        let kind = if owner.is_floating() {
+            PoolKind::ExternalIpPool
+        } else {
+            PoolKind::IpPool
+        };
         Some(SetAside::new(
             *address,
             PoolId {
-                kind: PoolKind::IpPool,
+                kind,
                 name: pool.clone()?,
             },
-            slot.holder_in(object)?,
+            owner,
         ))
     };
     record.iter().filter_map(preference).collect()

@@ -8,12 +8,13 @@ use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, StatefulSet};
 use holdfast_statemachine::command::{
     Contiguity, Labels, ReleaseReservation, Reserve, ReserveSpec, Retention, StatefulSetId,
 };
+use holdfast_statemachine::floating::LABEL;
 use holdfast_statemachine::{Action, Name};
 
 use super::networks::{Layout, ObjectLookup};
 use super::uid::uid;
 use super::validation::Diagnostics;
-use super::{Accepted, annotations, duration, namespace};
+use super::{Accepted, annotations, duration, floating, namespace};
 
 /// The maximum number of replicas that the ledger reserves addresses for.
 const REPLICAS_MAX: u32 = 1_000_000;
@@ -31,7 +32,7 @@ pub(super) fn translate_stateful_set(
     diagnostics: &mut Diagnostics,
 ) -> Reserve {
     let metadata = &set.metadata;
-    let (pools, fixed) = requested_pools_and_addresses(set, within, accepted, diagnostics);
+    let (pools, mut fixed) = requested_pools_and_addresses(set, within, accepted, diagnostics);
     let replicas = set.spec.replicas.unwrap_or(1);
     let start = set.spec.ordinals.start;
     if replicas > REPLICAS_MAX {
@@ -103,7 +104,22 @@ pub(super) fn translate_stateful_set(
     let layout = template_layout(set, &pools, lookup);
     layout.report_warnings(lookup, diagnostics);
     let id = stateful_set_id(metadata);
-    let (own, networks) = split_by_network(&id, &layout, &fixed, accepted, lookup);
+
+    let floating_id = id.on_network(LABEL);
+    let was_floating = accepted.networks.iter().find(|(of, _)| *of == floating_id);
+    let floating_pools = floating::parse_template(
+        set,
+        was_floating.and_then(|(_, row)| row.spec.as_ref()),
+        diagnostics,
+    );
+    let has_no_others = pools.is_empty() && layout.networks.is_empty() && !layout.is_partial;
+    let floating_fixed = floating::take_fixed(&mut fixed, &floating_pools, has_no_others, lookup);
+
+    let (own, mut networks) = split_by_network(&id, &layout, &fixed, accepted, lookup);
+    networks.retain(|(of, _)| *of != floating_id);
+    networks.extend(
+        (!floating_pools.is_empty()).then_some((floating_id, (floating_pools, floating_fixed))),
+    );
     let left = accepted
         .networks
         .iter()
@@ -216,7 +232,7 @@ fn split_by_network(
         )
     };
     let own = draws(None, &layout.pools);
-    if layout.is_partial && !accepted.networks.is_empty() {
+    if layout.is_partial && accepted.networks.iter().any(|(id, _)| !id.is_floating()) {
         // A network that is deleted and created again, or not listed yet, must cost no ordinal its
         // address.
         let kept = accepted
@@ -271,7 +287,11 @@ fn requested_pools_and_addresses(
     }
     let pools =
         pools.unwrap_or_else(|| diagnostics.namespace_pools(namespace, accepted.pools.clone()));
-    if pools.is_empty() && !fixed.is_empty() && !selects_networks(own) {
+    if pools.is_empty()
+        && !fixed.is_empty()
+        && !selects_networks(own)
+        && !own.contains_key(annotations::FLOATING_POOLS)
+    {
         let field = annotations::field_path(at, annotations::FIXED);
         let text = format!(
             "{field} has no effect: {} names no pool, here or on the Namespace",

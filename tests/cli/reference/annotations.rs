@@ -23,7 +23,7 @@ const LAST_VALID: &str = "the last valid value";
 const REFUSED: &str = "the last valid version of the whole Egress";
 const POOLS: &str = "IPPool, ExternalIPPool";
 
-pub const ALL: [Annotation; 28] = [
+pub const ALL: [Annotation; 31] = [
     Annotation {
         name: annotations::POOLS,
         examples: &["pods", "pods,six"],
@@ -102,6 +102,30 @@ pub const ALL: [Annotation; 28] = [
         fallback: "it is replaced",
     },
     Annotation {
+        name: annotations::FLOATING,
+        examples: &["true", "false"],
+        objects: "ExternalIPPool",
+        text: "With `true`, tenants may take the pool's IPs as [floating IPs](../floating-ips.md).",
+        default: "`false`",
+        fallback: "the last accepted value",
+    },
+    Annotation {
+        name: annotations::FLOATING_POOLS,
+        examples: &["lan", "lan,six"],
+        objects: "Pod template, Pod",
+        text: "The ExternalIPPools of the Pod's floating IPs, one for each family.",
+        default: "none",
+        fallback: "the last accepted value",
+    },
+    Annotation {
+        name: annotations::FLOATING_IPS,
+        examples: &["10.88.200.11"],
+        objects: "Pod",
+        text: "Written by the controller: the Pod's floating IPs, comma-separated, IPv4 first.",
+        default: "none",
+        fallback: "it is replaced",
+    },
+    Annotation {
         name: annotations::ALLOCATION_ORDER,
         examples: &["reuse-last", "lowest"],
         objects: POOLS,
@@ -140,7 +164,7 @@ pub const ALL: [Annotation; 28] = [
     Annotation {
         name: annotations::NAMESPACES,
         examples: &["!closed", "team notin (a,b),tier!=web"],
-        objects: "IPPool",
+        objects: POOLS,
         text: "A label selector, as for `kubectl get -l`, of the Namespaces that may allocate from the pool.",
         default: "all Namespaces",
         fallback: LAST_VALID,
@@ -148,7 +172,7 @@ pub const ALL: [Annotation; 28] = [
     Annotation {
         name: annotations::QUOTA,
         examples: &["0", "4"],
-        objects: "IPPool",
+        objects: POOLS,
         text: "How many of the pool's IPs each Namespace may hold.",
         default: "unlimited",
         fallback: LAST_VALID,

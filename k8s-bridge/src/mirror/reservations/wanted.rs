@@ -132,6 +132,7 @@ pub fn build_desired_reservation(
             }
         }
     }
+    status.put_hosted(&feedback.floating.list_for_set(key), times.now);
     let mut status = serde_json::to_value(status)
         .expect("a status holds only numbers, texts and lists, which are JSON");
     if let Some(refusal) = refusal {

@@ -28,6 +28,8 @@ pub enum ConditionType {
     Granted,
     /// Present only on an Egress with destinations or a balance: whether these are in effect.
     Steered,
+    /// Whether the floating IPs of a StatefulSet's Pods work.
+    Hosted,
     /// Whether Holdfast supports every field that a BGPPolicy sets.
     Supported,
     /// Whether every peer of a BGPPolicy has a password.
@@ -127,6 +129,12 @@ reasons! {
     AGENT_MISSING = "AgentMissing";
     /// A Pod lies outside all exempt ranges.
     UNKNOWN_POD_RANGE = "UnknownPodRange";
+    /// Every floating IP works.
+    HOSTED = "Hosted";
+    /// A floating IP does not work.
+    NOT_HOSTED = "NotHosted";
+    /// A floating IP overrides the Egress.
+    FLOATING_IP = "FloatingIP";
     /// Connections stop on their Pod's Node, or a few on the Egress Node.
     FILTERED = "Filtered";
     /// Connections leave, and get no answer.

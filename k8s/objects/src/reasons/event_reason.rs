@@ -84,6 +84,8 @@ pub enum EventReason {
     VolumeReplaced,
     /// The leader cannot give a replica another volume.
     RepairBlocked,
+    /// A Pod's floating IP does not work.
+    FloatingIPNotHosted,
 }
 
 /// The priority of an Event when the rate limit is reached.

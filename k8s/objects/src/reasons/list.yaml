@@ -113,6 +113,23 @@ conditions:
     reason: AssignmentError
     meaning: The condition `IPAssigned` is false, and has the same message.
     remedy: See `IPAssigned`.
+  - condition: Hosted
+    object: Reservation
+    status: "True"
+    reason: Hosted
+    meaning: Every Pod's floating IPs are hosted on its Node, and lead to it.
+  - condition: Hosted
+    object: Reservation
+    status: "False"
+    reason: NotHosted
+    meaning: The floating IP of a Pod does not work. The message names the Pod.
+    remedy: See [the causes](../floating-ips.md#when-it-does-not-work).
+  - condition: AppliedToAll
+    object: Egress
+    status: "False"
+    reason: FloatingIP
+    meaning: Some selected Pods leave from their floating IPs instead.
+    remedy: If that is unintended, close the floating pool to their Namespace.
   - condition: AppliedToAll
     object: Egress
     status: "False"
@@ -334,6 +351,9 @@ waiting:
   - reason: NotForNamespace
     meaning: The Namespace does not match the pool's `holdfast.dev/namespaces` selector.
     remedy: Ask the pool's owner, or use another pool. See [Multi-tenancy](../multi-tenancy.md).
+  - reason: NotFloating
+    meaning: The ExternalIPPool has not opted in to floating IPs.
+    remedy: Set its annotation `holdfast.dev/floating` to `"true"`.
   - reason: OverQuota
     meaning: The allocation would exceed the Namespace's quota in this pool.
     remedy: Release IPs, or ask for a larger quota.
@@ -383,6 +403,9 @@ rejections:
   - reason: NotForNamespace
     meaning: The Namespace does not match the pool's `holdfast.dev/namespaces` selector.
     remedy: Ask the pool's owner, or use another pool.
+  - reason: NotFloating
+    meaning: The ExternalIPPool has not opted in to floating IPs.
+    remedy: Set its annotation `holdfast.dev/floating` to `"true"`.
   - reason: OverQuota
     meaning: The allocation would exceed the Namespace's quota in this pool.
     remedy: Release IPs, or ask for a larger quota.
@@ -580,6 +603,11 @@ events:
     object: StatefulSet, Pod, IPAMClaim, Egress, Cilium policy
     meaning: The owner got other IPs than it had. The message has both.
     remedy: Update the firewall rules, or request the previous IPs. `holdfast explain IP` shows who has one now.
+  - reason: FloatingIPNotHosted
+    type: Warning
+    object: Pod
+    meaning: The Pod has no floating IP, or that IP does not work.
+    remedy: See [the causes](../floating-ips.md#when-it-does-not-work).
   - reason: MemberReplaced
     type: Normal
     object: the replicas' StatefulSet

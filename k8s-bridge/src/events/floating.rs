@@ -1,0 +1,44 @@
+//! Whether the floating IPs of each Pod work, for the status of its Reservation.
+
+use std::collections::BTreeMap;
+
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_translate::split_pod_name;
+use holdfast_statemachine::Name;
+use parking_lot::Mutex;
+
+pub const UNSUPPORTED: &str = "holdfast.dev/floating-ip-pools changes no traffic yet: it needs mode standalone and cluster version 5. \
+    After an upgrade, `holdfast settings set --rules-hold 5` ends the rollback window";
+
+/// For each Pod, why its floating IPs do not work.
+#[derive(Debug, Default)]
+pub struct FloatingStates(Mutex<BTreeMap<Key, Result<(), String>>>);
+
+impl FloatingStates {
+    /// Returns whether that is a change. `None` forgets the Pod.
+    pub fn set(&self, pod: &Key, state: Option<&Result<(), String>>) -> bool {
+        let mut all = self.0.lock();
+        let before = match state {
+            Some(state) => all.insert(pod.clone(), state.clone()),
+            None => all.remove(pod),
+        };
+        before.as_ref() != state
+    }
+
+    pub fn contains(&self, pod: &Key) -> bool {
+        self.0.lock().contains_key(pod)
+    }
+
+    /// The states of a StatefulSet's Pods, by name.
+    pub fn list_for_set(&self, set: &Key) -> Vec<(Name, Result<(), String>)> {
+        // The colon follows the digits.
+        let [first, end] = ['0', ':']
+            .map(|bound| Key::pod(&set.namespace, &format!("{}-{bound}", set.name).into()));
+        let all = self.0.lock();
+        let own = all
+            .range(first..end)
+            .filter(|(pod, _)| split_pod_name(&pod.name).is_some_and(|(name, _)| set.name == name));
+        own.map(|(pod, state)| (pod.name.clone(), state.clone()))
+            .collect()
+    }
+}

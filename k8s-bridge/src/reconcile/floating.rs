@@ -1,0 +1,65 @@
+//! Keeps the ledger's record of a Pod with floating IPs current.
+
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::Object;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_translate::{floating, pod_is_gone};
+use holdfast_statemachine::floating::Float;
+use holdfast_statemachine::{Action, Ledger};
+
+use super::reconciler::Reconciler;
+use crate::events::floating::UNSUPPORTED;
+
+impl Reconciler {
+    pub(super) fn build_float_action(&self, key: &Key, live: &Live) -> Option<Action> {
+        let Ok(object @ Object::Pod(pod)) = &live.object else {
+            return None;
+        };
+        // A Pod keeps its floating IPs until it ends, whatever becomes of its annotation.
+        let is_recorded = || {
+            self.ledger
+                .read(|ledger| ledger.tables().floating().contains_key(&live.uid))
+        };
+        if !floating::is_requested(pod) && !is_recorded() {
+            return None;
+        }
+
+        self.queues.floating.add(key.clone());
+        if pod_is_gone(pod)
+            || self.is_terminating_on_fenced_node(live)
+            || !self.ledger.read(Ledger::supports_floating_ips)
+        {
+            return None;
+        }
+
+        let namespace = self.objects.cache.namespace(&key.namespace);
+        let mut float: Float =
+            floating::translate_pod(pod, object, namespace.as_ref(), &*self.objects).ok()?;
+        if float.pools.is_empty() {
+            float.pools = self.ledger.read(|ledger| {
+                let held = ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid);
+                held.iter()
+                    .filter_map(|address| Some(ledger.tables().grants().get(address)?.pool.name))
+                    .collect()
+            });
+        }
+        (!float.pools.is_empty()).then_some(Action::Float(float))
+    }
+
+    /// Warns of a floating reservation that the ledger cannot have yet. The StatefulSet's others go
+    /// on.
+    pub(super) fn is_action_supported(&self, key: &Key, live: &Live, action: &Action) -> bool {
+        let is_unsupported = matches!(action, Action::Reserve(reserve) if reserve.id.is_floating())
+            && !self.ledger.read(Ledger::supports_floating_ips);
+        if is_unsupported {
+            self.emit_warning(
+                key,
+                live,
+                EventReason::AnnotationIgnored,
+                UNSUPPORTED.to_owned(),
+            );
+        }
+        !is_unsupported
+    }
+}

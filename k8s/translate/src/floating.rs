@@ -1,0 +1,154 @@
+//! Reads the requests for floating IPs of StatefulSets and Pods.
+
+use std::net::IpAddr;
+
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::problem::FieldProblem;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_objects::{Kind, Namespace, Object, Pod, StatefulSet};
+use holdfast_statemachine::command::{PodOwner, ReserveSpec, StatefulSetId};
+use holdfast_statemachine::floating::{Float, LABEL};
+use holdfast_statemachine::{Name, address, pool_spec};
+
+use super::annotations::{self, FLOATING_POOLS, Fault};
+use super::identity::check_identity;
+use super::networks::ObjectLookup;
+use super::pod::{find_ordinal, find_ordinal_of_orphan, is_gone};
+use super::uid::uid;
+use super::validation::Diagnostics;
+use super::{namespace, pool};
+
+fn parse_pools(value: &str) -> Result<Vec<Name>, Fault> {
+    annotations::pools(value).map_err(|fault| Fault {
+        allowed: fault.allowed.replace("IPPools", "ExternalIPPools"),
+        ..fault
+    })
+}
+
+/// Whether a Pod asks for floating IPs, validly or not.
+pub fn is_requested(pod: &Pod) -> bool {
+    let pools = pod.metadata.annotations.get(FLOATING_POOLS);
+    pools.is_some_and(|list| annotations::split_list(list).next().is_some())
+        && !pod.spec.host_network
+        && !is_gone(pod)
+}
+
+/// The command for a Pod. It names no pool if the Pod asks for none.
+pub fn translate_pod(
+    pod: &Pod,
+    object: &Object,
+    within: Option<&Namespace>,
+    lookup: &dyn ObjectLookup,
+) -> Result<Float, Vec<FieldProblem>> {
+    let metadata = &pod.metadata;
+    let all = &metadata.annotations;
+    let mut diagnostics = Diagnostics::new(object.reference());
+    let ordinal = find_ordinal(metadata).or_else(|| find_ordinal_of_orphan(metadata, lookup));
+
+    let mut float = Float::default();
+    float.pools = diagnostics
+        .parse_or_last_accepted("metadata", all, FLOATING_POOLS, parse_pools, None)
+        .unwrap_or_default();
+    if ordinal.is_none() {
+        let mut fixed = diagnostics
+            .parse_or_last_accepted(
+                "metadata",
+                all,
+                annotations::FIXED,
+                annotations::fixed,
+                None,
+            )
+            .unwrap_or_default();
+        let has_other_pools = within
+            .iter()
+            .map(|it| &it.metadata.annotations)
+            .chain([all])
+            .any(|it| it.contains_key(annotations::POOLS))
+            || holdfast_k8s_objects::network::selects_networks(all);
+        float.addresses = take_fixed(&mut fixed, &float.pools, !has_other_pools, lookup);
+        float.identity = check_identity(metadata, &mut diagnostics);
+    }
+
+    float.node = pod.spec.node_name.clone().filter(|node| !node.is_empty());
+    let shown = pod
+        .status
+        .pod_ips
+        .iter()
+        .filter(|_| !pod.status.needs_sandbox);
+    float.pod_ips = shown
+        .filter_map(|shown| address::parse(&shown.ip).ok())
+        .collect();
+    float.pod = PodOwner {
+        namespace: metadata.namespace(),
+        name: metadata.name.clone(),
+        uid: uid(Kind::Pod, metadata),
+        ordinal: ordinal.map(|(name, ordinal)| {
+            (
+                StatefulSetId {
+                    namespace: metadata.namespace(),
+                    name,
+                }
+                .on_network(LABEL),
+                ordinal,
+            )
+        }),
+        namespace_labels: namespace::labels(&metadata.namespace(), within),
+        ..PodOwner::default()
+    };
+    diagnostics.finish(None).map(|_| float)
+}
+
+/// The pools of a StatefulSet's floating reservation.
+pub(super) fn parse_template(
+    set: &StatefulSet,
+    accepted: Option<&ReserveSpec>,
+    diagnostics: &mut Diagnostics,
+) -> Vec<Name> {
+    let at = "spec.template.metadata";
+    let template = &set.spec.template;
+    let accepted = accepted.map(|spec| spec.pools.clone());
+    let pools = diagnostics.parse_or_last_accepted(
+        at,
+        &template.metadata.annotations,
+        FLOATING_POOLS,
+        parse_pools,
+        accepted,
+    );
+
+    if pools.is_some() && template.spec.host_network {
+        let field = annotations::field_path(at, FLOATING_POOLS);
+        diagnostics.warn(
+            EventReason::AnnotationIgnored,
+            format!("{field} has no effect with hostNetwork"),
+        );
+        return Vec::new();
+    }
+    pools.unwrap_or_default()
+}
+
+/// Removes the fixed addresses that are meant as floating IPs: all of them if the owner has no
+/// other pools, and else those that these pools contain.
+pub(super) fn take_fixed(
+    fixed: &mut Vec<IpAddr>,
+    pools: &[Name],
+    takes_all: bool,
+    lookup: &dyn ObjectLookup,
+) -> Vec<IpAddr> {
+    let list_ranges = |name: &Name| {
+        let object = lookup.object(&Key::cluster(Kind::ExternalIpPool, name.clone()))?;
+        let Object::ExternalIpPool(written) = &object else {
+            return None;
+        };
+        pool_spec::usable(&pool::translate_external_ip_pool(
+            written,
+            &mut Diagnostics::new(object.reference()),
+        ))
+        .ok()
+    };
+    let ranges: Vec<_> = pools.iter().filter_map(list_ranges).flatten().collect();
+
+    let is_floating = |address: &mut IpAddr| {
+        (takes_all && !pools.is_empty()) || ranges.iter().any(|range| range.contains(*address))
+    };
+    fixed.extract_if(.., is_floating).collect()
+}
