@@ -32,7 +32,7 @@ pub fn compute_changes(
         .map(|node| (node.clone(), BTreeSet::new()))
         .collect();
     let mut loads = BTreeMap::<&Name, usize>::new();
-    for item in &placements.addresses {
+    for item in placements.list_egress_ips() {
         if let Place::On(node) = &item.place {
             *loads.entry(node).or_default() += 1;
         }
@@ -104,9 +104,9 @@ fn select_excluded_nodes<'a>(
         };
         // A CNI's agent restarts without disturbing traffic, so the Node's present IPs stay.
         let hosts_pool = || {
-            placements
-                .list_placed()
-                .any(|(it, host)| host == node && it.pool.as_ref() == Some(&pool.name))
+            placements.list_placed().any(|(it, host)| {
+                host == node && !it.is_floating() && it.pool.as_ref() == Some(&pool.name)
+            })
         };
         let takes_no_ips =
             host.is_cordoned || (unwanted.unready_networks.contains(node) && !hosts_pool());
@@ -132,8 +132,7 @@ fn select_excluded_nodes<'a>(
         place => matches!(place, Place::Nowhere),
     };
     let needed = placements
-        .addresses
-        .iter()
+        .list_egress_ips()
         .filter(|it| it.pool.as_ref() == Some(&pool.name) && needs_room(&it.place));
     let room = |(node, capacity): &(&'a Name, usize)| {
         repeat_n(

@@ -14,6 +14,7 @@ use holdfast_k8s_status::Realised;
 use holdfast_statemachine::{Name, PoolKind};
 use ipnet::IpNet;
 
+use crate::floating_map::FloatingMap;
 use crate::health::Health;
 use crate::lease::Agent;
 use crate::placements::{Host, Placements};
@@ -27,6 +28,7 @@ pub struct Explainer<'a> {
     pub placements: &'a Placements,
     pub agents: &'a BTreeMap<Name, Agent>,
     pub routes: &'a Routes,
+    pub floating: &'a FloatingMap,
     pub health: &'a Health,
     pub states: &'a AddressStates,
     pub traffic: &'a Traffic,
@@ -34,6 +36,25 @@ pub struct Explainer<'a> {
 }
 
 impl Explainer<'_> {
+    /// The Pod's Node applies a floating IP in the place of the routes.
+    fn build_floating_route(&self, node: &Name, address: IpAddr) -> Option<v1::DestinationRoute> {
+        let uid = self.routes.build_route(address)?.pod_uid;
+        let item = self.placements.addresses.iter().find(|it| {
+            it.address.is_ipv4() == address.is_ipv4()
+                && self
+                    .floating
+                    .get(it.address)
+                    .is_some_and(|target| target.uid == uid)
+        })?;
+        Some(v1::DestinationRoute {
+            egress: item.egress.to_string(),
+            source: item.address.to_string(),
+            egress_node: node.to_string(),
+            realised: self.states.hosts_by_ip().contains_key(&item.address),
+            ..v1::DestinationRoute::default()
+        })
+    }
+
     pub fn explain_pod(&self, pod: &PodSelection, destination: Option<IpAddr>) -> v1::PodEgress {
         let addresses = pod
             .addresses
@@ -62,6 +83,10 @@ impl Explainer<'_> {
         address: IpAddr,
         destination: Option<IpAddr>,
     ) -> Vec<v1::EgressPath> {
+        if let Some(route) = self.build_floating_route(&pod.node, address) {
+            return vec![self.explain_path(pod, address, route, false, destination)];
+        }
+
         // The bridge may know a Pod a moment before the routes do.
         let egress = pod.egress.as_deref().unwrap_or_default().to_owned();
         let v1::PodRoute {

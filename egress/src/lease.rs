@@ -139,6 +139,7 @@ pub struct Agent {
     pub error: String,
     /// Whether the agent would send the frames of a VLAN's IP untagged.
     pub ignores_vlans: bool,
+    pub ignores_floating_ips: bool,
     /// The IPs that move away from it, as in `Assignments.awaited_hand_overs`.
     departures: BTreeMap<String, u64>,
     activity: Activity,
@@ -205,6 +206,7 @@ impl Agent {
             carried: BTreeMap::new(),
             error: String::new(),
             ignores_vlans: false,
+            ignores_floating_ips: false,
             departures: BTreeMap::new(),
             activity: Activity::Awake,
             stream: None,
@@ -461,6 +463,7 @@ impl Agent {
         stream.is_of_earlier_release = report.witness.is_none();
         self.error = report.trouble;
         self.ignores_vlans = !report.supports_vlans;
+        self.ignores_floating_ips = report.floating_digest.is_none();
         if report.lease == 0 {
             return false;
         }

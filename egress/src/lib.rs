@@ -17,6 +17,7 @@
 //! | `metrics`, `moves` | the metrics; planned moves, and the hand-over of connections |
 //! | `sessions` | failure detection and assignment |
 //! | `features` | the pools that agents of an earlier release cannot serve |
+//! | `floating_map` | the Pod of each floating IP, and what each agent lacks of that |
 //! | `health`, `damping`, `exclusions` | Node faults that agents report, and the resulting pool exclusions |
 //! | `topology` | topology distribution to Nodes |
 //! | `ports`, `balancer` | the source ports and the egress IP of each Pod |
@@ -42,6 +43,7 @@ mod damping;
 mod exclusions;
 mod explain;
 mod features;
+mod floating_map;
 mod gateway;
 mod health;
 mod lag_monitor;

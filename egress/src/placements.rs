@@ -7,10 +7,14 @@ use holdfast_api::v1;
 use holdfast_bridge::gateway::Cluster;
 use holdfast_k8s_objects::steering::Steering;
 use holdfast_statemachine::command::{Kubelet, ObjectId, Selector, Subnet};
+use holdfast_statemachine::floating::FloatingIp;
+use holdfast_statemachine::owner_kind::{name_floating_owner, parse_floating_owner};
 use holdfast_statemachine::row::{EgressItemRow, EgressRow, Holder, NodeRow};
 use holdfast_statemachine::scheduler::zone;
 use holdfast_statemachine::{Event, Ledger, Millis, Name, PoolId, PoolKind, Range};
 use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
+
+use crate::floating_map::Target;
 
 /// With the value `true`, the Node is never chosen as a witness, and the leader no longer waits for
 /// its answers.
@@ -18,8 +22,10 @@ pub const NO_WITNESS_LABEL: &str = "holdfast.dev/exclude-from-witnesses";
 
 #[derive(Default)]
 pub struct Placements {
-    /// All egress IPs, oldest Egress first.
+    /// All egress IPs, oldest Egress first, and then the floating IPs.
     pub addresses: Vec<Item>,
+    /// The Pods of the floating IPs, until the coordinator takes them.
+    pub(crate) floating: BTreeMap<IpAddr, Target>,
     pub nodes: BTreeMap<Name, Host>,
     /// The ExternalIPPools.
     pub pools: Vec<Pool>,
@@ -77,6 +83,12 @@ pub struct Item {
     pub assignment: v1::Assignment,
     /// The time of the placement.
     pub at: Millis,
+}
+
+impl Item {
+    pub fn is_floating(&self) -> bool {
+        parse_floating_owner(&self.egress).is_some()
+    }
 }
 
 pub enum Place {
@@ -150,10 +162,16 @@ impl Placements {
             .egresses()
             .keys()
             .map(|it| (it.clone(), holdfast_bridge::gateway::steering(ledger, it)));
+        let floating = ledger.list_floating_ips();
         Placements {
+            floating: floating
+                .iter()
+                .map(|ip| (ip.address, build_target(ip)))
+                .collect(),
             steering: steering.filter(|(_, it)| !it.is_default()).collect(),
             addresses: items
                 .filter_map(|(row, item)| read_egress_ip(ledger, cluster, row, item))
+                .chain(floating.iter().map(|ip| read_floating_ip(ledger, ip)))
                 .collect(),
             nodes: tables
                 .nodes()
@@ -191,6 +209,11 @@ impl Placements {
                 None
             }
         })
+    }
+
+    /// The IPs that the ledger can move: all but the floating ones.
+    pub fn list_egress_ips(&self) -> impl Iterator<Item = &Item> {
+        self.addresses.iter().take_while(|it| !it.is_floating())
     }
 
     /// Whether a pool's `nodeSelector` matches a Node.
@@ -250,6 +273,8 @@ impl Placements {
             Event::Granted { pool, .. }
             | Event::Released { pool, .. }
             | Event::Transferred { pool, .. } => pool.kind == PoolKind::ExternalIpPool,
+            Event::Put(ObjectId::Pod(..)) => true,
+            Event::Unbound { id, .. } => id.is_floating(),
             Event::Put(object)
             | Event::Deleted(object)
             | Event::Waits { object, .. }
@@ -257,7 +282,6 @@ impl Placements {
                 !matches!(object, ObjectId::Reservation(_) | ObjectId::Pod(..))
             }
             Event::Bound { .. }
-            | Event::Unbound { .. }
             | Event::Retained { .. }
             | Event::Cooled { .. }
             | Event::SetAside { .. }
@@ -283,7 +307,9 @@ fn list_fenced_cidrs(ledger: &Ledger) -> Vec<IpNet> {
     for (pool, ranges) in ranges.filter(|(id, _)| id.kind == PoolKind::ExternalIpPool) {
         let withheld = ledger.list_withheld(pool).flat_map(|range| {
             let held = tables.grants().range(range.first()..=range.last());
-            let hosted = held.filter(|(_, grant)| matches!(grant.holder, Holder::Egress { .. }));
+            let hosted = held.filter(|(_, grant)| {
+                matches!(grant.holder, Holder::Egress { .. }) || grant.holder.is_floating()
+            });
             range.without_all(
                 &hosted
                     .filter_map(|(address, _)| Range::new(address, address))
@@ -360,6 +386,54 @@ fn read_egress_ip(
         assignment,
         at: placement.map_or(row.stamp.at, |it| it.stamp.at),
     })
+}
+
+fn build_target(ip: &FloatingIp) -> Target {
+    let mut pod_ips = ip
+        .pod
+        .pod_ips
+        .iter()
+        .copied()
+        .filter(|_| ip.obstacle.is_none());
+    Target {
+        node: ip.pod.node.clone(),
+        uid: ip.uid.clone(),
+        pod_ip: pod_ips.find(|pod_ip| pod_ip.is_ipv4() == ip.address.is_ipv4()),
+        revision: ip.pod.changed,
+    }
+}
+
+fn read_floating_ip(ledger: &Ledger, ip: &FloatingIp) -> Item {
+    let egress = name_floating_owner(&ip.pod.namespace, &ip.pod.name);
+    let node = ip.pod.node.clone();
+    let subnet = ledger
+        .tables()
+        .pools()
+        .get(&ip.pool)
+        .and_then(|pool| pool.wanted.subnet.as_ref());
+    let assignment = v1::Assignment {
+        address: ip.address.to_string(),
+        epoch: ip.placed.revision,
+        egress: egress.to_string(),
+        gateway: format_gateway(subnet),
+        vlan: subnet.and_then(|it| it.vlan).unwrap_or(0),
+        ..v1::Assignment::default()
+    };
+    let place = match ip.obstacle {
+        Some(why) => Place::Refused(format!(
+            "Node {node} may not host IPs of {}: {why}",
+            ip.pool
+        )),
+        None => Place::On(node),
+    };
+    Item {
+        egress,
+        address: ip.address,
+        pool: Some(ip.pool.name.clone()),
+        place,
+        assignment,
+        at: ip.placed.at,
+    }
 }
 
 fn format_gateway(subnet: Option<&Subnet>) -> String {

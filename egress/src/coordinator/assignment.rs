@@ -43,7 +43,7 @@ impl Coordinator {
     fn update_route_sources(&mut self, states: &[AddressState]) {
         let mut sources = Sources::new();
         let mut previous = std::mem::take(&mut self.shared_ports);
-        for (it, state) in self.placements.addresses.iter().zip(states) {
+        for (it, state) in self.placements.list_egress_ips().zip(states) {
             let shared = self
                 .shared_ports
                 .entry(it.address)
@@ -255,6 +255,7 @@ impl Coordinator {
             cluster,
             placements,
             agents: &self.sessions.agents,
+            floating: &self.floating,
             routes,
             health,
             states,
@@ -265,6 +266,14 @@ impl Coordinator {
             self.bgp
                 .annotate_paths(explainer.explain_pod(pod, destination), placements),
         )
+    }
+
+    fn find_mapping_fault(&self, address: IpAddr, node: &Name) -> Option<String> {
+        if self.floating.get(address)?.pod_ip.is_none() {
+            return Some("the Pod has no IP of that family".to_owned());
+        }
+        let faults = &self.health.latest_report(node)?.floating_faults;
+        (!faults.is_empty()).then(|| faults.get(&address.to_string()).cloned())?
     }
 
     /// Finds the reason why a hosted egress IP passes no traffic.
@@ -289,6 +298,7 @@ impl Coordinator {
         it.pool
             .as_ref()
             .and_then(|pool| self.health.find_pool_fault(node, pool, now))
+            .or_else(|| self.find_mapping_fault(it.address, node))
             .or_else(|| self.routes.explain_old_agent_drop(&it.egress, None))
             .or_else(|| others.find_map(cut_off))
             .or_else(|| {

@@ -31,6 +31,7 @@ use rand::rngs::StdRng;
 use self::admission::Admission;
 use self::streams::Stream;
 use crate::bgp::Bgp;
+use crate::floating_map::FloatingMap;
 use crate::health::Health;
 use crate::lease::Agent;
 use crate::messages::{Input, Output, Proposal, Rows, STALL_THRESHOLD, Turn};
@@ -95,6 +96,7 @@ pub struct Coordinator {
     health: Health,
     bgp: Bgp,
     topology: Topology,
+    floating: FloatingMap,
     routes: Routes,
     shared_ports: BTreeMap<IpAddr, SharedPorts>,
     states: AddressStates,
@@ -128,7 +130,9 @@ impl Coordinator {
         seed: [u8; 32],
         now: Instant,
     ) -> Coordinator {
-        let placements = Placements::from_ledger(ledger, None);
+        let mut placements = Placements::from_ledger(ledger, None);
+        let mut floating = FloatingMap::default();
+        floating.replace(std::mem::take(&mut placements.floating));
         let witnesses = WitnessSets::new(cluster_id, ledger.witnesses(), now);
         let recorded = ledger
             .sessions()
@@ -166,6 +170,7 @@ impl Coordinator {
             sessions,
             health: Health::default(),
             topology: Topology::default(),
+            floating,
             routes,
             shared_ports: BTreeMap::new(),
             states: AddressStates::default(),
@@ -313,6 +318,13 @@ impl Coordinator {
             self.has_changed = true;
             self.routes.update_balancing(&self.placements);
             self.check_calico_addresses();
+
+            let mut nodes = self
+                .floating
+                .replace(std::mem::take(&mut self.placements.floating));
+            self.is_round_due |= !nodes.is_empty();
+            self.due.append(&mut nodes);
+
             self.sessions
                 .witnesses
                 .forget_deleted_nodes(&self.placements);

@@ -107,11 +107,9 @@ impl Coordinator {
                 continue;
             }
             for pool in added.clone() {
-                if self
-                    .placements
-                    .list_placed()
-                    .any(|(it, host)| host == node && it.pool.as_ref() == Some(pool))
-                {
+                if self.placements.list_placed().any(|(it, host)| {
+                    host == node && !it.is_floating() && it.pool.as_ref() == Some(pool)
+                }) {
                     self.health.record_move(node, pool, now);
                 }
             }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::gateway::HAND_OVER_MAX;
 use holdfast_api::v1;
+use holdfast_bridge::gateway::ClusterNode;
 use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
@@ -27,6 +28,8 @@ pub(super) struct Stream {
     /// Until this deadline, the reports of a stopping agent count as ordinary heartbeats.
     stop_deadline: Option<Instant>,
     topology: SentTopology,
+    /// The digest of the agent's map of floating IPs, once it has all orders sent.
+    floating_digest: Option<u64>,
     /// The last value sent on this stream.
     awaits_pods: Option<bool>,
     is_delegated: bool,
@@ -210,17 +213,25 @@ impl Coordinator {
         is_pod_running: impl Fn(&str) -> bool,
         now: Instant,
     ) -> bool {
+        // The Pods of a cordoned Node run on, and their floating IPs have nowhere else to go.
+        let has_floating_ips = || {
+            self.placements
+                .list_placed()
+                .any(|(it, host)| host == node && it.is_floating())
+        };
+        let is_leaving = |it: &ClusterNode| it.leaving && !(it.cordoned && has_floating_ips());
         if self
             .cluster
             .as_ref()
-            .is_some_and(|it| it.nodes.get(node).is_none_or(|it| it.leaving))
+            .is_some_and(|it| it.nodes.get(node).is_none_or(is_leaving))
         {
             return true;
         }
         // Until the Pods are listed, the stop may as well be an upgrade. A Cilium policy cannot
         // follow its IP before then, and a move would break all its connections.
-        let is_for_policy =
-            |(it, host): (&Item, &Name)| host == node && it.egress.starts_with(EGRESS_PREFIX);
+        let is_for_policy = |(it, host): (&Item, &Name)| {
+            host == node && (it.egress.starts_with(EGRESS_PREFIX) || it.is_floating())
+        };
         let may_be_shutdown =
             || self.cluster.is_some() || !self.placements.list_placed().any(is_for_policy);
 
@@ -289,6 +300,7 @@ impl Coordinator {
         }
         if let Some(stream) = self.streams.get_mut(node) {
             stream.topology.handle_report(&report.topology_digests);
+            stream.floating_digest = stream.floating_digest.or(report.floating_digest);
         }
     }
 
@@ -382,7 +394,14 @@ impl Coordinator {
             .map(|_| self.nodes_awaiting_pods.contains(node))
             .filter(|it| Some(*it) != stream.awaits_pods);
         let bgp = self.bgp.unsent_config(node);
-        let has_more = has_routes || has_topology || awaits_pods.is_some() || bgp.is_some();
+        let stale_map = stream
+            .floating_digest
+            .filter(|digest| *digest != self.floating.digest());
+        let has_more = stale_map.is_some()
+            || has_routes
+            || has_topology
+            || awaits_pods.is_some()
+            || bgp.is_some();
         let mut order = self.sessions.next_order(node, has_more, now)?;
         // An agent would interpret routes without assignments as an empty assignment.
         if let Some(agent) = self
@@ -412,6 +431,10 @@ impl Coordinator {
             }
             if has_routes && !self.topology.must_delay_routes(&stream.topology) {
                 self.routes.fill_order(node, &mut order);
+            }
+            if let Some(known) = stale_map {
+                order.floating = Some(self.floating.build_update(node, known));
+                stream.floating_digest = Some(self.floating.digest());
             }
             order.awaits_pods = awaits_pods;
             order.bgp = bgp.inspect(|_| self.bgp.mark_sent(node));

@@ -147,7 +147,8 @@ impl Sessions {
         self.moves
             .end_obsolete(|address| placed.get(&address).copied());
 
-        for (it, next) in placements.list_placed() {
+        // A floating IP's connections end with its Pod, so it has none to hand over.
+        for (it, next) in placements.list_placed().filter(|(it, _)| !it.is_floating()) {
             let holder = match holders.get(&it.address).map(Vec::as_slice) {
                 Some([only]) if only != next => Some(only),
                 _ => None,
@@ -259,7 +260,8 @@ impl Sessions {
             .filter(|old| old.egress == it.assignment.egress)?;
 
         let is_earlier = assigned.epoch != 0 && assigned.epoch != it.assignment.epoch;
-        (is_earlier && matches!(it.place, Place::On(_))).then_some((holder, assigned))
+        (is_earlier && !it.is_floating() && matches!(it.place, Place::On(_)))
+            .then_some((holder, assigned))
     }
 
     /// Why the next Node could not take the IP if its holder released it now.
@@ -395,8 +397,14 @@ impl Sessions {
                 Some(agent) if agent.ignores_vlans && it.assignment.vlan != 0 => Err(
                     AddressState::Blocked(format!("Node {node} cannot tag its frames")),
                 ),
-                Some(agent) if agent.may_host_ips() => Ok((node, agent)),
-                Some(agent) if agent.state() == Some(&SessionState::Vanished) => {
+                Some(agent) if agent.ignores_floating_ips && it.is_floating() => Err(AddressState::Blocked(format!(
+                    "the agent on Node {node} is too old for floating IPs, or runs with --egress-cilium, so the Pod's \
+                     outbound traffic may leak under another source"
+))),
+Some(agent) if agent.may_host_ips() => Ok((node, agent)),
+                Some(agent) if it.is_floating() && !agent.error.is_empty() => Err(AddressState::Blocked(format!("the agent on Node {node} has withdrawn: {}", agent.error))),
+_ if it.is_floating() => Err(AddressState::Waiting(node.clone(), "no agent is connected there, so the Pod's outbound traffic may leak with the Node's IP".to_owned())),
+Some(agent) if agent.state() == Some(&SessionState::Vanished) => {
                     Err(AddressState::Blocked(format!(
                         "{address} stays on Node {node}, because many agents became unresponsive at once: if the Node has \
                      failed, run `holdfast drain {node}`"

@@ -1,0 +1,131 @@
+//! The map from floating IPs to Pod IPs, which every agent needs. Each gets only what has changed.
+//! No clock and no I/O.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::net::IpAddr;
+
+use holdfast_api::v1;
+use holdfast_statemachine::{Name, Revision};
+
+/// An agent that has missed more changes gets the whole map.
+const CHANGES_MAX: usize = 16_384;
+
+/// The Pod of a floating IP.
+#[derive(Clone, PartialEq, Hash)]
+pub struct Target {
+    pub node: Name,
+    pub uid: Name,
+    /// `None` without a sandbox, and if the Node may not host the IP.
+    pub pod_ip: Option<IpAddr>,
+    pub revision: Revision,
+}
+
+#[derive(Default)]
+pub struct FloatingMap {
+    targets: BTreeMap<IpAddr, Target>,
+    /// 0 for an empty map. Another release may hash differently, which costs one whole map.
+    digest: u64,
+    /// The latest changes, each with the digest before it.
+    changes: VecDeque<(u64, IpAddr)>,
+}
+
+impl FloatingMap {
+    /// Returns the Nodes of the targets that have changed.
+    pub fn replace(&mut self, targets: BTreeMap<IpAddr, Target>) -> BTreeSet<Name> {
+        let before = std::mem::replace(&mut self.targets, targets);
+        let added = self
+            .targets
+            .keys()
+            .filter(|address| !before.contains_key(address));
+
+        let mut nodes = BTreeSet::new();
+        for address in before.keys().chain(added) {
+            let versions = [before.get(address), self.targets.get(address)];
+            if versions[0] == versions[1] {
+                continue;
+            }
+
+            self.changes.push_back((self.digest, *address));
+            for target in versions.into_iter().flatten() {
+                self.digest ^=
+                    BuildHasherDefault::<DefaultHasher>::new().hash_one((address, target));
+                nodes.insert(target.node.clone());
+            }
+        }
+        self.changes
+            .drain(..self.changes.len().saturating_sub(CHANGES_MAX));
+        nodes
+    }
+
+    pub fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    pub fn get(&self, address: IpAddr) -> Option<&Target> {
+        self.targets.get(&address)
+    }
+
+    /// The update for an agent whose map has this digest.
+    pub fn build_update(&self, node: &Name, known: u64) -> v1::FloatingUpdate {
+        let first = self
+            .changes
+            .iter()
+            .rposition(|(digest, _)| *digest == known);
+        let addresses: BTreeSet<&IpAddr> = match first {
+            Some(first) => self
+                .changes
+                .range(first..)
+                .map(|(_, address)| address)
+                .collect(),
+            None => self.targets.keys().collect(),
+        };
+
+        let items = addresses.into_iter().map(|address| {
+            let target = self.targets.get(address);
+            let local = target.filter(|target| target.node == *node);
+            v1::FloatingIp {
+                address: address.to_string(),
+                pod_ip: target
+                    .and_then(|target| Some(target.pod_ip?.to_string()))
+                    .unwrap_or_default(),
+                pod_uid: local
+                    .map(|target| target.uid.to_string())
+                    .unwrap_or_default(),
+                revision: local.map_or(0, |target| target.revision),
+            }
+        });
+        v1::FloatingUpdate {
+            items: items.collect(),
+            is_whole: first.is_none(),
+            digest: self.digest,
+        }
+    }
+}
+
+#[test]
+fn an_agent_gets_only_the_moved_pod_and_nothing_from_a_new_leader() {
+    let address = |number: u32| IpAddr::from(number.to_be_bytes());
+    let target = |number, node: &str| Target {
+        node: node.into(),
+        uid: node.into(),
+        pod_ip: Some(address(number)),
+        revision: 1,
+    };
+    let mut targets: BTreeMap<_, _> = (0..10_000)
+        .map(|number| (address(number), target(number, "a")))
+        .collect();
+    let mut map = FloatingMap::default();
+    map.replace(targets.clone());
+    let known = map.digest();
+
+    targets.insert(address(7), target(70_000, "b"));
+    assert_eq!(map.replace(targets.clone()).len(), 2);
+    let update = map.build_update(&"c".into(), known);
+    assert_eq!((update.items.len(), update.is_whole), (1, false));
+
+    let mut next = FloatingMap::default();
+    next.replace(targets);
+    assert_eq!(next.digest(), update.digest);
+    assert!(next.build_update(&"c".into(), known).is_whole);
+}
