@@ -69,6 +69,7 @@ impl Backlog {
         self.is_urgent |= key_by_address(&order.routes, |it| &it.address).any(has_changed)
             || order.assignments.is_some()
             || order.topology.is_some()
+            || order.floating.is_some()
             || order.all_routes
             || !order.hand_overs.is_empty()
             || (self.awaits_pods && !desired.awaits_pods);

@@ -198,6 +198,7 @@ impl Plan<'_> {
                 .as_ref()
                 .and_then(|_| self.check_pod_cidrs())
                 .unwrap_or_default(),
+            floating_faults: self.check_floating_ips(settings),
             tunnel_port: self.options.tunnel_port.into(),
             except: self.options.except.iter().map(IpNet::to_string).collect(),
             bridged_pods: bridged.map(|(address, _)| address.to_string()).collect(),
@@ -214,6 +215,30 @@ impl Plan<'_> {
             it.vlan
                 .is_none_or(|id| vlans.is_some_and(|all| all.contains(&id)))
         })
+    }
+
+    fn check_floating_ips(&self, settings: &Settings) -> BTreeMap<String, String> {
+        let faults = self.orders.assignments.keys().filter_map(|address| {
+            let pod = self.orders.floating.get(address)?.pod_ip?;
+            let call = Family::from_address(pod)
+                .pick("bridge-nf-call-iptables", "bridge-nf-call-ip6tables");
+            let is_on_bridge = || {
+                self.network
+                    .route_to(pod)
+                    .and_then(|route| self.network.links.get(&route.link))
+                    .is_some_and(|link| link.kind == "bridge")
+            };
+
+            let why = if !self.floating.local.contains_key(address) {
+                format!("the agent finds no interface of the Pod with {pod}")
+            } else if is_on_bridge() && (settings.sysctl)(&format!("bridge/{call}")) != Some(1) {
+                format!("replies on the Pod's bridge would bypass NAT: set net.bridge.{call}=1")
+            } else {
+                return None;
+            };
+            Some((address.to_string(), why))
+        });
+        faults.collect()
     }
 
     /// Warns of a bridge on which the rules would drop some of its Pods' traffic.

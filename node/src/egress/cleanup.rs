@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::advertiser::Advertiser;
 use super::fence;
+use super::floating::Ties;
 use super::ruleset::{BRIDGE, INET, SELECTED, TUNNEL};
 use super::saved_routes::SavedRoutes;
 use crate::netlink::conntrack::{Connection, Entry};
@@ -52,6 +53,7 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     vlan::reconcile_links(&route, &mut network, None, &BTreeSet::new())?;
     Advertiser::remove_saved_config(run_dir)?;
     SavedRoutes::new(run_dir).remove()?;
+    Ties::load(run_dir).remove_file()?;
     if !KernelTable::read(&netfilter, fence::arp::TABLE)?.is_empty() {
         remove(fence::arp::TABLE)?;
     }

@@ -10,7 +10,8 @@ use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
 use tracing::{info, warn};
 
 use super::cooling_ports::{Budget, build_placeholder, is_placeholder};
-use super::plan::{Path, Plan, Pod, Verdict};
+use super::floating::FloatingPlan;
+use super::plan::{FLOATING, Path, Plan, Pod, Verdict};
 use super::ruleset::{self, SelectedTraffic};
 use crate::netlink::conntrack::{Connection, Entry};
 use crate::netlink::nft::Transaction;
@@ -91,7 +92,9 @@ impl Mapping {
             .and_then(|it| it.egress_ip);
         // An agent that starts during a move has only the plan to tell which IP the Pod had.
         let is_inherited = pod.is_local && before.is_some_and(|it| it.uid.is_none());
-        mapping.egress_ip = if mapping.host_node.is_some() || is_inherited {
+        // A floating IP stays its Pod's while it is not hosted.
+        let is_floating = path.egress == FLOATING;
+        mapping.egress_ip = if mapping.host_node.is_some() || is_inherited || is_floating {
             path.source
         } else {
             previous
@@ -390,6 +393,26 @@ pub fn remove_leftovers(
         info!(addresses = ?arriving, connections = leftovers.len(), "removing leftover conntrack entries");
     }
     Entry::remove_all(netlink, &leftovers)
+}
+
+/// Removes the connections to floating IPs that lead elsewhere than the plan says. A UDP stream
+/// would otherwise keep its entry for ever.
+pub fn sweep_inbound(
+    netlink: &Netlink,
+    plan: &Plan,
+    before: Option<&FloatingPlan>,
+) -> io::Result<()> {
+    let fenced = plan.fenced_networks();
+    let stale = Entry::list(netlink, |it| {
+        let address = it.original_destination.ip();
+        let target = plan.floating.targets.get(&address);
+        let may_be_stale = match before {
+            Some(before) => before.targets.get(&address) != target,
+            None => fenced.contains(address) && (target.is_some() || it.server.ip() != address),
+        };
+        may_be_stale && target != Some(&it.server.ip())
+    })?;
+    Entry::remove_all(netlink, &stale)
 }
 
 /// The value for a connection's Pod, and its destination after DNAT.

@@ -23,11 +23,19 @@ pub struct DesiredState {
     /// The IPs of all static Egresses.
     pub static_ips: Vec<IpAddr>,
     pub routes: BTreeMap<IpAddr, v1::PodRoute>,
+    pub floating: BTreeMap<IpAddr, FloatingTarget>,
     /// Whether a selected Pod is about to start on this Node, or was a moment ago.
     pub awaits_pods: bool,
     pub has_assignments: bool,
     /// Whether a leader has sent all routes. The topology comes no later.
     pub has_routes: bool,
+}
+
+/// As in `FloatingIp`.
+pub struct FloatingTarget {
+    pub pod_ip: Option<IpAddr>,
+    pub uid: String,
+    pub revision: u64,
 }
 
 /// An ExternalIPPool.
@@ -58,6 +66,26 @@ impl DesiredState {
                 .assignments
                 .get(&address)
                 .is_none_or(|it| it.epoch != epoch)
+    }
+
+    fn apply_floating_update(&mut self, update: v1::FloatingUpdate) {
+        if update.is_whole {
+            self.floating.clear();
+        }
+        for (address, item) in key_by_address(update.items, |it| &it.address) {
+            if item.pod_ip.is_empty() && item.pod_uid.is_empty() {
+                self.floating.remove(&address);
+            } else {
+                self.floating.insert(
+                    address,
+                    FloatingTarget {
+                        pod_ip: item.pod_ip.parse().ok(),
+                        uid: item.pod_uid,
+                        revision: item.revision,
+                    },
+                );
+            }
+        }
     }
 
     pub fn apply_order(&mut self, order: v1::NodeOrder) {
@@ -103,6 +131,9 @@ impl DesiredState {
                 name: it.name,
             };
             self.named_pools = topology.named_pools.into_iter().map(pool).collect();
+        }
+        if let Some(update) = order.floating {
+            self.apply_floating_update(update);
         }
         if order.all_routes {
             self.routes = BTreeMap::new();

@@ -16,6 +16,7 @@ use super::checks::Forwarding;
 use super::claims::Claims;
 use super::connections::{self, ConntrackSweeper};
 use super::desired_state::DesiredState;
+use super::floating::FloatingPlan;
 use super::holds::Holds;
 use super::plan::{FullBlock, Plan};
 use super::ruleset::{self, SelectedTraffic};
@@ -36,6 +37,8 @@ pub struct Forwarder {
     /// Whether the last pass got through its sweep, which leaves no entry of a pool's other IPs.
     is_swept: bool,
     holds: Holds,
+    /// As of the last sweep. `None` before the first.
+    floating: Option<FloatingPlan>,
     monitor: TargetSender,
     full_blocks: BTreeSet<FullBlock>,
     /// The traffic that the last tables still hand to the Node, so that its connections can be
@@ -55,6 +58,7 @@ impl Forwarder {
                 .collect(),
             is_swept: false,
             holds: Holds::default(),
+            floating: None,
             monitor,
             full_blocks: BTreeSet::new(),
             deselected: SelectedTraffic::new(),
@@ -77,6 +81,10 @@ impl Forwarder {
         self.state.time_step("conntrack", || {
             hand_over::export_connections(netfilter, addresses, is_local)
         })
+    }
+
+    pub fn has_floating_plan(&self, plan: &FloatingPlan) -> bool {
+        self.floating.as_ref() == Some(plan)
     }
 
     /// Clears conntrack for the IPs that the plan begins to use. Call it before the import.
@@ -202,6 +210,10 @@ impl Forwarder {
     ) -> io::Result<()> {
         self.state
             .time_step("conntrack", || self.sweeper.sweep(netfilter, plan))?;
+        if !self.has_floating_plan(&plan.floating) {
+            connections::sweep_inbound(netfilter, plan, self.floating.as_ref())?;
+            self.floating = Some(plan.floating.clone());
+        }
         self.is_swept = true;
 
         if std::mem::take(&mut self.deselected)

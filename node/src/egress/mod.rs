@@ -8,6 +8,7 @@
 //! | `options`, `failpoints`, `state` | configuration, test hooks, and the state shared with the rest of the agent |
 //! | `fence` | makes the kernel enforce the lease |
 //! | `cooling_ports` | keeps the ports of ended flows from other Pods |
+//! | `floating` | ties a floating IP to its Pod's interface |
 //! | `continuity` | carries connections through a move, and decides which shared ports are safe |
 //! | `desired_state`, `backlog` | accumulate the leader's updates, and rate-limit Pod churn |
 //! | `routing` | programs the tunnel, routes and policy routing rules |
@@ -44,6 +45,7 @@ mod data_plane;
 mod desired_state;
 mod failpoints;
 mod fence;
+mod floating;
 mod forwarder;
 mod gateways;
 mod hand_over;

@@ -7,6 +7,7 @@ use holdfast_api::v1;
 use ipnet::IpNet;
 
 use super::desired_state::DesiredState;
+use super::floating::FloatingPlan;
 use super::options::GatewayOptions;
 use super::routing::{Exit, find_uplinks};
 use crate::netlink::ip::{Family, Networks};
@@ -15,6 +16,9 @@ use crate::netlink::ranges::Ranges;
 
 /// Link-local, multicast and broadcast destinations.
 const NEVER_ROUTED: [&str; 4] = ["169.254.0.0/16", "224.0.0.0/3", "fe80::/10", "ff00::/8"];
+
+/// Stands for the Egress in the path of a floating IP.
+pub const FLOATING: &str = "(floating)";
 
 /// The names of some links, by their index.
 pub type Links<'a> = BTreeMap<u32, &'a str>;
@@ -168,6 +172,7 @@ pub struct Plan<'a> {
     /// The Node's IPs that are on one of its links.
     pub own_ips: Vec<IpAddr>,
     pub full_blocks: BTreeSet<FullBlock>,
+    pub floating: FloatingPlan,
 }
 
 impl<'a> Plan<'a> {
@@ -244,7 +249,42 @@ impl<'a> Plan<'a> {
             ports,
             own_ips,
             full_blocks: BTreeSet::new(),
+            floating: FloatingPlan::default(),
         }
+    }
+
+    /// Sends all traffic of this Node's Pods with floating IPs from those, whatever their Egresses say.
+    pub fn apply_floating(&mut self, floating: FloatingPlan) {
+        let local = self
+            .orders
+            .floating
+            .iter()
+            .filter(|(_, target)| !target.uid.is_empty());
+        let by_pod: BTreeMap<_, _> = local
+            .map(|(address, target)| ((target.uid.as_str(), address.is_ipv4()), *address))
+            .collect();
+
+        for (pod_ip, pod) in self.pods.iter_mut().filter(|(_, pod)| pod.is_local) {
+            let route = pod.route;
+            let Some(&address) = by_pod.get(&(route.pod_uid.as_str(), pod_ip.is_ipv4())) else {
+                continue;
+            };
+            let is_open = self.exits.contains_key(&address) && !floating.blocked.contains(pod_ip);
+            let path = Path {
+                verdict: if is_open {
+                    Verdict::Snat(address)
+                } else {
+                    Verdict::Drop
+                },
+                egress: FLOATING,
+                source: Some(address),
+                egress_node: &route.node,
+                is_realised: is_open,
+                ports: PortBlocks::default(),
+            };
+            pod.paths = Ranges::new(Family::from_address(address), path, []);
+        }
+        self.floating = floating;
     }
 
     /// Makes the SNAT of these egress IPs use other shared ports than the routes name.

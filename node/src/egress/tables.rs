@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
+use std::net::IpAddr;
 
 use super::checks::read_sysctl;
 use super::fence;
@@ -79,6 +80,37 @@ pub fn write_tables(
         }
     }
     commit(transaction, netlink).map(|()| was_missing)
+}
+
+/// Ends the mappings of these floating IPs and Pod IPs in the previous agent's table.
+pub fn end_floating_mappings(
+    netlink: &Netlink,
+    mut ended: Vec<(IpAddr, IpAddr)>,
+) -> io::Result<()> {
+    if !ended.is_empty() {
+        let present = KernelTable::read(netlink, INET)?;
+        ended.retain(|(address, _)| {
+            present
+                .set_elements(ruleset::FLOATING_HERE)
+                .any(|(open, _)| open == *address)
+        });
+    }
+    if ended.is_empty() {
+        return Ok(());
+    }
+
+    let [removed, added] = ruleset::build_ended_sets(&ended);
+    let mut transaction = Transaction::begin();
+    transaction.ensure_elements_absent(&removed);
+    transaction.ensure_elements(&added);
+    transaction.commit(netlink)?;
+
+    let is_ended = |it: &conntrack::Connection| {
+        ended
+            .iter()
+            .any(|(address, _)| [it.original_destination.ip(), it.source.ip()].contains(address))
+    };
+    conntrack::Entry::remove_all(netlink, &conntrack::Entry::list(netlink, is_ended)?)
 }
 
 /// Returns whether the fence is missing.

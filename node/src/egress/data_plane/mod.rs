@@ -31,6 +31,7 @@ use super::claims::Claims;
 use super::cold_start::ColdStart;
 use super::desired_state::DesiredState;
 use super::failpoints::Failpoints;
+use super::floating::Ties;
 use super::forwarder::Forwarder;
 use super::gateways::Gateways;
 use super::options::GatewayOptions;
@@ -99,6 +100,7 @@ pub struct DataPlane {
     resolving_since: Option<Instant>,
     claims: Claims,
     gateways: Gateways,
+    ties: Ties,
     dead_links: BTreeSet<u32>,
     cold_start: ColdStart,
     saved_routes: SavedRoutes,
@@ -164,6 +166,7 @@ impl DataPlane {
             claims,
             resolving_since: None,
             gateways: Gateways::default(),
+            ties: Ties::load(run_dir),
             dead_links: BTreeSet::new(),
             cold_start,
             saved_routes,
@@ -358,6 +361,7 @@ impl DataPlane {
         if self
             .resolving_since
             .is_some_and(|since| now < since + RESOLVE_TIMEOUT)
+            || self.ties.is_searching(now)
         {
             self.schedule.advance_to(now + RESOLVE_TIMEOUT / 10);
         }

@@ -182,6 +182,10 @@ impl DataPlane {
             .reconcile_addresses(&self.route, &self.network, &kept)?;
         self.claims.is_suspended &= !self.is_leased;
 
+        tables::end_floating_mappings(
+            &self.netfilter,
+            self.ties.list_ended(&self.network).collect(),
+        )?;
         match self.forwarder {
             Some(_) => self.cold_start.restore_tables(
                 &self.netfilter,
@@ -219,6 +223,12 @@ impl DataPlane {
 
         let network = self.network.clone();
         let mut plan = Plan::new(&self.node, options, orders, &network, exits);
+        plan.apply_floating(self.ties.reconcile(&self.route, &network, orders)?);
+        if let Some(forwarder) = &self.forwarder {
+            // A Pod's interface comes and goes without an order.
+            self.is_settled &= forwarder.has_floating_plan(&plan.floating);
+        }
+
         self.import_connections(&mut plan, &taken)?;
         self.write_tables(&plan, mtu)?;
         self.stop_at_failpoint("mapped", &taken);
@@ -282,9 +292,15 @@ impl DataPlane {
         let network = &self.network;
         self.dead_links
             .retain(|link| network.links.contains_key(link) && !network.has_carrier(*link));
+        // A failed pass would cost the floating IPs their lease. The pool's own check moves the others.
+        let has_floating_ips = orders
+            .floating
+            .values()
+            .any(|target| !target.uid.is_empty());
         let dead = self
             .dead_links
             .first()
+            .filter(|_| !has_floating_ips)
             .map(|link| &network.links[link].name);
         dead.map_or(Ok(()), |name| {
             Err(io::Error::other(format!(

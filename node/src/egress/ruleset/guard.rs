@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, PreRouting};
 
+use super::floating;
 use super::measure::COUNT_GUEST_REPLY;
 use super::{
     ACK, ASSURED, ESTABLISHED_OR_RELATED, INET, NEW, ORIGINAL, RELATED, REPLY, SELECTED, SYN,
@@ -120,6 +121,7 @@ impl Plan<'_> {
         ];
         let rules = usual
             .into_iter()
+            .chain(floating::accept_inbound())
             .chain(held)
             .chain(former)
             .chain(vlans)

@@ -9,10 +9,12 @@
 //! | `steer` | choose the route of a packet |
 //! | `ports` | choose source ports |
 //! | `snat` | apply SNAT, and check the result |
+//! | `floating` | apply DNAT to floating IPs |
 //! | `guard` | protect egress IPs and the tunnel, and reset connections |
 //! | `links` | set the MAC addresses of frames in the tunnel and on a Linux bridge |
 
 mod dispatch;
+mod floating;
 mod guard;
 mod links;
 mod marks;
@@ -28,6 +30,7 @@ use std::net::IpAddr;
 use netlink_packet_netfilter::NetfilterProtoFamily;
 
 use self::dispatch::BYPASS_CHAIN;
+pub use self::floating::{FLOATING_HERE, build_ended_sets};
 pub use self::guard::{MISDIRECTED, MISDIRECTED_TIMEOUT, build_nat_hook_table, build_reset_set};
 pub use self::measure::{
     ANSWERED, ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, PathId,
@@ -144,6 +147,7 @@ impl Plan<'_> {
         self.add_counters(&mut table);
         self.add_snat_chains(&mut table);
         self.add_guard_chains(&mut table);
+        self.add_floating_chains(&mut table);
 
         table.remove_unmatchable_rules();
         table

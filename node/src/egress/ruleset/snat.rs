@@ -7,6 +7,7 @@ use holdfast_api::gateway::SHARED_BLOCK;
 use netlink_packet_netfilter::nftables::InetHookNumber::PostRouting;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
+use super::floating;
 use super::measure::{COUNT_LOCAL_REPLY, COUNT_SENT, track_bgp_connections};
 use super::ports::Translation;
 use super::{
@@ -95,6 +96,7 @@ impl Plan<'_> {
             from_guest(rule).vmap(Source, "guest-snat")
         }));
         rules.extend(track_bgp_connections(table));
+        rules.extend(floating::translate_hairpins());
         // The kernel may choose an egress IP as the Node's own source, briefly or if it has no
         // other.
         rules.extend(self.node_ips().map(|own| {

@@ -4,6 +4,7 @@
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
+use super::floating;
 use super::measure::COUNT_ATTEMPT;
 use super::{
     ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED,
@@ -65,6 +66,7 @@ impl Plan<'_> {
         rules.extend(accept_unselected_pods());
         rules.push(Rule::any().equals(Field::Direction, REPLY).goto("replies"));
         rules.extend(self.exempt_rules());
+        rules.extend(self.drop_blocked_pods());
         // A connection with SNAT was forwarded, so its packets are spared the route lookup.
         rules.extend(for_both_families(|rule| {
             rule.has_any_of(Field::Status, SNAT).vmap(Source, "pods")
@@ -121,7 +123,15 @@ impl Plan<'_> {
         table.add_chain(
             "replies",
             None,
-            [answers, remote, local, late, former].concat(),
+            [
+                answers,
+                remote,
+                local,
+                late,
+                former,
+                floating::route_replies(),
+            ]
+            .concat(),
         );
 
         let mut rules = vec![Rule::any().equals(Field::Direction, REPLY).accept()];

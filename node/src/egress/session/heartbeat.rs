@@ -113,6 +113,7 @@ impl Session {
         Some(v1::NodeReport {
             witness: Some(witness),
             supports_vlans: true,
+            floating_digest: self.options.forwards().then_some(self.floating_digest),
             ..report
         })
     }

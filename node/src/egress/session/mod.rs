@@ -112,6 +112,7 @@ pub struct Session {
     next_tick: Instant,
     is_heartbeat_due: bool,
     topology: Parts,
+    floating_digest: u64,
     /// `None` until a leader has sent all routes.
     route_digests: Option<v1::RouteDigests>,
     /// While the agent is idle, the time until which it is ready without a lease.
@@ -163,6 +164,7 @@ impl Session {
             is_heartbeat_due: false,
             route_digests: None,
             topology: Parts::default(),
+            floating_digest: 0,
             idle_until: None,
             plane_status: DataPlaneStatus::default(),
             outbox: Outbox::default(),

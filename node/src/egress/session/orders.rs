@@ -22,6 +22,9 @@ impl Session {
         self.failpoints.stop_if_set("answered");
         stream.pace.record_order(&order, now, self.random.random());
         self.topology.join(&mut order);
+        if let Some(update) = &order.floating {
+            self.floating_digest = update.digest;
+        }
         stream.received.number = take(&mut order.number);
         let lease = take(&mut order.lease);
         let is_shutdown_ack = take(&mut order.farewell);

@@ -314,6 +314,24 @@ impl Rule {
         rule.push_raw("nat", nat)
     }
 
+    /// `dnat to ip daddr map @MAP`.
+    pub fn dnat_by_map(self, map: &str) -> Rule {
+        let nat = vec![
+            u32_attribute(1, 1),
+            u32_attribute(2, self.family().pick(2, 10)),
+            u32_attribute(3, NFT_REG_1),
+        ];
+        self.load(Field::Destination)
+            .look_up(map, Lookup::DestinationRegister(REGISTER))
+            .push_raw("nat", nat)
+    }
+
+    /// Keeps the rule while its sets are empty.
+    pub fn keep_if_unmatchable(mut self) -> Rule {
+        self.required_sets.clear();
+        self
+    }
+
     pub fn reject_with_tcp_reset(self) -> Rule {
         self.push_raw("reject", vec![u32_attribute(1, 1)])
     }

@@ -50,6 +50,7 @@ pub enum SetKind {
     Flows,
     DynamicFlows,
     ToMac,
+    ToAddress,
     ToChain,
     /// Intervals without gaps. Only their starts are elements here, since each is also the end of
     /// the one before.
@@ -68,6 +69,7 @@ pub struct Set {
 pub enum Hook {
     Filter(InetHookNumber, i32),
     Snat(i32),
+    Dnat(InetHookNumber, i32),
     /// The Node's own packets, which are routed again if their mark changes.
     Reroute(i32),
     /// All frames sent on this link.

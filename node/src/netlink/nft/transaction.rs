@@ -180,7 +180,15 @@ impl Transaction {
 
     /// Removes these elements from their sets, whether or not the sets have them.
     pub fn ensure_elements_absent(&mut self, unwanted: &Table) {
+        self.ensure_elements(unwanted);
         for (name, set) in &unwanted.sets {
+            self.remove_elements(unwanted.id, name, set.elements.keys());
+        }
+    }
+
+    /// Adds these elements to their sets, whether or not the sets have them.
+    pub fn ensure_elements(&mut self, wanted: &Table) {
+        for (name, set) in &wanted.sets {
             let all: Vec<_> = set
                 .elements
                 .iter()
@@ -188,13 +196,12 @@ impl Transaction {
                 .collect();
             for part in all.chunks(ELEMENTS_MAX) {
                 self.push(
-                    unwanted.id,
+                    wanted.id,
                     name,
                     NLM_F_CREATE,
-                    NfTablesMessage::NewSetElement(element_list_message(unwanted.id, name, part)),
+                    NfTablesMessage::NewSetElement(element_list_message(wanted.id, name, part)),
                 );
             }
-            self.remove_elements(unwanted.id, name, set.elements.keys());
         }
     }
 
@@ -301,6 +308,7 @@ impl Transaction {
             SetKind::Intervals => (SetFlags::Interval, None),
             SetKind::Dynamic | SetKind::DynamicFlows => (SetFlags::Timeout | SetFlags::Eval, None),
             SetKind::ToMac => (SetFlags::Map, Some(MAC)),
+            SetKind::ToAddress => (SetFlags::Map, Some(key)),
             SetKind::ToChain => (SetFlags::Map, Some(VERDICT)),
             SetKind::RangesToChain => (SetFlags::Map | SetFlags::Interval, Some(VERDICT)),
         };
@@ -340,6 +348,7 @@ impl Transaction {
                 Hook::Snat(priority) => {
                     ("nat", InetHookNumber::PostRouting.into(), *priority, None)
                 }
+                Hook::Dnat(number, priority) => ("nat", (*number).into(), *priority, None),
                 Hook::Reroute(priority) => {
                     ("route", InetHookNumber::LocalOut.into(), *priority, None)
                 }
