@@ -1,0 +1,4 @@
+# A cluster for the README's example, with a worker for each replica.
+apiVersion: kind.x-k8s.io/v1alpha4
+kind: Cluster
+nodes: [{role: control-plane}, {role: worker}, {role: worker}, {role: worker}]
