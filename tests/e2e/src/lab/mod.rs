@@ -26,6 +26,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use holdfast_test_support::LocalCluster;
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
 use self::agent::Agent;
@@ -52,6 +53,8 @@ pub struct Lab {
     agents: [Agent; 4],
     /// The ledger's revision when the observer's frames were last taken.
     judged: u64,
+    /// The Nodes of the case's Pods with floating IPs, in order. The ledger has no history of those.
+    pub floating_nodes: Mutex<Vec<u8>>,
     directory: PathBuf,
     /// Each case of the labs that run side by side has a shared lock on this.
     kernel: File,
@@ -101,6 +104,7 @@ impl Fixture for Lab {
             pristine: NODES.map(|node| Host::Node(node).shell("./show")),
             agents: NODES.map(Agent::of),
             judged: 0,
+            floating_nodes: Mutex::default(),
             kernel: File::create(directory.with_file_name("kernel.lock")).expect("a lock file"),
             directory,
             undo: Vec::new(),
@@ -138,6 +142,7 @@ impl Lab {
         self.undo_changes();
         self.start_api_server();
         self.objects.heal();
+        self.floating_nodes.lock().clear();
         self.replicas.set_options(&[]);
         self.replicas.set_idling(false);
         self.revive();
@@ -362,7 +367,9 @@ impl Lab {
     pub fn judge(&mut self) {
         let since = std::mem::replace(&mut self.judged, self.replicas.revision());
         let found = verdict::verdict(&self.observer.take(), |address| {
-            self.replicas.history(address, since)
+            Some(self.replicas.history(address, since))
+                .filter(|nodes| !nodes.is_empty())
+                .unwrap_or_else(|| self.floating_nodes.lock().clone())
         });
         assert_eq!(found, Ok(()));
     }

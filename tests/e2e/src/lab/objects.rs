@@ -19,7 +19,10 @@ pub struct Objects {
 }
 
 fn namespace(kind: Kind) -> &'static str {
-    if matches!(kind, Kind::Pod | Kind::Secret) {
+    if matches!(
+        kind,
+        Kind::Pod | Kind::Secret | Kind::StatefulSet | Kind::Reservation
+    ) {
         "default"
     } else {
         ""
@@ -88,7 +91,12 @@ impl Objects {
 
     /// Undoes what a case has done.
     pub fn heal(&self) {
-        for kind in [Kind::Egress, Kind::BgpPolicy, Kind::Secret] {
+        for kind in [
+            Kind::Egress,
+            Kind::BgpPolicy,
+            Kind::Secret,
+            Kind::StatefulSet,
+        ] {
             self.delete_all(kind, &ListParams::default());
         }
         if !self

@@ -21,6 +21,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use crate::fabric::{expect_ready, suppress_arp};
+use crate::floating;
 
 /// Two Pods with one block of ports would share several.
 const FLOWS_PER_FAMILY: usize = 100;
@@ -37,9 +38,13 @@ enum Fault {
     Partition,
     AbsentAgent,
     RecreatedPod,
+    /// The Pod with a floating IP is deleted by force, perhaps on a Node that is cut off.
+    MovedFloatingPod,
 }
 
-const FAULTS: [Fault; 11] = [
+const FAULTS: [Fault; 13] = [
+    Fault::MovedFloatingPod,
+    Fault::MovedFloatingPod,
     Fault::Drain,
     Fault::KillGiver("released"),
     Fault::KillGiver("unmapped"),
@@ -105,6 +110,7 @@ struct Run<'a> {
     /// By the Node of their Pod.
     connections: BTreeMap<u8, Vec<Connection>>,
     recreations: BTreeMap<u8, u8>,
+    floating_node: u8,
 }
 
 fn bind(address: std::net::IpAddr) -> UdpSocket {
@@ -203,6 +209,19 @@ impl Run<'_> {
                     .expect_denied("second", &["have no way out"]);
                 expect_ready(self.lab, "second", "False");
             }
+            Fault::MovedFloatingPod => {
+                let cut = self
+                    .random
+                    .random::<bool>()
+                    .then(|| Cut::off_the_group(self.floating_node));
+                self.floating_node = 3 - self.floating_node;
+                self.lab.objects.delete(Kind::Pod, "db-0");
+                floating::start_ordinal(self.lab, Pod(self.floating_node, 'b'));
+                floating::expect_working(self.lab, Pod(self.floating_node, 'b'));
+                if let Some(cut) = cut {
+                    cut.mend();
+                }
+            }
             Fault::RecreatedPod => {
                 let node = self.random.random_range(1..=4);
                 let pod = Pod(node, 'a');
@@ -245,12 +264,16 @@ impl Run<'_> {
 
         assert_eq!(self.datagrams.state().misdelivered.first(), None);
         expect_ready(self.lab, "second", "True");
+        floating::expect_working(self.lab, Pod(self.floating_node, 'b'));
         self.lab.judge();
+        *self.lab.floating_nodes.lock() = vec![self.floating_node];
     }
 }
 
 pub fn traffic_and_status_survive_random_faults(lab: &mut Lab) {
     suppress_arp(lab);
+    floating::create_set(lab);
+    floating::start_ordinal(lab, Pod(1, 'b'));
     lab.objects.create_egress("second", &SELECTED, SECOND);
     let datagrams = Datagrams {
         servers: PARTNER.map(|address| (Outside.enter(|| bind(address)), HashMap::new())),
@@ -263,6 +286,7 @@ pub fn traffic_and_status_survive_random_faults(lab: &mut Lab) {
         datagrams: Ticker::start(datagrams, Datagrams::exchange),
         connections: BTreeMap::new(),
         recreations: BTreeMap::new(),
+        floating_node: 1,
     };
     run.check_recovery();
 

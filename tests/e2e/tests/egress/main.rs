@@ -12,6 +12,7 @@ mod connections;
 mod explain;
 mod fabric;
 mod fencing;
+mod floating;
 mod health;
 mod hosts;
 mod idle;
@@ -166,6 +167,17 @@ const SITES: &[Case<Lab>] = &[
     case!(chaos::traffic_and_status_survive_random_faults),
 ];
 
+const FLOATING: &[Case<Lab>] = &[
+    case!(floating::every_path_has_the_documented_source),
+    case!(floating::the_forward_hook_sees_the_real_client_and_the_pods_own_ip),
+    case!(floating::streams_follow_a_pod_that_moves_or_is_recreated),
+    case!(floating::maintenance_loses_no_packet_and_a_crash_no_connection),
+    case!(floating::a_partition_and_a_forced_deletion_move_it_without_an_operator),
+    case!(floating::a_pod_that_cannot_have_it_is_told_and_sends_nothing),
+    case!(floating::the_older_pod_of_an_identity_has_it_and_only_then_overrides_an_egress),
+    case!(floating::it_opens_no_port_of_a_node_nor_of_the_next_pod),
+];
+
 /// These bound the time of a move, with all the agents' work. Beside another suite on two cores, a
 /// data plane waits four times as long for a core as it runs.
 const TIMED: &[Case<Lab>] = &[
@@ -181,6 +193,7 @@ fn main() -> ExitCode {
         Suite::new("networks", NETWORKS),
         // A fourth lab beside those would starve all of them on two cores.
         Suite::new("sites", SITES).alone(),
+        Suite::new("one_to_one", FLOATING).alone(),
         Suite::new("timed", TIMED).alone(),
     ])
 }

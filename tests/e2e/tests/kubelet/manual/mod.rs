@@ -4,6 +4,7 @@
 //! Each case begins with an installed controller, and the pages turn on what they need.
 
 mod egress;
+pub mod kind;
 mod readme;
 
 use std::io::{BufRead, BufReader, Write};
@@ -41,6 +42,14 @@ pub struct Reader {
 
 impl Fixture for Reader {
     fn start(directory: PathBuf) -> Reader {
+        let reader = Reader::without_holdfast(directory);
+        readme::install(&reader);
+        reader
+    }
+}
+
+impl Reader {
+    fn without_holdfast(directory: PathBuf) -> Reader {
         let write_image = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubelet/manual/busybox");
         // A Node imports its images by name, so this one replaces that in `busybox.tar`.
         run(Command::new(write_image).arg(directory.join("images/manual.tar"))).expect(0);
@@ -54,13 +63,9 @@ impl Fixture for Reader {
         std::os::unix::fs::symlink(binary(), cluster.directory.join("bin/kubectl-holdfast"))
             .expect("a link");
 
-        let reader = Reader { cluster, checkout };
-        readme::install(&reader);
-        reader
+        Reader { cluster, checkout }
     }
-}
 
-impl Reader {
     fn open_terminal(&self) -> Terminal<'_> {
         Terminal::new(&self.cluster, self.checkout.path())
     }

@@ -23,7 +23,7 @@ pub fn install(reader: &Reader) {
 }
 
 pub async fn three_commands_lead_from_its_install_to_its_egress_ip(reader: &Reader) {
-    let readme = Page::read("README.md");
+    let readme = Page::read("docs/bridged-example.md");
     let example = readme.section("Run the example");
     assert!(
         example.steps.len() <= 3,
@@ -37,7 +37,7 @@ pub async fn three_commands_lead_from_its_install_to_its_egress_ip(reader: &Read
         readme.section("What you write").steps[0]
             .command
             .contains(manifest),
-        "the README shows another manifest"
+        "the page shows another manifest"
     );
 
     reader.follow(&example);

@@ -1,0 +1,395 @@
+//! Floating IPs, on the routed Pods behind a masquerading rule.
+
+use std::net::{IpAddr, UdpSocket};
+use std::time::{Duration, Instant, SystemTime};
+
+use holdfast_e2e::harness::{self, Kind};
+use holdfast_e2e::lab::Lab;
+use holdfast_e2e::lab::cut::Cut;
+use holdfast_e2e::lab::flows::Flows;
+use holdfast_e2e::lab::host::Host::{self, Neighbour, Node, Outside, Pod};
+use holdfast_e2e::lab::host::{Dual, MAIN, V4, V6, ip, mac, of_pools};
+use holdfast_e2e::lab::objects::{POOLS, condition, denies};
+use holdfast_e2e::lab::route::{PORT, Route, expect_sources};
+use holdfast_e2e::lab::verdict::verdict;
+use holdfast_e2e::lab::wait::until;
+use serde_json::{Value, json};
+
+use crate::parties::add_rule;
+
+const FLOATING: Dual = of_pools(50);
+/// One is behind a bridge, and the other on a link of its own.
+const HOMES: [Host; 2] = [Pod(1, 'b'), Pod(2, 'b')];
+
+fn open_pools(lab: &Lab, value: &str) {
+    for pool in POOLS {
+        lab.objects.patch(
+            Kind::ExternalIpPool,
+            pool,
+            &json!({"metadata": {"annotations": {"holdfast.dev/floating": value}}}),
+        );
+    }
+}
+
+fn build_annotations() -> Value {
+    json!({
+        "holdfast.dev/floating-ip-pools": POOLS.join(","),
+        "ipam.antrea.io/pod-ips": FLOATING.map(|it| it.to_string()).join(","),
+    })
+}
+
+/// Creates the StatefulSet `db`, and makes room for its Pod.
+pub fn create_set(lab: &Lab) {
+    for home in HOMES {
+        lab.objects.delete(Kind::Pod, &home.to_string());
+    }
+    open_pools(lab, "true");
+    let mut set = harness::set("default", "db", 1, "");
+    set["spec"]["template"]["metadata"]["annotations"] = build_annotations();
+    lab.objects.create(Kind::StatefulSet, &set);
+}
+
+fn schedule_pod(lab: &Lab, home: Host, mut metadata: Value) {
+    let Pod(node, _) = home else {
+        panic!("{home} is no Pod")
+    };
+    lab.floating_nodes.lock().push(node);
+    metadata["namespace"] = json!("default");
+    metadata["labels"] = json!({"app": "db"});
+    let spec = json!({"nodeName": Node(node).to_string(), "containers": [{"name": "only", "image": "none"}]});
+    lab.objects
+        .create(Kind::Pod, &json!({"metadata": metadata, "spec": spec}));
+}
+
+fn schedule_ordinal(lab: &Lab, home: Host) {
+    let uid = &lab.objects.get(Kind::StatefulSet, "db")["metadata"]["uid"];
+    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": uid, "controller": true});
+    schedule_pod(
+        lab,
+        home,
+        json!({"name": "db-0", "annotations": build_annotations(), "ownerReferences": [owner]}),
+    );
+}
+
+pub fn start_ordinal(lab: &Lab, home: Host) {
+    schedule_ordinal(lab, home);
+    lab.objects.report_addresses("db-0", &home.addresses());
+}
+
+pub fn list_inbound(client: Host, home: Host) -> [Route; 2] {
+    [V4, V6].map(|family| Route::new(client, home, family).dialling(FLOATING[family], PORT))
+}
+
+#[track_caller]
+fn expect_inbound(client: Host, home: Host, sources: Dual) {
+    for (route, source) in list_inbound(client, home).into_iter().zip(sources) {
+        route.expect_source(source);
+    }
+}
+
+#[track_caller]
+pub fn expect_working(lab: &Lab, home: Host) {
+    expect_inbound(Outside, home, Outside.addresses());
+    expect_sources(&[home], FLOATING);
+    until(
+        "the Reservation is Hosted",
+        || read_hosted(lab),
+        |it| it["status"] == "True",
+    );
+}
+
+fn read_hosted(lab: &Lab) -> Value {
+    condition(&lab.objects.get(Kind::Reservation, "db"), "Hosted")
+}
+
+#[track_caller]
+fn expect_reason(lab: &Lab, words: &str) {
+    until(
+        &format!("the Reservation says {words:?}"),
+        || read_hosted(lab),
+        |it| denies(it, words),
+    );
+    lab.expect_event("FloatingIPNotHosted", words);
+}
+
+pub fn every_path_has_the_documented_source(lab: &mut Lab) {
+    create_set(lab);
+    for home in HOMES {
+        start_ordinal(lab, home);
+        expect_working(lab, home);
+        for client in [Neighbour, Pod(1, 'a'), Pod(2, 'a'), Node(1), Node(2)] {
+            expect_inbound(client, home, client.addresses());
+        }
+        for family in [V4, V6] {
+            Route::new(home, Pod(2, 'a'), family).expect_source(home.addresses()[family]);
+            let large = list_inbound(Outside, home)[family];
+            drop(until("fragments pass", || large.udp(8_000), Result::is_ok));
+
+            let [client, server] = Route::new(home, Outside, family)
+                .udp_sockets(PORT)
+                .expect("two sockets");
+            client
+                .send_to(b"x", server.local_addr().expect("it is bound"))
+                .expect("sends");
+            assert_eq!(
+                server.recv_from(&mut [0]).expect("it arrives").1.port(),
+                client.local_addr().expect("it is bound").port()
+            );
+        }
+
+        // As flannel does.
+        Node(1).shell("bridge link set dev pod1b hairpin on");
+        expect_inbound(home, home, FLOATING);
+        Node(1).shell("bridge link set dev pod1b hairpin off");
+
+        let pod = lab.objects.get(Kind::Pod, "db-0");
+        assert_eq!(
+            pod["metadata"]["annotations"]["holdfast.dev/floating-ips"],
+            "10.88.200.50,fd88::e:32"
+        );
+        let explained = lab
+            .replicas
+            .holdfast("explain default/db-0 --to 203.0.113.1");
+        assert!(explained.contains("10.88.200.50"), "{explained}");
+        lab.objects.delete(Kind::Pod, "db-0");
+    }
+}
+
+/// A policy engine filters in the forward hook, on the client's Node and on the server's.
+pub fn the_forward_hook_sees_the_real_client_and_the_pods_own_ip(lab: &mut Lab) {
+    let home = HOMES[1];
+    create_set(lab);
+    start_ordinal(lab, home);
+    expect_working(lab, home);
+
+    for (node, client) in [
+        (1, Pod(1, 'a')),
+        (2, Pod(1, 'a')),
+        (2, Pod(2, 'a')),
+        (2, Outside),
+    ] {
+        for (family, keyword) in [(V4, "ip"), (V6, "ip6")] {
+            let [from, to] = [client, home].map(|host| host.addresses()[family]);
+            let route = list_inbound(client, home)[family];
+            route.expect_source(from);
+            add_rule(
+                lab,
+                Node(node),
+                "inet policy",
+                "filter hook forward priority 0",
+                &format!("{keyword} saddr {from} {keyword} daddr {to} drop"),
+            );
+            route.expect_dropped();
+            lab.undo_last_change();
+        }
+    }
+}
+
+pub fn streams_follow_a_pod_that_moves_or_is_recreated(lab: &mut Lab) {
+    create_set(lab);
+    lab.objects.delete(Kind::Pod, "pod2a");
+    let bind = |host: Host, family: usize, port| {
+        let socket = host
+            .enter(|| UdpSocket::bind((host.addresses()[family], port)))
+            .expect("binds");
+        socket.set_nonblocking(true).expect("it need not block");
+        socket
+    };
+    let streams = [
+        (Outside, V4),
+        (Outside, V6),
+        (Pod(1, 'a'), V4),
+        (Pod(1, 'a'), V6),
+    ]
+    .map(|(client, family)| (bind(client, family, 5_060), family));
+
+    for home in [HOMES[0], HOMES[1], Pod(2, 'a'), Pod(2, 'a')] {
+        start_ordinal(lab, home);
+        let began = Instant::now();
+        for (client, family) in &streams {
+            let server = bind(home, *family, 5_060);
+            let exchange = || {
+                drop(client.send_to(b"x", (FLOATING[*family], 5_060)));
+                server.recv_from(&mut [0]).ok()
+            };
+            until("the stream arrives", exchange, |it| {
+                *it == client.local_addr().ok().map(|source| (1, source))
+            });
+        }
+        expect_inbound(Outside, home, Outside.addresses());
+
+        print!("{:.0?} ", began.elapsed());
+        assert!(
+            began.elapsed() < Duration::from_secs(4),
+            "the promise is 2 s"
+        );
+        lab.objects.delete(Kind::Pod, "db-0");
+    }
+}
+
+pub fn maintenance_loses_no_packet_and_a_crash_no_connection(lab: &mut Lab) {
+    let home = HOMES[1];
+    create_set(lab);
+    start_ordinal(lab, home);
+    expect_working(lab, home);
+    let routes = [
+        &list_inbound(Outside, home)[..],
+        &Route::to_partner(&[home]),
+    ]
+    .concat();
+    let connections: Vec<_> = routes.iter().map(|route| route.connect()).collect();
+    let flows = Flows::start(&routes, Flows::PAUSE);
+
+    lab.objects.patch(
+        Kind::Node,
+        "node2",
+        &json!({"spec": {"unschedulable": true}}),
+    );
+    lab.replicas.holdfast("drain node2");
+    lab.replicas.holdfast("rebalance");
+    lab.agent(2).expect_renewals(3);
+    lab.agent(2).terminate();
+    lab.observer.watch_for(Duration::from_secs(4));
+    lab.revive();
+    lab.expect_working_links();
+    flows.expect_no_loss();
+
+    until(
+        "there are witnesses",
+        || lab.replicas.witnesses(),
+        |all| all.len() >= 3,
+    );
+    lab.agent(2).expect_renewals(2);
+    lab.replicas.kill_all();
+    lab.observer.watch_for(Duration::from_secs(5));
+    lab.revive();
+    flows.expect_no_loss();
+
+    lab.agent(2).kill();
+    expect_reason(lab, "no agent is connected");
+    lab.revive();
+    flows.expect_answers();
+    for connection in &connections {
+        connection.upload(1);
+        connection.download(1);
+    }
+}
+
+pub fn a_partition_and_a_forced_deletion_move_it_without_an_operator(lab: &mut Lab) {
+    let [old, new] = HOMES;
+    create_set(lab);
+    start_ordinal(lab, old);
+    expect_working(lab, old);
+    let began = SystemTime::now();
+    let stale = Flows::to_partner(&[old]);
+    stale.expect_answers();
+
+    let cut = Cut::off_the_group(1);
+    lab.objects.delete(Kind::Pod, "db-0");
+    start_ordinal(lab, new);
+    expect_working(lab, new);
+    cut.mend();
+    lab.expect_sessions();
+    lab.agent(1).expect_renewals(4);
+
+    let frames = lab.observer.since(began);
+    assert!(frames.iter().any(|frame| frame.mac == mac(1)));
+    assert_eq!(verdict(&frames, |_| vec![1, 2]), Ok(()));
+}
+
+pub fn it_opens_no_port_of_a_node_nor_of_the_next_pod(lab: &mut Lab) {
+    let home = HOMES[1];
+    create_set(lab);
+    schedule_ordinal(lab, home);
+    lab.replicas.expect_realised(&FLOATING, |node| node == 2);
+    let of_node = Route::to(Outside, Node(2), ip("0.0.0.0")).dialling(FLOATING[V4], PORT);
+    assert!(of_node.tcp().is_err() && of_node.udp(1).is_err());
+    assert!(
+        Route::new(Outside, Pod(2, 'a'), V4)
+            .dialling(FLOATING[V4], 8_007)
+            .tcp()
+            .is_err()
+    );
+
+    // The Pod sends before its kubelet reports it.
+    let flows = Flows::to_partner(&[home]);
+    lab.observer.watch(20);
+    lab.objects.report_addresses("db-0", &home.addresses());
+    flows.expect_answers();
+    assert!(flows.all_sources().into_iter().eq(FLOATING));
+    drop(flows);
+    expect_working(lab, home);
+
+    lab.stop_api_server();
+    Node(2).shell("./replug-pod2b");
+    Route::new(Pod(2, 'a'), home, V4).expect_source(Pod(2, 'a').addresses()[V4]);
+    for _restart in 0..2 {
+        lab.agent(2).expect_renewals(2);
+        assert!(
+            list_inbound(Outside, home)
+                .iter()
+                .all(|route| route.tcp().is_err())
+        );
+        assert!(Route::new(home, Outside, V4).udp(1).is_err());
+        lab.agent(2).terminate();
+        lab.revive();
+    }
+}
+
+pub fn a_pod_that_cannot_have_it_is_told_and_sends_nothing(lab: &mut Lab) {
+    let home = HOMES[1];
+    let outbound = Route::to_partner(&[home])[V4];
+    create_set(lab);
+    lab.objects.confine(&POOLS, Some("node1"));
+    start_ordinal(lab, home);
+    expect_reason(lab, "nodeSelector does not select");
+    outbound.expect_dropped();
+
+    open_pools(lab, "false");
+    lab.objects.confine(&POOLS, None);
+    expect_reason(lab, "holdfast.dev/floating");
+    outbound.expect_dropped();
+    list_inbound(Outside, home)[V4].expect_dropped();
+
+    open_pools(lab, "true");
+    expect_working(lab, home);
+}
+
+pub fn the_older_pod_of_an_identity_has_it_and_only_then_overrides_an_egress(lab: &mut Lab) {
+    open_pools(lab, "true");
+    lab.objects.create_egress("main", &["db"], MAIN);
+    lab.replicas.expect_realised(&MAIN, |_| true);
+    let annotations = json!({
+        "holdfast.dev/floating-ip-pools": POOLS.join(","),
+        "holdfast.dev/identity": "primary",
+        "holdfast.dev/when-deleted": "10s",
+    });
+    let read_ips = |name: &str| -> Option<Dual> {
+        let pod = lab.objects.get(Kind::Pod, name);
+        let listed = pod["metadata"]["annotations"]["holdfast.dev/floating-ips"].as_str()?;
+        listed
+            .split(',')
+            .map(ip)
+            .collect::<Vec<IpAddr>>()
+            .try_into()
+            .ok()
+    };
+    for (name, home) in ["older", "younger"].into_iter().zip(HOMES) {
+        lab.objects.delete(Kind::Pod, &home.to_string());
+        schedule_pod(lab, home, json!({"name": name, "annotations": annotations}));
+        lab.objects.report_addresses(name, &home.addresses());
+    }
+
+    let addresses =
+        until("the older has IPs", || read_ips("older"), Option::is_some).expect("it has");
+    expect_sources(&HOMES[..1], addresses);
+    expect_sources(&HOMES[1..], MAIN);
+    until(
+        "the Egress says so",
+        || condition(&lab.objects.get(Kind::Egress, "main"), "AppliedToAll"),
+        |it| denies(it, "floating"),
+    );
+
+    lab.objects.delete(Kind::Pod, "older");
+    expect_sources(&HOMES[1..], addresses);
+}
