@@ -7,6 +7,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
+use ipnet::IpNet;
 use tracing::{info, warn};
 
 use super::cooling_ports::{Budget, build_placeholder, is_placeholder};
@@ -14,6 +15,7 @@ use super::floating::FloatingPlan;
 use super::plan::{FLOATING, Path, Plan, Pod, Verdict};
 use super::ruleset::{self, SelectedTraffic};
 use crate::netlink::conntrack::{Connection, Entry};
+use crate::netlink::ip::Networks;
 use crate::netlink::nft::Transaction;
 use crate::netlink::ranges::Ranges;
 use crate::netlink::socket::Netlink;
@@ -288,6 +290,7 @@ impl ConntrackSweeper {
                     && look_up_connection(&now, it).is_none_or(Option::is_none)
             };
             is_placeholder(it)
+                || is_stray_reply(plan, &fenced, it)
                 || ((look_up_connection(&changed, it) == Some(&true) || is_unplanned())
                     && !is_exempt(plan, it))
         };
@@ -379,7 +382,12 @@ pub fn remove_leftovers(
     plan: &Plan,
     arriving: &BTreeSet<IpAddr>,
 ) -> io::Result<()> {
-    let leftovers = Entry::list(netlink, |it| {
+    let pooled: Networks = arriving
+        .iter()
+        .filter(|address| plan.orders.assignments[*address].epoch != 0)
+        .map(|address| IpNet::from(*address))
+        .collect();
+    let is_outdated = |it: &Connection| {
         let source = it.source.ip();
         arriving.contains(&source)
             && match plan.pods.get(&it.client.ip()) {
@@ -387,6 +395,9 @@ pub fn remove_leftovers(
                 // Other programs use a static IP, too.
                 None => plan.orders.assignments[&source].epoch != 0 && !is_placeholder(it),
             }
+    };
+    let leftovers = Entry::list(netlink, |it| {
+        is_outdated(it) || is_stray_reply(plan, &pooled, it)
     })?;
 
     if !leftovers.is_empty() {
@@ -422,6 +433,12 @@ fn look_up_connection<'a, T>(
 ) -> Option<&'a T> {
     pods.get(&connection.client.ip())
         .map(|it| it.value_at(connection.server.ip()))
+}
+
+/// Whether conntrack took a server's reply for a new connection, as it does while the Node has no
+/// rules. Such an entry occupies a Pod's port, and NAT would move the Pod into another's block.
+fn is_stray_reply(plan: &Plan, egress_ips: &Networks, it: &Connection) -> bool {
+    egress_ips.contains(it.server.ip()) && !plan.internal.contains(it.client.ip())
 }
 
 /// Whether the previous Egress Node chose the connection's port. The port that it has here may have

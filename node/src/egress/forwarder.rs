@@ -3,6 +3,7 @@
 //!
 //! An agent that only hosts IPs for Cilium has none.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
@@ -93,7 +94,10 @@ impl Forwarder {
         let mut arriving = &carried - &self.carried;
         if std::mem::take(&mut self.is_swept) {
             // A failover does not wait for a listing that would find nothing.
-            arriving.retain(|address| plan.orders.assignments[address].epoch == 0);
+            let fenced = LazyCell::new(|| plan.fenced_networks());
+            arriving.retain(|address| {
+                plan.orders.assignments[address].epoch == 0 || !fenced.contains(*address)
+            });
         } else {
             self.sweeper.request_full_sweep();
         }

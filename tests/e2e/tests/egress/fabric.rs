@@ -136,6 +136,36 @@ pub fn a_connection_survives_the_return_to_a_node_that_died_before_its_sweep(lab
     connection.download(1);
 }
 
+pub fn replies_that_reach_a_booting_node_take_no_port_from_their_pod(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    let flows = [V4, V6].map(|family| {
+        Route::new(CLIENT, Outside, family)
+            .udp_sockets(0)
+            .expect("two sockets")
+    });
+    let read_sources = || {
+        flows.each_ref().map(|[client, server]| {
+            client
+                .send_to(b"x", server.local_addr().expect("it is bound"))
+                .expect("sends");
+            server.recv_from(&mut [0]).expect("it arrives").1
+        })
+    };
+    let sources = read_sources();
+
+    // The router still sends to node2, whose CNI has turned conntrack on.
+    lab.agent(2).power_off();
+    for ([_, server], source) in flows.iter().zip(sources) {
+        server.send_to(b"x", source).expect("sends");
+    }
+    lab.replicas.expect_realised(&MAIN, |node| node != 2);
+
+    lab.revive();
+    lab.replicas.move_to("main", &MAIN, 2);
+    expect_sources(&[CLIENT], MAIN);
+    assert_eq!(read_sources(), sources);
+}
+
 /// Each Pod overflows its block, so the two compete for the shared ports.
 pub fn a_new_pod_gets_no_port_of_a_deleted_one(lab: &mut Lab) {
     lab.main_egress_on(2);

@@ -160,6 +160,7 @@ const SITES: &[Case<Lab>] = &[
     case!(fabric::an_ip_leaves_a_node_without_a_route_but_not_one_with_two),
     case!(fabric::forwarded_replies_prove_a_gateway_that_ignores_probes),
     case!(fabric::a_connection_survives_the_return_to_a_node_that_died_before_its_sweep),
+    case!(fabric::replies_that_reach_a_booting_node_take_no_port_from_their_pod),
     case!(fabric::a_new_pod_gets_no_port_of_a_deleted_one),
     case!(fabric::a_vip_moves_under_a_download_and_a_drain_does_not_take_it),
     case!(fabric::ready_is_false_while_a_missing_agent_strands_its_pods),
