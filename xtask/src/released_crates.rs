@@ -111,7 +111,9 @@ fn find_breaks(
 }
 
 fn is_user_request(path: &str) -> bool {
+    // A nested `Request` is a oneof, which counts as a part of its message.
     path.strip_prefix("holdfast_api::v1::")
+        .filter(|name| !name.contains("::"))
         .is_some_and(|name| name.ends_with("Request") && !AGENT_REQUESTS.contains(&name))
 }
 

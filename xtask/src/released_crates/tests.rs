@@ -23,7 +23,9 @@ const MESSAGES: &str = "
     pub mod command { pub enum Kind { Grant(super::Grant) } }
     pub struct Grant { }
     pub struct ProposeResponse { pub grant: ::core::option::Option<Grant> }
-    pub struct SessionRequest { }";
+    pub struct SessionRequest { pub request: ::core::option::Option<session_request::Request> }
+    pub mod session_request { pub enum Request { Report(super::NodeReport) } }
+    pub struct NodeReport { }";
 
 const BUILD_SCRIPT: &str = r#"fn main() {
     std::fs::copy("messages", std::env::var("OUT_DIR").unwrap() + "/holdfast.v1.rs").unwrap();
@@ -107,8 +109,9 @@ impl Changed {
     }
 }
 
-const TYPES: [&str; 11] = [
+const TYPES: [&str; 12] = [
     "holdfast_api::v1::Grant",
+    "holdfast_api::v1::NodeReport",
     "holdfast_api::v1::ProposeRequest",
     "holdfast_api::v1::ProposeResponse",
     "holdfast_api::v1::SessionRequest",
@@ -142,6 +145,7 @@ fn a_format_may_grow_only_if_it_is_listed_itself() {
         ("Row {", "Row { pub b: u8,"),
         ("Action {", "Action { B { b: u8 }, C,"),
         ("ProposeResponse {", "ProposeResponse { pub b: u8,"),
+        ("NodeReport {", "NodeReport { pub b: u8,"),
         ("SessionRequest {", "SessionRequest { pub b: u8,"),
     ]);
     let nested = Changed::new(&[("Reason {", "Reason { B,")]);
@@ -150,6 +154,7 @@ fn a_format_may_grow_only_if_it_is_listed_itself() {
         (&changed, "Row", 3),
         (&changed, "Action", 1),
         (&changed, "ProposeResponse", 1),
+        (&changed, "NodeReport", 1),
         (&changed, "SessionRequest", 1),
         (&nested, "Reason", 1),
     ] {

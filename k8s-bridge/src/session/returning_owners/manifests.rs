@@ -25,7 +25,7 @@ pub enum OwnerKind {
 }
 
 #[derive(Clone, Debug)]
-pub struct Owner {
+pub(super) struct Owner {
     pub kind: OwnerKind,
     pub namespace: &'static str,
     pub name: String,
