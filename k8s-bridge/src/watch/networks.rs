@@ -6,6 +6,7 @@ use holdfast_k8s_objects::network::{DEFAULT_NETWORK, NETWORKS};
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate as translate;
 use holdfast_k8s_translate::ObjectLookup;
+use holdfast_k8s_translate::annotations::{FIXED, FLOATING_POOLS};
 
 use super::informer::Informer;
 
@@ -18,6 +19,15 @@ fn mentions_network(set: &Live, text: &str) -> bool {
     [NETWORKS, DEFAULT_NETWORK]
         .iter()
         .any(|key| annotations.get(*key).is_some_and(|it| it.contains(text)))
+}
+
+/// Whether the ranges of ExternalIPPools decide which of its fixed addresses are floating IPs.
+fn may_fix_floating_ips(set: &Live) -> bool {
+    let Ok(Object::StatefulSet(set)) = &set.object else {
+        return false;
+    };
+    let annotations = &set.spec.template.metadata.annotations;
+    annotations.contains_key(FIXED) && annotations.contains_key(FLOATING_POOLS)
 }
 
 impl Informer {
@@ -34,6 +44,11 @@ impl Informer {
             Kind::IpamClaim => self.objects.request_probe(Kind::Network),
             Kind::IpPool if is_other_spec && self.objects.has_networks() => {
                 self.queue_network_users("");
+            }
+            Kind::ExternalIpPool if is_other_spec => {
+                let sets = self.objects.cache.list(Kind::StatefulSet).into_iter();
+                let affected = sets.filter(|(_, set)| may_fix_floating_ips(set));
+                self.queues.reconcile.add_all(affected.map(|(key, _)| key));
             }
             Kind::StatefulSet
                 if is_other_spec && now.as_deref().is_some_and(|set| mentions_network(set, "")) =>

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_objects::{Kind, Namespace, Object, Pod, StatefulSet};
+use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, Pod, StatefulSet};
 use holdfast_statemachine::command::{PodOwner, ReserveSpec, StatefulSetId};
 use holdfast_statemachine::floating::{Float, LABEL};
 use holdfast_statemachine::{Name, address, pool_spec};
@@ -65,7 +65,7 @@ pub fn translate_pod(
             .chain([all])
             .any(|it| it.contains_key(annotations::POOLS))
             || holdfast_k8s_objects::network::selects_networks(all);
-        float.addresses = take_fixed(&mut fixed, &float.pools, !has_other_pools, lookup);
+        float.addresses = take_fixed(&mut fixed, &float.pools, |_| !has_other_pools, lookup);
         float.identity = check_identity(metadata, &mut diagnostics);
     }
 
@@ -126,12 +126,24 @@ pub(super) fn parse_template(
     pools.unwrap_or_default()
 }
 
-/// Removes the fixed addresses that are meant as floating IPs: all of them if the owner has no
-/// other pools, and else those that these pools contain.
+/// Removes the floating IPs from a Pod's fixed addresses, because no interface may get them.
+pub(super) fn drop_from_fixed(
+    fixed: &mut Vec<IpAddr>,
+    pod: &ObjectMeta,
+    lookup: &dyn ObjectLookup,
+) {
+    let listed = pod.annotations.get(FLOATING_POOLS);
+    if let Some(pools) = listed.and_then(|list| parse_pools(list).ok()) {
+        take_fixed(fixed, &pools, |_| false, lookup);
+    }
+}
+
+/// Removes the fixed addresses that are meant as floating IPs: those that these pools contain,
+/// and those that the caller knows to be.
 pub(super) fn take_fixed(
     fixed: &mut Vec<IpAddr>,
     pools: &[Name],
-    takes_all: bool,
+    is_known: impl Fn(IpAddr) -> bool,
     lookup: &dyn ObjectLookup,
 ) -> Vec<IpAddr> {
     let list_ranges = |name: &Name| {
@@ -148,7 +160,8 @@ pub(super) fn take_fixed(
     let ranges: Vec<_> = pools.iter().filter_map(list_ranges).flatten().collect();
 
     let is_floating = |address: &mut IpAddr| {
-        (takes_all && !pools.is_empty()) || ranges.iter().any(|range| range.contains(*address))
+        (is_known(*address) && !pools.is_empty())
+            || ranges.iter().any(|range| range.contains(*address))
     };
     fixed.extract_if(.., is_floating).collect()
 }

@@ -20,7 +20,7 @@ use super::networks::{Layout, ObjectLookup, ReservedNetwork};
 use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
-use super::{annotations, namespace, stateful_set};
+use super::{annotations, floating, namespace, stateful_set};
 
 /// Whether a Pod no longer uses its addresses: its phase is `Succeeded` or `Failed`. A Pod that is
 /// being deleted uses them until the API no longer shows it.
@@ -255,7 +255,9 @@ pub fn pod_request_with_networks(
             None,
         )
     };
-    let addresses = ordinal.is_none().then(fixed).flatten().unwrap_or_default();
+    let mut addresses = ordinal.is_none().then(fixed).flatten().unwrap_or_default();
+    floating::drop_from_fixed(&mut addresses, metadata, lookup);
+
     let claims = list_pod_claims(metadata, lookup, &mut diagnostics);
     let launcher = Launcher::from_pod(metadata);
     diagnostics.finish(None)?;

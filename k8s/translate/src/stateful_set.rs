@@ -107,13 +107,14 @@ pub(super) fn translate_stateful_set(
 
     let floating_id = id.on_network(LABEL);
     let was_floating = accepted.networks.iter().find(|(of, _)| *of == floating_id);
-    let floating_pools = floating::parse_template(
-        set,
-        was_floating.and_then(|(_, row)| row.spec.as_ref()),
-        diagnostics,
-    );
+    let floating_spec = was_floating.and_then(|(_, row)| row.spec.as_ref());
+    let floating_pools = floating::parse_template(set, floating_spec, diagnostics);
     let has_no_others = pools.is_empty() && layout.networks.is_empty() && !layout.is_partial;
-    let floating_fixed = floating::take_fixed(&mut fixed, &floating_pools, has_no_others, lookup);
+    // A new leader may list the StatefulSets before the ExternalIPPools.
+    let is_known = |address: IpAddr| {
+        has_no_others || floating_spec.is_some_and(|spec| spec.fixed.contains(&address))
+    };
+    let floating_fixed = floating::take_fixed(&mut fixed, &floating_pools, is_known, lookup);
 
     let (own, mut networks) = split_by_network(&id, &layout, &fixed, accepted, lookup);
     networks.retain(|(of, _)| *of != floating_id);
