@@ -77,7 +77,6 @@ impl Ledger {
             | Action::Attach(_)
             | Action::AttachClaim(_)
             | Action::AttachRetained(_)
-            | Action::Float(_)
                 if self.is_adopting() =>
             {
                 return Err(Rejection::NotAdopted);

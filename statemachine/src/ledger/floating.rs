@@ -111,6 +111,18 @@ impl Ledger {
             return Err(Rejection::Barred(barred));
         }
 
+        // An address that seems free during an adoption may be in use: R16.7.
+        let is_requested = |pool: &PoolId| {
+            let family = self.family_of(pool);
+            float
+                .addresses
+                .iter()
+                .any(|address| Some(Family::of(*address)) == family)
+        };
+        if self.is_adopting() && !pools.iter().all(is_requested) {
+            return Err(Rejection::NotAdopted);
+        }
+
         // The bridge releases the Pod that has ended, and only then.
         let pod = float.pod.to_pod_ref();
         let identity = float.identity.as_ref();

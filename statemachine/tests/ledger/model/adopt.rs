@@ -67,7 +67,6 @@ impl Model {
                 | Action::Attach(_)
                 | Action::AttachClaim(_)
                 | Action::AttachRetained(_)
-                | Action::Float(_)
         );
         if self.adopting() && chooses {
             return Err(Rejection::NotAdopted);

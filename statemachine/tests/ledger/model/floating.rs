@@ -3,7 +3,9 @@
 use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner};
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Barred, Event, Name, Outcome, PoolId, PoolKind, Rejection, Source};
+use holdfast_statemachine::{
+    Barred, Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source,
+};
 
 use super::node::unknown;
 use super::outcome::malformed;
@@ -97,6 +99,15 @@ impl Model {
         }
         if let Some(barred) = self.not_floating(&pools) {
             return Err(Rejection::Barred(barred));
+        }
+
+        let requested: Vec<Family> = float.addresses.iter().copied().map(Family::of).collect();
+        if self.adopting()
+            && pools
+                .iter()
+                .any(|pool| !requested.contains(&self.family(pool)))
+        {
+            return Err(Rejection::NotAdopted);
         }
 
         let own = &float.pod;

@@ -4,13 +4,14 @@ use holdfast_statemachine::command::Drain;
 use holdfast_statemachine::floating::{Float, Obstacle};
 use holdfast_statemachine::row::PoolOptions;
 use holdfast_statemachine::set_aside::PodIdentity;
-use holdfast_statemachine::{Action, Key, Ledger, Row};
+use holdfast_statemachine::{Action, Adopt, Key, Ledger, Mode, Row};
 
 use super::returning::delete_pod;
 use crate::fixture::{Fixture, attach, external, on_both, pool, put_node, raise_rules, set, spec};
 use crate::machine::Machine;
 
 on_both!(
+    an_adoption_grants_only_a_requested_floating_ip,
     a_floating_ip_follows_its_pod,
     the_older_pod_of_an_identity_keeps_its_floating_ip
 );
@@ -99,6 +100,27 @@ fn the_older_pod_of_an_identity_keeps_its_floating_ip<M: Machine>() {
     };
     assert!(grant.holder.to_string().contains("pg2"));
     assert_eq!(find_node(&fixture, "old"), None);
+}
+
+/// R29.4, R29.5
+fn an_adoption_grants_only_a_requested_floating_ip<M: Machine>() {
+    let mut fixture = fixture::<M>(true);
+    fixture.act(Action::Adopt(Adopt::Begin {
+        mode: Mode::Standalone,
+    }));
+    let mut request = float("s-0", "u", "a");
+    request.pod.ordinal = None;
+    let refused = fixture.attempt(Action::Float(request.clone()));
+    assert_eq!(refused.unwrap_err().code(), "NotAdopted");
+
+    request.addresses = vec![[1, 1, 1, 5].into()];
+    fixture.act(Action::Float(request));
+    fixture.act(Action::Float(float("s-0", "u", "a")));
+    assert_eq!(find_node(&fixture, "u").as_deref(), Some("a"));
+
+    fixture.act(Action::Adopt(Adopt::End));
+    fixture.reserve(SET, spec(2, &["x"]));
+    assert_eq!(fixture.addresses(SET), ["1.1.1.5", "1.1.1.6"]);
 }
 
 /// R29.8, R29.9
