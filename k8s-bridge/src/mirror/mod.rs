@@ -47,6 +47,7 @@ pub use pass::{Context, Next, Pass};
 pub use records::RecordWriter;
 pub use requests::{Failure, put_status};
 pub use reservations::Reservations;
+pub(crate) use reservations::cluster_api as reservation_api;
 pub use standalone::Standalone;
 pub use strategy::Strategy;
 pub use writers::Writers;

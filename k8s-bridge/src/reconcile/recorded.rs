@@ -292,8 +292,10 @@ impl Reconciler {
                 .any(|shown| shown.address == item.address)
         };
 
+        // A Pod never reports a floating IP, and gets it back while it runs.
         let unused = preferences
             .iter()
+            .filter(|item| !item.owner.is_floating())
             .find(|item| matches!(item.owner, Holder::Pod { .. }) && !is_used(item));
         if let Some(item) = unused.filter(|_| pod.has_sandbox()) {
             let note = format!(

@@ -26,8 +26,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::absent_owners::AbsentOwners;
-use super::claims::{Claims, PoolClaims, claimed_addresses};
+use super::claims::{Claims, PoolClaims, claimed_addresses, is_pod_claim};
 use super::ended::SessionEnd;
+use super::floating::FloatingImport;
 use super::prerequisites::Unfit;
 use super::restored::Restored;
 use super::waiting_pools::WaitingPools;
@@ -142,6 +143,11 @@ impl Adoption {
             self.adopt_claims(&items.concat(), &mut passed_over).await?;
         }
         self.protect_listed_addresses(reconciler, services).await?;
+        let skipped = self.floating().record_pods(reconciler).await?;
+        for (pod, why) in skipped {
+            self.report_skipped_claim(pod, why, &mut passed_over);
+        }
+
         self.propose(Adopt::End).await?;
         // A leader that is deposed before this does not know the result, and the next one repeats
         // the adoption.
@@ -334,6 +340,14 @@ impl Adoption {
         }
     }
 
+    fn floating(&self) -> FloatingImport<'_> {
+        FloatingImport {
+            ledger: &self.ledger,
+            objects: &self.objects,
+            report: &self.feedback.report,
+        }
+    }
+
     /// All claims in the order of their adoption, and the entries that cannot be adopted.
     async fn collect_claims(
         &self,
@@ -341,8 +355,8 @@ impl Adoption {
     ) -> ([Vec<AdoptItem>; 4], Vec<(Key, String)>) {
         let claims = self.claims();
         let PoolClaims {
-            used,
-            others,
+            mut used,
+            mut others,
             left_out,
         } = claims.collect_from_pools();
         let mut running = Vec::new();
@@ -357,6 +371,10 @@ impl Adoption {
             external.extend(claims.collect_from_egresses());
             external.extend(claims.collect_from_cilium_policies());
             external.extend(claims.collect_from_ipam_claims());
+
+            let mut floating = self.floating().collect_claims().await;
+            used.extend(floating.extract_if(.., |item| is_pod_claim(item)));
+            others.extend(floating);
         }
         ([used, running, others, external], left_out)
     }

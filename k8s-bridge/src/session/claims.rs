@@ -154,7 +154,12 @@ impl Claims<'_> {
         self.cache
             .list(Kind::Pod)
             .into_iter()
-            .flat_map(|(_, live)| addresses_in_use(&live))
+            .flat_map(|(key, live)| {
+                let floating = self.ledger.read(|ledger| {
+                    ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid)
+                });
+                addresses_in_use(&live).into_iter().chain(floating)
+            })
             .collect()
     }
 

@@ -13,6 +13,7 @@
 //! | `restored` | compares them with a restored ledger |
 //! | `absent_owners` | sets aside the addresses whose owners are missing after a restore of the ledger or of etcd |
 //! | `waiting_pools` | finds what blocks the claimed ranges of a restored ledger |
+//! | `floating` | imports the floating IPs in use |
 //! | `adoption` | imports the claims, on the first start and after a restore |
 //! | `lane_session` | runs one lane for one term |
 //! | `leader_session` | runs the bridge for one term |
@@ -29,6 +30,7 @@ mod claims;
 mod data_volume;
 mod ended;
 mod etcd_restore;
+mod floating;
 pub mod group_lease;
 mod lane_session;
 mod leader_session;

@@ -2,7 +2,7 @@
 //! reservation.
 //!
 //! The rest of `mirror` updates objects that users create. Reservations belong to the bridge, which
-//! creates, repairs and deletes them. Nothing depends on them, so they are written sequentially,
+//! creates, repairs and deletes them. Only adoption reads them, so they are written sequentially,
 //! and the bridge works without their CRD.
 //!
 //! | file | purpose |
@@ -24,4 +24,5 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use requests::cluster_api;
 pub use writer::Reservations;

@@ -1,0 +1,277 @@
+//! Imports the floating IPs in use. The gateway resumes when adoption ends, and would withdraw any
+//! that the ledger lacks then.
+//!
+//! Tenants cannot write a Reservation's status, so it makes claims as that of an IPPool does. They
+//! can write a Pod's annotation, so that is only a request, with all the checks of a fixed IP.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use holdfast_k8s_client::{list_all, pause};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_translate::{annotations, floating};
+use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
+use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::floating::{Float, LABEL};
+use holdfast_statemachine::{Action, Ledger, Name, PoolId, PoolKind, Range, address};
+use kube::ResourceExt;
+use kube::api::DynamicObject;
+use serde_json::Value;
+use tokio::time::sleep;
+
+use crate::diagnostics::report::Report;
+use crate::ledger::term_ledger::{Deposed, TermLedger};
+use crate::ledger::{Outcomes, Unproposed};
+use crate::mirror::reservation_api;
+use crate::reconcile::Reconciler;
+use crate::watch::Objects;
+
+/// The most claims of one Reservation: a dual-stack StatefulSet with the default limit of replicas.
+const CLAIMS_MAX: usize = 20_000;
+/// The most commands in one entry.
+const ENTRY_MAX: usize = 256;
+
+/// The Pods that do not keep their floating IPs, and why.
+type Skipped = Vec<(Key, String)>;
+
+pub struct FloatingImport<'a> {
+    pub ledger: &'a TermLedger,
+    pub objects: &'a Objects,
+    pub report: &'a Report,
+}
+
+impl FloatingImport<'_> {
+    /// The claims of all Reservations. Retries until they are listed, or known to be unavailable.
+    pub async fn collect_claims(&self) -> Vec<AdoptItem> {
+        if self.list_pods().is_empty() {
+            return Vec::new();
+        }
+
+        let api = reservation_api(&self.objects.client);
+        let mut failures = 0;
+        loop {
+            match list_all(&api, |object: &DynamicObject| self.list_claims(object)).await {
+                Ok(claims) => return claims,
+                // The bridge works without Reservations.
+                Err(error) if matches!(error.status_code(), Some(403 | 404)) => return Vec::new(),
+                Err(error) => self.report.failed(&format!("Reservation: {error}")),
+            }
+            sleep(pause(failures)).await;
+            failures += 1;
+        }
+    }
+
+    fn list_claims(&self, reservation: &DynamicObject) -> Vec<AdoptItem> {
+        let set = StatefulSetId {
+            namespace: reservation.namespace().unwrap_or_default().into(),
+            name: reservation.name_any().into(),
+        };
+        let id = set.on_network(LABEL);
+
+        let blocks = reservation.data["status"]["blocks"].as_array();
+        let blocks = blocks
+            .into_iter()
+            .flatten()
+            .filter(|block| block["network"] == LABEL);
+        blocks
+            .filter_map(parse_block)
+            .flatten()
+            .take(CLAIMS_MAX)
+            .filter_map(|(pool, ordinal, address)| {
+                let by = self.find_claimant(&id, ordinal, address)?;
+                Some(AdoptItem::Address { pool, address, by })
+            })
+            .collect()
+    }
+
+    fn find_claimant(
+        &self,
+        id: &StatefulSetId,
+        ordinal: u32,
+        address: IpAddr,
+    ) -> Option<AdoptedBy> {
+        let uid = self.objects.cache.uid(&Key::stateful_set(id));
+        let running = self
+            .read_pod(&Key::pod(&id.namespace, &id.pod_name(ordinal)))
+            .filter(|float| float.pod.ordinal.is_some() && !float.addresses.is_empty());
+
+        let (pod, pools) = match running {
+            Some(float) if float.addresses.contains(&address) => (Some(float.pod), float.pools),
+            None if uid.is_some() => (None, Vec::new()),
+            // The owner is gone, or its Pod awaits a rollout, and will request its previous IP.
+            _ => return None,
+        };
+        Some(AdoptedBy::Ordinal {
+            id: id.clone(),
+            uid: uid.unwrap_or_default(),
+            ordinal,
+            pod,
+            pools,
+        })
+    }
+
+    /// Records where each Pod runs. Call it after all claims are adopted.
+    pub async fn record_pods(&self, reconciler: &Reconciler) -> Result<Skipped, Deposed> {
+        // Other Pods may have their floating IPs by now, or their Pod IPs.
+        reconciler
+            .release_if_gone(self.list_vanished_pods())
+            .await?;
+
+        let pods = self.list_pods();
+        let skipped = self.request_addresses(&pods).await?;
+
+        // The reconciler repeats these later, and reports their rejections.
+        let mut actions = Vec::new();
+        for mut float in pods {
+            float.addresses.clear();
+            actions.push(Action::Float(float));
+        }
+        self.propose_with_retry(actions).await?;
+        Ok(skipped)
+    }
+
+    /// Requests the IPs of the running Pods that no claim has served.
+    async fn request_addresses(&self, pods: &[Float]) -> Result<Skipped, Deposed> {
+        let mut skipped = Skipped::new();
+        let mut allowed = Vec::new();
+        for float in pods {
+            if float.addresses.is_empty() || self.ledger.read(|ledger| is_served(ledger, float)) {
+                continue;
+            }
+
+            // Its ordinal takes them over afterwards: R29.4.
+            let mut request = float.clone();
+            request.pod.ordinal = None;
+            match self.ledger.preview(&Action::Float(request.clone())).await {
+                Ok(_) => allowed.push(request),
+                Err(rejection) => skipped.push(describe_skipped(float, &rejection.to_string())),
+            }
+        }
+
+        for float in take_contested(&mut allowed) {
+            skipped.push(describe_skipped(&float, "another Pod names the same IP"));
+        }
+
+        let actions = allowed.iter().cloned().map(Action::Float).collect();
+        let outcomes = self.propose_with_retry(actions).await?;
+        for (float, outcome) in allowed.iter().zip(outcomes) {
+            if let Err(rejection) = outcome {
+                skipped.push(describe_skipped(float, &rejection.to_string()));
+            }
+        }
+        Ok(skipped)
+    }
+
+    fn list_vanished_pods(&self) -> Vec<Key> {
+        self.ledger.read(|ledger| {
+            let rows = ledger.tables().floating().iter();
+            rows.filter_map(|(uid, row)| {
+                let key = Key::pod(&row.namespace, &row.name);
+                (self.objects.cache.uid(&key).as_ref() != Some(uid)).then_some(key)
+            })
+            .collect()
+        })
+    }
+
+    fn list_pods(&self) -> Vec<Float> {
+        if !self.ledger.read(Ledger::supports_floating_ips) {
+            return Vec::new();
+        }
+
+        let keys = self.objects.cache.keys(Kind::Pod);
+        keys.iter().filter_map(|key| self.read_pod(key)).collect()
+    }
+
+    /// The command for a Pod that asks for floating IPs, with those that it says it runs with.
+    fn read_pod(&self, key: &Key) -> Option<Float> {
+        let live = self.objects.cache.get(key)?;
+        let (object, pod) = match &live.object {
+            Ok(object @ Object::Pod(pod)) if floating::is_requested(pod) => (object, pod),
+            _ => return None,
+        };
+        let namespace = self.objects.cache.namespace(&key.namespace);
+        let mut float =
+            floating::translate_pod(pod, object, namespace.as_ref(), self.objects).ok()?;
+
+        // A restored or copied Pod has the annotation of the original.
+        let written = pod.metadata.annotations.get(annotations::FLOATING_IPS);
+        float.addresses = written
+            .filter(|_| pod.has_sandbox())
+            .and_then(|list| annotations::fixed(list).ok())
+            .unwrap_or_default();
+        Some(float)
+    }
+
+    /// Returns an outcome for each action.
+    async fn propose_with_retry(&self, actions: Vec<Action>) -> Result<Outcomes, Deposed> {
+        let mut outcomes = Outcomes::new();
+        let mut entry_size = ENTRY_MAX;
+        let mut failures = 0;
+        while outcomes.len() < actions.len() {
+            let entry = actions[outcomes.len()..]
+                .iter()
+                .take(entry_size)
+                .cloned()
+                .collect();
+            match self.ledger.propose(entry).await {
+                Ok(applied) => outcomes.extend(applied),
+                Err(Unproposed::NotLeader) => return Err(Deposed),
+                // Pods that name many pools must not block the adoption.
+                Err(Unproposed::TooLarge(_)) if entry_size > 1 => entry_size /= 2,
+                Err(Unproposed::Again(why) | Unproposed::TooLarge(why)) => {
+                    self.report.failed(&why);
+                    sleep(pause(failures)).await;
+                    failures += 1;
+                }
+            }
+        }
+        Ok(outcomes)
+    }
+}
+
+/// Each ordinal of an item of `status.blocks`, with its pool and its address.
+fn parse_block(block: &Value) -> Option<impl Iterator<Item = (PoolId, u32, IpAddr)> + use<>> {
+    let text = block["addresses"].as_str()?;
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let range = Range::new(address::parse(first).ok()?, address::parse(last).ok()?)?;
+    let first_ordinal = u32::try_from(block["firstOrdinal"].as_u64()?).ok()?;
+    let pool = PoolId {
+        kind: PoolKind::ExternalIpPool,
+        name: Name::from(block["pool"].as_str()?),
+    };
+
+    let ordinals = (first_ordinal..=u32::MAX).zip(0..range.len());
+    Some(ordinals.map_while(move |(ordinal, offset)| {
+        Some((
+            pool.clone(),
+            ordinal,
+            address::offset(range.first(), offset)?,
+        ))
+    }))
+}
+
+fn is_served(ledger: &Ledger, float: &Float) -> bool {
+    let pod = &float.pod;
+    match &pod.ordinal {
+        Some((id, ordinal)) => !ledger.addresses_of_ordinal(id, *ordinal).is_empty(),
+        None => ledger.is_floating_pod(&pod.namespace, &pod.name, &pod.uid),
+    }
+}
+
+/// Removes the requests that share an address, because nothing shows which of them is forged.
+fn take_contested(requests: &mut Vec<Float>) -> Vec<Float> {
+    let mut counts = BTreeMap::<IpAddr, usize>::new();
+    for address in requests.iter().flat_map(|float| &float.addresses) {
+        *counts.entry(*address).or_default() += 1;
+    }
+
+    let is_contested =
+        |float: &mut Float| float.addresses.iter().any(|address| counts[address] > 1);
+    requests.extract_if(.., is_contested).collect()
+}
+
+fn describe_skipped(float: &Float, why: &str) -> (Key, String) {
+    let pod = Key::pod(&float.pod.namespace, &float.pod.name);
+    (pod, format!("{}: {why}", annotations::FLOATING_IPS))
+}
