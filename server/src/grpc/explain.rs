@@ -11,8 +11,8 @@ use holdfast_statemachine::session::{Life, Liveness};
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, PoolKind};
 
 use super::explain_address::{
-    describe_placement, describe_users, describe_wait, explain_address, new_explanation,
-    node_eligibility,
+    describe_floating_ips, describe_placement, describe_users, describe_wait, explain_address,
+    new_explanation, node_eligibility,
 };
 use super::views::{self, Unplaced};
 use crate::wire::words::counted;
@@ -422,7 +422,7 @@ fn explain_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Exp
         .bound_to(namespace, name)
         .and_then(|(id, held)| Some((id, *held.keys().next()?)));
     let holds = format_addresses(&addresses);
-    let text = match bound {
+    let mut text = match bound {
         Some((id, ordinal)) => {
             let row = ledger.tables().reservations().get(&id);
             let wait = row.and_then(|row| views::reservation_wait(ledger, &id, row));
@@ -439,6 +439,10 @@ fn explain_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Exp
         }
         None => format!("holds {holds}"),
     };
+    if ledger.tables().floating().contains_key(&uid) {
+        text.push_str(&describe_floating_ips(ledger, |ip| *ip.uid == uid));
+    }
+
     Some(v1::Explanation {
         addresses,
         ..new_explanation("Pod", &format_args!("{namespace}/{name}"), text)

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use holdfast_api::v1;
 use holdfast_k8s_translate::duration;
 use holdfast_statemachine::command::{PutPool, RangeSpec, StatefulSetId};
+use holdfast_statemachine::floating::FloatingIp;
 use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::row::{
     CoolingRow, GrantRow, Holder, IdentityRow, LostPod, SetAsideReason,
@@ -112,6 +113,10 @@ fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1:
     if let Some(why) = ledger.withheld_from(address, &row.holder) {
         text = format!("{text}; it will not be allocated again, because {why}");
     }
+    if row.holder.is_floating() {
+        text.push_str(&describe_floating_ips(ledger, |ip| ip.address == address));
+    }
+
     let mut nodes = Vec::new();
     if let Holder::Egress { name } = &row.holder
         && let Some(egress) = ledger.tables().egresses().get(name)
@@ -132,6 +137,23 @@ fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1:
         nodes,
         ..new_explanation("Address", &address, text)
     }
+}
+
+/// `; floating IP 10.0.0.7 is assigned to Node a`, for each selected one whose Pod is scheduled.
+pub fn describe_floating_ips(
+    ledger: &Ledger,
+    is_selected: impl Fn(&FloatingIp<'_>) -> bool,
+) -> String {
+    let mut clauses = Vec::new();
+    for ip in ledger.list_floating_ips().into_iter().filter(is_selected) {
+        let address = ip.address;
+        let node = &ip.pod.node;
+        clauses.push(match ip.obstacle {
+            None => format!("; floating IP {address} is assigned to Node {node}"),
+            Some(why) => format!("; Node {node} may not host floating IP {address}: {why}"),
+        });
+    }
+    clauses.concat()
 }
 
 /// Names the pool that contains the address, has it in a pending spec, has retired it, or excludes

@@ -4,16 +4,20 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::{ClientError, v1};
 use holdfast_statemachine::command::{
-    DeletePool, EgressItem, Grant, Observe, Observed, Owner, OwnerRef, PodOwner, PutEgress,
-    PutPool, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention,
-    StatefulSetId,
+    DeletePool, EgressItem, Grant, Observe, Observed, Owner, OwnerRef, PodOwner, PoolOptions,
+    PutEgress, PutPool, RaiseRules, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve,
+    ReserveSpec, Retention, StatefulSetId,
 };
+use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::scheduler::Explanation;
-use holdfast_statemachine::{Action, Adopt, Command, Mode, PoolId, PoolKind, Source};
+use holdfast_statemachine::{
+    Action, Adopt, Command, Entry, Ledger, Mode, PoolId, PoolKind, Source,
+};
 
 use super::mock_replica::TestServer;
 use super::{egress, explain, external_pool, grant, ip_pool, node, reserve};
+use crate::grpc::explain::ExplainQuery;
 use crate::grpc::{Replica, views};
 
 fn pod(name: &str, ordinal: Option<(StatefulSetId, u32)>, pool: &str) -> Action {
@@ -557,4 +561,49 @@ fn a_node_that_is_not_on_the_ring_is_counted() {
         views::format_ineligible_counts(&nodes),
         "1 NotReady, 1 NotOnRing"
     );
+}
+
+#[test]
+fn a_floating_ip_is_explained_with_its_node() {
+    let Action::PutPool(put) = external_pool("lan", "198.51.100.0/29") else {
+        panic!("it puts")
+    };
+    let mut options = PoolOptions::default();
+    options.is_floating = true;
+    let mut float = Float::default();
+    float.pod.namespace = "db".into();
+    float.pod.name = "pg".into();
+    float.pod.uid = "uid-pg".into();
+    float.pools = vec!["lan".into()];
+    float.addresses = vec![[198, 51, 100, 2].into()];
+    float.node = Some("a".into());
+
+    let steps = [
+        (Action::RaiseRules(RaiseRules { to: 5 }), None),
+        (Action::pool_with_options(put, Vec::new(), options), None),
+        (Action::Float(float), Some("the Node is not known")),
+        (node("a", true), Some("198.51.100.2 is assigned to Node a")),
+    ];
+    let mut ledger = Ledger::new();
+    for (index, (action, expected)) in (1..).zip(steps) {
+        let commands = vec![Command {
+            source: Source::Kubernetes,
+            only_in_term: None,
+            action,
+        }];
+        let applied = ledger.apply(&Entry {
+            index,
+            term: 1,
+            proposed_at: 1_000,
+            commands,
+        });
+        assert!(applied.outcomes[0].is_ok(), "{:?}", applied.outcomes);
+
+        let Some(expected) = expected else { continue };
+        for what in ["198.51.100.2", "db/pg"] {
+            let query = ExplainQuery::new(what.to_owned(), String::new()).expect("it is valid");
+            let found = query.find_explanations(&ledger);
+            assert!(found[0].text.ends_with(expected), "{found:?}");
+        }
+    }
 }
