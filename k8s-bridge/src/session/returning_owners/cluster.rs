@@ -121,9 +121,15 @@ impl Cluster {
         sleep(Duration::from_secs(5)).await;
     }
 
+    pub fn stop(&mut self) {
+        if let Some(bridge) = self.bridge.take() {
+            bridge.abort();
+        }
+    }
+
     /// Another Raft cluster takes over, once the Lease has expired. Returns the previous one's ledger.
     pub async fn replace_ledger(&mut self, ledger: InMemory) -> InMemory {
-        self.bridge.take().unwrap().abort();
+        self.stop();
         self.pods = Arc::default();
         let previous = std::mem::replace(&mut self.ledger, ledger);
         self.start().await;

@@ -5,6 +5,7 @@
 
 mod cases;
 mod cluster;
+mod floating;
 mod manifests;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,244 @@
+//! Floating IPs from the ExternalIPPool `out`. The Pods have their own IPs from the IPPool `pods`.
+
+use std::collections::BTreeMap;
+
+use holdfast_k8s_translate::annotations::{
+    FIXED, FLOATING, FLOATING_IPS, FLOATING_POOLS, IDENTITY, NAMESPACES, POOLS, QUOTA, WHEN_DELETED,
+};
+use holdfast_statemachine::Action;
+use holdfast_statemachine::command::RaiseRules;
+use holdfast_statemachine::row::AllocationOrder;
+use serde_json::{Value, json};
+
+use super::cluster::Cluster;
+use super::manifests::{self, back_up, text};
+use super::new_ledger;
+use crate::in_memory::InMemory;
+use crate::ledger::Ledger;
+
+/// Long enough for another ledger to get the Lease.
+const TAKEOVER_SECONDS: u32 = 70;
+
+fn build_ledger(generation: u32) -> InMemory {
+    new_ledger(AllocationOrder::Lowest, generation)
+}
+
+fn build_pool() -> Value {
+    let mut pool = manifests::infrastructure(false).swap_remove(2);
+    pool["metadata"]["annotations"] = json!({FLOATING: "true"});
+    pool
+}
+
+fn build_set(name: &str, replicas: u32) -> Value {
+    let template =
+        json!({"labels": {"owner": name}, "annotations": {POOLS: "pods", FLOATING_POOLS: "out"}});
+    json!({
+        "apiVersion": "apps/v1", "kind": "StatefulSet",
+        "metadata": {"name": name, "namespace": "db", "labels": {"owner": name}},
+        "spec": {"replicas": replicas, "template": {"metadata": template, "spec": {}}},
+    })
+}
+
+fn build_pod(name: &str, mut annotations: Value) -> Value {
+    annotations[POOLS] = "pods".into();
+    annotations[FLOATING_POOLS] = "out".into();
+    manifests::pod(&json!({"name": name, "namespace": "db", "annotations": annotations}))
+}
+
+async fn start_cluster(ledger: InMemory, objects: Vec<Value>) -> Cluster {
+    let mut cluster = Cluster::new(ledger);
+    cluster.create(manifests::node());
+    cluster.create(manifests::infrastructure(false).swap_remove(0));
+    cluster.start().await;
+    for object in objects {
+        cluster.create(object);
+        cluster.run_for(8).await;
+    }
+    cluster
+}
+
+/// Deletes the StatefulSets and Pods whose names begin with a text.
+async fn delete_all(cluster: &mut Cluster, prefix: &str) {
+    for object in [cluster.list("StatefulSet"), cluster.list("Pod")].concat() {
+        if text(&object, "/metadata/name").starts_with(prefix) {
+            cluster.delete(&object).await;
+        }
+    }
+    cluster.run_for(8).await;
+}
+
+/// The floating IP of each Pod in the ledger.
+fn read_ips(cluster: &Cluster) -> BTreeMap<String, String> {
+    cluster.ledger.read(|ledger| {
+        let all = ledger.list_floating_ips().into_iter();
+        all.map(|ip| (ip.pod.name.to_string(), ip.address.to_string()))
+            .collect()
+    })
+}
+
+#[track_caller]
+fn expect_warning(cluster: &Cluster, owner: &str, words: &str) {
+    let warnings = cluster.list_warnings(owner);
+    assert!(
+        warnings.iter().any(|(_, note)| note.contains(words)),
+        "{words}: {warnings:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn running_pods_have_their_floating_ips_when_adoption_ends() {
+    let objects = vec![
+        build_pool(),
+        build_set("old", 1),
+        build_pod("older", json!({})),
+    ];
+    let mut cluster = start_cluster(build_ledger(0), objects).await;
+    let backup = cluster.ledger.restore_copy();
+
+    // The backup has other holders for the first two IPs.
+    delete_all(&mut cluster, "old").await;
+    for object in [
+        build_set("a", 1),
+        build_pod("bare", json!({})),
+        build_pod("pg", json!({WHEN_DELETED: "1h"})),
+        build_set("b", 2),
+    ] {
+        cluster.create(object);
+        cluster.run_for(8).await;
+    }
+    let before = read_ips(&cluster);
+    assert_eq!(before.len(), 5, "{before:?}");
+
+    for ledger in [backup, build_ledger(1)] {
+        cluster.replace_ledger(ledger).await;
+        cluster.run_for(TAKEOVER_SECONDS).await;
+        assert_eq!(read_ips(&cluster), before);
+        cluster.ledger.read(|ledger| {
+            let ended = ledger.tables().adoption().unwrap().stamp.revision;
+            for ip in ledger.list_floating_ips() {
+                assert!(ip.placed.revision.max(ip.pod.changed) < ended, "{ip:?}");
+            }
+        });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_edited_annotation_takes_no_floating_ip_of_another_owner() {
+    let edits = [
+        ("p", "10.3.0.10"),
+        ("q", "10.3.0.80"),
+        ("r", "10.3.0.80"),
+        ("s", "10.1.0.80"),
+    ];
+    let mut objects = vec![build_pool(), build_set("z", 1)];
+    objects.extend(edits.map(|(name, _)| build_pod(name, json!({}))));
+    let mut cluster = start_cluster(build_ledger(0), objects).await;
+
+    cluster.stop();
+    for (name, ip) in edits {
+        cluster.edit(&build_pod(name, json!({})), |pod| {
+            pod["metadata"]["annotations"][FLOATING_IPS] = ip.into();
+        });
+    }
+    cluster.replace_ledger(build_ledger(1)).await;
+    cluster.run_for(TAKEOVER_SECONDS).await;
+
+    let ips = read_ips(&cluster);
+    assert_eq!(ips["z-0"], "10.3.0.10");
+    for (name, ip) in edits {
+        assert_ne!(ips[name], ip);
+        expect_warning(&cluster, name, "not imported");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn fixed_ips_are_split_between_the_interface_and_the_floating_ip() {
+    let mut set = build_set("a", 1);
+    set["spec"]["template"]["metadata"]["annotations"][FIXED] = "10.1.0.50,10.3.0.50".into();
+    let pod = build_pod("bare", json!({FIXED: "10.1.0.60,10.3.0.60"}));
+    // The StatefulSet is older than its pool.
+    let cluster = start_cluster(build_ledger(0), vec![set, build_pool(), pod]).await;
+
+    let pods = cluster.list("Pod");
+    for (pod, last) in [(&pods[0], 50), (&pods[1], 60)] {
+        assert_eq!(pod["status"]["podIP"], format!("10.1.0.{last}"));
+        assert_eq!(
+            pod["metadata"]["annotations"][FLOATING_IPS],
+            format!("10.3.0.{last}")
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn headroom_retention_and_records_apply_to_floating_ips() {
+    let mut first = build_set("a", 2);
+    first["metadata"]["annotations"] = json!({"holdfast.dev/headroom": "2", WHEN_DELETED: "1h"});
+    let objects = vec![build_pool(), first.clone(), build_set("b", 1)];
+    let mut cluster = start_cluster(build_ledger(0), objects).await;
+    assert_eq!(read_ips(&cluster)["b-0"], "10.3.0.14");
+
+    delete_all(&mut cluster, "a").await;
+    for set in [build_set("c", 1), first] {
+        cluster.create(set);
+        cluster.run_for(8).await;
+    }
+    assert_eq!(read_ips(&cluster)["a-0"], "10.3.0.10");
+
+    let second = back_up(&cluster.list("StatefulSet")[1]);
+    let restored = start_cluster(build_ledger(1), vec![build_pool(), second]).await;
+    assert_eq!(read_ips(&restored)["b-0"], "10.3.0.14");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_floating_ip_passes_to_the_next_pod_of_its_identity() {
+    let identity = json!({WHEN_DELETED: "1h", IDENTITY: "pg"});
+    let objects = vec![
+        build_pool(),
+        build_pod("old", identity.clone()),
+        build_pod("new", identity),
+    ];
+    let mut cluster = start_cluster(build_ledger(0), objects).await;
+    assert_eq!(json!(read_ips(&cluster)), json!({"old": "10.3.0.10"}));
+
+    delete_all(&mut cluster, "old").await;
+    assert_eq!(json!(read_ips(&cluster)), json!({"new": "10.3.0.10"}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_pool_gives_no_floating_ip_and_says_why() {
+    for (key, value, words) in [
+        (FLOATING, "false", "lacks the annotation"),
+        (NAMESPACES, "team=other", "team=other"),
+        (QUOTA, "1", "quota"),
+    ] {
+        let mut pool = build_pool();
+        pool["metadata"]["annotations"][key] = value.into();
+        let objects = vec![
+            pool,
+            build_set("a", 1),
+            build_set("b", 1),
+            build_pod("bare", json!({})),
+        ];
+        let cluster = start_cluster(build_ledger(0), objects).await;
+
+        assert_eq!(read_ips(&cluster).len(), usize::from(key == QUOTA), "{key}");
+        expect_warning(&cluster, "b", words);
+        expect_warning(&cluster, "bare", words);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn floating_ips_begin_when_the_rollback_window_ends() {
+    let ledger = InMemory::new();
+    ledger.apply(vec![Action::RaiseRules(RaiseRules { to: 4 })]);
+    let mut cluster = start_cluster(ledger, vec![build_pool(), build_set("a", 1)]).await;
+    assert!(read_ips(&cluster).is_empty());
+    assert_eq!(cluster.list("Pod")[0]["status"]["podIP"], "10.1.0.10");
+    expect_warning(&cluster, "a", "ends the rollback window");
+
+    cluster
+        .ledger
+        .apply(vec![Action::RaiseRules(RaiseRules { to: 5 })]);
+    cluster.run_for(8).await;
+    assert_eq!(read_ips(&cluster)["a-0"], "10.3.0.10");
+}
