@@ -120,14 +120,15 @@ fn pods_name_only_blue(control_plane: &ControlPlane) {
         ],
         &["annotate", "--overwrite", "pod/web-0"],
     ] {
-        tried(&[args, &["ipam.antrea.io/ippools=blue"]].concat()).expect(0);
-        let said = tried(&[args, &["ipam.antrea.io/ippools=red"]].concat())
-            .expect(1)
-            .err;
-        assert!(
-            said.contains("names red; Namespace limited may name: blue"),
-            "{args:?}: {said}"
-        );
+        for key in ["ipam.antrea.io/ippools", "holdfast.dev/floating-ip-pools"] {
+            let [blue, red] = ["blue", "red"].map(|pool| format!("{key}={pool}"));
+            tried(&[args, &[blue.as_str()]].concat()).expect(0);
+            let said = tried(&[args, &[red.as_str()]].concat()).expect(1).err;
+            assert!(
+                said.contains("names red; Namespace limited may name: blue"),
+                "{args:?}: {said}"
+            );
+        }
     }
     tried(&["run", "bare", "--image=none"]).expect(0);
     tried(&["label", "pod/web-0", "a=b"]).expect(0);
