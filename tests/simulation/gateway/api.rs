@@ -11,11 +11,13 @@ use holdfast_k8s_selection::PodAddress;
 use holdfast_k8s_status::{Realisation, Realised};
 use holdfast_statemachine::adopt::AdoptItem;
 use holdfast_statemachine::command::{
-    DeleteEgress, DeleteNode, EgressItem, Kubelet, PutEgress, PutNode, PutPool, RangeSpec,
-    Selector, Tenants, Undrain,
+    DeleteEgress, DeleteNode, EgressItem, Kubelet, PoolOptions, PutEgress, PutNode, PutPool,
+    RangeSpec, Selector, Tenants, Undrain,
 };
 use holdfast_statemachine::{Action, Adopt, Ledger, Name, PoolId, PoolKind};
 use serde_json::{Value, json};
+
+use crate::floating_set::FloatingSet;
 
 /// The number of egress IPs.
 pub const IPS: u8 = 3;
@@ -46,6 +48,7 @@ pub struct Api {
     /// If set, the last IP is that of a Cilium policy with this `spec.egressGateway`, and has no
     /// Pods.
     pub cilium_gateway: Option<Value>,
+    pub floating: FloatingSet,
 }
 
 impl Api {
@@ -57,12 +60,20 @@ impl Api {
             status: BTreeMap::new(),
             has_changed: true,
             cilium_gateway: None,
+            floating: FloatingSet::default(),
         }
     }
 
     pub fn edit_node(&mut self, number: usize) -> &mut NodeObject {
         self.has_changed = true;
         &mut self.nodes[number]
+    }
+
+    /// The first call creates the StatefulSet, and lets the pool opt in.
+    pub fn edit_floating_set(&mut self) -> &mut FloatingSet {
+        self.has_changed = true;
+        self.floating.exists = true;
+        &mut self.floating
     }
 
     /// Later Egresses of an IP sort after earlier ones.
@@ -149,6 +160,7 @@ impl Api {
         };
         pods.filter(|(.., ip)| !self.is_of_policy(*ip))
             .map(pod)
+            .chain(self.floating.list_addresses())
             .collect()
     }
 
@@ -192,7 +204,10 @@ impl Api {
     /// the status.
     pub fn build_commands(&self, ledger: &Ledger) -> Vec<Action> {
         let tables = ledger.tables();
-        let mut actions = vec![Action::PutPool(pool())];
+        let mut options = PoolOptions::default();
+        options.is_floating = self.floating.exists;
+
+        let mut actions = vec![Action::pool_with_options(pool(), Vec::new(), options)];
         for (name, row) in tables
             .nodes()
             .iter()
@@ -239,6 +254,7 @@ impl Api {
         }
         if tables.adoption().is_some_and(|it| it.complete) {
             actions.extend((0..IPS).map(|ip| Action::PutEgress(self.put_egress(ip))));
+            actions.extend(self.floating.build_commands(ledger));
             return actions;
         }
         for ip in 0..IPS {

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::machine::Machine;
+use crate::machine::{Machine, Release};
 use crate::ports::PortUsage;
 
 #[derive(Default)]
 pub struct Checker {
     /// The Nodes that must not lose their lease while they pass an IP.
     pub healthy: BTreeSet<usize>,
+    /// The Node of each floating IP that has settled, until its Pod is deleted.
+    pub floating_hosts: BTreeMap<IpAddr, usize>,
     pub ports: BTreeMap<IpAddr, PortUsage>,
     /// An agent of 0.1.0 has no shared ports, and cannot tell a new leader which are in use.
     pub ignores_ports: bool,
@@ -45,7 +47,20 @@ impl Checker {
                 }
             }
         }
-        None
+        self.find_lost_floating_ip(machines)
+    }
+
+    /// A Pod loses its floating IP only with its Node's lease, or if the agent is rolled back.
+    fn find_lost_floating_ip(&mut self, machines: &[Machine]) -> Option<String> {
+        self.floating_hosts.retain(|_, node| {
+            self.healthy.contains(node) && machines[*node].release == Release::Current
+        });
+
+        let (ip, node) = self
+            .floating_hosts
+            .iter()
+            .find(|(ip, node)| !machines[**node].hosts_ip(**ip))?;
+        Some(format!("a Pod on the healthy Node n{node} has lost {ip}"))
     }
 
     /// Only the agents' routes tell a new leader which shared ports an IP has used. Call it when a

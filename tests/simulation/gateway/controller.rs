@@ -310,6 +310,8 @@ impl Controller {
             has_api && self.can_write() && !self.has_fault(ControllerFault::ImportDelayed);
         let has_synced = may_sync && std::mem::take(&mut api.has_changed);
         if has_synced {
+            // The bridge reaches the Pods only after the import, when agents are served already.
+            api.has_changed = api.floating.exists && !may_serve_agents(&self.ledger);
             assert!(self.commit(api.build_commands(&self.ledger), network));
         } else if self.can_write()
             && self

@@ -14,6 +14,7 @@ use rand::RngExt;
 
 use crate::api::{IPS, NodeObject};
 use crate::controller::ControllerFault;
+use crate::floating_set::FloatingSet;
 use crate::machine::{NodeFault, Release};
 use crate::world::World;
 
@@ -24,6 +25,14 @@ const RECOVERY_MS: u64 = 35_000;
 /// After this long, no lease, vouch or presumption from before a recovery is left.
 const CALM_MS: u64 = 13_000;
 const FOREVER: u64 = 1_000_000;
+
+/// A seed has one history for each.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Workload {
+    Egresses,
+    /// Also a StatefulSet whose Pods have floating IPs.
+    WithFloatingIps,
+}
 
 /// Durations are in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +56,13 @@ enum Event {
     EndRollbackWindow,
     /// A pin, and within its next moments a slow holder, a broken stream or a new leader.
     TroubledMove(u8, usize, u64),
+    Rebalance,
+    /// An ordinal's next Pod, on this Node. The previous one is deleted by force.
+    StartPod(u8, usize),
+    /// The same without a sandbox.
+    SchedulePod(u8, usize),
+    StartSandbox(u8),
+    DeletePod(u8),
 }
 
 /// What a round has done so far, and thus which leases may expire.
@@ -68,8 +84,12 @@ struct History {
 }
 
 /// Returns the digest of its messages.
-pub fn run_history(seed: u64) -> u64 {
-    let mut history = History::start(seed);
+pub fn run_history(seed: u64, workload: Workload) -> u64 {
+    let mut history = History::start(seed, workload);
+    if workload == Workload::WithFloatingIps {
+        history.start_floating_pods();
+    }
+
     for _ in 0..ROUNDS {
         history.run_round();
         history.recover();
@@ -79,9 +99,11 @@ pub fn run_history(seed: u64) -> u64 {
 }
 
 impl History {
-    fn start(seed: u64) -> History {
+    fn start(seed: u64, workload: Workload) -> History {
+        // Floating IPs need the newest version, and agents that forward.
+        let has_floating_ips = workload == Workload::WithFloatingIps;
         // Cilium policies need version 3.
-        let version = if seed % 5 > 1 {
+        let version = if seed % 5 > 1 || has_floating_ips {
             NEWEST
         } else if seed.is_multiple_of(3) {
             3
@@ -112,7 +134,7 @@ impl History {
         world
             .machines
             .iter_mut()
-            .for_each(|it| it.is_cilium_mode = seed.is_multiple_of(6));
+            .for_each(|it| it.is_cilium_mode = seed.is_multiple_of(6) && !has_floating_ips);
         world.log_event(&(world.controller.small_cluster, oldest_release));
         world.expect_within(5_000, "the first placements", World::hosts_all_ips);
         world.run_for(3_000);
@@ -128,9 +150,29 @@ impl History {
         self.world.network.random.random_range(0..below)
     }
 
+    fn draw_node(&mut self) -> usize {
+        let nodes = self.world.machines.len();
+        self.world.network.random.random_range(0..nodes)
+    }
+
+    fn start_floating_pods(&mut self) {
+        for ordinal in 0..FloatingSet::REPLICAS {
+            let node = self.draw_node();
+            self.run_event(Event::StartPod(ordinal, node));
+        }
+        self.world.settle_floating_ips(5_000);
+
+        // The other backups are older than the StatefulSet.
+        if self.draw(4) > 0 {
+            self.backup = self.world.controller.back_up();
+        }
+    }
+
     fn run_round(&mut self) {
         self.damage = Damage::default();
         self.update_healthy_nodes();
+        self.world.watch_floating_ips();
+
         match self.draw(8) {
             0 => self.backup = self.world.controller.back_up(),
             1 | 2 => self.restore(),
@@ -143,9 +185,14 @@ impl History {
         for _ in 0..2 + self.draw(8) {
             let kind = kinds[self.world.network.random.random_range(0..kinds.len())];
             let event = self.draw_event(kind);
-            self.world.log_event(&event);
-            self.record_damage(event);
-            self.apply_event(event);
+            self.run_event(event);
+            if self.world.api.floating.exists && self.draw(3) > 0 {
+                let delay = self.draw(300);
+                self.world.run_for(delay);
+                let event = self.draw_floating_event();
+                self.run_event(event);
+            }
+
             let pause = if self.draw(2) == 0 {
                 self.draw(300)
             } else {
@@ -207,6 +254,49 @@ impl History {
 
             _ => Event::TroubledMove(ip, node, millis),
         }
+    }
+
+    /// An event for a Pod with a floating IP, or for its Node.
+    fn draw_floating_event(&mut self) -> Event {
+        let next = self.draw_node();
+        let random = &mut self.world.network.random;
+        let pods = &self.world.api.floating.pods;
+
+        // The Pod of a failed Node is the one whose replacement needs the fence.
+        let stranded = pods
+            .iter()
+            .find(|(_, pod)| self.damage.failed_nodes.contains(&pod.node));
+        if let Some((ordinal, _)) = stranded
+            && random.random_ratio(1, 2)
+        {
+            return Event::StartPod(*ordinal, next);
+        }
+
+        let ordinal = random.random_range(0..FloatingSet::REPLICAS);
+        let Some(pod) = pods.get(&ordinal) else {
+            return Event::StartPod(ordinal, next);
+        };
+        match random.random_range(0..10_u8) {
+            0 | 1 => Event::StartPod(ordinal, next),
+            2 => Event::StartPod(ordinal, pod.node),
+            3 => Event::SchedulePod(ordinal, next),
+            4 => Event::StartSandbox(ordinal),
+            5 => Event::DeletePod(ordinal),
+            6 => Event::Cordon(pod.node),
+            7 => Event::Drain(pod.node),
+            8 => Event::Rebalance,
+            _ => Event::Node(
+                pod.node,
+                NodeFault::PoolUnserved,
+                random.random_range(0..12_000),
+            ),
+        }
+    }
+
+    fn run_event(&mut self, event: Event) {
+        self.world.log_event(&event);
+        self.record_damage(event);
+        self.apply_event(event);
     }
 
     fn apply_event(&mut self, event: Event) {
@@ -271,6 +361,11 @@ impl History {
                 _ = world.operate(Action::RaiseRules(RaiseRules { to: NEWEST }));
             }
             Event::TroubledMove(ip, node, millis) => self.trouble_move(ip, node, millis),
+            Event::Rebalance => _ = world.rebalance_ips(),
+            Event::StartPod(ordinal, node) => world.start_floating_pod(ordinal, node),
+            Event::SchedulePod(ordinal, node) => world.schedule_floating_pod(ordinal, node),
+            Event::StartSandbox(ordinal) => world.api.edit_floating_set().start_sandbox(ordinal),
+            Event::DeletePod(ordinal) => world.delete_floating_pod(ordinal),
         }
     }
 
@@ -288,9 +383,7 @@ impl History {
 
         let pause = self.draw(150);
         self.world.run_for(pause);
-        self.world.log_event(&trouble);
-        self.record_damage(trouble);
-        self.apply_event(trouble);
+        self.run_event(trouble);
     }
 
     fn record_damage(&mut self, event: Event) {
@@ -302,7 +395,12 @@ impl History {
             | Event::ReplaceEgress(_)
             | Event::EndRollbackWindow
             | Event::TroubledMove(..)
-            | Event::Node(_, NodeFault::ConntrackFull, _) => {}
+            | Event::Rebalance
+            | Event::StartPod(..)
+            | Event::SchedulePod(..)
+            | Event::StartSandbox(_)
+            | Event::DeletePod(_)
+            | Event::Node(_, NodeFault::ConntrackFull | NodeFault::PoolUnserved, _) => {}
             Event::Node(node, NodeFault::StalledDataPlane, _) => {
                 _ = damage.stalled_nodes.insert(node);
             }
@@ -388,6 +486,8 @@ impl History {
             outage + import,
         ));
         let world = &mut self.world;
+        // The leader revokes the floating IPs that its ledger lacks, until the bridge records them.
+        world.checker.floating_hosts.clear();
         world.controller.restore(backup, &world.network);
         world.api.has_changed = true;
         world.run_for(outage + import + 500);
@@ -443,12 +543,15 @@ impl History {
             }));
         }
         world.expect_within(RECOVERY_MS, "every IP is hosted", World::hosts_all_ips);
+        world.settle_floating_ips(RECOVERY_MS);
+
         world.run_for(CALM_MS);
         world.expect_within(
             RECOVERY_MS - CALM_MS,
             "every IP is still hosted",
             World::hosts_all_ips,
         );
+        world.settle_floating_ips(RECOVERY_MS - CALM_MS);
     }
 
     fn lose_a_host(&mut self) {
@@ -457,9 +560,20 @@ impl History {
         self.record_damage(Event::PowerCut(host, FOREVER));
         self.world.log_event(&("loss", host));
         self.world.cut_power(host, FOREVER);
+        self.world.watch_floating_ips();
+
         let lease =
             u64::try_from(self.world.controller.options.lease.as_millis()).expect("it is seconds");
         self.world
             .expect_within(2 * lease + 3_000, "a failover", World::hosts_all_ips);
+
+        for ordinal in 0..FloatingSet::REPLICAS {
+            let pod = self.world.api.floating.pods.get(&ordinal);
+            if pod.is_some_and(|pod| pod.node == host) {
+                let next = (host + 1) % self.world.machines.len();
+                self.run_event(Event::StartPod(ordinal, next));
+            }
+        }
+        self.world.settle_floating_ips(5_000);
     }
 }

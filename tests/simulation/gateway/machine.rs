@@ -34,6 +34,8 @@ pub enum NodeFault {
     InMinority,
     StalledDataPlane,
     ConntrackFull,
+    /// Its health check finds that the IPs of the pool would not work there.
+    PoolUnserved,
 }
 
 /// An older agent is this build's engine, with only the fields that its release knew.
@@ -105,6 +107,16 @@ impl Machine {
             .lease_left()
             .map(|_| self.boot.kernel.carried_ips())
             .unwrap_or_default()
+    }
+
+    /// Whether its kernel lets an IP out, and has the NAT rules for it.
+    pub fn hosts_ip(&self, ip: IpAddr) -> bool {
+        self.passing_ips().contains(&ip) && self.boot.conntrack.shared_block(ip).is_some()
+    }
+
+    pub fn programmed_floating_ips(&self) -> Option<Vec<v1::FloatingIp>> {
+        let (process, _) = self.process.as_ref()?;
+        process.programmed_floating_ips()
     }
 
     pub fn kill_agent(&mut self, network: &mut Network) {
@@ -317,6 +329,13 @@ impl Machine {
         for effect in process.handle_stimulus(stimulus, &mut self.boot, network.now) {
             match effect {
                 Effect::Heartbeat(mut report) => {
+                    if let Some(health) = &mut report.health
+                        && self.has_fault(NodeFault::PoolUnserved)
+                    {
+                        health
+                            .unserved_pools
+                            .insert("lan".into(), "its link has no carrier".into());
+                    }
                     remove_newer_fields(&mut report, release);
                     self.tamper.iter().for_each(|tamper| tamper(&mut report));
                     network.send_request(
@@ -351,6 +370,7 @@ impl Machine {
 
 fn remove_newer_fields(report: &mut v1::NodeReport, release: Release) {
     if release <= Release::Third {
+        report.floating_digest = None;
         report.carried.iter_mut().for_each(|it| {
             it.is_released = false;
             it.kept_shared_block = 0;

@@ -6,13 +6,14 @@
 //! |---|---|
 //! | `network` | the streams between agents and leaders |
 //! | `machine` | a Node, its agent and its faults |
-//! | `api` | the Kubernetes objects |
+//! | `api`, `floating_set` | the Kubernetes objects |
 //! | `controller` | the ledger, its leader and their faults |
 //! | `checker`, `ports` | what must hold at every step |
 //! | `world` | runs them together |
 //! | `history` | a random history of operations and faults |
 //! | `scenarios` | scripted cases: timing, remedies, and agents that lie |
 //! | `moves` | scripted planned moves |
+//! | `floating` | what must hold for floating IPs at rest, and scripted cases |
 //! | `old_agents` | the one case in which `ports` excuses an agent of 0.3.0 |
 //!
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORIES` their number. `HOLDFAST_TRACE=1`
@@ -21,6 +22,8 @@
 mod api;
 mod checker;
 mod controller;
+mod floating;
+mod floating_set;
 mod history;
 mod machine;
 mod moves;
@@ -33,7 +36,7 @@ mod world;
 use std::panic::catch_unwind;
 use std::thread;
 
-use history::run_history;
+use history::{Workload, run_history};
 use holdfast_test_size::choose_size;
 use parking_lot::Mutex;
 
@@ -43,12 +46,21 @@ fn read_variable(name: &str, default: u64) -> u64 {
 
 #[test]
 fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
+    run_histories(Workload::Egresses);
+}
+
+#[test]
+fn random_histories_keep_floating_ips_with_their_pods() {
+    run_histories(Workload::WithFloatingIps);
+}
+
+fn run_histories(workload: Workload) {
     let first = read_variable("HOLDFAST_SEED", 1);
     let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", choose_size(6, 48)));
     let take_seed = || seeds.lock().next();
     let find_failures = || {
         std::iter::from_fn(take_seed)
-            .filter(|seed| catch_unwind(|| run_history(*seed)).is_err())
+            .filter(|seed| catch_unwind(|| run_history(*seed, workload)).is_err())
             .collect::<Vec<u64>>()
     };
 
@@ -69,7 +81,11 @@ fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn a_seed_repeats_every_message() {
-    let digests = [1, 2, 3].map(run_history);
-    assert_eq!([1, 2, 3].map(run_history), digests);
-    assert_ne!(digests[0], digests[1]);
+    for workload in [Workload::Egresses, Workload::WithFloatingIps] {
+        let run_seeds = || [1, 2, 3].map(|seed| run_history(seed, workload));
+        let digests = run_seeds();
+
+        assert_eq!(run_seeds(), digests);
+        assert_ne!(digests[0], digests[1]);
+    }
 }

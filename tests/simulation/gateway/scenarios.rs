@@ -12,9 +12,9 @@ use crate::controller::ControllerFault;
 use crate::machine::{NodeFault, Release};
 use crate::world::World;
 
-const FOREVER: u64 = 1_000_000;
+pub const FOREVER: u64 = 1_000_000;
 /// The lease, its margin, and a few round trips.
-const FAILOVER: u64 = 4_500;
+pub const FAILOVER: u64 = 4_500;
 
 /// A cluster at rest, whose last Node hosts all IPs. With more than four Nodes, some are idle.
 pub fn start(nodes: usize, release: Release) -> World {

@@ -388,6 +388,21 @@ impl Plane {
         })
     }
 
+    /// The map of floating IPs in the kernel. `None` while the previous agent's tables are in use.
+    pub fn programmed_floating_ips(&self) -> Option<Vec<v1::FloatingIp>> {
+        let items = self
+            .orders
+            .floating
+            .iter()
+            .map(|(address, target)| v1::FloatingIp {
+                address: address.to_string(),
+                pod_ip: target.pod_ip.map(|ip| ip.to_string()).unwrap_or_default(),
+                pod_uid: target.uid.clone(),
+                revision: target.revision,
+            });
+        self.orders.has_routes.then(|| items.collect())
+    }
+
     fn selected_routes(&self) -> Vec<v1::PodRoute> {
         self.orders
             .routes

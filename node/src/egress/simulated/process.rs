@@ -98,6 +98,11 @@ impl Process {
         !self.transactions.is_empty()
     }
 
+    /// The map of floating IPs, once this process has programmed one.
+    pub fn programmed_floating_ips(&self) -> Option<Vec<v1::FloatingIp>> {
+        self.plane.programmed_floating_ips()
+    }
+
     /// A stalled data plane does nothing, as during a long dump of conntrack.
     pub fn set_plane_stalled(&mut self, is_stalled: bool) {
         self.is_plane_stalled = is_stalled;

@@ -1,0 +1,256 @@
+//! What must hold for floating IPs once a cluster has settled, and scripted cases.
+
+use std::time::Duration;
+
+use holdfast_api::v1;
+use holdfast_k8s_status::Realised;
+use holdfast_statemachine::Action;
+use holdfast_statemachine::command::{Drain, Rebalance};
+use holdfast_statemachine::owner_kind::name_floating_owner;
+
+use crate::controller::ControllerFault;
+use crate::floating_set::{FloatingPod, FloatingSet, NAMESPACE, floating_ip};
+use crate::machine::{NodeFault, Release};
+use crate::scenarios::{FAILOVER, FOREVER, start};
+use crate::world::World;
+
+impl World {
+    pub fn delete_floating_pod(&mut self, ordinal: u8) {
+        self.checker.floating_hosts.remove(&floating_ip(ordinal));
+        self.api.edit_floating_set().pods.remove(&ordinal);
+    }
+
+    pub fn schedule_floating_pod(&mut self, ordinal: u8, node: usize) {
+        self.delete_floating_pod(ordinal);
+        self.api.edit_floating_set().schedule_pod(ordinal, node);
+    }
+
+    pub fn start_floating_pod(&mut self, ordinal: u8, node: usize) {
+        self.schedule_floating_pod(ordinal, node);
+        self.api.edit_floating_set().start_sandbox(ordinal);
+    }
+
+    pub fn rebalance_ips(&mut self) -> bool {
+        self.operate(Action::Rebalance(Rebalance {
+            max_moves: 256,
+            at: None,
+        }))
+    }
+
+    /// Waits until the kernels, the status and the agents' maps match the Pods.
+    #[track_caller]
+    pub fn settle_floating_ips(&mut self, millis: u64) {
+        if !self.api.floating.exists {
+            return;
+        }
+
+        let end = self.network.now + Duration::from_millis(millis);
+        while let Some(why) = self.find_floating_mismatch() {
+            if self.network.now > end {
+                self.fail(&format!("after {millis} ms, {why}"));
+            }
+            self.run_for(1);
+        }
+    }
+
+    /// Makes the checker watch that the floating IPs stay. Call it when they have settled.
+    pub fn watch_floating_ips(&mut self) {
+        self.checker.floating_hosts = (0..FloatingSet::REPLICAS)
+            .filter_map(|ordinal| Some((floating_ip(ordinal), self.find_expected_host(ordinal)?)))
+            .collect();
+    }
+
+    fn find_floating_mismatch(&self) -> Option<String> {
+        let mut pods = self.api.floating.pods.iter();
+        (0..FloatingSet::REPLICAS)
+            .find_map(|ordinal| self.find_wrong_host(ordinal))
+            .or_else(|| pods.find_map(|(ordinal, pod)| self.find_wrong_status(*ordinal, pod)))
+            .or_else(|| (0..self.machines.len()).find_map(|node| self.find_wrong_map(node)))
+    }
+
+    /// The Node of the ordinal's Pod, if a current agent runs there.
+    fn find_expected_host(&self, ordinal: u8) -> Option<usize> {
+        let node = self.api.floating.pods.get(&ordinal)?.node;
+        (self.machines[node].running_release() == Some(Release::Current)).then_some(node)
+    }
+
+    fn find_wrong_host(&self, ordinal: u8) -> Option<String> {
+        let ip = floating_ip(ordinal);
+        let expected = self.find_expected_host(ordinal);
+        let host = self
+            .machines
+            .iter()
+            .position(|machine| machine.passing_ips().contains(&ip));
+
+        let is_right = host == expected && host.is_none_or(|node| self.machines[node].hosts_ip(ip));
+        (!is_right).then(|| format!("Node {expected:?} should host {ip}, and {host:?} passes it"))
+    }
+
+    fn find_wrong_status(&self, ordinal: u8, pod: &FloatingPod) -> Option<String> {
+        let machine = &self.machines[pod.node];
+        let key = (
+            name_floating_owner(NAMESPACE, &pod.name),
+            floating_ip(ordinal),
+        );
+        let state = self.api.status.get(&key).map(|shown| &shown.state);
+
+        let is_right = match (machine.running_release(), state) {
+            (Some(Release::Current), Some(Realised::On(node))) => {
+                *node == machine.name && pod.ip.is_some()
+            }
+            (Some(Release::Current), Some(Realised::Impaired(node, _))) => {
+                *node == machine.name && pod.ip.is_none()
+            }
+            (Some(release), Some(Realised::Blocked(why))) => {
+                release < Release::Current && why.contains("too old")
+            }
+            (None, Some(Realised::Pending(why) | Realised::Blocked(why))) => why.contains("leak"),
+            _ => false,
+        };
+        (!is_right).then(|| format!("{} on {} has the status {state:?}", pod.name, machine.name))
+    }
+
+    fn find_wrong_map(&self, node: usize) -> Option<String> {
+        let machine = &self.machines[node];
+        if machine.running_release() != Some(Release::Current) || !machine.faults.is_empty() {
+            return None;
+        }
+
+        let expected = self.build_expected_map(node);
+        let found = machine.programmed_floating_ips();
+        (found.as_ref() != Some(&expected))
+            .then(|| format!("{} has the map {found:?}, not {expected:?}", machine.name))
+    }
+
+    /// It is built from the Pods, so that it also exposes an error in the leader's own map.
+    fn build_expected_map(&self, node: usize) -> Vec<v1::FloatingIp> {
+        let rows = self.controller.ledger.tables().floating();
+
+        let mut map = Vec::new();
+        for (ordinal, pod) in &self.api.floating.pods {
+            let item = v1::FloatingIp {
+                address: floating_ip(*ordinal).to_string(),
+                pod_ip: pod.ip.map(|ip| ip.to_string()).unwrap_or_default(),
+                ..v1::FloatingIp::default()
+            };
+            if pod.node == node {
+                map.push(v1::FloatingIp {
+                    pod_uid: pod.uid.to_string(),
+                    revision: rows.get(&pod.uid).map_or(0, |row| row.changed),
+                    ..item
+                });
+            } else if pod.ip.is_some() {
+                map.push(item);
+            }
+        }
+        map
+    }
+}
+
+const HOST: usize = 7;
+const NEXT: usize = 6;
+
+/// A cluster with idle Nodes, in which `HOST` has the egress IPs and one floating IP.
+fn start_with_pod() -> World {
+    let mut world = start(HOST + 1, Release::Current);
+    world.start_floating_pod(0, HOST);
+    world.settle_floating_ips(2_000);
+    world.watch_floating_ips();
+    world
+}
+
+/// Cuts `HOST` off, and replaces its Pod by one on `NEXT`.
+fn move_pod_off_isolated_host(world: &mut World) {
+    world.add_fault(HOST, NodeFault::InMinority, FOREVER);
+    world.start_floating_pod(0, NEXT);
+    world.settle_floating_ips(FAILOVER + 1_000);
+}
+
+#[test]
+fn what_moves_the_egress_ips_leaves_a_floating_ip_even_through_an_upgrade() {
+    let causes: [fn(&mut World); 3] = [
+        |world| world.api.edit_node(HOST).is_cordoned = true,
+        |world| world.add_fault(HOST, NodeFault::PoolUnserved, FOREVER),
+        |world| {
+            let node = world.machines[HOST].name.clone();
+            assert!(world.operate(Action::Drain(Drain { node, force: false })));
+        },
+    ];
+
+    for cause in causes {
+        let mut world = start_with_pod();
+        world.checker.healthy = (0..=HOST).collect();
+
+        cause(&mut world);
+        world.expect_within(5_000, "only the floating IP is left", |world| {
+            world.machines[HOST].passing_ips() == [floating_ip(0)]
+        });
+        assert!(world.rebalance_ips());
+
+        world.add_fault(HOST, NodeFault::Down, 6_000);
+        world.machines[HOST].terminate_agent(true, &mut world.network);
+        world.run_for(15_000);
+        assert_eq!(world.checker.floating_hosts.len(), 1);
+    }
+}
+
+#[test]
+fn a_floating_ip_returns_with_its_agent() {
+    let mut world = start_with_pod();
+    world.add_fault(HOST, NodeFault::Down, FOREVER);
+    world.machines[HOST].kill_agent(&mut world.network);
+    world.settle_floating_ips(FAILOVER + 1_000);
+
+    world.machines[HOST].faults.clear();
+    world.run_for(1);
+    world.settle_floating_ips(3_000);
+    assert!(world.machines[HOST].hosts_ip(floating_ip(0)));
+}
+
+#[test]
+fn a_forced_deletion_takes_a_floating_ip_from_an_isolated_node_for_good() {
+    let mut world = start_with_pod();
+    move_pod_off_isolated_host(&mut world);
+    world.checker.healthy.insert(NEXT);
+    world.watch_floating_ips();
+
+    world.machines[HOST].faults.clear();
+    world.run_for(10_000);
+    world.settle_floating_ips(0);
+}
+
+/// The previous host still has the IP in its fence, with the epoch that the backup has.
+#[test]
+fn a_restore_does_not_return_a_floating_ip_while_its_next_node_has_a_lease() {
+    let mut world = start_with_pod();
+    let backup = world.controller.back_up();
+    move_pod_off_isolated_host(&mut world);
+
+    world.add_fault(NEXT, NodeFault::CutToLeader, 8_000);
+    world.change_leader();
+    world.controller.restore(Some(backup), &world.network);
+    world.api.has_changed = true;
+    world.run_for(1);
+
+    // The import has ended, and the bridge has not reached the Pods yet.
+    world.impair_controller(ControllerFault::ImportDelayed, 5_000);
+    world.machines[HOST].faults.clear();
+    world.run_for(30_000);
+    world.settle_floating_ips(0);
+}
+
+/// Pins the checker's exemption for a Node whose agent is rolled back.
+#[test]
+fn an_old_agent_hosts_no_floating_ip_until_it_is_upgraded() {
+    let mut world = start_with_pod();
+    world.checker.healthy.insert(HOST);
+
+    for (release, is_hosted) in [(Release::Third, false), (Release::Current, true)] {
+        world.machines[HOST].release = release;
+        world.machines[HOST].terminate_agent(true, &mut world.network);
+        world.run_for(8_000);
+
+        world.settle_floating_ips(0);
+        assert_eq!(world.machines[HOST].hosts_ip(floating_ip(0)), is_hosted);
+    }
+}
