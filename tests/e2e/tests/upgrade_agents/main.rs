@@ -1,5 +1,7 @@
 //! The agents of each release with the replicas of this build, and the other way round.
 
+mod floating;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -36,12 +38,18 @@ fn main() -> ExitCode {
     let third: &[Case<Runtime>] = &[case!(async pods_of_the_third_release_keep_their_addresses)];
     let second: &[Case<Runtime>] = &[case!(async pods_of_the_second_release_keep_their_addresses)];
     let first: &[Case<Runtime>] = &[case!(async pods_of_the_first_release_keep_their_addresses)];
+    let one_to_one: &[Case<Lab>] = &[
+        case!(floating::the_rollback_window_changes_no_traffic_and_an_event_says_how_to_end_it),
+        case!(floating::an_old_agent_is_reported_and_its_upgrade_brings_the_ip),
+    ];
+
     lan::main(vec![
         Suite::new("gateway", gateway),
         Suite::new("last-ipam", last),
         Suite::new("third-ipam", third),
         Suite::new("second-ipam", second),
         Suite::new("first-ipam", first),
+        Suite::new("last-nat", one_to_one).alone(),
     ])
 }
 
