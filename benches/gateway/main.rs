@@ -6,6 +6,7 @@
 //! It needs what that tier needs, and the whole lab shares the machine.
 
 mod failover;
+mod floating;
 mod throughput;
 
 use std::fs::File;
@@ -26,7 +27,7 @@ struct Options {
     #[arg(long)]
     quick: bool,
     /// Measure only this part
-    #[arg(long, value_parser = ["failover", "connections", "cilium", "load", "throughput"])]
+    #[arg(long, value_parser = ["failover", "connections", "cilium", "load", "floating", "throughput"])]
     only: Option<String>,
     /// Cargo passes this
     #[arg(long, hide = true)]
@@ -49,11 +50,12 @@ fn main() -> ExitCode {
 fn measure(options: &Options, directory: PathBuf) {
     let mut lab = Lab::start(directory);
     // The last part leaves its Egresses behind.
-    let parts: [(&str, Part); 5] = [
+    let parts: [(&str, Part); 6] = [
         ("failover", failover::run),
         ("connections", failover::run_with_connections),
         ("cilium", failover::run_with_cilium),
         ("load", failover::run_under_load),
+        ("floating", floating::run),
         ("throughput", throughput::run),
     ];
     for (_, part) in parts

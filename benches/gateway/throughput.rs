@@ -8,6 +8,7 @@
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 use holdfast_e2e::harness::Kind;
@@ -22,7 +23,7 @@ use serde_json::json;
 const POD: Host = Host::Pod(2, 'a');
 const BARE_POD: Host = Host::Pod(6, 'a');
 /// Its traffic does not pass the router, where the lab's observer would capture it.
-const SERVER: Host = Host::Neighbour;
+pub const SERVER: Host = Host::Neighbour;
 const TURN: Duration = Duration::from_millis(100);
 /// New connections go to this many ports, so that neither side runs out of source ports.
 const LISTENERS: usize = 64;
@@ -37,7 +38,7 @@ type Turn = fn(Client, &[TcpListener]) -> f64;
 
 pub fn run(lab: &mut Lab, quick: bool) -> Vec<(String, String)> {
     let (egresses, turns) = if quick { (50, 25) } else { (5000, 75) };
-    Host::Router.shell(&format!("'{ROOT}/benches/gateway/bare'"));
+    add_bare_nodes();
     for node in [1, 2, 6, 7] {
         // Closed connections must not fill the conntrack table.
         lab.set_sysctl(
@@ -65,6 +66,14 @@ pub fn run(lab: &mut Lab, quick: bool) -> Vec<(String, String)> {
         turns,
     ));
     rows
+}
+
+/// Adds the Nodes without an agent, unless an earlier part has.
+pub fn add_bare_nodes() {
+    static ADDED: Once = Once::new();
+    ADDED.call_once(|| {
+        Host::Router.shell(&format!("'{ROOT}/benches/gateway/bare'"));
+    });
 }
 
 /// Each has a Pod of its own on the measured Pod's Node.
@@ -149,7 +158,7 @@ fn compare(case: &str, clients: [Client; 2], turns: usize) -> Vec<(String, Strin
     rows.into()
 }
 
-fn median(values: impl Iterator<Item = f64>) -> f64 {
+pub fn median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<_> = values.collect();
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
@@ -166,19 +175,28 @@ fn connect(listener: &TcpListener, source: IpAddr) -> (TcpStream, TcpStream) {
 
 /// One connection, on which the client sends.
 fn gigabits((pod, source): Client, listeners: &[TcpListener]) -> f64 {
+    let (client, server) = pod.enter(|| connect(&listeners[0], source));
+    measure_gigabits(client, server)
+}
+
+/// Sends from one end of a connection to the other for one turn.
+pub fn measure_gigabits(mut sender: TcpStream, mut receiver: TcpStream) -> f64 {
     const BLOCK: u32 = 128 << 10;
-    let (mut client, mut server) = pod.enter(|| connect(&listeners[0], source));
+
+    // A reset would discard the data that is under way.
+    set_socket_linger(&sender, None).expect("Linux has it");
+
     let began = Instant::now();
     let mut blocks = 0u32;
     std::thread::scope(|scope| {
         scope.spawn(move || {
             let block = vec![0; BLOCK as usize];
             while began.elapsed() < TURN {
-                client.write_all(&block).expect("the server reads");
+                sender.write_all(&block).expect("the receiver reads");
             }
         });
         let mut block = vec![0; BLOCK as usize];
-        while server.read_exact(&mut block).is_ok() {
+        while receiver.read_exact(&mut block).is_ok() {
             blocks += 1;
         }
     });
