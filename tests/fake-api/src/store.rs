@@ -90,7 +90,7 @@ impl Target<'_> {
 }
 
 impl Store {
-    /// A store with only generated Pods.
+    /// A store that lists generated Pods before the stored ones.
     pub fn with_pods(pod_count: u32, generate_pod: PodGenerator) -> Arc<Store> {
         Arc::new(Store {
             generated_pods: Some((pod_count, generate_pod)),
@@ -190,28 +190,31 @@ impl Store {
         });
         let (from, version) = token.unwrap_or_else(|| (0, self.with(plural, |it| it.version())));
         let limit = parameters.limit.unwrap_or(usize::MAX);
-        let items: Vec<String> = match &self.generated_pods {
-            Some((count, generate)) if plural == "pods" => (0..*count)
-                .skip(from)
-                .take(limit)
-                .map(|it| generate(it, version))
-                .collect(),
-            _ => self.with(plural, |it| {
-                let prefix = if namespace.is_empty() {
-                    String::new()
-                } else {
-                    format!("{namespace}/")
-                };
-                let all = it
-                    .objects
-                    .iter()
-                    .filter(|(key, _)| key.starts_with(&prefix));
-                all.skip(from)
-                    .take(limit)
-                    .map(|(_, object)| object.to_string())
-                    .collect()
-            }),
+
+        let mut items: Vec<String> = Vec::new();
+        let mut stored_from = from;
+        if let Some((count, generate)) = &self.generated_pods
+            && plural == "pods"
+        {
+            let numbers = (0..*count).skip(from).take(limit);
+            items.extend(numbers.map(|number| generate(number, version)));
+            stored_from = from.saturating_sub(*count as usize);
+        }
+
+        let prefix = if namespace.is_empty() {
+            String::new()
+        } else {
+            format!("{namespace}/")
         };
+        self.with(plural, |it| {
+            let all = it
+                .objects
+                .iter()
+                .filter(|(key, _)| key.starts_with(&prefix));
+            let page = all.skip(stored_from).take(limit - items.len());
+            items.extend(page.map(|(_, object)| object.to_string()));
+        });
+
         let next = if items.len() == limit {
             format!("{}-{version}", from + limit)
         } else {
@@ -250,6 +253,22 @@ impl Collection {
     /// The newest resourceVersion.
     pub fn version(&self) -> usize {
         self.events.borrow().len() + 1
+    }
+
+    /// Counts the stored objects that match.
+    pub fn count(&self, is_match: impl Fn(&Value) -> bool) -> usize {
+        self.objects
+            .values()
+            .filter(|object| is_match(object))
+            .count()
+    }
+
+    /// Deletes an object, which must exist.
+    pub fn delete(&mut self, namespace: &str, name: &str) {
+        let key = format!("{namespace}/{name}");
+        let mut object = self.objects.remove(&key).expect("the object exists");
+        object["metadata"]["resourceVersion"] = (self.version() + 1).to_string().into();
+        self.send_event("DELETED", &object.to_string());
     }
 
     /// Sends an event to all watches, and stores nothing.

@@ -20,10 +20,11 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_api::v1::{AgentId, PeerMessage};
 use holdfast_cni::Add;
+use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 use tokio::time::{sleep, sleep_until};
@@ -33,6 +34,7 @@ pub use self::plane::Observed;
 use self::plane::Plane;
 pub use self::process::{Boot, Effect, Process, Stimulus};
 use super::advertiser::Permits;
+use super::data_plane::Event;
 use super::failpoints::Failpoints;
 pub use super::fence::simulated::Kernel;
 use super::options::GatewayOptions;
@@ -117,7 +119,7 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
     let (_never_stops, stop) = oneshot::channel();
     let peers = Peers::Simulated { send, received };
     let permits = Permits::disconnected(&fence);
-    let mut plane = Plane::new(agent.node, &fence, Conntrack::default(), observed);
+    let mut plane = Plane::new(agent.node, &fence, Conntrack::default(), observed.clone());
     let session = Session::new(
         default_options(),
         fence,
@@ -160,7 +162,7 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
         let due = plane.next_deadline();
         tokio::select! {
             next = next => match next {
-                Continue(event) => plane.handle_event(event, Instant::now()),
+                Continue(event) => plane.handle_event(measure_order(event, &observed), Instant::now()),
                 Break(ended) => return ended,
             },
             () = sleep_until(due.unwrap_or_else(Instant::now).into()), if due.is_some() => {}
@@ -169,13 +171,30 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
         // A real data plane also takes all waiting events before each pass, and never holds up a
         // connection.
         for event in events.try_iter() {
-            plane.handle_event(event, Instant::now());
+            plane.handle_event(measure_order(event, &observed), Instant::now());
         }
         if let Some(status) = plane.poll_status(Instant::now()) {
             drop(to_session.send(status));
         }
         yield_now().await;
     }
+}
+
+/// Records the size of an order, and removes its map of floating IPs, of which thousands of copies
+/// would not fit into memory.
+fn measure_order(mut event: Event, observed: &RefCell<Observed>) -> Event {
+    if let Event::Order(_, order) = &mut event {
+        let mut observed = observed.borrow_mut();
+        observed.assignment_bytes += order.assignments.as_ref().map_or(0, Message::encoded_len);
+
+        if let Some(update) = order.floating.take() {
+            observed.floating_digest = update.digest;
+            observed.mapped = Some(SystemTime::now());
+            observed.floating_items += update.items.len();
+            observed.floating_bytes += update.encoded_len();
+        }
+    }
+    event
 }
 
 /// The session reads only the options that concern the lease.

@@ -42,6 +42,16 @@ pub struct Observed {
     pub attached: usize,
     /// When one of its Pods last got another Egress Node, or that began to host the IP.
     pub rerouted: Option<SystemTime>,
+    /// The digest of its map of floating IPs.
+    pub floating_digest: u64,
+    /// When that map last changed.
+    pub mapped: Option<SystemTime>,
+    /// The items of that map that it has received.
+    pub floating_items: usize,
+    /// Their encoded size.
+    pub floating_bytes: usize,
+    /// The encoded size of the assignments that it has received.
+    pub assignment_bytes: usize,
     pub(super) state: Arc<State>,
 }
 
