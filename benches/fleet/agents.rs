@@ -84,6 +84,10 @@ impl Agents {
         self.send(&Request::Power { node, is_on })
     }
 
+    pub fn reset_received(&mut self) -> Result<()> {
+        self.send(&Request::ResetReceived)
+    }
+
     fn send(&mut self, request: &Request) -> Result<()> {
         let line = serde_json::to_string(request)? + "\n";
         for process in &mut self.0 {

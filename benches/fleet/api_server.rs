@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use holdfast_fake_api::Store;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
@@ -18,6 +19,9 @@ const NODE_STATUS: Duration = Duration::from_mins(5);
 /// own scalability tests.
 const POD_LIFETIME: Duration = Duration::from_secs(500);
 
+/// The version of the collection of Pods after each replacement.
+type Replacements = Arc<Mutex<Vec<usize>>>;
+
 /// It stops when it is dropped.
 pub struct ApiServer {
     pub store: Arc<Store>,
@@ -27,9 +31,14 @@ pub struct ApiServer {
 
 impl ApiServer {
     pub fn start(shape: Shape, key_set: Value, directory: &Path) -> Result<ApiServer> {
+        let replacements = Replacements::default();
+        let versions = replacements.clone();
         let store = Store::with_pods(
             shape.nodes * PODS_PER_NODE,
-            Box::new(move |number, version| pod_at(shape, number, version)),
+            Box::new(move |number, version| {
+                let replaced = versions.lock().partition_point(|at| *at <= version);
+                pod_at(shape, number, replaced)
+            }),
         );
         store.put_document(
             "/.well-known/openid-configuration",
@@ -45,7 +54,7 @@ impl ApiServer {
             .build()?;
         let kubeconfig = runtime.block_on(store.serve("127.0.0.1:0", directory))?;
         runtime.spawn(report_nodes(store.clone(), shape));
-        runtime.spawn(replace_pods(store.clone(), shape));
+        runtime.spawn(replace_pods(store.clone(), shape, replacements));
         Ok(ApiServer {
             store,
             kubeconfig,
@@ -62,7 +71,7 @@ async fn report_nodes(store: Arc<Store>, shape: Shape) {
     }
 }
 
-async fn replace_pods(store: Arc<Store>, shape: Shape) {
+async fn replace_pods(store: Arc<Store>, shape: Shape, replacements: Replacements) {
     let mut ticks = tokio::time::interval(POD_LIFETIME / shape.nodes);
     for replaced in 0.. {
         ticks.tick().await;
@@ -77,6 +86,7 @@ async fn replace_pods(store: Arc<Store>, shape: Shape) {
                         .replace('\n', ""),
                 );
             }
+            replacements.lock().push(it.version());
         });
     }
 }
@@ -85,9 +95,9 @@ fn first_replaced_pod(shape: Shape) -> u32 {
     shape.nodes * (PODS_PER_NODE - 1)
 }
 
-/// A Pod as [`replace_pods`] has left it at a version of the collection.
-fn pod_at(shape: Shape, number: u32, version: usize) -> String {
-    let replaced = u32::try_from(version / 2).expect("a run is minutes long");
+/// A Pod as [`replace_pods`] has left it after so many replacements.
+fn pod_at(shape: Shape, number: u32, replaced: usize) -> String {
+    let replaced = u32::try_from(replaced).expect("a run is minutes long");
     let turn = number.checked_sub(first_replaced_pod(shape));
     shape.pod(
         number,

@@ -11,6 +11,7 @@ use holdfast_test_support::free_addresses;
 
 use crate::agents::Agents;
 use crate::api_server::ApiServer;
+use crate::floating::{self, FloatingPod};
 use crate::machines::{Share, Summary};
 use crate::objects::{self, Shape};
 use crate::replicas::Replicas;
@@ -21,6 +22,8 @@ use crate::tokens::Issuer;
 const LOOK: Duration = Duration::from_millis(250);
 /// The pause between two progress lines.
 const PROGRESS: Duration = Duration::from_secs(10);
+/// The pause before the Pods of each StatefulSet start.
+const SET_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How a cluster is run.
 pub struct Plan {
@@ -86,6 +89,7 @@ pub struct Cluster {
     replicas: Replicas,
     api: ApiServer,
     plan: Plan,
+    floating_ips: u32,
     began: Instant,
 }
 
@@ -132,6 +136,7 @@ impl Cluster {
             replicas,
             api,
             plan,
+            floating_ips: 0,
             began,
         };
         cluster.say(&format!(
@@ -274,12 +279,95 @@ impl Cluster {
         })
     }
 
+    /// Kills the leader and a follower, and restarts them after this time. Returns the harm until
+    /// then, and that until the cluster is at rest again.
+    pub fn lose_quorum(&mut self, length: Duration) -> Result<[Harm; 2]> {
+        let leader = self.replicas.leader()?;
+        let before = self.harm()?;
+        self.replicas.kill((leader + 1) % 3)?;
+        self.replicas.kill(leader)?;
+        self.say("killed two replicas");
+
+        sleep(length);
+        let during = self.harm()?.since(before);
+        self.say(&format!("{length:?} without a quorum: {during}"));
+
+        let restarted = SystemTime::now();
+        self.replicas.restart_killed()?;
+        self.until("the next leader has sent all routes", restarted, |all| {
+            all.listed == all.running
+        })?;
+        self.settle()?;
+        Ok([during, self.harm()?.since(before)])
+    }
+
+    /// Starts this many Pods with floating IPs, and waits until the cluster is at rest.
+    pub fn add_floating_ips(&mut self, count: u32) -> Result<()> {
+        let store = self.api.store.clone();
+        let before = self.harm()?;
+        self.floating_ips = count;
+
+        floating::create_sets(&store, count);
+        for number in 0..count {
+            if number.is_multiple_of(floating::PODS_PER_SET) {
+                sleep(SET_INTERVAL);
+            }
+            FloatingPod::new(number, self.plan.shape.gateways).put(&store);
+        }
+
+        self.until(
+            "all Reservations are Hosted",
+            SystemTime::UNIX_EPOCH,
+            |_| floating::are_sets_hosted(&store, count),
+        )?;
+        self.settle()?;
+
+        let lapses = self.harm()?.since(before).lapses;
+        self.say(&format!("added the floating IPs; {lapses} leases expired"));
+        Ok(())
+    }
+
+    /// Replaces a Pod with a floating IP by one on another Node. Returns the time from its
+    /// `status.podIP` until the last agent had that, and what the whole move has sent them.
+    pub fn move_floating_pod(&mut self) -> Result<(Duration, Summary)> {
+        let since = SystemTime::UNIX_EPOCH;
+        self.agents.reset_received()?;
+        let before = self.summary()?;
+
+        let mut pod = FloatingPod {
+            number: 0,
+            node: 1,
+            host: None,
+        };
+        pod.delete(&self.api.store);
+        pod.put(&self.api.store);
+        let scheduled = self.until("the floating IP has moved", since, |all| {
+            all.taken > before.taken
+                && all.hosted == before.hosted
+                && all.floating_digests.len() == 1
+        })?;
+
+        let reported = SystemTime::now();
+        pod.host = Some(floating::SPARE_HOST);
+        pod.put(&self.api.store);
+        self.until("all agents have the Pod's IP", since, |all| {
+            all.floating_digests
+                .is_disjoint(&scheduled.floating_digests)
+        })?;
+        self.settle()?;
+
+        let all = self.summary()?;
+        let mapped = all.last_mapped.context("no agent has a map")?;
+        Ok((mapped.duration_since(reported)?, all))
+    }
+
     fn settle(&mut self) -> Result<()> {
         let nodes = self.plan.shape.nodes;
+        let ips = nodes + self.floating_ips;
         let quiet = self.plan.quiet;
         let since = SystemTime::UNIX_EPOCH;
         self.until("all Pods have their routes", since, |all| {
-            all.routed == nodes && all.hosted == nodes
+            all.routed == nodes && all.hosted == ips && all.floating_digests.len() == 1
         })?;
         let store = self.api.store.clone();
         let routed = Instant::now();

@@ -77,6 +77,7 @@ impl Share {
 pub enum Request {
     Summary { since: SystemTime },
     Power { node: u32, is_on: bool },
+    ResetReceived,
 }
 
 /// The sums of what is [`Observed`] of the agents. Those without power add only to the three
@@ -101,6 +102,15 @@ pub struct Summary {
     pub last_joined: Option<SystemTime>,
     pub last_listed: Option<SystemTime>,
     pub last_rerouted: Option<SystemTime>,
+    pub last_mapped: Option<SystemTime>,
+    /// The digests of the agents' maps of floating IPs.
+    pub floating_digests: BTreeSet<u64>,
+    /// The most that one agent has received since [`Request::ResetReceived`].
+    pub floating_items: usize,
+    pub floating_bytes: usize,
+    pub assignment_bytes: usize,
+    /// The agents that have received assignments since then.
+    pub assigned: u32,
     /// Why one of the agents has no session.
     pub refusal: Option<String>,
 }
@@ -123,6 +133,12 @@ impl Summary {
             last_joined: seen.joined,
             last_listed: seen.listed,
             last_rerouted: seen.rerouted,
+            last_mapped: seen.mapped,
+            floating_digests: BTreeSet::from([seen.floating_digest]),
+            floating_items: seen.floating_items,
+            floating_bytes: seen.floating_bytes,
+            assignment_bytes: seen.assignment_bytes,
+            assigned: (seen.assignment_bytes > 0).into(),
             refusal: seen.refusal(),
         }
     }
@@ -141,6 +157,12 @@ impl Summary {
         self.last_joined = self.last_joined.max(other.last_joined);
         self.last_listed = self.last_listed.max(other.last_listed);
         self.last_rerouted = self.last_rerouted.max(other.last_rerouted);
+        self.last_mapped = self.last_mapped.max(other.last_mapped);
+        self.floating_digests.extend(other.floating_digests);
+        self.floating_items = self.floating_items.max(other.floating_items);
+        self.floating_bytes = self.floating_bytes.max(other.floating_bytes);
+        self.assignment_bytes = self.assignment_bytes.max(other.assignment_bytes);
+        self.assigned += other.assigned;
         self.refusal = self.refusal.take().or(other.refusal);
     }
 }
@@ -336,6 +358,14 @@ fn answer(
             };
             if let Some(handle) = handles.get(&node) {
                 handle.power.send_replace(is_on);
+            }
+        }
+        Request::ResetReceived => {
+            for handle in handles.values() {
+                let mut observed = handle.observed.borrow_mut();
+                observed.floating_items = 0;
+                observed.floating_bytes = 0;
+                observed.assignment_bytes = 0;
             }
         }
         Request::Summary { since } => {

@@ -8,10 +8,13 @@
 //! tenth of the Pods use `holdfast-ipam`, and Pods are replaced all the time. The references are
 //! clusters of the same shape with a tenth of the Nodes, and with four. The logs of the last run
 //! are in `target/tmp/fleet`.
+//!
+//! With `--floating`, the reference is the same cluster before the Pods with floating IPs start.
 
 mod agents;
 mod api_server;
 mod cluster;
+mod floating;
 mod machines;
 mod objects;
 #[path = "../process_usage.rs"]
@@ -27,7 +30,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, value_parser};
 
-use crate::cluster::{Cluster, Plan};
+use crate::cluster::{Cluster, Plan, Rest};
 use crate::objects::{PODS_PER_NODE, Shape};
 
 #[global_allocator]
@@ -59,6 +62,14 @@ struct Options {
     /// How many gateway Node failures to measure
     #[arg(long, default_value = "5", default_value_if("quick", "true", "1"))]
     losses: u32,
+    /// Add this many Pods with floating IPs to the gateway Nodes, and measure the steady state
+    /// again. Skips the reference clusters, the Node failures and the busy loops
+    #[arg(long, value_name = "PODS", conflicts_with = "losses")]
+    #[arg(value_parser = value_parser!(u32).range(1..=60_000))]
+    floating: Option<u32>,
+    /// At the end, leave the replicas without a quorum for this long
+    #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(1..))]
+    outage: Option<u64>,
     /// The most agents in one process, except those of the gateways. Each has up to six sockets
     #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(100..))]
     agents_per_process: u32,
@@ -90,6 +101,14 @@ impl Options {
             (fewest..=nodes).contains(&gateways),
             "--gateways: expected {fewest} to {nodes}, not {gateways}"
         );
+
+        let most = gateways * floating::PER_NODE_MAX;
+        let pods = self.floating.unwrap_or(0);
+        ensure!(
+            pods <= most,
+            "--floating: expected at most {most} on {gateways} gateways, not {pods}"
+        );
+
         Ok(Plan {
             shape: Shape { nodes, gateways },
             processes: gateways.min(machines::GATEWAY_PROCESSES)
@@ -124,7 +143,7 @@ fn main() -> Result<()> {
     let tenth = (nodes / 10).max(SMALLEST);
     let mut smallest_loss = None;
     let mut tenth_rest = None;
-    if !options.alone {
+    if !options.alone && options.floating.is_none() {
         smallest_loss =
             Cluster::start(options.plan(SMALLEST, None)?)?.lose_nodes(options.losses)?;
         let gateways = options
@@ -162,7 +181,10 @@ fn main() -> Result<()> {
             ),
         )?;
     }
-    if let Some(loss) = cluster.lose_nodes(options.losses)? {
+
+    if let Some(count) = options.floating {
+        measure_floating_ips(&options, &mut cluster, count, &rest)?;
+    } else if let Some(loss) = cluster.lose_nodes(options.losses)? {
         let compared = smallest_loss.map(|small| {
             format!(
                 ", {:.2} × that with {SMALLEST} agents ({:.2} s)",
@@ -179,10 +201,12 @@ fn main() -> Result<()> {
             ),
         )?;
     }
-    for (busy_loops, case) in [
-        (0, format!("The leader of {size} agents is killed")),
-        (2, "The same beside two busy loops".to_owned()),
-    ] {
+
+    let mut deaths = vec![(0, format!("The leader of {size} agents is killed"))];
+    if options.floating.is_none() {
+        deaths.push((2, "The same beside two busy loops".to_owned()));
+    }
+    for (busy_loops, case) in deaths {
         let failover = cluster.kill_leader(busy_loops)?;
         let [back, routed] = [failover.back, failover.routed].map(|time| time.as_secs_f64());
         options.row(
@@ -193,7 +217,53 @@ fn main() -> Result<()> {
             ),
         )?;
     }
+
+    if let Some(seconds) = options.outage {
+        let [during, total] = cluster.lose_quorum(Duration::from_secs(seconds))?;
+        options.row(
+            &format!("{size} agents are without a quorum for {seconds} s"),
+            &format!("{during}; with the recovery, {total}"),
+        )?;
+    }
     Ok(())
+}
+
+/// `without` is the steady state of the cluster so far.
+fn measure_floating_ips(
+    options: &Options,
+    cluster: &mut Cluster,
+    count: u32,
+    without: &Rest,
+) -> Result<()> {
+    cluster.add_floating_ips(count)?;
+    let rest = cluster.rest(Duration::from_secs(options.seconds))?;
+    options.row(
+        &format!(
+            "The leader's CPU and memory at rest with {} floating IPs ÷ without",
+            grouped(count)
+        ),
+        &format!(
+            "{:.2} and {:.2} ({:.3} of a core, {:.0} MiB); {}",
+            rest.cores / without.cores,
+            rest.resident_mib / without.resident_mib,
+            rest.cores,
+            rest.resident_mib,
+            rest.harm
+        ),
+    )?;
+
+    let (mapped, sent) = cluster.move_floating_pod()?;
+    options.row(
+        "One of their Pods moves: the most that an agent is sent",
+        &format!(
+            "{} items of the map in {} bytes; {} agents also get assignments, of up to {} bytes",
+            sent.floating_items, sent.floating_bytes, sent.assigned, sent.assignment_bytes
+        ),
+    )?;
+    options.row(
+        "From its `status.podIP` until the last agent has it",
+        &format!("{:.2} s", mapped.as_secs_f64()),
+    )
 }
 
 /// A number below a million, with a thousands separator.

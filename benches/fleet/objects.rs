@@ -199,6 +199,6 @@ fn node_address(number: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + number)
 }
 
-fn pod_address(node: u32, host: u32) -> Ipv4Addr {
+pub fn pod_address(node: u32, host: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(Ipv4Addr::new(10, 128, 0, 0).to_bits() + node * 256 + host)
 }

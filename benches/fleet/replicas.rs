@@ -22,7 +22,7 @@ pub struct Replicas {
     pub certificates: PathBuf,
     commands: Vec<Command>,
     processes: Vec<Child>,
-    killed: Option<usize>,
+    killed: Vec<usize>,
     endpoints: String,
     directory: PathBuf,
 }
@@ -57,7 +57,7 @@ impl Replicas {
             certificates: certificates.join("admin"),
             commands: Vec::new(),
             processes: Vec::new(),
-            killed: None,
+            killed: Vec::new(),
             endpoints: endpoints.join(","),
             directory: directory.to_owned(),
         };
@@ -140,7 +140,7 @@ impl Replicas {
     /// Fails if one has exited by itself.
     pub fn check(&mut self) -> Result<()> {
         for (at, process) in self.processes.iter_mut().enumerate() {
-            if let Some(status) = process.try_wait()?.filter(|_| self.killed != Some(at)) {
+            if let Some(status) = process.try_wait()?.filter(|_| !self.killed.contains(&at)) {
                 let log = fs::read_to_string(log_file(&self.directory, NAMES[at]))?;
                 bail!(
                     "replica {} has ended with {status}: {}",
@@ -193,14 +193,15 @@ impl Replicas {
 
     /// Sends SIGKILL.
     pub fn kill(&mut self, at: usize) -> Result<()> {
-        self.killed = Some(at);
+        self.killed.push(at);
         Ok(self.processes[at].kill()?)
     }
 
     pub fn restart_killed(&mut self) -> Result<()> {
-        let at = self.killed.take().context("none was killed")?;
-        self.processes[at].wait()?;
-        self.processes[at] = self.commands[at].spawn()?;
+        while let Some(at) = self.killed.pop() {
+            self.processes[at].wait()?;
+            self.processes[at] = self.commands[at].spawn()?;
+        }
         Ok(())
     }
 
