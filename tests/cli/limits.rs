@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 const PAGE: &str = include_str!("../../docs/reference/limits.md");
 
 /// The beginnings of the rows that bound no single declaration.
-const OTHERS: [&str; 13] = [
+const OTHERS: [&str; 14] = [
     "StatefulSets with reservations",
     "IPs of one Pod",
     "Attachments",
@@ -19,6 +19,7 @@ const OTHERS: [&str; 13] = [
     "Size of an IPPool's status",
     "Blocks listed",
     "Egress IPs assigned to one Node",
+    "Floating IPs on one Node",
     "Pods of one egress IP",
     "Conntrack entries",
     "An agent's lease",

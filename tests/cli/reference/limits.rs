@@ -131,6 +131,10 @@ fn the_page_is_current() {
             grouped(CAPACITY_MAX),
         ),
         (
+            "Floating IPs on one Node, beside its egress IPs",
+            grouped(holdfast_statemachine::floating::PER_NODE_MAX),
+        ),
+        (
             "Pods of one egress IP that get their own SNAT port block",
             grouped(1_u32 << (PORT_DEPTH_MAX - 1)),
         ),
