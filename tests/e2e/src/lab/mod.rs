@@ -5,6 +5,7 @@ pub mod agent;
 pub mod cilium;
 pub mod crowd;
 pub mod cut;
+pub mod floating;
 pub mod flows;
 pub mod frame;
 pub mod host;

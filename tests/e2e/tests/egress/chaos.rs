@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cut::Cut;
+use holdfast_e2e::lab::floating;
 use holdfast_e2e::lab::host::Host::{Outside, Pod};
 use holdfast_e2e::lab::host::{NODES, PARTNER, SECOND, SELECTED};
 use holdfast_e2e::lab::route::{Connection, Route, expect_sources, expect_usual_sources};
@@ -21,7 +22,6 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use crate::fabric::{expect_ready, suppress_arp};
-use crate::floating;
 
 /// Two Pods with one block of ports would share several.
 const FLOWS_PER_FAMILY: usize = 100;

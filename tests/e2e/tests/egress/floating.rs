@@ -3,114 +3,21 @@
 use std::net::{IpAddr, UdpSocket};
 use std::time::{Duration, Instant, SystemTime};
 
-use holdfast_e2e::harness::{self, Kind};
+use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cut::Cut;
+use holdfast_e2e::lab::floating::{
+    FLOATING, HOMES, create_set, expect_inbound, expect_reason, expect_working, list_inbound,
+    open_pools, schedule_ordinal, schedule_pod, start_ordinal,
+};
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::Host::{self, Neighbour, Node, Outside, Pod};
-use holdfast_e2e::lab::host::{Dual, MAIN, V4, V6, ip, mac, of_pools};
+use holdfast_e2e::lab::host::{Dual, MAIN, V4, V6, ip, mac};
 use holdfast_e2e::lab::objects::{POOLS, condition, denies};
 use holdfast_e2e::lab::route::{PORT, Route, expect_sources};
 use holdfast_e2e::lab::verdict::verdict;
 use holdfast_e2e::lab::wait::until;
-use serde_json::{Value, json};
-
-use crate::parties::add_rule;
-
-const FLOATING: Dual = of_pools(50);
-/// One is behind a bridge, and the other on a link of its own.
-const HOMES: [Host; 2] = [Pod(1, 'b'), Pod(2, 'b')];
-
-fn open_pools(lab: &Lab, value: &str) {
-    for pool in POOLS {
-        lab.objects.patch(
-            Kind::ExternalIpPool,
-            pool,
-            &json!({"metadata": {"annotations": {"holdfast.dev/floating": value}}}),
-        );
-    }
-}
-
-fn build_annotations() -> Value {
-    json!({
-        "holdfast.dev/floating-ip-pools": POOLS.join(","),
-        "ipam.antrea.io/pod-ips": FLOATING.map(|it| it.to_string()).join(","),
-    })
-}
-
-/// Creates the StatefulSet `db`, and makes room for its Pod.
-pub fn create_set(lab: &Lab) {
-    for home in HOMES {
-        lab.objects.delete(Kind::Pod, &home.to_string());
-    }
-    open_pools(lab, "true");
-    let mut set = harness::set("default", "db", 1, "");
-    set["spec"]["template"]["metadata"]["annotations"] = build_annotations();
-    lab.objects.create(Kind::StatefulSet, &set);
-}
-
-fn schedule_pod(lab: &Lab, home: Host, mut metadata: Value) {
-    let Pod(node, _) = home else {
-        panic!("{home} is no Pod")
-    };
-    lab.floating_nodes.lock().push(node);
-    metadata["namespace"] = json!("default");
-    metadata["labels"] = json!({"app": "db"});
-    let spec = json!({"nodeName": Node(node).to_string(), "containers": [{"name": "only", "image": "none"}]});
-    lab.objects
-        .create(Kind::Pod, &json!({"metadata": metadata, "spec": spec}));
-}
-
-fn schedule_ordinal(lab: &Lab, home: Host) {
-    let uid = &lab.objects.get(Kind::StatefulSet, "db")["metadata"]["uid"];
-    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": uid, "controller": true});
-    schedule_pod(
-        lab,
-        home,
-        json!({"name": "db-0", "annotations": build_annotations(), "ownerReferences": [owner]}),
-    );
-}
-
-pub fn start_ordinal(lab: &Lab, home: Host) {
-    schedule_ordinal(lab, home);
-    lab.objects.report_addresses("db-0", &home.addresses());
-}
-
-pub fn list_inbound(client: Host, home: Host) -> [Route; 2] {
-    [V4, V6].map(|family| Route::new(client, home, family).dialling(FLOATING[family], PORT))
-}
-
-#[track_caller]
-fn expect_inbound(client: Host, home: Host, sources: Dual) {
-    for (route, source) in list_inbound(client, home).into_iter().zip(sources) {
-        route.expect_source(source);
-    }
-}
-
-#[track_caller]
-pub fn expect_working(lab: &Lab, home: Host) {
-    expect_inbound(Outside, home, Outside.addresses());
-    expect_sources(&[home], FLOATING);
-    until(
-        "the Reservation is Hosted",
-        || read_hosted(lab),
-        |it| it["status"] == "True",
-    );
-}
-
-fn read_hosted(lab: &Lab) -> Value {
-    condition(&lab.objects.get(Kind::Reservation, "db"), "Hosted")
-}
-
-#[track_caller]
-fn expect_reason(lab: &Lab, words: &str) {
-    until(
-        &format!("the Reservation says {words:?}"),
-        || read_hosted(lab),
-        |it| denies(it, words),
-    );
-    lab.expect_event("FloatingIPNotHosted", words);
-}
+use serde_json::json;
 
 pub fn every_path_has_the_documented_source(lab: &mut Lab) {
     create_set(lab);
@@ -152,36 +59,6 @@ pub fn every_path_has_the_documented_source(lab: &mut Lab) {
             .holdfast("explain default/db-0 --to 203.0.113.1");
         assert!(explained.contains("10.88.200.50"), "{explained}");
         lab.objects.delete(Kind::Pod, "db-0");
-    }
-}
-
-/// A policy engine filters in the forward hook, on the client's Node and on the server's.
-pub fn the_forward_hook_sees_the_real_client_and_the_pods_own_ip(lab: &mut Lab) {
-    let home = HOMES[1];
-    create_set(lab);
-    start_ordinal(lab, home);
-    expect_working(lab, home);
-
-    for (node, client) in [
-        (1, Pod(1, 'a')),
-        (2, Pod(1, 'a')),
-        (2, Pod(2, 'a')),
-        (2, Outside),
-    ] {
-        for (family, keyword) in [(V4, "ip"), (V6, "ip6")] {
-            let [from, to] = [client, home].map(|host| host.addresses()[family]);
-            let route = list_inbound(client, home)[family];
-            route.expect_source(from);
-            add_rule(
-                lab,
-                Node(node),
-                "inet policy",
-                "filter hook forward priority 0",
-                &format!("{keyword} saddr {from} {keyword} daddr {to} drop"),
-            );
-            route.expect_dropped();
-            lab.undo_last_change();
-        }
     }
 }
 
@@ -301,7 +178,11 @@ pub fn it_opens_no_port_of_a_node_nor_of_the_next_pod(lab: &mut Lab) {
     let home = HOMES[1];
     create_set(lab);
     schedule_ordinal(lab, home);
-    lab.replicas.expect_realised(&FLOATING, |node| node == 2);
+    until(
+        "node2 has the IPs",
+        || Node(2).egress_addresses(),
+        |all| *all == FLOATING,
+    );
     let of_node = Route::to(Outside, Node(2), ip("0.0.0.0")).dialling(FLOATING[V4], PORT);
     assert!(of_node.tcp().is_err() && of_node.udp(1).is_err());
     assert!(

@@ -1,0 +1,106 @@
+//! The StatefulSet `db`, whose one Pod has floating IPs.
+
+use serde_json::{Value, json};
+
+use super::Lab;
+use super::host::Host::{self, Node, Outside, Pod};
+use super::host::{Dual, V4, V6, of_pools};
+use super::objects::{POOLS, condition, denies};
+use super::route::{PORT, Route, expect_sources};
+use super::wait::until;
+use crate::harness::{self, Kind};
+
+pub const FLOATING: Dual = of_pools(50);
+/// One is behind a bridge, and the other on a link of its own.
+pub const HOMES: [Host; 2] = [Pod(1, 'b'), Pod(2, 'b')];
+
+pub fn open_pools(lab: &Lab, value: &str) {
+    for pool in POOLS {
+        lab.objects.patch(
+            Kind::ExternalIpPool,
+            pool,
+            &json!({"metadata": {"annotations": {"holdfast.dev/floating": value}}}),
+        );
+    }
+}
+
+fn build_annotations() -> Value {
+    json!({
+        "holdfast.dev/floating-ip-pools": POOLS.join(","),
+        "ipam.antrea.io/pod-ips": FLOATING.map(|it| it.to_string()).join(","),
+    })
+}
+
+/// Creates the StatefulSet `db`, and makes room for its Pod.
+pub fn create_set(lab: &Lab) {
+    for home in HOMES {
+        lab.objects.delete(Kind::Pod, &home.to_string());
+    }
+    open_pools(lab, "true");
+    let mut set = harness::set("default", "db", 1, "");
+    set["spec"]["template"]["metadata"]["annotations"] = build_annotations();
+    lab.objects.create(Kind::StatefulSet, &set);
+}
+
+pub fn schedule_pod(lab: &Lab, home: Host, mut metadata: Value) {
+    let Pod(node, _) = home else {
+        panic!("{home} is no Pod")
+    };
+    lab.floating_nodes.lock().push(node);
+    metadata["namespace"] = json!("default");
+    metadata["labels"] = json!({"app": "db"});
+    let spec = json!({"nodeName": Node(node).to_string(), "containers": [{"name": "only", "image": "none"}]});
+    lab.objects
+        .create(Kind::Pod, &json!({"metadata": metadata, "spec": spec}));
+}
+
+pub fn schedule_ordinal(lab: &Lab, home: Host) {
+    let uid = &lab.objects.get(Kind::StatefulSet, "db")["metadata"]["uid"];
+    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": uid, "controller": true});
+    schedule_pod(
+        lab,
+        home,
+        json!({"name": "db-0", "annotations": build_annotations(), "ownerReferences": [owner]}),
+    );
+}
+
+pub fn start_ordinal(lab: &Lab, home: Host) {
+    schedule_ordinal(lab, home);
+    lab.objects.report_addresses("db-0", &home.addresses());
+}
+
+pub fn list_inbound(client: Host, home: Host) -> [Route; 2] {
+    [V4, V6].map(|family| Route::new(client, home, family).dialling(FLOATING[family], PORT))
+}
+
+#[track_caller]
+pub fn expect_inbound(client: Host, home: Host, sources: Dual) {
+    for (route, source) in list_inbound(client, home).into_iter().zip(sources) {
+        route.expect_source(source);
+    }
+}
+
+#[track_caller]
+pub fn expect_working(lab: &Lab, home: Host) {
+    expect_inbound(Outside, home, Outside.addresses());
+    expect_sources(&[home], FLOATING);
+    until(
+        "the Reservation is Hosted",
+        || read_hosted(lab),
+        |it| it["status"] == "True",
+    );
+}
+
+pub fn read_hosted(lab: &Lab) -> Value {
+    condition(&lab.objects.get(Kind::Reservation, "db"), "Hosted")
+}
+
+#[track_caller]
+pub fn expect_reason(lab: &Lab, words: &str) {
+    until(
+        &format!("the Reservation says {words:?}"),
+        || read_hosted(lab),
+        |it| denies(it, words),
+    );
+    lab.expect_event("FloatingIPNotHosted", words);
+}
